@@ -4,21 +4,26 @@ Keras and `to_while` write a recurrent layer as a WHILE with integer counters. T
 read one row of an input sequence and to write one row of an output sequence. This module evaluates
 the counters for all iterations and recognises those reads and writes. The rest of the body, which
 works on rows and states, becomes the body of the LOOP.
+
+In an int8 model the variables stay float, and the body converts whole sequences in every iteration.
+Here only the row is converted, which gives the same numbers.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Graph, Operator, Tensor, constant, indices
+from tinymlaas.graph import Affine, Graph, Operator, Tensor, constant, indices
 from tinymlaas.graph.loops import make_loop
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.model_limits import MAX_LOOP_STEPS
 
-_MAX_ITERATIONS = 1 << 15
+_CONVERSIONS = ("QUANTIZE", "DEQUANTIZE")
 _COUNTING = (DType.INT32, DType.INT64, DType.BOOL)
 # The values of integer and boolean tensors, each of shape (iterations, elements). A value that is
 # the same in all iterations may have a single row.
@@ -67,9 +72,11 @@ def while_to_loop(operator: Operator) -> tuple[Operator, dict[Tensor, Tensor]]:
     known = _fold_indices(body, {body.inputs[at]: each[:turns] for at, each in counters.items()})
     others = [at for at in range(len(initial)) if at not in counters]
     fixed = [at for at in others if body.inputs[at] == body.outputs[at]]
-    written = {
-        at: row for at in others if (row := _find_written_row(body, at, known, turns)) is not None
-    }
+    body = _convert_after_gathers(body, known)
+    written = {}
+    for at in others:
+        if (row := _find_written_row(body, at, known, turns)) is not None:
+            written[at] = _convert_like(body, row, body.outputs[at])
     states = [at for at in others if at not in fixed and at not in written]
     outer = {body.inputs[at]: initial[at] for at in fixed}
     read = {op.outputs[0]: outer[op.inputs[0]] for op in _row_gathers(body, outer, known, turns)}
@@ -135,7 +142,7 @@ def _counter_values(initial: list[Tensor], body: Graph) -> dict[int, Array]:
     """Return the values of each counter, keyed by its position among the loop variables.
 
     A counter is a single int32 with a constant initial value. Its values have the shape
-    (`_MAX_ITERATIONS` + 1, 1): row t is the value at the start of iteration t.
+    (`MAX_LOOP_STEPS` + 1, 1): row t is the value at the start of iteration t.
 
     Raises:
         Unconvertible: the body changes a counter other than by adding a constant.
@@ -152,7 +159,7 @@ def _counter_values(initial: list[Tensor], body: Graph) -> dict[int, Array]:
             if data is None:
                 raise Unconvertible("its integers must grow by a constant in each iteration")
             step = data.item()
-        counters[at] = start.item() + step * np.arange(_MAX_ITERATIONS + 1)[:, None]
+        counters[at] = start.item() + step * np.arange(MAX_LOOP_STEPS + 1)[:, None]
     return counters
 
 
@@ -163,7 +170,7 @@ def _count_iterations(condition: Graph, counters: dict[int, Array]) -> int:
         raise Unconvertible("the number of its iterations must not depend on the model's inputs")
     turns = int(np.argmin(known[condition.outputs[0]][:, 0]))
     if not turns:
-        raise Unconvertible(f"it must have 1 to {_MAX_ITERATIONS:,} iterations")
+        raise Unconvertible(f"it must have 1 to {MAX_LOOP_STEPS:,} iterations")
     return turns
 
 
@@ -200,6 +207,43 @@ def _always_equals(known: _Known, x: Tensor, turns: int, first: Array | int, oth
         return False
     values = np.broadcast_to(known[x], (turns, known[x].shape[1]))
     return bool((values[:, 0] == first).all() and (values[:, 1:] == others).all())
+
+
+def _convert_after_gathers(body: Graph, known: _Known) -> Graph:
+    """Return a copy of `body` that first reads the row at a counter, and then quantises it."""
+    new = Graph.of(body.inputs, [], body.outputs)
+    for op in body.operators:
+        conversions: list[Operator] = []
+        moved = op
+        reads_row = op.name == "GATHER" and op.inputs[1] in known and op.inputs[1].data is None
+        while reads_row and (conversion := new.find_producer(moved.inputs[0], *_CONVERSIONS)):
+            whole = conversion.inputs[0]
+            if whole.data is not None:
+                break
+            row = Tensor(op.outputs[0].shape, whole.dtype, affine=whole.affine)
+            conversions.insert(0, replace(conversion, inputs=[row], outputs=moved.outputs))
+            moved = replace(op, inputs=[whole, op.inputs[1]], outputs=[row])
+        for each in (moved, *conversions):
+            new.append(each)
+    return new
+
+
+def _convert_like(body: Graph, row: Tensor, sequence: Tensor) -> Tensor:
+    """Return `row` in the type of `sequence`; add the conversion to `body` if it needs one."""
+    if row.dtype == sequence.dtype:
+        return row
+    converted = Tensor(row.shape, sequence.dtype, affine=sequence.affine)
+    body.append(replace(body.writers[sequence], inputs=[row], outputs=[converted]))
+    return converted
+
+
+def _skip_conversions(body: Graph, x: Tensor, scale: Affine | None) -> Tensor:
+    """Return `x` before the conversions to and from `scale`, which keep values on that scale."""
+    while scale and (op := body.find_producer(x, *_CONVERSIONS)):
+        if not all(each.dtype.kind == "f" or scale.equals(each.affine) for each in (*op.inputs, x)):
+            break
+        x = op.inputs[0]
+    return x
 
 
 def _row_gathers(
@@ -252,14 +296,21 @@ def _find_written_row(body: Graph, at: int, known: _Known, turns: int) -> Tensor
     """
     whole, join, turn = body.inputs[at], body.writers.get(body.outputs[at]), np.arange(turns)
     shape = whole.shape
+    if join is not None and join.name in _CONVERSIONS:
+        join = body.writers.get(join.inputs[0])
     if join is None or len(join.inputs) not in (2, 3) or shape[:1] != (turns,):
         return None
     if join.inputs[1].shape != (1, *shape[1:]):
         return None
+    dequantise = body.find_producer(join.inputs[1], "DEQUANTIZE")
+    scale = (dequantise.inputs[0] if dequantise else join.inputs[1]).affine
+    unconverted = partial(_skip_conversions, body, scale=scale)
+    if unconverted(body.outputs[at]) is not join.outputs[0]:
+        return None
 
     def is_slice(x: Tensor, begin: Array | int, size: Array | int) -> bool:
-        op = body.find_producer(x, "SLICE")
-        if op is None or op.inputs[0] != whole:
+        op = body.find_producer(unconverted(x), "SLICE")
+        if op is None or unconverted(op.inputs[0]) != whole:
             return False
         begins, sizes = op.inputs[1:]
         return _always_equals(known, begins, turns, begin, 0) and _always_equals(
@@ -272,7 +323,8 @@ def _find_written_row(body: Graph, at: int, known: _Known, turns: int) -> Tensor
             return None
         matches = not join.option("axis") and _always_equals(known, older.inputs[1], turns, 1, 0)
     elif join.name == "DYNAMIC_UPDATE_SLICE":
-        matches = join.inputs[0] == whole and _always_equals(known, join.inputs[2], turns, turn, 0)
+        matches = unconverted(join.inputs[0]) == whole
+        matches = matches and _always_equals(known, join.inputs[2], turns, turn, 0)
     else:
         matches = join.name == "CONCATENATION" and not join.option("axis")
         matches = (

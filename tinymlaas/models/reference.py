@@ -263,9 +263,11 @@ class TflmReference:
         self._graph = graph = read_tflite(data).graphs[0]
         self._outputs = len(graph.outputs)
         self._kept = _kept_tensor_indices(graph, keep)
+        graphs = read_tflite(data).graphs
+        if any(map(tflm_operators.has_growing_slice, graphs[1:])):
+            raise UnsupportedModel("TFLM cannot run a loop whose slices change their size")
         with suppress_output():
             self._interpreter = tflm_host.load(data, preserve=bool(keep))
-        graphs = read_tflite(data).graphs
         if not all(tflm_operators.supports(op, each) for each in graphs for op in each.operators):
             self._run_trial_inference()
 

@@ -16,14 +16,19 @@ from tests.unit.compiler.operators.options import (
     UnidirectionalSequenceLSTMOptions,
     WhileOptions,
 )
-from tests.unit.compiler.operators.running import Oracle, compiled
+from tests.unit.compiler.operators.running import HOST, Oracle, compiled
 from tests.unit.compiler.operators.schema import Model, Op, T
+from tests.unit.compiler.small_graphs import STEPS, int8_recurrence
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import from_tflite
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.graph import Affine, from_tflite
 from tinymlaas.models.reference import TfliteReference
+from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.loop_shapes import set_shapes_by_running
+from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
+from tinymlaas.workers.compilers.native.with_tvm import generate
 
 _TURNS, _COUNT = 5, T((), "int32")
 _STATE, _ROWS = T((1, 3), "float32"), T((_TURNS, 1, 3), "float32")
@@ -138,14 +143,40 @@ def test_unsupported_while_loops_are_refused(how: dict, reason: str) -> None:
         lower(from_tflite.read(looping(**how).to_bytes()))
 
 
-def test_a_fused_lstm_of_floats_keeps_its_state_as_in_tflm(tmp_path: Path) -> None:
+@pytest.mark.parametrize("batch", [1, 3])
+def test_a_fused_lstm_of_floats_keeps_its_state_as_in_tflm(batch: int, tmp_path: Path) -> None:
     model, rng, size = Model(), np.random.default_rng(0), 9
-    numbers = [model.input(T((1, 6, 4), "float32"))]
+    numbers = [model.input(T((batch, 6, 4), "float32"))]
     shapes = [(size, 4)] * 4 + [(size, size)] * 4 + [None] * 3 + [(size,)] * 4 + [None] * 2
     numbers += [_constant(model, rng.normal(0, 1, s), "float32") if s else -1 for s in shapes]
-    numbers += [model.add(T((1, size), "float32", variable=True)) for _ in range(2)] + [-1] * 4
-    options, result = UnidirectionalSequenceLSTMOptions(4, 0.8), T((1, 6, size), "float32")
+    numbers += [model.add(T((batch, size), "float32", variable=True)) for _ in range(2)] + [-1] * 4
+    options, result = UnidirectionalSequenceLSTMOptions(4, 0.8), T((batch, 6, size), "float32")
     model.outputs.append(model.op("UNIDIRECTIONAL_SEQUENCE_LSTM", numbers, result, options))
     module, oracle = compiled(model.to_bytes(), tmp_path), Oracle(model.to_bytes())
-    for x in rng.normal(0, 1, (3, 1, 6, 4)).astype(np.float32):
+    for x in rng.normal(0, 1, (3, batch, 6, 4)).astype(np.float32):
         np.testing.assert_allclose(module.run([x])[0], oracle.run([x], 1)[0], atol=2e-6)
+
+
+@pytest.mark.parametrize("collect", ["CONCATENATION", "DYNAMIC_UPDATE_SLICE"])
+def test_int8_loop_that_converts_whole_sequences_is_exact(collect: str, tmp_path: Path) -> None:
+    data = int8_recurrence(collect)
+    found = inspect(data, "model")
+    inputs = [np.random.default_rng(0).normal(0, 1, (STEPS, 1, 3)).astype(np.float32)]
+    got = compiled(found.model, tmp_path).run(inputs)
+    np.testing.assert_allclose(got, TfliteReference(data).run(inputs), atol=2 / 128)
+    runtimes = RuntimeFactory(ModelFiles(found.summary, found.model), inputs)
+    reference = runtimes.openers_by_priority()[0]()
+    assert reference.exact
+    np.testing.assert_array_equal(got, reference.run(inputs))
+
+
+def test_loop_that_rounds_its_earlier_rows_again_is_refused() -> None:
+    with pytest.raises(UnsupportedModel, match="read and write rows"):
+        lower(from_tflite.read(int8_recurrence("CONCATENATION", read_back=Affine.of(0.1))))
+
+
+@pytest.mark.full_setup
+def test_our_reason_comes_before_a_failure_of_tvm() -> None:
+    pytest.importorskip("tvm", reason="the extra tvm is not installed")
+    with pytest.raises(UnsupportedModel, match=r"^operator 0 \(WHILE\): the number of its iter"):
+        generate(looping(end=None).to_bytes(), ModelFormat.TFLITE, HOST)

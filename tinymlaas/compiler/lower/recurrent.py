@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
-from math import frexp
+from collections.abc import Sequence
+from math import frexp, prod
 
 import numpy as np
 
-from tinymlaas.compiler.layers import LstmGate, LstmLayer, SvdfLayer
+from tinymlaas.compiler.layers import Layer, LstmGate, LstmLayer, MoveLayer, Region, SvdfLayer
 from tinymlaas.compiler.layers.arithmetic import MAX_SHIFT, quantize_multiplier, reduce_multiplier
 from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
 from tinymlaas.compiler.layers.scales import ratio
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.convolution_and_dense import MAX_INT64_SHIFT
 from tinymlaas.compiler.lower.state import mark_state
-from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_affine
+from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_affine, require_type
+from tinymlaas.compiler.strides import contiguous, permute_axes
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Affine
+from tinymlaas.graph import Affine, Tensor
 from tinymlaas.graph.operators import ACTIVATION, FUSED_TANH
 
 _GATES = ("input", "forget", "cell", "output")
+_SWAP = (1, 0, 2)
 _ONNX_ORDER = (0, 3, 1, 2)
 _GATE = Affine.of(2.0**-12, 0)  # of a gate's sum before its activation
 _UNIT = 2.0**-15  # scale of an activation's result
@@ -87,10 +90,30 @@ def _time_steps_and_batch(context: Context) -> tuple[int, int]:
     shape = context.input().shape
     if len(shape) != 3:
         raise CannotLower(f"input shape {shape} does not have three dimensions")
-    steps, batch = shape[:2] if options.time_major else (shape[1], shape[0])
-    if batch > 1 and not options.time_major:
-        raise CannotLower("a batch of several sequences must have its time axis first")
-    return steps, batch
+    return (shape[0], shape[1]) if options.time_major else (shape[1], shape[0])
+
+
+def _add_lstm(
+    context: Context, layer: Layer, read: Sequence[Tensor], kept: Sequence[Tensor]
+) -> None:
+    """Add an LSTM with the states that it `read`s and has `kept`. Its kernel takes time first."""
+    x = context.input()
+    y = context.output()
+    if context.options.time_major or x.shape[0] == 1:
+        context.add(layer, [x, *read], [y, *kept])
+        return
+    dtype = require_type(x, *DType)
+    steps = context.new_tensor(x.name, permute_axes(x.shape, _SWAP), dtype)
+    results = context.new_tensor(y.name, permute_axes(y.shape, _SWAP), dtype)
+    context.add(_swap_batch_and_time(x), [x], [steps])
+    context.add(layer, [steps, *read], [results, *kept])
+    context.add(_swap_batch_and_time(results), [results], [y])
+
+
+def _swap_batch_and_time(x: Tensor) -> MoveLayer:
+    counts = permute_axes(x.shape, _SWAP)
+    region = Region(0, counts, permute_axes(contiguous(x.shape), _SWAP), contiguous(counts))
+    return MoveLayer(prod(counts), x.dtype.itemsize, (region,))
 
 
 def lstm_f32(context: Context) -> None:
@@ -109,7 +132,7 @@ def lstm_f32(context: Context) -> None:
     arrays = (weights, recurrent), (bias, np.zeros_like(bias))
     layer = RecurrentF32Layer("lstm", steps, batch, *arrays, clip=context.options.cell_clip)
     kept = [mark_state(context, position, DType.FLOAT32) for position in (_HIDDEN, _CELL)]
-    context.add(layer, (context.operator.inputs[0], *kept), (*context.operator.outputs, *kept))
+    _add_lstm(context, layer, read=kept, kept=kept)
 
 
 def lstm(context: Context) -> None:
@@ -143,7 +166,7 @@ def lstm(context: Context) -> None:
         context.dtype,
     )
     kept = mark_state(context, _HIDDEN, context.dtype), mark_state(context, _CELL, DType.INT16)
-    context.add(layer, outputs=(*context.operator.outputs, *kept))
+    _add_lstm(context, layer, read=(), kept=kept)
 
 
 def _read_lstm_gate(context: Context, number: int, hidden: Affine) -> LstmGate:

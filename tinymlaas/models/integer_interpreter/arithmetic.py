@@ -11,12 +11,18 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.integer_interpreter.fixed_point import (
     Multiplier,
+    bit_length,
     make_saturator,
+    multiply_high,
     round_half_away,
+    shift_left,
+    shift_right,
+    two_over_one_plus,
 )
 from tinymlaas.models.integer_interpreter.reader import QUANTISED, Kernel, Node, Tensor, require
 
 _COUNTERS = ("int32",)
+_INVERSE_OF_ZERO = -1515870788  # where the sums of Newton's method wrap around
 _CONVERSIONS = {
     "float32": QUANTISED,
     "int8": (*QUANTISED, "uint8", "int32"),
@@ -75,6 +81,31 @@ def _prepare_mul(node: Node) -> Kernel:
     return lambda a, b: saturate(rescale(x.subtract_zero_point(a) * y.subtract_zero_point(b)))
 
 
+def _prepare_div(node: Node) -> Kernel:
+    node.require_types(("int8",), 0, 1)
+    x = node.input(0)
+    y = node.input(1)
+    saturate = _make_output_saturator(node)
+    unit = np.float32(y.scale) * np.float32(node.output.scale)
+    rescale = Multiplier.from_real(np.float32(x.scale) / unit)
+    require(rescale.exponent <= 21, "with so fine an output")
+
+    def run(a: Array, b: Array) -> Any:
+        below = y.subtract_zero_point(b)
+        above = x.subtract_zero_point(a) * np.where(below < 0, -1, 1)
+        length = bit_length(np.abs(below))
+        inverse = shift_left(two_over_one_plus((np.abs(below) << 32 - length) - 2**31), 1)
+        spare = 31 - bit_length(np.abs(above) - (above < 0))
+        quotient = multiply_high(above << spare, np.where(below, inverse, _INVERSE_OF_ZERO))
+        high = multiply_high(quotient, rescale.mantissa)
+        bits = length - 1 + spare - rescale.exponent
+        # x86 takes only the lowest five bits of a shift's distance.
+        beyond = (high >> (bits & 31)) + (high >= 0)
+        return saturate(np.where(bits < 32, shift_right(high, bits), beyond))
+
+    return run
+
+
 def _prepare_prelu(node: Node) -> Kernel:
     node.require_types(QUANTISED, 0)
     x, alpha, target = node.input(0), node.input(1), node.output.scale
@@ -121,6 +152,8 @@ def _prepare_dequantize(node: Node) -> Kernel:
 OPERATORS: dict[str, Callable[[Node], Kernel]] = {
     "ADD": partial(_prepare_sum, np.add),
     "DEQUANTIZE": _prepare_dequantize,
+    "DIV": _prepare_div,
+    "LOGICAL_AND": lambda _: np.logical_and,
     "LESS": partial(_prepare_comparison, np.less),
     "MAXIMUM": partial(_prepare_extreme, np.maximum),
     "MINIMUM": partial(_prepare_extreme, np.minimum),

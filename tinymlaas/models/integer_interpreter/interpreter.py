@@ -52,6 +52,7 @@ class _Program:
             (node, prepare(node), [each.index if each else -1 for each in node.inputs])
             for node in graph.nodes
         ]
+        self._varying = _find_varying_tensors(graph)
         self.reset()
 
     def reset(self) -> None:
@@ -67,9 +68,19 @@ class _Program:
             results = kernel(*[values[index] for index in operands])
             several = results if isinstance(results, list) else [results]
             for tensor, result in zip(node.outputs, several, strict=False):
-                is_handle = tensor.type == "resource"
-                values[tensor.index] = result if is_handle else result.reshape(tensor.shape)
+                keeps_shape = tensor.type == "resource" or tensor.index in self._varying
+                values[tensor.index] = result if keeps_shape else result.reshape(tensor.shape)
         return [values[index] for index in self._graph.outputs]
+
+
+def _find_varying_tensors(graph: Subgraph) -> set[int]:
+    """Return the slices whose sizes may change between a loop's steps, whatever they declare."""
+    found = set()
+    for node in graph.nodes:
+        is_cut = node.name == "SLICE" and any(node.input(n).data is None for n in (1, 2))
+        if is_cut or (node.name in ("QUANTIZE", "DEQUANTIZE") and node.input(0).index in found):
+            found.add(node.output.index)
+    return found
 
 
 def _make_initial_state(tensor: Tensor) -> Array:
@@ -129,6 +140,7 @@ class Interpreter:
         prepare = OPERATORS.get(node.name) or {
             "ASSIGN_VARIABLE": self._prepare_assign_variable,
             "CALL_ONCE": self._prepare_call_once,
+            "IF": self._prepare_if,
             "READ_VARIABLE": self._prepare_read_variable,
             "VAR_HANDLE": _prepare_var_handle,
             "WHILE": self._prepare_while,
@@ -158,6 +170,11 @@ class Interpreter:
                 program.run([])
 
         return run
+
+    def _prepare_if(self, node: Node) -> Kernel:
+        if_true = self._load_subgraph(node.option("thenSubgraphIndex"))
+        if_false = self._load_subgraph(node.option("elseSubgraphIndex"))
+        return lambda condition, *inputs: (if_true if condition.item() else if_false).run(inputs)
 
     def _prepare_while(self, node: Node) -> Kernel:
         condition = self._load_subgraph(node.option("condSubgraphIndex"))

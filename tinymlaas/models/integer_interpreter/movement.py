@@ -37,12 +37,16 @@ def _prepare_split(node: Node, source: int, axis: int) -> Kernel:
     return lambda *inputs: np.split(inputs[source], ends, along)
 
 
-def _prepare_slice(node: Node) -> Kernel:
-    def run(values: Array, begin: Array, _: Array) -> Any:
-        sizes = zip(begin.tolist(), node.output.shape, strict=True)
-        return values[tuple(slice(first, first + size) for first, size in sizes)]
+def _slice(values: Array, begin: Array, sizes: Array) -> Any:
+    bounds = zip(begin.tolist(), sizes.tolist(), strict=True)
+    return values[tuple(slice(first, None if n < 0 else first + n) for first, n in bounds)]
 
-    return run
+
+def _update_slice(values: Array, update: Array, begin: Array) -> Array:
+    result = values.copy()
+    inside = np.clip(begin, 0, np.subtract(values.shape, update.shape))
+    _slice(result, inside, np.array(update.shape))[...] = update
+    return result
 
 
 def _prepare_strided_slice(node: Node) -> Kernel:
@@ -168,12 +172,13 @@ OPERATORS: dict[str, Callable[[Node], Kernel]] = {
     "BATCH_TO_SPACE_ND": _prepare_batch_to_space,
     "BROADCAST_TO": lambda node: lambda values, _: np.broadcast_to(values, node.output.shape),
     "CONCATENATION": _prepare_concatenation,
+    "DYNAMIC_UPDATE_SLICE": lambda _: _update_slice,
     "GATHER": _prepare_gather,
     "PACK": lambda node: lambda *parts: np.stack(parts, node.option("axis")),
     "RESIZE_BILINEAR": _prepare_resize_bilinear,
     "RESIZE_NEAREST_NEIGHBOR": _prepare_resize_nearest,
     "REVERSE_V2": lambda _: lambda values, axes: np.flip(values, axes.ravel().tolist()),
-    "SLICE": _prepare_slice,
+    "SLICE": lambda _: _slice,
     "SPACE_TO_BATCH_ND": _prepare_space_to_batch,
     "SPLIT": lambda node: _prepare_split(node, source=1, axis=0),
     "SPLIT_V": lambda node: _prepare_split(node, source=0, axis=2),

@@ -71,7 +71,7 @@ def summarise_tflite(model: bytes, digest: str) -> ModelSummary:
             (operator.name, _operator_dtype(operator, graph, dtypes))
             for operator in graph.operators
         ),
-        dtype=dominant_dtype(elements),
+        dtype=_find_inner_integer_type(parsed.graphs) or dominant_dtype(elements),
         macs=sum(count_macs(operator, graph) for operator in graph.operators),
         weight_bytes=weight_bytes,
         multiplied_bytes=_needed_weight_bytes(graph, constant_bytes(model)),
@@ -80,6 +80,16 @@ def summarise_tflite(model: bytes, digest: str) -> ModelSummary:
         estimated_ram_bytes=ram,
         estimated_fused_ram_bytes=fused,
     )
+
+
+def _find_inner_integer_type(graphs: Sequence[TfliteGraph]) -> DType | None:
+    """Return the type of the quantised activations, if only loops and branches have any."""
+    for number, graph in enumerate(graphs):
+        results = (graph.tensors[index] for each in graph.operators for index in each.outputs)
+        for x in results:
+            if x.type in ("INT8", "INT16") and x.quantization.scales:
+                return DType[x.type] if number else None
+    return None
 
 
 def _needed_weight_bytes(graph: TfliteGraph, buffers: Sequence[bytes]) -> int:

@@ -79,3 +79,12 @@ def supports(operator: TfliteOperator, graph: TfliteGraph) -> bool:
     types = (DType.__members__.get(x.type) for x in tensors if x.data_bytes is None)
     dtype = next(filter(None, types), DType.FLOAT32)
     return operator.name in OPERATORS.get(dtype, ())
+
+
+def has_growing_slice(graph: TfliteGraph) -> bool:
+    """Return whether a SLICE has computed sizes, as where a loop of Keras collects its steps.
+
+    TFLM keeps the declared shape of its result, so it writes beyond it and gives wrong answers.
+    """
+    sizes = (index for each in graph.operators if each.name == "SLICE" for index in each.inputs[2:])
+    return any(graph.tensors[index].data_bytes is None for index in sizes)

@@ -44,6 +44,8 @@ def has_quantised_layers(summary: ModelSummary) -> bool:
     """Return whether any layer of a TFLite model computes a quantised output."""
     if summary.format is not ModelFormat.TFLITE:
         return False
+    if summary.quantised and any(use.name in ("IF", "WHILE") for use in summary.operators):
+        return True  # the summary does not list the operators inside these
     quantises = any(use.name == "QUANTIZE" for use in summary.operators)
     return quantises or not _find_arithmetic_types(summary).isdisjoint(QUANTISED_TYPES)
 

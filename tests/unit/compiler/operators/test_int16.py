@@ -268,7 +268,7 @@ def nearest(draw: st.DrawFn, model: Model) -> None:
 def lstm(draw: st.DrawFn, model: Model) -> None:
     rng = np.random.default_rng(draw(seeds))
     major = draw(st.booleans())
-    batch = draw(st.integers(1, 3)) if major else 1
+    batch = draw(st.integers(1, 3))
     steps, depth, size = (draw(st.integers(1, n)) for n in (4, 8, 7))
     one, hidden = 2.0 ** draw(st.floats(-16, -11)), 2.0 ** draw(st.floats(-16, -14))
     shape = (steps, batch) if major else (batch, steps)

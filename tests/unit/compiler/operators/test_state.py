@@ -74,7 +74,7 @@ def svdf(draw: st.DrawFn, model: Model, max_depth: int = 10, max_memory: int = 6
 def lstm(draw: st.DrawFn, model: Model) -> None:
     rng = np.random.default_rng(draw(seeds))
     major = draw(st.booleans())
-    batch = draw(st.integers(1, 3)) if major else 1
+    batch = draw(st.integers(1, 3))
     steps, depth, size = (draw(st.integers(1, n)) for n in (4, 8, 7))
     one, hidden = 2.0 ** draw(st.floats(-8, -3)), 2.0 ** draw(st.floats(-8.5, -6.5))
     shape = (steps, batch) if major else (batch, steps)
