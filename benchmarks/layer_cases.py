@@ -16,7 +16,7 @@ from tflite_graph import RELU, Array, Graph, Steps, Tensor, _table, _windows
 
 SHAPES = {"small": (4, 4, 8), "odd": (7, 9, 13), "large": (16, 16, 32)}
 DTYPES = ("int8", "int16", "uint8", "float32")
-OF_POSITIVES = ("LOG", "POW", "RSQRT")
+OF_POSITIVES = ("LOG", "POW", "RSQRT", "SQRT")
 Unusual = Literal["-128", "a faint channel"]
 
 
@@ -340,7 +340,7 @@ def _of_two_floats(name: str, steps: int, g: Layers, h: int, w: int, c: int) -> 
 
 # The steps of a float function are those of a polynomial that is exact to a float's last bits.
 _FUNCTIONS = dict.fromkeys(("ABS", "LEAKY_RELU", "RELU", "RELU6"), 1) | {"HARD_SWISH": 4}
-_FUNCTIONS |= dict.fromkeys(("ELU", "EXP", "GELU", "LOG", "LOGISTIC", "RSQRT", "TANH"), 14)
+_FUNCTIONS |= dict.fromkeys(("ELU", "EXP", "GELU", "LOG", "LOGISTIC", "RSQRT", "SQRT", "TANH"), 14)
 _MOVES = "CONCATENATION PACK PAD REVERSE_V2 SLICE STRIDED_SLICE TILE TRANSPOSE"
 _MOVES += " BROADCAST_TO MIRROR_PAD GATHER GATHER_ND"
 _BLOCKS = ("BATCH_TO_SPACE_ND", "DEPTH_TO_SPACE", "SPACE_TO_BATCH_ND", "SPACE_TO_DEPTH")
@@ -404,7 +404,9 @@ _UNUSUAL: dict[str, Writer] = {
 WRITERS |= _UNUSUAL
 _ONLY = {"SVDF": ("int8",), "UNIDIRECTIONAL_SEQUENCE_LSTM": ("int8",), "DEQUANTIZE": DTYPES[:3]}
 _ONLY |= dict.fromkeys((*_UNUSUAL, "CONV_2D to 1280", "FULLY_CONNECTED of 4096"), ("int8",))
-_ONLY |= dict.fromkeys(("DIV", "POW"), ("float32",))
+_ONLY |= {"DIV": ("int8", "float32"), "POW": ("float32",)}
+# In int16 these use the float kernel.
+_ONLY |= dict.fromkeys(("EXP", "GELU", "LOG", "RSQRT", "SQRT"), ("int8", "float32"))
 
 
 def dtypes_of(name: str) -> tuple[str, ...]:

@@ -10,11 +10,15 @@ from tinymlaas.compiler.lower.table import (
     OPERATORS,
 )
 from tinymlaas.contract.tensors import DType
+from tinymlaas.graph.composites import REWRITES
+
+_EXACT_IN_C = {DType.INT8: {"DIV"}, DType.INT16: {"ABS"}}
+_TYPED_BY_INDICES = {DType.INT32: ("EMBEDDING_LOOKUP",)}
 
 
 def tflite_operators(dtype: DType) -> set[str]:
     """Return all operators that we can compute on elements of `dtype`."""
-    tables = (OPERATORS, BEYOND_INTEGERS, FURTHER)
+    tables = (OPERATORS, BEYOND_INTEGERS, FURTHER, REWRITES, _EXACT_IN_C, _TYPED_BY_INDICES)
     return {name for table in tables for name in table.get(dtype, ())}
 
 
@@ -23,4 +27,4 @@ def exact_tflite_operators(dtype: DType) -> set[str]:
     for bit.
     """
     shared = set(OPERATORS.get(dtype, ())).difference(BEYOND_TFLM)
-    return shared | tflite_operators(dtype).intersection(BATCHING)
+    return shared | tflite_operators(dtype).intersection(BATCHING) | _EXACT_IN_C.get(dtype, set())

@@ -63,6 +63,11 @@ class Code(Enum):
         "extreme inputs may overflow a 32-bit sum of a dynamic-range layer ({layers}), which then "
         "gives a wrong answer: compile the float model with --int8 and --calibration samples"
     )
+    DIVISION_FAULT = (
+        "with its scales, an int8 division ({layer}) can give a large number for a quotient near "
+        "0, in the module as in LiteRT and TensorFlow Lite Micro on a PC: compile the float model "
+        "with --int8 and --calibration samples"
+    )
     LOSS_NOT_MEASURED = (
         "int8 weights can change the answers, and without samples the loss is not known: give a "
         "recording or other samples as --calibration, which may also lower it"

@@ -171,6 +171,7 @@ OPERATORS: dict[str, Traits] = {
     "ARG_MIN": Traits(_INT8),
     "AVERAGE_POOL_2D": _POOL,
     "L2_NORMALIZATION": Traits(_INT8, fixed_scale={DType.INT8: _UNIT}, table="L2Norm"),
+    "L2_POOL_2D": Traits(table="Pool2D"),
     "LOG_SOFTMAX": Traits(_INT8, fixed_scale={DType.INT8: Affine.of(16 / 256, 127)}),
     "MAX_POOL_2D": _POOL,
     "SOFTMAX": Traits(_INTEGERS, fixed_scale=_fixed_scale(_PROBABILITY)),

@@ -67,14 +67,15 @@ def write(graph: Graph, names: Sequence[str] = (), description: str = "") -> byt
 def _build_operator(schema: Any, operator: Operator, subgraphs: list[int]) -> Any:
     """Return the FlatBuffer object of `operator`, with its options filled in.
 
-    `subgraphs` are the indices in the file of the condition and the body of a WHILE.
+    `subgraphs` are the indices in the file of the graphs that a WHILE or an IF calls.
     """
     entry, table_name = schema.OperatorT(), traits(operator.name).table
     table_name = operator.name.replace("_", "") if table_name is None else table_name
     if table := _option_table_names(schema).get(f"{table_name.lower()}options"):
         entry.builtinOptionsType = getattr(schema.BuiltinOptions, table)
         entry.builtinOptions = getattr(schema, f"{table}T")()
-        calls = dict(zip(("cond_subgraph_index", "body_subgraph_index"), subgraphs, strict=False))
+        roles = ("then", "else") if operator.name == "IF" else ("cond", "body")
+        calls = {f"{role}_subgraph_index": n for role, n in zip(roles, subgraphs, strict=False)}
         for name, value in (operator.options | calls).items():
             setattr(entry.builtinOptions, re.sub("_(.)", lambda m: m[1].upper(), name), value)
     return entry

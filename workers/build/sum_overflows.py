@@ -1,4 +1,4 @@
-"""Sandbox jobs that find the layers of a model file whose 32-bit sums can overflow."""
+"""Sandbox jobs that find the layers of a model file whose 32-bit arithmetic can overflow."""
 
 from __future__ import annotations
 
@@ -50,7 +50,17 @@ def inspect_with_sums(
         notes.append(Code.SUMS_OVERFLOW(layers=layers))
     if _may_have_long_dynamic_sums(found) and (layers := name_layers(dynamic=True)):
         notes.append(Code.DYNAMIC_SUMS_OVERFLOW(layers=layers))
-    return replace(found, notes=tuple(notes))
+    return replace(found, notes=(*notes, *_warn_of_divisions(found)))
+
+
+def _warn_of_divisions(found: InspectedModel) -> list[str]:
+    if not any(use.name in ("DIV", "IF", "WHILE") for use in found.summary.operators):
+        return []
+    from tinymlaas.graph import from_tflite
+    from tinymlaas.graph.divisions import find_faulty_divisions
+
+    faulty = find_faulty_divisions(from_tflite.read(found.model))
+    return [Code.DIVISION_FAULT(layer=str(each)) for each in faulty[:1]]
 
 
 def _may_have_long_dynamic_sums(found: InspectedModel) -> bool:

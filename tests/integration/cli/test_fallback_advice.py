@@ -26,10 +26,12 @@ _WITHOUT_TVM = (
 
 
 def compile_without_tvm(cli: Cli, operator: str, dtype: str = "f4") -> tuple[list[str], str]:
-    """Compile a model of one operator with two inputs; return the notes and the summary."""
+    """Compile a model of ADD_N or of a pool; return the notes and the summary."""
     affine = Affine.of(0.1) if dtype == "i1" else None
-    graph = Graph([Tensor((1, 8), np.dtype(dtype), affine=affine) for _ in range(2)])
-    graph.outputs = [graph.add(operator, *graph.inputs)]
+    count = 2 if operator == "ADD_N" else 1
+    graph = Graph([Tensor((1, 2, 2, 2), np.dtype(dtype), affine=affine) for _ in range(count)])
+    window = dict.fromkeys(("filter_height", "filter_width", "stride_h", "stride_w"), 1)
+    graph.outputs = [graph.add(operator, *graph.inputs, **(window if count == 1 else {}))]
     graph.outputs[0].affine = affine
     (cli.home / "net.tflite").write_bytes(to_tflite.write(graph))
     command = [sys.executable, "-c", _WITHOUT_TVM, "compile", "net.tflite", *BOARD]
@@ -53,9 +55,9 @@ def assert_wrapper_is_refused_with_advice(cli: Cli) -> None:
 def test_wrapper_names_the_cause_and_the_extra_that_gives_a_module(cli: Cli):
     needs("tvm", "tvm")
     needs("tflite_micro", "tflm")
-    (cause, advice, *_), summary = compile_without_tvm(cli, "ADD_N")
+    (cause, advice, *_), summary = compile_without_tvm(cli, "L2_POOL_2D")
     assert "not run on its core" in summary
-    assert cause.endswith("our compiler gave no module: operator 0 (ADD_N): not supported")
+    assert cause.endswith("our compiler gave no module: operator 0 (L2_POOL_2D): not supported")
     assert advice.split()[-1] == install_command("tvm").split()[-1]
     assert re.search("checked +verified", cli("compile", "net.tflite", *BOARD).out)
 

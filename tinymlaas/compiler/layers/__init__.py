@@ -187,7 +187,7 @@ class ElementwiseLayer(Layer):
 
     `strides` are the inputs' element strides over the output's `shape`, 0 where broadcast.
     ``add`` and ``sub`` scale both inputs by 2^`left_shift` and their own multiplier, then the
-    result by the third, as ``squared_difference`` does its square; ``mul`` has one multiplier;
+    result by the third, as ``squared_difference`` does its square; ``mul`` and ``div`` have one;
     ``prelu`` one for positive inputs and one for the others; ``minimum`` and ``maximum`` compare as
     they are. `dtypes` are the inputs', int8 or int16; the output is of the first.
     """

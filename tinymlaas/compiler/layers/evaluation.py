@@ -10,6 +10,7 @@ from numpy.typing import NDArray
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.arithmetic import requantize, round_half_away
+from tinymlaas.compiler.layers.fixed_point import divide
 from tinymlaas.compiler.layers.float32 import ActivationF32Layer
 from tinymlaas.compiler.layers.functions import apply_activation
 from tinymlaas.compiler.layers.indexing import UnquantisedLayer
@@ -86,6 +87,8 @@ def evaluate_pair(
             return np.where(a > b, a, b)
         case "mul":
             value = requantize(a * b, *factors[0])
+        case "div":
+            value = np.vectorize(divide, otypes=[np.int64])(a, b, *factors[0])
         case "prelu":
             value = np.where(a >= 0, requantize(a, *factors[0]), requantize(a * b, *factors[1]))
         case _:

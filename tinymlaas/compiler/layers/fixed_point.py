@@ -13,6 +13,7 @@ _EXP_CENTRE = 1895147668  # exp(-1/8)
 _THIRD, _HALF_ROOT_2 = 715827883, 1518500250
 _POWERS = (1672461947, 1302514674, 790015084, 290630308, 39332535, 720401, 242)  # exp(-2^k), k ≥ -2
 _FIRST = -2
+_INVERSE_OF_ZERO = -1515870788
 _48_OVER_17, _MINUS_32_OVER_17 = 1515870810, -1010580540  # Q2.29
 
 
@@ -50,6 +51,21 @@ def _newton_reciprocal(value: int) -> int:
         error = (1 << 29) - doubling_high_mul(half, x)
         x += saturate32(doubling_high_mul(x, error) << 2)
     return x
+
+
+def divide(value: int, divisor: int, multiplier: int, shift: int) -> int:
+    """Return the rescaled quotient of TFLite's DIV; ``nn_divide.h`` explains the odd cases."""
+    dividend = -value if divisor < 0 else value
+    exponent = abs(divisor).bit_length() - 1
+    inverse = _INVERSE_OF_ZERO
+    if divisor:
+        inverse = saturate32(_newton_reciprocal((abs(divisor) << 31 - exponent) & _ONE) << 1)
+    headroom = 31 - max(dividend, ~dividend).bit_length()
+    scaled = doubling_high_mul(doubling_high_mul(dividend << headroom, inverse), multiplier)
+    right = exponent + headroom - shift
+    if right > 31:
+        return (scaled >> right % 32) + (scaled >= 0)
+    return rounding_shift_right(scaled, right)
 
 
 def logistic(value: int, integer_bits: int) -> int:

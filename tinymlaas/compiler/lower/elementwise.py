@@ -1,4 +1,4 @@
-"""Operators on two tensors: ADD, SUB, MUL, MINIMUM, MAXIMUM, PRELU and SQUARED_DIFFERENCE.
+"""Operators on two tensors: ADD, SUB, MUL, DIV, MINIMUM, MAXIMUM, PRELU and SQUARED_DIFFERENCE.
 
 With broadcasting, of int8 or int16; TFLite computes both alike.
 """
@@ -17,8 +17,10 @@ from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_affine
 from tinymlaas.compiler.strides import Shape, broadcast_strides
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Affine
+from tinymlaas.graph.divisions import division_factor
 
 _LEFT_SHIFTS = {"add": (20, 15), "sub": (20, 15), "squared_difference": (7, 0)}  # int8, int16
+_MAX_DIVISION_SHIFT = 21  # beyond it, TFLite would shift by a negative number of bits
 
 
 def operand_strides(context: Context) -> tuple[Shape, Shape]:
@@ -56,6 +58,28 @@ def binary(context: Context) -> None:
     layer: Layer = ElementwiseLayer(kind, shape, strides, *arithmetic, dtypes)
     if kind == "add" and not context.wide and context.input().shape == other.shape:
         layer = AddLayer(prod(shape), *arithmetic)
+    context.add(layer, context.operator.inputs)
+
+
+def divide(context: Context) -> None:
+    """Lower DIV of int8."""
+    strides = operand_strides(context)
+    first, second = (require_affine(x, DType.INT8) for x in context.operator.inputs)
+    target = require_affine(context.output(), DType.INT8)
+    factor = division_factor(first, second, target)
+    multiplier, shift = quantize_multiplier(factor, most=_MAX_DIVISION_SHIFT)
+    low, high = context.int_bounds()
+    layer = ElementwiseLayer(
+        "div",
+        context.output().shape,
+        strides,
+        input_zero_points=(first.zero_point, second.zero_point),
+        output_zero_point=target.zero_point,
+        multipliers=(multiplier,),
+        shifts=(shift,),
+        activation_min=low,
+        activation_max=high,
+    )
     context.add(layer, context.operator.inputs)
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from tinymlaas.compiler.layers import LutLayer, lookup_tables
+from tinymlaas.compiler.layers import LutLayer, ReluS16Layer, lookup_tables
+from tinymlaas.compiler.layers.arithmetic import quantize_multiplier
 from tinymlaas.compiler.layers.float32 import UNBOUNDED, ActivationF32Layer
 from tinymlaas.compiler.layers.functions import apply_activation
 from tinymlaas.compiler.lower.activations import checked_element_count
@@ -43,6 +44,21 @@ def lower_int8_function(context: Context) -> None:
             results = np.where(reals < 0, powers - 1, reals)
         table = lookup_tables.quantise_to_table(results, target)
     context.add(LutLayer(layer.size, table))
+
+
+def lower_int16_abs(context: Context) -> None:
+    """Lower ABS of int16 as a ReLU whose factor for negative inputs is negative."""
+    source, target = context.input_output_quantisation()
+    multiplier, shift = quantize_multiplier(float(source.scale / target.scale), most=15)
+    layer = ReluS16Layer(
+        checked_element_count(context),
+        positive=(multiplier, shift),
+        negative=(-multiplier, shift),
+        falling=False,
+        low=0,
+        high=np.iinfo(np.int16).max,
+    )
+    context.add(layer)
 
 
 def _float_activation_layer(context: Context) -> ActivationF32Layer:

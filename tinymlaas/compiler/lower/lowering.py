@@ -19,6 +19,7 @@ from tinymlaas.compiler.lower.tensor_checks import MALFORMED, CannotLower
 from tinymlaas.compiler.lower.variables import Variables
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import ABSENT, Graph, Origin
+from tinymlaas.graph.composites import NotExpandable, expand_composite, is_composite
 from tinymlaas.graph.operators import traits
 from tinymlaas.graph.spectra import replace_complex_operators
 
@@ -100,15 +101,27 @@ def _lower_operator(context: Context, more: Mapping[str, Lowering]) -> str | Non
         lowering = _lowerings_for_dtype(context).get(name, lowering)
         if name in ("LOOP", "WHILE"):
             lowering = partial(loops.loop, lower=lower)
+        if is_composite(context.operator) and name not in more:
+            lowering = partial(_lower_composite, more=more)
         if lowering is None:
             return "not supported"
         context.reject_empty_tensors()
         lowering(context)
-    except (CannotLower, UnusableScale) as refusal:
+    except (CannotLower, NotExpandable, UnusableScale) as refusal:
         return str(refusal)
     except MALFORMED as error:
         return f"malformed ({type(error).__name__}: {error})"
     return None
+
+
+def _lower_composite(context: Context, more: Mapping[str, Lowering]) -> None:
+    steps: list[Step] = []
+    for operator in expand_composite(context.operator):
+        part = replace(context, operator=operator, steps=[])
+        if reason := _lower_operator(part, more):
+            raise CannotLower(f"its {operator.name}: {reason}")
+        steps += _fold_constant_steps(part)
+    context.steps += steps
 
 
 def _add_prebuilt_layer(context: Context) -> None:

@@ -87,7 +87,7 @@ def zeros_like(context: Context) -> None:
 def lower_space_depth_operator(context: Context) -> None:
     """Lower SPACE_TO_DEPTH and DEPTH_TO_SPACE, which both swap two of six axes."""
     context.check_arity(1)
-    require_type(context.input(), *INTEGERS)
+    require_type(context.input(), DType.FLOAT32, *INTEGERS)
     (batch, height, width, depth), block = as_nhwc(context.input()), context.options.block_size
     if block < 1:
         raise CannotLower(f"blocks of {block} are invalid")

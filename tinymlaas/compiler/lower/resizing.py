@@ -10,7 +10,12 @@ from numpy.typing import NDArray
 from tinymlaas.compiler.layers import BilinearLayer, ResizeNearestLayer, Shape4
 from tinymlaas.compiler.layers.arithmetic import round_half_away
 from tinymlaas.compiler.lower.context import Context, Options
-from tinymlaas.compiler.lower.tensor_checks import CannotLower, as_nhwc, require_affine
+from tinymlaas.compiler.lower.tensor_checks import (
+    CannotLower,
+    as_nhwc,
+    require_affine,
+    require_type,
+)
 from tinymlaas.contract.tensors import DType
 
 _FRACTION = 1 << 10
@@ -23,16 +28,18 @@ def _shapes(context: Context, places: type[np.integer[Any]], dtype: DType) -> tu
     most = int(np.iinfo(places).max)  # of the tables
     if max(*source[1:3], *target[1:3]) > most:
         raise CannotLower(f"{source} and {target} have more than {most:,} rows or columns")
-    require_affine(context.input(), dtype)
-    require_affine(context.output(), dtype)
+    require = require_type if dtype is DType.FLOAT32 else require_affine
+    require(context.input(), dtype)
+    require(context.output(), dtype)
     return source, target
 
 
 def nearest(context: Context) -> None:
     """Lower RESIZE_NEAREST_NEIGHBOR."""
-    source, target = _shapes(context, np.uint16, context.dtype)
+    dtype = DType.FLOAT32 if context.output().element_type is DType.FLOAT32 else context.dtype
+    source, target = _shapes(context, np.uint16, dtype)
     places = (nearest_indices(source[axis], target[axis], context.options) for axis in (1, 2))
-    in_bytes = (*source[:3], source[3] * context.dtype.itemsize)
+    in_bytes = (*source[:3], source[3] * dtype.itemsize)
     context.add(ResizeNearestLayer(in_bytes, *(each.astype(np.uint16) for each in places)))
 
 

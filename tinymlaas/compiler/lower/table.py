@@ -77,6 +77,8 @@ _COMMON: dict[str, Lowering] = {
 _FURTHER: dict[str, Lowering] = {
     "BROADCAST_TO": rearranging.broadcast_to,
     "CAST": plain.cast,
+    "DIV": elementwise.divide,
+    "SQRT": functions.lower_int8_function,
     "FILL": rearranging.fill,
     "GATHER": indexing.gather,
     "GATHER_ND": indexing.gather_nd,
@@ -100,6 +102,7 @@ _FURTHER: dict[str, Lowering] = {
 LOWERINGS = _COMMON | _FURTHER
 BY_TYPE: dict[DType, Mapping[str, Lowering]] = {
     DType.FLOAT32: float32.LOWERINGS,
+    DType.INT16: {"ABS": functions.lower_int16_abs},
     **{dtype: dict.fromkeys(plain.ARITHMETIC, plain.arithmetic) for dtype in plain.WHOLE},
 }
 """What takes the place of `LOWERINGS` where an operator computes this type from this type."""
@@ -115,12 +118,14 @@ FURTHER: dict[DType, tuple[str, ...]] = {
         *_OF_NUMBERS,
         *_OF_DECISIONS,
         *_SPECTRA,
+        *_BLOCKS,
         "GATHER",
         "POW",
+        "RESIZE_NEAREST_NEIGHBOR",
         "ZEROS_LIKE",
         DETECTION,
     ),
-    DType.INT8: (*_OF_SIGNED, *plain.COMPARISONS, "L2_NORMALIZATION", "LOG_SOFTMAX"),
+    DType.INT8: (*_OF_SIGNED, *plain.COMPARISONS, "DIV", "L2_NORMALIZATION", "LOG_SOFTMAX", "SQRT"),
     DType.UINT8: (*_OF_INTEGERS, DETECTION, *unsigned.OPERATORS),
     DType.INT16: _OF_SIGNED,
     **dict.fromkeys(plain.WHOLE, (*_OF_SIGNED, *plain.COMPARISONS, *plain.ARITHMETIC)),
@@ -137,7 +142,7 @@ FURTHER: dict[DType, tuple[str, ...]] = {
 """The operators that have C kernels only, by the type of their first input that is no constant."""
 MOVES = tuple(sorted(name for name in _COMMON if traits(name).moves))
 _CONVERSIONS = ("DEQUANTIZE", "QUANTIZE")
-# Operators without int16: but for ABS, TFLM has no kernel for them either.
+# Operators without int16: but for ABS and RSQRT, TFLM has no kernel for them either.
 _INT8_ONLY = ("HARD_SWISH", "RESIZE_BILINEAR", "SVDF", *functions.OF_INT8)
 _VARIABLES = ("ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE")
 

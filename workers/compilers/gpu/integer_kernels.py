@@ -11,6 +11,7 @@ from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers.arithmetic import doubling_high_mul
 from tinymlaas.compiler.layers.fixed_point import exp_negative
 from tinymlaas.compiler.layers.scales import RANGES
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.gpu.kernel import Expr, Kernel, Tensor, clamp, offset, select
 from tinymlaas.workers.compilers.gpu.windows import emit_convolution_loops, emit_pool, emit_sum
 
@@ -97,6 +98,8 @@ def elementwise(
     if kind in ("minimum", "maximum"):
         y[item] = tirx.min(a, b) if kind == "minimum" else tirx.max(a, b)
         return
+    if kind == "div":  # the list of operators does not cover the body of a loop
+        raise UnsupportedModel("DIV of int8 is not supported on a GPU")
     if kind == "mul":
         value = _rescale(k, a * b, *factors[0])
     elif kind == "prelu":

@@ -24,10 +24,13 @@ from tests.unit.compiler.operators.options import (
 from tests.unit.compiler.operators.random_cases import draw, values
 from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, Op, T
+from tests.unit.project.project import ROOT
 from tinymlaas.compiler.lower.table import BEYOND_TFLM, MOVES, OPERATORS
+from tinymlaas.compiler.supported import tflite_operators
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.summary import summarise
+from tinymlaas.models.tflite import tflm_operators
 
 _RANDOM = (
     test_int16,
@@ -100,3 +103,11 @@ def test_data_movement_operators_match_litert(dtype: DType, tmp_path: Path) -> N
         moved.add(name)
     assert moved | lacking == set(MOVES)
     assert {"CONCATENATION", "RESHAPE", "SLICE", "TRANSPOSE"} <= moved
+
+
+def test_the_manual_lists_every_operator_that_only_tflm_runs() -> None:
+    page = (ROOT / "docs/reference/compilers.md").read_text(encoding="utf-8")
+    table = page.partition("### What only TFLM runs")[2].split("\n\n")[2]
+    for dtype, names in tflm_operators.OPERATORS.items():
+        ours = tflite_operators(dtype)
+        assert [name for name in {*names} - ours if f"`{name}`" not in table] == [], dtype

@@ -75,7 +75,7 @@ def relu_from_table(layer: layers.LutLayer, site: CallSite) -> Call:
 
 def relu_s16(layer: layers.ReluS16Layer, site: CallSite) -> Call:
     """Generate the CMSIS-NN call for an int16 ReLU whose output has the input's scale."""
-    if (layer.positive, layer.low, layer.high) != (_ONE, 0, 32767):
+    if (layer.positive, layer.low, layer.high) != (_ONE, 0, 32767) or layer.negative[0] < 0:
         raise NoKernel
     return _relu_call(site.require("arm_relu_q15"), OUT_S16, layer.size, 2 * layer.size)
 
