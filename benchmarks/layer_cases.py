@@ -406,7 +406,7 @@ _ONLY = {"SVDF": ("int8",), "UNIDIRECTIONAL_SEQUENCE_LSTM": ("int8",), "DEQUANTI
 _ONLY |= dict.fromkeys((*_UNUSUAL, "CONV_2D to 1280", "FULLY_CONNECTED of 4096"), ("int8",))
 _ONLY |= {"DIV": ("int8", "float32"), "POW": ("float32",)}
 # In int16 these use the float kernel.
-_ONLY |= dict.fromkeys(("EXP", "GELU", "LOG", "RSQRT", "SQRT"), ("int8", "float32"))
+_ONLY |= dict.fromkeys(("GELU", "RSQRT", "SQRT"), ("int8", "float32"))
 
 
 def dtypes_of(name: str) -> tuple[str, ...]:

@@ -19,7 +19,8 @@ from tinymlaas.models.model_limits import DEFAULT_LIMITS
 
 _Rewrite = Callable[[Graph, Operator], list[Tensor]]
 _MIN_NORM = 1e-6  # as in TFLite's kernel of L2_NORMALIZATION
-_INT16_FUNCTIONS = ("EXP", "GELU", "LOG", "RSQRT", "SQRT")
+# Not EXP and LOG: TFLM lacks them, and LiteRT's tables are too coarse to verify a module.
+_INT16_FUNCTIONS = ("GELU", "RSQRT", "SQRT")
 
 
 class NotExpandable(Exception):

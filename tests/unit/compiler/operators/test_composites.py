@@ -115,15 +115,12 @@ def test_int16_function_matches_tflm_on_every_value(name, scale, steps, build):
     np.testing.assert_allclose(build(data).run([x]), Oracle(data).run([x], 1), atol=steps)
 
 
-@pytest.mark.parametrize(("name", "dtype"), [("SQRT", "int8"), ("SQRT", "int16"), ("EXP", "int16")])
-def test_function_that_tflm_lacks_gives_the_nearest_step(name, dtype, build):
-    """NumPy is the reference, since LiteRT interpolates a table for EXP of int16."""
+@pytest.mark.parametrize("dtype", ["int8", "int16"])
+def test_square_root_is_within_a_step_of_litert(dtype, build):
     x = np.arange(np.iinfo(dtype).max, dtype=dtype)
-    data = one_operator(
-        name, [tensor(x.shape, dtype, 1 / x.size)], tensor(x.shape, dtype, 3 / x.size)
-    )
-    steps = getattr(np, name.lower())(x / x.size) * x.size / 3
-    np.testing.assert_allclose(build(data).run([x])[0], steps, atol=0.51)
+    result = tensor(x.shape, dtype, 3 / x.size)
+    data = one_operator("SQRT", [tensor(x.shape, dtype, 1 / x.size)], result)
+    np.testing.assert_allclose(build(data).run([x]), TfliteReference(data).run([x]), atol=1)
 
 
 def test_float_operators_match_tflm_without_tvm(build):
