@@ -105,7 +105,14 @@ def make_schedule(seed: int, kinds: Collection[Kind] = tuple(Kind)) -> Schedule:
     processes = tuple(f"{role}-{n}" for role, count in counts.items() for n in range(count))
     jobs = _make_jobs(rng)
     chosen = rng.sample(sorted(kinds), min(len(kinds), rng.randint(1, 5)))
-    faults = [_make_fault(rng, rng.choice(chosen), processes) for _ in range(rng.randint(3, 8))]
+    # A storm stops many links one by one, and releases them in another order.
+    is_storm = rng.random() < 0.3
+    faults = []
+    for _ in range(rng.randint(10, 24) if is_storm else rng.randint(3, 8)):
+        job = rng.choice(jobs)  # a fault finds most while there is work
+        at = round(min(max(job.at + rng.uniform(-2, job.seconds + 2), 0), START_SECONDS), 2)
+        seconds = _draw_seconds(rng, 1, 40) if is_storm else _draw_seconds(rng, 4, 300)
+        faults.append(_make_fault(rng, rng.choice(chosen), processes, at, seconds))
     healthy: set[str] = set()
     if rng.random() < 0.5:
         healthy = {f"{role}-{rng.randrange(count)}" for role, count in counts.items()}
@@ -125,6 +132,7 @@ def _make_jobs(rng: random.Random) -> tuple[Job, ...]:
     jobs: list[Job] = []
     spread = rng.choice((5.0, START_SECONDS, START_SECONDS))
     longest = rng.choice((3.0, 20.0, 90.0))
+    cancelled_share = rng.choice((0.0, 0.15, 0.15, 1.0))
     for number in range(rng.randint(10, 14)):
         job = Job(
             at=round(rng.uniform(0, spread), 2),
@@ -139,7 +147,7 @@ def _make_jobs(rng: random.Random) -> tuple[Job, ...]:
             job = replace(job, model=twin.model, seconds=twin.seconds)
         elif rng.random() < 0.15:
             job = replace(job, fails_once=True)
-        if rng.random() < 0.15:
+        if rng.random() < cancelled_share:
             job = replace(job, cancel_at=round(job.at + _draw_seconds(rng, 0.1, 40), 2))
         if job.fails_once or rng.random() < 0.15:
             job = replace(job, resend_at=round(job.at + _draw_seconds(rng, 1, 60), 2))
@@ -147,19 +155,21 @@ def _make_jobs(rng: random.Random) -> tuple[Job, ...]:
     return tuple(sorted(jobs, key=lambda job: job.at))
 
 
-def _make_fault(rng: random.Random, kind: Kind, processes: tuple[str, ...]) -> Fault:
+def _make_fault(
+    rng: random.Random, kind: Kind, processes: tuple[str, ...], at: float, seconds: float
+) -> Fault:
     fault = Fault(
-        at=round(rng.uniform(0, START_SECONDS), 2),
-        seconds=_draw_seconds(rng, 2, 300),
+        at=at,
+        seconds=seconds,
         kind=kind,
-        target=rng.choice((*processes, "scheduler-0", EVERYBODY)),
+        target=rng.choice((*processes, "scheduler-0", EVERYBODY, EVERYBODY)),
     )
     if kind in (Kind.KILL, Kind.FREEZE, Kind.UPGRADE):
         return fault
     if kind in (Kind.PARTITION, Kind.NODE_DOWN):
         return replace(fault, target=rng.choice(NODES))
     if kind is Kind.SLEEP:
-        return replace(fault, target=rng.choice(POOLS))
+        return replace(fault, target=rng.choice((*POOLS, EVERYBODY)))
     if kind is Kind.ALARM:
         return replace(fault, target=EVERYBODY)
     connections = SCHEDULER_LINKS if role_of(fault.target) == "scheduler" else WORKER_LINKS
