@@ -1,10 +1,11 @@
-"""Generates files of ``deploy/k8s/``; ``--check`` only reports outdated ones.
+"""Generates files of ``deploy/k8s/`` and ``deploy/helm/``; ``--check`` reports outdated ones.
 
 The component prometheus-operator contains the rules of ``deploy/prometheus/rules/``, because
 kustomize cannot copy a file into an object's field. The component rabbitmq-operator contains the
 roles of ``deploy/roles.json``, and that of KEDA, as objects of RabbitMQ's operator. Two
 more contain the seccomp profile of ``deploy/node/``, and the list of Secrets. The component keda
 has an autoscaler for each pool. The wheel gets a copy of that seccomp profile, for containers.
+Two pools and a device server are filled in from templates. The chart gets all of this as data.
 """
 
 from __future__ import annotations
@@ -12,22 +13,24 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import yaml
 
-from deploy import rabbitmq
+from deploy import chart_data, rabbitmq
+from deploy.placeholders import DEVICES_TEMPLATE, IMAGE, POOL, POOL_TEMPLATE, TENANT
+from deploy.pool_objects import external_secret, scaled_object
 from deploy.secrets import OPERATOR, POOLS, SCALER, keys_made
-from tinymlaas.broker.topology import Names
-from tinymlaas.contract.job.pool_messages import PREPARE_POOL
-from tinymlaas.farm.roles import tenant_role, worker_role
+from tinymlaas.farm.roles import tenant_role
 from tinymlaas.sandbox.namespace_rights import CONTAINER_PROFILE
 
 _HERE = Path(__file__).parent
 _COMPONENTS = _HERE / "k8s" / "components"
 _SECCOMP_PROFILE = "deploy/node/seccomp/tinymlaas-worker.json"
+_TEMPLATE_POOLS = ("tflm", "cmsis-nn")  # the others have sizes of their own
 _HEAD = "# Written by `python -m deploy.generate` from {source}.\n"
 
 
@@ -48,7 +51,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def files() -> dict[Path, Callable[[], str]]:
-    """Return the function that generates each file."""
+    """Return the function that generates each file. Later files are made from earlier ones."""
     return {
         _COMPONENTS / "prometheus-operator" / "rules.yaml": rules,
         _COMPONENTS / "rabbitmq-operator" / "users.yaml": users,
@@ -56,6 +59,11 @@ def files() -> dict[Path, Callable[[], str]]:
         _COMPONENTS / "external-secrets" / "secrets.yaml": external_secrets,
         _COMPONENTS / "keda" / "scaled.yaml": scaled,
         _HERE.parent / "tinymlaas" / "sandbox" / CONTAINER_PROFILE.name: _read_seccomp_profile,
+        **_pool_files(),
+        DEVICES_TEMPLATE.with_name("devices.yaml"): partial(
+            _fill, DEVICES_TEMPLATE, {TENANT: "acme"}
+        ),
+        **chart_data.files(),
     }
 
 
@@ -112,16 +120,7 @@ def seccomp_profile() -> str:
 def external_secrets() -> str:
     """Return an ExternalSecret for each Secret of the farm itself."""
     made = [
-        {
-            "apiVersion": "external-secrets.io/v1",
-            "kind": "ExternalSecret",
-            "metadata": {"name": name, **rabbitmq.labelled(keys)},
-            "spec": {
-                "refreshInterval": "1h",
-                "secretStoreRef": {"kind": "SecretStore", "name": "tinymlaas"},
-                "dataFrom": [{"extract": {"key": f"tinymlaas/{name}"}}],
-            },
-        }
+        external_secret(name, keys)
         for (kind, name), keys in keys_made().items()
         if kind == "Secret"
     ]
@@ -130,49 +129,24 @@ def external_secrets() -> str:
 
 def scaled() -> str:
     """Return KEDA's ScaledObject for each pool."""
-    return _written([*map(_scaled, POOLS)], "deploy/generate.py")
+    return _written([*map(scaled_object, POOLS)], "deploy/generate.py")
 
 
-def _scaled(pool: str) -> dict[str, Any]:
-    # A pool's queue never has more tasks than the pool has workers. It keeps a fifth of them
-    # spare, and the busy ones alive while no scheduler answers.
-    queue = {
-        "protocol": "http",
-        "mode": "QueueLength",
-        "value": "0.8",
-        "queueName": Names().pool_queue(pool),
-        "excludeUnacknowledged": "false",
-    }
-    # All other tasks wait in the scheduler. A new pod takes as long as several tasks.
-    backlog = {
-        "url": "http://scheduler.tinymlaas.svc:9100/backlog",
-        "valueLocation": f"pools.{pool}",
-        "targetValue": "4",
-    }
-    # The autoscaler chooses blindly whom it ends; a busy worker then drains.
-    down = {
-        "stabilizationWindowSeconds": 300,
-        "policies": [{"type": "Percent", "value": 50, "periodSeconds": 60}],
-    }
-    return {
-        "apiVersion": "keda.sh/v1alpha1",
-        "kind": "ScaledObject",
-        "metadata": {"name": worker_role(pool)},
-        "spec": {
-            "scaleTargetRef": {"name": worker_role(pool)},
-            "pollingInterval": 10,
-            "cooldownPeriod": 600,
-            # Jobs are planned for a compiler only once one of its workers has described it.
-            **({} if pool == PREPARE_POOL else {"initialCooldownPeriod": 1800}),
-            "minReplicaCount": 0,
-            "maxReplicaCount": 20,
-            "advanced": {"horizontalPodAutoscalerConfig": {"behavior": {"scaleDown": down}}},
-            "triggers": [
-                {"type": "rabbitmq", "authenticationRef": {"name": "rabbitmq"}, "metadata": queue},
-                {"type": "metrics-api", "metadata": backlog},
-            ],
-        },
-    }
+def _pool_files() -> dict[Path, Callable[[], str]]:
+    found: dict[Path, Callable[[], str]] = {}
+    for pool in _TEMPLATE_POOLS:
+        values = {POOL: pool, IMAGE: f"tinymlaas/worker-{pool}"}
+        for template in sorted(POOL_TEMPLATE.glob("*.yaml")):
+            found[POOL_TEMPLATE.parent / pool / template.name] = partial(_fill, template, values)
+    return found
+
+
+def _fill(template: Path, values: Mapping[str, str]) -> str:
+    """Return the text of `template` with `values` for its placeholders."""
+    text = template.read_text(encoding="utf-8")
+    for placeholder, value in values.items():
+        text = text.replace(placeholder, value)
+    return _HEAD.format(source=template.relative_to(_HERE.parent).as_posix()) + text
 
 
 def _written(made: list[dict[str, Any]], source: str) -> str:
@@ -183,6 +157,7 @@ def _differs(path: Path, made: str, *, write: bool) -> bool:
     if path.exists() and path.read_text(encoding="utf-8") == made:
         return False
     if write:
+        path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(made, encoding="utf-8")
     return True
 

@@ -102,6 +102,8 @@ jobs:
           python -m deploy.chart --metadata out/images.json --image "rabbitmq=$RABBITMQ_IMAGE" --image "seaweedfs=$SEAWEEDFS_IMAGE"
           helm lint --strict out/chart
           helm package out/chart --destination out
+          CHART=out/chart scripts/render-chart.sh
+          tar -czf "out/tinymlaas-$RELEASE-examples.tar.gz" -C out rendered
           grep -F "$REGISTRY/" out/chart/images.txt >out/images.txt
           echo "$REGISTRY/private-farm@$(jq --raw-output '."private-farm"."containerimage.digest"' out/images.json)" >>out/images.txt
 

@@ -117,7 +117,7 @@ def _generated() -> Iterator[Finding]:
     for path, made in generate.files().items():
         if not path.exists() or path.read_text(encoding="utf-8") != made():
             why = "is outdated; run python -m deploy.generate"
-            yield Finding("components", path.parent.name, path.name, why)
+            yield Finding("generated", path.parent.name, path.name, why)
 
 
 def _table(overlays: Sequence[Overlay], found: Sequence[Finding]) -> str:

@@ -120,7 +120,7 @@ nodes:
 
 # On all objects and pods.
 labels: {}
-# Everything else, as strategic merge patches. `kind` and `name` are regular expressions.
+# Everything else, as strategic merge patches: README.md. `kind` and `name` are regular expressions.
 #   - target: {kind: Service, name: rabbitmq-tls}
 #     patch: {metadata: {annotations: {example.com/internal: "true"}}}
 patches: []

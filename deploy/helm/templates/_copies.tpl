@@ -14,21 +14,22 @@
     {{- else if not (has $pool $pools) }}
       {{- $pools = append $pools $pool }}
       {{- $image := eq $pool "gpu" | ternary "tvm" $pool | print "tinymlaas/worker-" }}
-      {{- if not (or $own.image (hasKey $.farm.images $image)) }}
+      {{- if not (or $own.image (hasKey $.images $image)) }}
         {{- fail (printf "pools: no image is known for %s; check its spelling, or set pools.%s.image" $pool $pool) }}
       {{- end }}
-      {{- /* A copy of tflm, whose name is nowhere else in its objects. RabbitMQ's users come with the Secrets. */}}
-      {{- range $.objects }}
-        {{- if and (has .metadata.name (list "worker-tflm" "signing-key-tflm")) (not (hasPrefix "rabbitmq.com/" .apiVersion)) }}
-          {{- $copy := toJson . | replace "tflm" $pool | replace (printf `"image":"tinymlaas/worker-%s"` $pool) (printf `"image":%q` $image) }}
-          {{- $objects = append $objects (mustFromJson $copy) }}
-        {{- end }}
+      {{- $template := $.Files.Get "generated/pool.yaml" | fromYaml }}
+      {{- $added := $template.objects }}
+      {{- range $component, $more := $template.byComponent }}
+        {{- if get $.Values.components $component }}{{ $added = concat $added $more }}{{ end }}
       {{- end }}
+      {{- $objects = toJson $added | replace "__POOL__" $pool | replace "__IMAGE__" $image | mustFromJson | concat $objects }}
     {{- end }}
   {{- end }}
   {{- range $tenant, $own := .Values.devices }}
     {{- if dig "enabled" true $own }}
-      {{- $objects = concat $objects (toJson $.farm.devices | replace "acme" $tenant | mustFromJson) }}
+      {{- /* Filled in as JSON, where a tenant called 7 or true stays a string. */}}
+      {{- $template := $.Files.Get "generated/devices.yaml" | fromYaml }}
+      {{- $objects = toJson $template.objects | replace "__TENANT__" $tenant | mustFromJson | concat $objects }}
     {{- end }}
   {{- end }}
   {{- dict "objects" $objects "pools" $pools | toJson }}

@@ -1,21 +1,33 @@
 {{- /* The objects of deploy/k8s/, with the patches of the chosen components and of the values. */ -}}
-{{- $farm := .Files.Get "farm.json" | required "this folder is only a part of the chart: run python -m deploy.chart" | mustFromJson }}
 {{- include "tinymlaas.validate" .Values }}
-{{- $objects := $farm.objects }}
+{{- $index := .Files.Get "generated/index.yaml" | fromYaml }}
+{{- $base := .Files.Get "generated/base.yaml" | fromYaml }}
+
+{{- /* 1. The base and the chosen components. */}}
+{{- $objects := $base.objects }}
 {{- $patches := list }}
-{{- range $farm.components }}
-  {{- if get $.Values.components .name }}
-    {{- $objects = concat $objects .objects }}
-    {{- $patches = concat $patches .patches }}
+{{- range $name := $index.components }}
+  {{- if get $.Values.components $name }}
+    {{- $component := printf "generated/components/%s.yaml" $name | $.Files.Get | fromYaml }}
+    {{- $objects = concat $objects $component.objects }}
+    {{- $patches = concat $patches $component.patches }}
   {{- end }}
 {{- end }}
 {{- if get .Values.components "external-rabbitmq" }}
-  {{- range $objects }}{{ if eq .metadata.name "rabbitmq-from-keda" }}{{ $objects = without $objects . }}{{ end }}{{ end }}
+  {{- range $objects }}
+    {{- if has (print .kind "/" .metadata.name) (list "NetworkPolicy/rabbitmq-from-keda" "PodMonitor/rabbitmq") }}
+      {{- $objects = without $objects . }}
+    {{- end }}
+  {{- end }}
 {{- end }}
-{{- $copies := include "tinymlaas.copies" (dict "Values" .Values "farm" $farm "objects" $objects) | mustFromJson }}
+
+{{- /* 2. Pools and device servers. */}}
+{{- $copies := include "tinymlaas.copies" (dict "Values" .Values "Files" .Files "images" $index.images "objects" $objects) | mustFromJson }}
 {{- $objects = $copies.objects }}
+
+{{- /* 3. The patches of the components, then those that the values stand for. */}}
 {{- range $name, $_ := .Values.settings }}
-  {{- if contains (printf `"name":%q` $name) (toJson $farm.objects) }}
+  {{- if contains (printf `"name":%q` $name) (toJson $base.objects) }}
     {{- fail (printf "settings: each pod has its own %s; set it in env of scheduler, workers or pools" $name) }}
   {{- end }}
 {{- end }}
@@ -25,15 +37,23 @@
 {{- with $own.Error }}{{ fail . }}{{ end }}
 {{- $objects = concat $objects ($own.objects | default list) }}
 {{- range $objects }}
-  {{- if not (has .kind $farm.clusterKinds) }}{{ $_ := set .metadata "namespace" $.Release.Namespace }}{{ end }}
+  {{- if not (has .kind $index.clusterKinds) }}{{ $_ := set .metadata "namespace" $.Release.Namespace }}{{ end }}
 {{- end }}
-{{- range concat $patches $own.patches }}{{ $_ := include "tinymlaas.patch" (list $objects .) }}{{ end }}
-{{- range .Values.patches }}
-  {{- if not (include "tinymlaas.patch" (list $objects .)) }}{{ fail (printf "patches: no object matches %s" (toJson .target)) }}{{ end }}
+{{- range concat $patches $own.patches }}
+  {{- $_ := include "tinymlaas.patch" (dict "objects" $objects "target" .target "patch" .patch) }}
 {{- end }}
 
+{{- /* 4. The value `patches`. */}}
+{{- range .Values.patches }}
+  {{- if not (include "tinymlaas.patch" (dict "objects" $objects "target" .target "patch" .patch "asKustomize" true)) }}
+    {{- fail (printf "patches: no object matches %s" (toJson .target)) }}
+  {{- end }}
+  {{- $objects = compact $objects }}
+{{- end }}
+
+{{- /* 5. Images and checksums. */}}
 {{- $images := dict }}
-{{- range $name, $image := $farm.images }}
+{{- range $name, $image := $index.images }}
   {{- with $.Values.registry }}{{ $image = printf "%s/%s" (trimSuffix "/" .) (base $image) }}{{ end }}
   {{- $_ := set $images $name (get $.Values.images (base $name) | default $image) }}
 {{- end }}

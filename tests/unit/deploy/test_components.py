@@ -106,7 +106,7 @@ def test_secrets_table_lists_every_secret_with_its_keys():
 
 def test_the_chart_and_the_manual_have_every_component(tmp_path):
     assert chart.main(["--out", str(tmp_path)]) == 0
-    ours = {each["name"] for each in json.loads((tmp_path / "farm.json").read_text())["components"]}
+    ours = {each.stem for each in (tmp_path / "generated" / "components").iterdir()}
     there = {each.name for each in (render.K8S / "components").iterdir()}
     values = {"devices", "path-prefix"}
     assert there - ours == {"namespace", "gvisor", "no-s3-keys", *values}

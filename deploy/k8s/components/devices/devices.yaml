@@ -1,3 +1,4 @@
+# Written by `python -m deploy.generate` from deploy/k8s/components/devices/template.yaml.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -85,7 +85,7 @@ def images() -> Iterator[dict[str, Image]]:
 def with_added_pools(folder: Path) -> Path:
     """Return an overlay of what the chart makes of its example `dev` with `ADDED_POOLS`."""
     chart.write(folder / "chart", {})
-    values = ("-f", chart.SOURCE / "examples" / "dev.yaml")
+    values = ("-f", chart.CHART / "examples" / "dev.yaml")
     added = (f"--set=pools.{name}.enabled=true" for name in ADDED_POOLS)
     template = ("template", "farm", folder / "chart", "-n", "tinymlaas", "--skip-tests")
     (folder / "farm.yaml").write_text(programs.output("helm", *template, *values, *added))

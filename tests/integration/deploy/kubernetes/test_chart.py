@@ -1,23 +1,25 @@
 """Helm renders the same farm as kustomize, and each value does what values.yaml says."""
 
 import re
+import shutil
 import tomllib
+from functools import partial
 
 import pytest
 import yaml
 
-from deploy.chart import SOURCE, unhashed
+from deploy.chart_data import CHART, unhashed
 from deploy.check import images, render
 from deploy.check.__main__ import check
 from deploy.check.model import Overlay, selects, title
 from deploy.check.settings import environment_of
-from tests.integration.deploy.kubernetes.programs import output, run
+from tests.integration.deploy.kubernetes.programs import output, program, run
 from tests.unit.deploy.planting import SCHEDULER, WORKER, container, find, pod, variable
 
 pytestmark = pytest.mark.slow
 
 FOLDERS = {each.name: each for each in render.overlays()}
-VALUES = {path.stem: path.read_text() for path in sorted((SOURCE / "examples").iterdir())}
+VALUES = {path.stem: path.read_text() for path in sorted((CHART / "examples").iterdir())}
 VALUES["outside"] = VALUES["dev"] + (
     "components: {rabbitmq-tls: true, seaweedfs-tls: true, ipv6: true, openshift: true}"
 )
@@ -260,6 +262,21 @@ def test_a_setting_restarts_only_the_pods_that_read_it(chart):
     assert find(before, SCHEDULER)["spec"]["template"] != find(after, SCHEDULER)["spec"]["template"]
 
 
+def test_render_script_lists_objects_and_shows_a_change(tmp_path):
+    program("helm")
+    changed = shutil.copytree(CHART, tmp_path / "chart", ignore=shutil.ignore_patterns("examples"))
+    (changed / "examples").mkdir()
+    shutil.copy(CHART / "examples" / "dev.yaml", changed / "examples")
+    output("helm", "package", changed, "--destination", tmp_path)
+    (package,) = tmp_path.glob("*.tgz")
+    broker = changed / "generated" / "components" / "rabbitmq.yaml"
+    broker.write_text(broker.read_text().replace("10Gi", "11Gi"))
+    script = partial(output, "bash", "scripts/render-chart.sh", CHART=changed, OUT=tmp_path / "out")
+    assert "  StatefulSet/rabbitmq\n" in script()
+    differences = re.findall(r"^([-+]) +(.*)", script(package), re.MULTILINE)
+    assert differences == [("-", "storage: 10Gi"), ("+", "storage: 11Gi")]
+
+
 def test_volumes_have_their_size_and_class(chart):
     made = rendered(chart, "seaweedfs: {storage: 1Ti, storageClassName: fast}")
     (claim,) = find(made, "StatefulSet/seaweedfs")["spec"]["volumeClaimTemplates"]
@@ -292,6 +309,9 @@ def test_volumes_have_their_size_and_class(chart):
         ("pools: {native: {enabled: false}}", "every farm needs native"),
         ("storeGc: {olderThan: 30}", "olderThan"),
         ("patches: [{target: {name: nobody}, patch: {}}]", "no object matches"),
+        ("patches: [{target: {}, patch: {$patch: remove}}]", "merge, replace or delete"),
+        ("patches: [{target: {kind: Service}, patch: {spec: {ports: [80]}}}]", "must be a map"),
+        ("patches: [{target: {kind: Service}, patch: {spec: {ports: [{name: x}]}}}]", "field port"),
     ],
 )
 def test_chart_refuses_invalid_values(chart, values, message):

@@ -1,3 +1,4 @@
+# Written by `python -m deploy.generate` from deploy/k8s/base/pools/template/kustomization.yaml.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 nameSuffix: -tflm

@@ -1,3 +1,4 @@
+# Written by `python -m deploy.generate` from deploy/k8s/base/pools/template/pool.yaml.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

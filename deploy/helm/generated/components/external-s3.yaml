@@ -1,0 +1,32 @@
+# Written by `python -m deploy.generate` from deploy/k8s/components/external-s3.
+objects:
+- apiVersion: networking.k8s.io/v1
+  kind: NetworkPolicy
+  metadata:
+    name: to-s3
+  spec:
+    podSelector:
+      matchExpressions:
+      - key: app.kubernetes.io/component
+        operator: In
+        values:
+        - scheduler
+        - worker
+        - devices
+        - store-gc
+    policyTypes:
+    - Egress
+    egress:
+    - to:
+      - ipBlock:
+          cidr: 0.0.0.0/0
+          except:
+          - 10.0.0.0/8
+          - 100.64.0.0/10
+          - 169.254.0.0/16
+          - 172.16.0.0/12
+          - 192.168.0.0/16
+      ports:
+      - port: 443
+        protocol: TCP
+patches: []

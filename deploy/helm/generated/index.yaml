@@ -1,0 +1,51 @@
+# Written by `python -m deploy.generate` from deploy/chart_data.py.
+components:
+- priorities
+- rabbitmq
+- rabbitmq-operator
+- external-rabbitmq
+- seaweedfs
+- external-s3
+- node-seccomp
+- security-profiles-operator
+- apparmor
+- node-apparmor
+- http-api
+- outbound
+- outbound-proxy
+- service-accounts
+- store-gc
+- ingress
+- gateway
+- rabbitmq-tls
+- seaweedfs-tls
+- irsa
+- eks-pod-identity
+- workload-identity
+- external-secrets
+- company-ca
+- keda
+- prometheus-operator
+- otlp
+- arm64
+- ipv6
+- openshift
+images:
+  tinymlaas/scheduler: tinymlaas/scheduler:dev
+  tinymlaas/worker-tvm: tinymlaas/worker-tvm:dev
+  tinymlaas/worker-tflm: tinymlaas/worker-tflm:dev
+  tinymlaas/worker-cmsis-nn: tinymlaas/worker-cmsis-nn:dev
+  tinymlaas/worker-prepare: tinymlaas/worker-prepare:dev
+  tinymlaas/worker-ethos-u: tinymlaas/worker-ethos-u:dev
+  tinymlaas/worker-iree: tinymlaas/worker-iree:dev
+  tinymlaas/worker-emx: tinymlaas/worker-emx:dev
+  tinymlaas/worker-fpga: tinymlaas/worker-fpga:dev
+  tinymlaas/devices: tinymlaas/devices:dev
+  rabbitmq: rabbitmq:3.13-management
+  seaweedfs: chrislusf/seaweedfs:4.48
+clusterKinds:
+- Namespace
+- PriorityClass
+- RuntimeClass
+- SeccompProfile
+- SecurityContextConstraints

@@ -1,0 +1,32 @@
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: worker
+spec:
+  template:
+    spec:
+      initContainers:
+        - name: key
+          image: __IMAGE__
+          command: [install, -m, "0600", /etc/tinymlaas/key/builder-__POOL__.key, /run/key/builder-__POOL__.key]
+        - name: signer
+          image: __IMAGE__
+          args: [--pool, __POOL__, --keys, /run/key, --socket, /run/tinymlaas/signer/socket]
+      containers:
+        - name: worker
+          image: __IMAGE__
+          args: [--pool, __POOL__, --http-port, "9100"]
+          env:
+            - {name: TINYMLAAS_JOB_MEMORY, value: 4GiB}
+            - name: TINYMLAAS_AMQP_URL
+              valueFrom: {secretKeyRef: {name: worker-__POOL__, key: amqp-url}}
+            - name: AWS_ACCESS_KEY_ID
+              valueFrom: {secretKeyRef: {name: worker-__POOL__, key: s3-access-key-id}}
+            - name: AWS_SECRET_ACCESS_KEY
+              valueFrom: {secretKeyRef: {name: worker-__POOL__, key: s3-secret-access-key}}
+          resources:
+            requests: {cpu: "1", memory: 1Gi, ephemeral-storage: 1Gi}
+            limits: {cpu: "2", memory: 6Gi, ephemeral-storage: 4Gi}
+      volumes:
+        - name: secret-key
+          secret: {secretName: signing-key-__POOL__}
