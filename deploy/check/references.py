@@ -27,6 +27,8 @@ OF_THE_CLUSTER = {
 }
 _REQUIRED_POOLS = {"native", PREPARE_POOL}
 _AMQPS = 5671
+_BROKER_MONITOR = "PodMonitor/tinymlaas-rabbitmq"
+_OPERATORS_METRICS_PORT = "prometheus"
 _TENANT = "tinymlaas.dev/tenant"
 _KEY = "signing-key-"
 _EVICTION = "unhealthyPodEvictionPolicy"
@@ -221,6 +223,8 @@ def _selectors(overlay: Overlay) -> Iterator[Finding]:
             yield overlay.finding(thing, "spec.selector", "matches pods of another owner as well")
     fields = {"PodDisruptionBudget": "selector", "PodMonitor": "selector"}
     for thing in overlay.of(*fields, "NetworkPolicy", "Service"):
+        if title(thing) == _BROKER_MONITOR and not _has_broker(overlay):
+            continue
         field = fields.get(thing["kind"], "podSelector")
         selector = (thing.get("spec") or {}).get(field)
         if thing["kind"] == "Service":
@@ -286,11 +290,21 @@ def _routes(overlay: Overlay) -> Iterator[Finding]:
                     yield overlay.finding(route, "spec.rules", why)
 
 
+def _has_broker(overlay: Overlay) -> bool:
+    return bool(overlay.foreign_pods or overlay.get("StatefulSet", "rabbitmq"))
+
+
 def _scrapes(overlay: Overlay) -> Iterator[Finding]:
     for thing in overlay.of("PodMonitor"):
         spec = thing.get("spec") or {}
         there = _ports(overlay, spec.get("selector") or {})
-        for each in spec.get("podMetricsEndpoints") or ():
+        endpoints = spec.get("podMetricsEndpoints") or ()
+        if title(thing) == _BROKER_MONITOR:  # it has endpoints for both kinds of broker
+            if overlay.foreign_pods:
+                there.add(_OPERATORS_METRICS_PORT)
+            if not _has_broker(overlay) or any(each.get("port") in there for each in endpoints):
+                continue
+        for each in endpoints:
             if each.get("port") not in there:
                 why = f"none of its pods has a port called {each.get('port')}"
                 yield overlay.finding(thing, "spec.podMetricsEndpoints", why)

@@ -230,9 +230,64 @@ _PROCESSES = Row(
         ),
     ),
 )
+_NODES = '{job="tinymlaas-rabbitmq"}'
+_BROKER = Row(
+    "RabbitMQ, by its own metrics",
+    (
+        Panel(
+            "farm.requests",
+            "Requests at the broker",
+            "A request stays until its job ends. Unread ones are unknown to the active scheduler.",
+            (
+                Query("farm:rabbitmq_requests:max", "all"),
+                Query("farm:rabbitmq_requests:unread", "unread"),
+            ),
+        ),
+        Panel(
+            "farm.queued",
+            "Tasks at the broker",
+            "A task stays until a worker has done it.",
+            (Query("pool:rabbitmq_tasks:max", "{{pool}}"),),
+        ),
+        Panel(
+            "farm.acks",
+            "Work that ends",
+            "Acknowledged requests, and acknowledged tasks of each pool.",
+            (
+                Query("farm:rabbitmq_request_acks:rate90s", "requests"),
+                Query("pool:rabbitmq_task_acks:rate90s", "{{pool}}"),
+            ),
+            unit="ops",
+        ),
+        Panel(
+            "farm.nodes",
+            "Nodes",
+            "1 for each node that answers Prometheus.",
+            (Query(f"up{_NODES}", "{{instance}}"),),
+            show=Show.STACK,
+        ),
+        Panel(
+            "farm.peers",
+            "Unreachable peers",
+            "How many other nodes each node cannot reach. The one with the most is cut off.",
+            (Query(f"rabbitmq_unreachable_cluster_peers_count{_NODES}", "{{instance}}"),),
+            bad=0.5,
+        ),
+        Panel(
+            "farm.alarms",
+            "Alarms",
+            "1 while a node is short of memory or disk, which blocks all publishers.",
+            (
+                Query(f"rabbitmq_alarms_memory_used_watermark{_NODES}", "{{instance}} memory"),
+                Query(f"rabbitmq_alarms_free_disk_space_watermark{_NODES}", "{{instance}} disk"),
+            ),
+            bad=0.5,
+        ),
+    ),
+)
 BOARD = Dashboard(
     "tinymlaas-farm",
     "tinymlaas: the farm",
     "What the farm does now, with rate, errors and duration of each stage.",
-    (_NOW, _RED, _JOBS, _POOLS, _PROCESSES),
+    (_NOW, _RED, _JOBS, _POOLS, _PROCESSES, _BROKER),
 )

@@ -123,8 +123,13 @@ _TROUBLE = Row(
         Panel(
             "pool.retries",
             "Tasks sent again",
-            "Within half an hour, because the store, the signer or RabbitMQ was unavailable.",
-            (Query(f"sum(increase(tinymlaas_retries_total{_OF}[30m]))", "retries"),),
+            "Within half an hour. Retries: a service was unavailable. Lost: no idle worker began"
+            " the task. Doubled: two workers ran it.",
+            (
+                Query(f"sum(increase(tinymlaas_retries_total{_OF}[30m]))", "retries"),
+                Query(f"sum(increase(tinymlaas_tasks_lost_total{_OF}[30m]))", "lost"),
+                Query(f"sum(increase(tinymlaas_tasks_doubled_total{_OF}[30m]))", "doubled"),
+            ),
             warn=5,
             bad=20,
         ),

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from deploy.grafana.book import BOOK
-from deploy.prometheus import slo
+from deploy.prometheus import slo, stall
 from deploy.prometheus.rule import Group
 from deploy.prometheus.slo import Slo
 
@@ -158,6 +158,24 @@ SCHEDULING = (
     ),
 )
 QUEUES = (
+    Alert(
+        "TinymlaasFarmStalled",
+        stall.STALLED,
+        "2m",
+        CRITICAL,
+        "The farm is stalled: {{ $labels.waiting }} wait, and none ends",
+        "RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.",
+        "farm.requests",
+    ),
+    Alert(
+        "TinymlaasBrokerNotScraped",
+        "absent(farm:rabbitmq_requests:max)",
+        "15m",
+        WARNING,
+        "Prometheus has no metrics of RabbitMQ's queues",
+        "Without them, the alert on a stalled farm cannot fire.",
+        "farm.requests",
+    ),
     Alert(
         "TinymlaasPoolWithoutWorkers",
         "sum by (pool) (pool_state:tinymlaas_pool_tasks:active) > 0\nand\n"

@@ -105,7 +105,43 @@ _FORMER = {
     for series, values in (_pool("5x20", "0x20") | {_ACTIVE: "0x20"}).items()
 }
 
+_QUEUE = 'rabbitmq_detailed_%s{job="tinymlaas-queues", instance="mq-0", queue="a.%s"}'
+_REQUESTS = _QUEUE % ("queue_messages", "compile.requests")
+_JOB_ENDS = _QUEUE % ("channel_messages_acked_total", "compile.requests")
+_TASKS = _QUEUE % ("queue_messages", "pool.tvm")
+_TASK_ENDS = _QUEUE % ("channel_messages_acked_total", "pool.tvm")
+_CONSUMERS = _QUEUE % ("queue_consumers", "pool.tvm")
+_UNREACHABLE = 'rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq", instance="%s"}'
+_TWO_JOBS = {_REQUESTS: "2x9", _ACTIVE: "1x9", f"tinymlaas_requests_held{{{_AT}}}": "2x9"}
+_TRAINING = _TWO_JOBS | {'tinymlaas_worker_busy{pool="prepare"}': "1x9"}
+_WAKING = _TWO_JOBS | _pool("1x9", "0x9") | {_TASKS: "1x9", _CONSUMERS: "0x9"}
+
+
+def _stall(series: Series, *waiting: str) -> Case:
+    """Return the case that after five minutes of `series`, the alert fires for `waiting`."""
+    fires = [{"waiting": each} | (_TVM if each == "tasks" else {}) for each in waiting]
+    return Case("TinymlaasFarmStalled", series, 5, fires)
+
+
 CASES: tuple[Case, ...] = (
+    # RabbitMQ's metrics are enough. A job has ended in the first minute.
+    _stall({_REQUESTS: "8x9", _JOB_ENDS: "0 1x9"}, "requests", "jobs"),
+    _stall({_REQUESTS: "8x9", _JOB_ENDS: "0+1x9"}),
+    _stall({_REQUESTS: "0x9"}),
+    _stall(_TWO_JOBS, "jobs"),
+    _stall(_TWO_JOBS | {_TASKS: "1x9", _CONSUMERS: "1x9", _TASK_ENDS: "0+1x9"}),
+    # A training is no stall, and hides none: of requests, of sent tasks, or of the publisher.
+    _stall(_TRAINING),
+    _stall(_TRAINING | {_REQUESTS: "3x9"}, "requests"),
+    _stall(_TRAINING | {_TASKS: "1x9", _CONSUMERS: "1x9"}, "tasks"),
+    _stall(_TRAINING | _pool("1x9", "1x9", "running"), "tasks"),
+    _stall(_WAKING),
+    _stall(_WAKING | {_CONSUMERS: "1x9"}, "tasks", "jobs"),  # its worker is not heard
+    # Only a cut-off node still reports these requests; then only a node of the majority.
+    _stall({_REQUESTS: "8x9", _UNREACHABLE % "mq-0": "2x9", _UNREACHABLE % "mq-1": "1x9"}),
+    _stall(_TWO_JOBS | {_UNREACHABLE % "mq-0": "1x9", _UNREACHABLE % "mq-1": "2x9"}, "jobs"),
+    Case("TinymlaasBrokerNotScraped", {}, 16, [{}]),
+    Case("TinymlaasBrokerNotScraped", {_REQUESTS: "0x20"}, 16),
     Case("TinymlaasNoActiveScheduler", {}, 5, [{}]),
     Case("TinymlaasNoActiveScheduler", {_ACTIVE: "0x5", _OTHER: "1x5"}, 5),
     Case("TinymlaasTwoActiveSchedulers", {_ACTIVE: "1x5", _OTHER: "1x5"}, 5, [{}]),

@@ -24,3 +24,18 @@ scrape_configs:
   - job_name: tinymlaas-devices
     static_configs:
       - targets: ["devices-1:9100"]
+  # Each node of RabbitMQ, with its plugin rabbitmq_prometheus. The rules use these two job names.
+  - job_name: tinymlaas-rabbitmq
+    static_configs:
+      - targets: ["rabbitmq-1:15692"]
+  - job_name: tinymlaas-queues
+    metrics_path: /metrics/detailed
+    params:
+      family: [queue_coarse_metrics, queue_consumer_count, channel_queue_metrics]
+    static_configs:
+      - targets: ["rabbitmq-1:15692"]
+    metric_relabel_configs:
+      # Clients name their own queues, and must not be able to raise an alert.
+      - {action: drop, source_labels: [queue], regex: '(tenant|reply|amq)\..*'}
+      # If farms share the broker, replace .* with this farm's TINYMLAAS_QUEUE_PREFIX.
+      - {action: keep, source_labels: [queue], regex: '.*(compile\.requests|pool\.[a-z0-9_-]+)'}

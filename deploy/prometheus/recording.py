@@ -6,7 +6,7 @@ last values.
 
 from __future__ import annotations
 
-from deploy.prometheus import slo
+from deploy.prometheus import slo, stall
 from deploy.prometheus.rule import Group, Recording
 
 _ACTIVE = "and on (job, instance) tinymlaas_scheduler_active == 1"
@@ -30,6 +30,7 @@ NOW = (
     _now("tinymlaas_pool_tasks", "pool", "state"),
     _now("tinymlaas_pool_workers", "pool", "state"),
     _now("tinymlaas_oldest_task_seconds", "pool"),
+    *stall.RECORDINGS,
 )
 
 # For each stage of a job: rate, error rate and duration.

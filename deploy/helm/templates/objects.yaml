@@ -15,7 +15,7 @@
 {{- end }}
 {{- if get .Values.components "external-rabbitmq" }}
   {{- range $objects }}
-    {{- if has (print .kind "/" .metadata.name) (list "NetworkPolicy/rabbitmq-from-keda" "PodMonitor/rabbitmq") }}
+    {{- if has (print .kind "/" .metadata.name) (list "NetworkPolicy/rabbitmq-from-keda" "PodMonitor/tinymlaas-rabbitmq") }}
       {{- $objects = without $objects . }}
     {{- end }}
   {{- end }}

@@ -54,6 +54,41 @@ groups:
       description: '{{ $labels.instance }} is busy over 70% of the time. Soon more workers will not help.'
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasschedulernearitslimit
       dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=7
+  - alert: TinymlaasFarmStalled
+    expr: |-
+      label_replace(farm:rabbitmq_requests:unread > 0
+        unless on () farm:rabbitmq_request_acks:rate90s > 0,
+        "waiting", "requests", "", "")
+      or
+      label_replace(max by (pool) (pool:rabbitmq_tasks:max > 0 or pool_state:tinymlaas_pool_tasks:active > 0)
+        and on () farm:rabbitmq_requests:max > 0
+        and on (pool) (pool:rabbitmq_consumers:max > 0 or pool_state:tinymlaas_pool_workers:active > 0)
+        unless on (pool) (pool:rabbitmq_task_acks:rate90s > 0 or tinymlaas_worker_busy == 1 or pool_state:tinymlaas_pool_workers:active{state="busy"} > 0),
+        "waiting", "tasks", "", "")
+      or
+      label_replace(farm:rabbitmq_requests:max > 0
+        unless on () farm:rabbitmq_request_acks:rate90s > 0
+        unless on () (pool:rabbitmq_task_acks:rate90s > 0 or tinymlaas_worker_busy == 1 or pool_state:tinymlaas_pool_workers:active{state="busy"} > 0)
+        unless on () (pool_state:tinymlaas_pool_tasks:active > 0 unless on (pool) (pool:rabbitmq_consumers:max > 0 or pool_state:tinymlaas_pool_workers:active > 0)),
+        "waiting", "jobs", "", "")
+    for: 2m
+    labels:
+      severity: critical
+    annotations:
+      summary: 'The farm is stalled: {{ $labels.waiting }} wait, and none ends'
+      description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
+      runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasfarmstalled
+      dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+  - alert: TinymlaasBrokerNotScraped
+    expr: absent(farm:rabbitmq_requests:max)
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: Prometheus has no metrics of RabbitMQ's queues
+      description: Without them, the alert on a stalled farm cannot fire.
+      runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokernotscraped
+      dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
   - alert: TinymlaasPoolWithoutWorkers
     expr: |-
       sum by (pool) (pool_state:tinymlaas_pool_tasks:active) > 0

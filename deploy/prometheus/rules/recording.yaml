@@ -14,6 +14,30 @@ groups:
     expr: max by (pool, state) (tinymlaas_pool_workers and on (job, instance) tinymlaas_scheduler_active == 1)
   - record: pool:tinymlaas_oldest_task_seconds:active
     expr: max by (pool) (tinymlaas_oldest_task_seconds and on (job, instance) tinymlaas_scheduler_active == 1)
+  - record: farm:rabbitmq_requests:max
+    expr: |-
+      max(rabbitmq_detailed_queue_messages{job="tinymlaas-queues", queue=~".*compile[.]requests"}
+      unless on (instance) rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"} > scalar(min(rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"})))
+  - record: farm:rabbitmq_requests:unread
+    expr: |-
+      clamp_min(farm:rabbitmq_requests:max - on ()
+      (max(tinymlaas_requests_held and on (job, instance) tinymlaas_scheduler_active == 1) or vector(0)), 0)
+  - record: farm:rabbitmq_request_acks:rate90s
+    expr: sum(rate(rabbitmq_detailed_channel_messages_acked_total{job="tinymlaas-queues", queue=~".*compile[.]requests"}[90s]))
+  - record: pool:rabbitmq_tasks:max
+    expr: |-
+      max by (pool) (label_replace(rabbitmq_detailed_queue_messages{job="tinymlaas-queues", queue=~".*pool[.][^.]+"}
+      unless on (instance) rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"} > scalar(min(rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"})),
+      "pool", "$1", "queue", ".*pool[.](.+)"))
+  - record: pool:rabbitmq_consumers:max
+    expr: |-
+      max by (pool) (label_replace(rabbitmq_detailed_queue_consumers{job="tinymlaas-queues", queue=~".*pool[.][^.]+"}
+      unless on (instance) rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"} > scalar(min(rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"})),
+      "pool", "$1", "queue", ".*pool[.](.+)"))
+  - record: pool:rabbitmq_task_acks:rate90s
+    expr: |-
+      sum by (pool) (label_replace(rate(rabbitmq_detailed_channel_messages_acked_total{job="tinymlaas-queues", queue=~".*pool[.][^.]+"}[90s]),
+      "pool", "$1", "queue", ".*pool[.](.+)"))
 - name: tinymlaas-stages
   interval: 30s
   rules:

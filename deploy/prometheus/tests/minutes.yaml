@@ -11,6 +11,307 @@ group_eval_order:
 - tinymlaas-slo
 - tinymlaas-alerts
 tests:
+- name: TinymlaasFarmStalled fires
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 8x9
+  - series: rabbitmq_detailed_channel_messages_acked_total{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 0 1x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts:
+    - exp_labels:
+        severity: critical
+        waiting: requests
+      exp_annotations:
+        summary: 'The farm is stalled: requests wait, and none ends'
+        description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasfarmstalled
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+    - exp_labels:
+        severity: critical
+        waiting: jobs
+      exp_annotations:
+        summary: 'The farm is stalled: jobs wait, and none ends'
+        description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasfarmstalled
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+- name: TinymlaasFarmStalled is silent
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 8x9
+  - series: rabbitmq_detailed_channel_messages_acked_total{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 0+1x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts: []
+- name: TinymlaasFarmStalled is silent
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: '0x9'
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts: []
+- name: TinymlaasFarmStalled fires
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 2x9
+  - series: tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x9
+  - series: tinymlaas_requests_held{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 2x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts:
+    - exp_labels:
+        severity: critical
+        waiting: jobs
+      exp_annotations:
+        summary: 'The farm is stalled: jobs wait, and none ends'
+        description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasfarmstalled
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+- name: TinymlaasFarmStalled is silent
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 2x9
+  - series: tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x9
+  - series: tinymlaas_requests_held{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 2x9
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.pool.tvm"}
+    values: 1x9
+  - series: rabbitmq_detailed_queue_consumers{job="tinymlaas-queues", instance="mq-0", queue="a.pool.tvm"}
+    values: 1x9
+  - series: rabbitmq_detailed_channel_messages_acked_total{job="tinymlaas-queues", instance="mq-0", queue="a.pool.tvm"}
+    values: 0+1x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts: []
+- name: TinymlaasFarmStalled is silent
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 2x9
+  - series: tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x9
+  - series: tinymlaas_requests_held{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 2x9
+  - series: tinymlaas_worker_busy{pool="prepare"}
+    values: 1x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts: []
+- name: TinymlaasFarmStalled fires
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 3x9
+  - series: tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x9
+  - series: tinymlaas_requests_held{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 2x9
+  - series: tinymlaas_worker_busy{pool="prepare"}
+    values: 1x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts:
+    - exp_labels:
+        severity: critical
+        waiting: requests
+      exp_annotations:
+        summary: 'The farm is stalled: requests wait, and none ends'
+        description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasfarmstalled
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+- name: TinymlaasFarmStalled fires
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 2x9
+  - series: tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x9
+  - series: tinymlaas_requests_held{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 2x9
+  - series: tinymlaas_worker_busy{pool="prepare"}
+    values: 1x9
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.pool.tvm"}
+    values: 1x9
+  - series: rabbitmq_detailed_queue_consumers{job="tinymlaas-queues", instance="mq-0", queue="a.pool.tvm"}
+    values: 1x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts:
+    - exp_labels:
+        severity: critical
+        waiting: tasks
+        pool: tvm
+      exp_annotations:
+        summary: 'The farm is stalled: tasks wait, and none ends'
+        description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasfarmstalled
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+- name: TinymlaasFarmStalled fires
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 2x9
+  - series: tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x400
+  - series: tinymlaas_requests_held{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 2x9
+  - series: tinymlaas_worker_busy{pool="prepare"}
+    values: 1x9
+  - series: tinymlaas_pool_tasks{job="tinymlaas-scheduler", instance="a:9100", pool="tvm", state="running"}
+    values: 1x9
+  - series: tinymlaas_pool_workers{job="tinymlaas-scheduler", instance="a:9100", pool="tvm", state="idle"}
+    values: 1x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts:
+    - exp_labels:
+        severity: critical
+        waiting: tasks
+        pool: tvm
+      exp_annotations:
+        summary: 'The farm is stalled: tasks wait, and none ends'
+        description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasfarmstalled
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+- name: TinymlaasFarmStalled is silent
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 2x9
+  - series: tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x400
+  - series: tinymlaas_requests_held{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 2x9
+  - series: tinymlaas_pool_tasks{job="tinymlaas-scheduler", instance="a:9100", pool="tvm", state="waiting"}
+    values: 1x9
+  - series: tinymlaas_pool_workers{job="tinymlaas-scheduler", instance="a:9100", pool="tvm", state="idle"}
+    values: '0x9'
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.pool.tvm"}
+    values: 1x9
+  - series: rabbitmq_detailed_queue_consumers{job="tinymlaas-queues", instance="mq-0", queue="a.pool.tvm"}
+    values: '0x9'
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts: []
+- name: TinymlaasFarmStalled fires
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 2x9
+  - series: tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x400
+  - series: tinymlaas_requests_held{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 2x9
+  - series: tinymlaas_pool_tasks{job="tinymlaas-scheduler", instance="a:9100", pool="tvm", state="waiting"}
+    values: 1x9
+  - series: tinymlaas_pool_workers{job="tinymlaas-scheduler", instance="a:9100", pool="tvm", state="idle"}
+    values: '0x9'
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.pool.tvm"}
+    values: 1x9
+  - series: rabbitmq_detailed_queue_consumers{job="tinymlaas-queues", instance="mq-0", queue="a.pool.tvm"}
+    values: 1x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts:
+    - exp_labels:
+        severity: critical
+        waiting: tasks
+        pool: tvm
+      exp_annotations:
+        summary: 'The farm is stalled: tasks wait, and none ends'
+        description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasfarmstalled
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+    - exp_labels:
+        severity: critical
+        waiting: jobs
+      exp_annotations:
+        summary: 'The farm is stalled: jobs wait, and none ends'
+        description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasfarmstalled
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+- name: TinymlaasFarmStalled is silent
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 8x9
+  - series: rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq", instance="mq-0"}
+    values: 2x9
+  - series: rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq", instance="mq-1"}
+    values: 1x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts: []
+- name: TinymlaasFarmStalled fires
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: 2x9
+  - series: tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x9
+  - series: tinymlaas_requests_held{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 2x9
+  - series: rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq", instance="mq-0"}
+    values: 1x9
+  - series: rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq", instance="mq-1"}
+    values: 2x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasFarmStalled
+    exp_alerts:
+    - exp_labels:
+        severity: critical
+        waiting: jobs
+      exp_annotations:
+        summary: 'The farm is stalled: jobs wait, and none ends'
+        description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasfarmstalled
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+- name: TinymlaasBrokerNotScraped fires
+  interval: 1m
+  input_series: []
+  alert_rule_test:
+  - eval_time: 16m
+    alertname: TinymlaasBrokerNotScraped
+    exp_alerts:
+    - exp_labels:
+        severity: warning
+      exp_annotations:
+        summary: Prometheus has no metrics of RabbitMQ's queues
+        description: Without them, the alert on a stalled farm cannot fire.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokernotscraped
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+- name: TinymlaasBrokerNotScraped is silent
+  interval: 1m
+  input_series:
+  - series: rabbitmq_detailed_queue_messages{job="tinymlaas-queues", instance="mq-0", queue="a.compile.requests"}
+    values: '0x20'
+  alert_rule_test:
+  - eval_time: 16m
+    alertname: TinymlaasBrokerNotScraped
+    exp_alerts: []
 - name: TinymlaasNoActiveScheduler fires
   interval: 1m
   input_series: []

@@ -129,3 +129,20 @@ def test_daemonsets_install_the_profile_where_workers_expect_it(rendered, tmp_pa
     (worker,) = pod(find(rendered["dev"], WORKER))["containers"]
     named = worker["securityContext"]["seccompProfile"]["localhostProfile"]
     assert f"{node['path']}/{made.name}" == f"/var/lib/kubelet/seccomp/{named}"
+
+
+def test_both_kinds_of_broker_are_scraped_as_in_the_tested_example(rendered):
+    """The operator names its port in internal/resource/statefulset.go."""
+    example = yaml.safe_load((ROOT / "deploy/prometheus/prometheus.yml").read_text())
+    jobs = {each["job_name"]: each for each in example["scrape_configs"]}
+    monitor = find(rendered["production"], "PodMonitor/tinymlaas-rabbitmq")
+    scraped = set()
+    for endpoint in monitor["spec"]["podMetricsEndpoints"]:
+        job = jobs[endpoint["relabelings"][0]["replacement"]]
+        scraped.add((endpoint["port"], job["job_name"]))
+        assert endpoint["path"] == job.get("metrics_path", "/metrics")
+        assert endpoint.get("params") == job.get("params")
+        filters = [(x["action"], x["regex"]) for x in endpoint.get("metricRelabelings", ())]
+        assert filters == [(x["action"], x["regex"]) for x in job.get("metric_relabel_configs", ())]
+    names = ("tinymlaas-rabbitmq", "tinymlaas-queues")
+    assert scraped == {(port, name) for port in ("metrics", "prometheus") for name in names}

@@ -47,6 +47,83 @@ objects:
         - __meta_kubernetes_pod_name
         targetLabel: instance
 - apiVersion: monitoring.coreos.com/v1
+  kind: PodMonitor
+  metadata:
+    name: tinymlaas-rabbitmq
+  spec:
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: rabbitmq
+    podMetricsEndpoints:
+    - port: metrics
+      path: /metrics
+      interval: 15s
+      relabelings:
+      - action: replace
+        targetLabel: job
+        replacement: tinymlaas-rabbitmq
+      - sourceLabels:
+        - __meta_kubernetes_pod_name
+        targetLabel: instance
+    - port: metrics
+      path: /metrics/detailed
+      params:
+        family:
+        - queue_coarse_metrics
+        - queue_consumer_count
+        - channel_queue_metrics
+      interval: 15s
+      relabelings:
+      - action: replace
+        targetLabel: job
+        replacement: tinymlaas-queues
+      - sourceLabels:
+        - __meta_kubernetes_pod_name
+        targetLabel: instance
+      metricRelabelings:
+      - action: drop
+        sourceLabels:
+        - queue
+        regex: (tenant|reply|amq)\..*
+      - action: keep
+        sourceLabels:
+        - queue
+        regex: .*(compile\.requests|pool\.[a-z0-9_-]+)
+    - port: prometheus
+      path: /metrics
+      interval: 15s
+      relabelings:
+      - action: replace
+        targetLabel: job
+        replacement: tinymlaas-rabbitmq
+      - sourceLabels:
+        - __meta_kubernetes_pod_name
+        targetLabel: instance
+    - port: prometheus
+      path: /metrics/detailed
+      params:
+        family:
+        - queue_coarse_metrics
+        - queue_consumer_count
+        - channel_queue_metrics
+      interval: 15s
+      relabelings:
+      - action: replace
+        targetLabel: job
+        replacement: tinymlaas-queues
+      - sourceLabels:
+        - __meta_kubernetes_pod_name
+        targetLabel: instance
+      metricRelabelings:
+      - action: drop
+        sourceLabels:
+        - queue
+        regex: (tenant|reply|amq)\..*
+      - action: keep
+        sourceLabels:
+        - queue
+        regex: .*(compile\.requests|pool\.[a-z0-9_-]+)
+- apiVersion: monitoring.coreos.com/v1
   kind: PrometheusRule
   metadata:
     name: tinymlaas-alerts
@@ -105,6 +182,41 @@ objects:
           description: '{{ $labels.instance }} is busy over 70% of the time. Soon more workers will not help.'
           runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasschedulernearitslimit
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=7
+      - alert: TinymlaasFarmStalled
+        expr: |-
+          label_replace(farm:rabbitmq_requests:unread > 0
+            unless on () farm:rabbitmq_request_acks:rate90s > 0,
+            "waiting", "requests", "", "")
+          or
+          label_replace(max by (pool) (pool:rabbitmq_tasks:max > 0 or pool_state:tinymlaas_pool_tasks:active > 0)
+            and on () farm:rabbitmq_requests:max > 0
+            and on (pool) (pool:rabbitmq_consumers:max > 0 or pool_state:tinymlaas_pool_workers:active > 0)
+            unless on (pool) (pool:rabbitmq_task_acks:rate90s > 0 or tinymlaas_worker_busy == 1 or pool_state:tinymlaas_pool_workers:active{state="busy"} > 0),
+            "waiting", "tasks", "", "")
+          or
+          label_replace(farm:rabbitmq_requests:max > 0
+            unless on () farm:rabbitmq_request_acks:rate90s > 0
+            unless on () (pool:rabbitmq_task_acks:rate90s > 0 or tinymlaas_worker_busy == 1 or pool_state:tinymlaas_pool_workers:active{state="busy"} > 0)
+            unless on () (pool_state:tinymlaas_pool_tasks:active > 0 unless on (pool) (pool:rabbitmq_consumers:max > 0 or pool_state:tinymlaas_pool_workers:active > 0)),
+            "waiting", "jobs", "", "")
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The farm is stalled: {{ $labels.waiting }} wait, and none ends'
+          description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
+          runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasfarmstalled
+          dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+      - alert: TinymlaasBrokerNotScraped
+        expr: absent(farm:rabbitmq_requests:max)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Prometheus has no metrics of RabbitMQ's queues
+          description: Without them, the alert on a stalled farm cannot fire.
+          runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokernotscraped
+          dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
       - alert: TinymlaasPoolWithoutWorkers
         expr: |-
           sum by (pool) (pool_state:tinymlaas_pool_tasks:active) > 0
@@ -458,6 +570,30 @@ objects:
         expr: max by (pool, state) (tinymlaas_pool_workers and on (job, instance) tinymlaas_scheduler_active == 1)
       - record: pool:tinymlaas_oldest_task_seconds:active
         expr: max by (pool) (tinymlaas_oldest_task_seconds and on (job, instance) tinymlaas_scheduler_active == 1)
+      - record: farm:rabbitmq_requests:max
+        expr: |-
+          max(rabbitmq_detailed_queue_messages{job="tinymlaas-queues", queue=~".*compile[.]requests"}
+          unless on (instance) rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"} > scalar(min(rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"})))
+      - record: farm:rabbitmq_requests:unread
+        expr: |-
+          clamp_min(farm:rabbitmq_requests:max - on ()
+          (max(tinymlaas_requests_held and on (job, instance) tinymlaas_scheduler_active == 1) or vector(0)), 0)
+      - record: farm:rabbitmq_request_acks:rate90s
+        expr: sum(rate(rabbitmq_detailed_channel_messages_acked_total{job="tinymlaas-queues", queue=~".*compile[.]requests"}[90s]))
+      - record: pool:rabbitmq_tasks:max
+        expr: |-
+          max by (pool) (label_replace(rabbitmq_detailed_queue_messages{job="tinymlaas-queues", queue=~".*pool[.][^.]+"}
+          unless on (instance) rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"} > scalar(min(rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"})),
+          "pool", "$1", "queue", ".*pool[.](.+)"))
+      - record: pool:rabbitmq_consumers:max
+        expr: |-
+          max by (pool) (label_replace(rabbitmq_detailed_queue_consumers{job="tinymlaas-queues", queue=~".*pool[.][^.]+"}
+          unless on (instance) rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"} > scalar(min(rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"})),
+          "pool", "$1", "queue", ".*pool[.](.+)"))
+      - record: pool:rabbitmq_task_acks:rate90s
+        expr: |-
+          sum by (pool) (label_replace(rate(rabbitmq_detailed_channel_messages_acked_total{job="tinymlaas-queues", queue=~".*pool[.][^.]+"}[90s]),
+          "pool", "$1", "queue", ".*pool[.](.+)"))
     - name: tinymlaas-stages
       interval: 30s
       rules:

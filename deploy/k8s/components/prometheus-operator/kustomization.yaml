@@ -4,4 +4,5 @@ apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:
   - pods.yaml
+  - broker.yaml
   - rules.yaml

@@ -59,6 +59,35 @@ spec:
           help.'
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasschedulernearitslimit
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=7
+    - alert: TinymlaasFarmStalled
+      expr: "label_replace(farm:rabbitmq_requests:unread > 0\n  unless on () farm:rabbitmq_request_acks:rate90s\
+        \ > 0,\n  \"waiting\", \"requests\", \"\", \"\")\nor\nlabel_replace(max by (pool) (pool:rabbitmq_tasks:max\
+        \ > 0 or pool_state:tinymlaas_pool_tasks:active > 0)\n  and on () farm:rabbitmq_requests:max >\
+        \ 0\n  and on (pool) (pool:rabbitmq_consumers:max > 0 or pool_state:tinymlaas_pool_workers:active\
+        \ > 0)\n  unless on (pool) (pool:rabbitmq_task_acks:rate90s > 0 or tinymlaas_worker_busy == 1\
+        \ or pool_state:tinymlaas_pool_workers:active{state=\"busy\"} > 0),\n  \"waiting\", \"tasks\"\
+        , \"\", \"\")\nor\nlabel_replace(farm:rabbitmq_requests:max > 0\n  unless on () farm:rabbitmq_request_acks:rate90s\
+        \ > 0\n  unless on () (pool:rabbitmq_task_acks:rate90s > 0 or tinymlaas_worker_busy == 1 or pool_state:tinymlaas_pool_workers:active{state=\"\
+        busy\"} > 0)\n  unless on () (pool_state:tinymlaas_pool_tasks:active > 0 unless on (pool) (pool:rabbitmq_consumers:max\
+        \ > 0 or pool_state:tinymlaas_pool_workers:active > 0)),\n  \"waiting\", \"jobs\", \"\", \"\")"
+      for: 2m
+      labels:
+        severity: critical
+      annotations:
+        summary: 'The farm is stalled: {{ $labels.waiting }} wait, and none ends'
+        description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasfarmstalled
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
+    - alert: TinymlaasBrokerNotScraped
+      expr: absent(farm:rabbitmq_requests:max)
+      for: 15m
+      labels:
+        severity: warning
+      annotations:
+        summary: Prometheus has no metrics of RabbitMQ's queues
+        description: Without them, the alert on a stalled farm cannot fire.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokernotscraped
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
     - alert: TinymlaasPoolWithoutWorkers
       expr: 'sum by (pool) (pool_state:tinymlaas_pool_tasks:active) > 0
 
@@ -441,6 +470,34 @@ spec:
     - record: pool:tinymlaas_oldest_task_seconds:active
       expr: max by (pool) (tinymlaas_oldest_task_seconds and on (job, instance) tinymlaas_scheduler_active
         == 1)
+    - record: farm:rabbitmq_requests:max
+      expr: 'max(rabbitmq_detailed_queue_messages{job="tinymlaas-queues", queue=~".*compile[.]requests"}
+
+        unless on (instance) rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"} > scalar(min(rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"})))'
+    - record: farm:rabbitmq_requests:unread
+      expr: 'clamp_min(farm:rabbitmq_requests:max - on ()
+
+        (max(tinymlaas_requests_held and on (job, instance) tinymlaas_scheduler_active == 1) or vector(0)),
+        0)'
+    - record: farm:rabbitmq_request_acks:rate90s
+      expr: sum(rate(rabbitmq_detailed_channel_messages_acked_total{job="tinymlaas-queues", queue=~".*compile[.]requests"}[90s]))
+    - record: pool:rabbitmq_tasks:max
+      expr: 'max by (pool) (label_replace(rabbitmq_detailed_queue_messages{job="tinymlaas-queues", queue=~".*pool[.][^.]+"}
+
+        unless on (instance) rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"} > scalar(min(rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"})),
+
+        "pool", "$1", "queue", ".*pool[.](.+)"))'
+    - record: pool:rabbitmq_consumers:max
+      expr: 'max by (pool) (label_replace(rabbitmq_detailed_queue_consumers{job="tinymlaas-queues", queue=~".*pool[.][^.]+"}
+
+        unless on (instance) rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"} > scalar(min(rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"})),
+
+        "pool", "$1", "queue", ".*pool[.](.+)"))'
+    - record: pool:rabbitmq_task_acks:rate90s
+      expr: 'sum by (pool) (label_replace(rate(rabbitmq_detailed_channel_messages_acked_total{job="tinymlaas-queues",
+        queue=~".*pool[.][^.]+"}[90s]),
+
+        "pool", "$1", "queue", ".*pool[.](.+)"))'
   - name: tinymlaas-stages
     interval: 30s
     rules:

@@ -8,10 +8,11 @@ from pathlib import Path
 import pytest
 
 from tests.integration.farm.jobs.desk import Desk
-from tests.integration.observability.metrics.faster import write
+from tests.integration.observability.metrics.faster import FACTOR, write
 from tests.integration.observability.metrics.server import Prometheus, Series
 from tests.integration.observability.metrics.story import POLICY, Story
 from tests.support.farm import FarmProcess, RunningFarm, farm
+from tests.support.shipped_broker import ShippedBroker
 from tests.support.stub_compiler import install
 
 
@@ -32,7 +33,13 @@ class Watched:
 
 
 @pytest.fixture(scope="module")
-def watched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ShippedBroker]:
+    with ShippedBroker(tmp_path_factory.mktemp("broker"), speed=FACTOR) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def watched(tmp_path_factory: pytest.TempPathFactory, broker: ShippedBroker) -> Iterator[Watched]:
     folder: Path = tmp_path_factory.mktemp("farm")
     stub = install(tmp_path_factory.mktemp("stub") / "stub")
     spare = install(tmp_path_factory.mktemp("spare") / "spare", "spare")
@@ -42,18 +49,19 @@ def watched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
         [stub.name, spare.name],
         compilers=[stub.folder, spare.folder],
         schedulers=2,
+        TINYMLAAS_AMQP_URL=broker.url,
         TINYMLAAS_POLICY=str(folder / "policy.toml"),
     ) as running:
         running.worker(stub.name)
         running.device_server()
         running.await_ready()
         made = tmp_path_factory.mktemp("prometheus")
-        prometheus = Prometheus(write(made, _targets(running)), made)
+        targets = list_targets(running, broker)
+        prometheus = Prometheus(write(made, targets), made)
         prometheus.start()
         desk = Desk(running)
         try:
-            prometheus.await_ready(prometheus.check_ready, 60)
-            _await_scrapes(prometheus, len(running.processes()))
+            await_scrapes(prometheus, targets)
             begin = time.time()
             story = Story(desk, stub, spare)
             story.tell()
@@ -65,12 +73,13 @@ def watched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
             prometheus.kill()
 
 
-def _await_scrapes(prometheus: Prometheus, targets: int) -> None:
+def await_scrapes(prometheus: Prometheus, targets: dict[str, list[str]]) -> None:
     """Wait until all are scraped, and what fired because they had not been is silent."""
-    deadline = time.monotonic() + 60
+    prometheus.await_ready(prometheus.check_ready, 60)
+    deadline = time.monotonic() + 120
     while True:
         up = sum(sum(each.values) for each in prometheus.now("up", time.time()))
-        if up == targets and not prometheus.now("ALERTS", time.time()):
+        if up == sum(map(len, targets.values())) and not prometheus.now("ALERTS", time.time()):
             return
         assert time.monotonic() < deadline, prometheus.get("targets")
         time.sleep(0.2)
@@ -88,7 +97,7 @@ def _await_counts(prometheus: Prometheus, jobs: int) -> float:
         time.sleep(0.2)
 
 
-def _targets(running: RunningFarm) -> dict[str, list[str]]:
+def list_targets(running: RunningFarm, broker: ShippedBroker) -> dict[str, list[str]]:
     def of(processes: list[FarmProcess]) -> list[str]:
         return [each.url.removeprefix("http://") for each in processes]
 
@@ -97,4 +106,6 @@ def _targets(running: RunningFarm) -> dict[str, list[str]]:
         "tinymlaas-scheduler": of(running.schedulers),
         "tinymlaas-worker": of(workers),
         "tinymlaas-devices": of(running.device_servers),
+        "tinymlaas-rabbitmq": [broker.metrics_address],
+        "tinymlaas-queues": [broker.metrics_address],
     }

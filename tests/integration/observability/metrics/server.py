@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.integration.observability.metrics.faster import shorter
+from tests.integration.observability.metrics.faster import FACTOR, shorter
 from tests.support.ports import reserve_port
 from tinymlaas.farm.services.process import NotReady, ServerProcess
 
@@ -30,7 +30,7 @@ class Series:
 class Prometheus(ServerProcess):
     """It lives no longer than we do."""
 
-    def __init__(self, configuration: Path, folder: Path) -> None:
+    def __init__(self, configuration: Path, folder: Path, factor: int = FACTOR) -> None:
         port = reserve_port()
         self._url = f"http://127.0.0.1:{port}"
         command = [
@@ -38,7 +38,7 @@ class Prometheus(ServerProcess):
             f"--config.file={configuration}",
             f"--storage.tsdb.path={folder / 'data'}",
             f"--web.listen-address=127.0.0.1:{port}",
-            f"--query.lookback-delta={shorter('5m')}",
+            f"--query.lookback-delta={shorter('5m', factor)}",
         ]
         environment = {"PATH": os.environ["PATH"], "HOME": str(folder)}
         super().__init__("prometheus", command, environment, folder)

@@ -23,6 +23,7 @@ MUST_FIRE = {
 MAY_FIRE = {
     "TinymlaasBrokerAway",  # a worker that begins anew, if that takes it longer than ten seconds
     "TinymlaasCompilerFails",
+    "TinymlaasFarmStalled",  # dead workers count for ten seconds, which here are five minutes
     "TinymlaasJobsBudgetBurnsSlowly",
 }
 
@@ -65,6 +66,8 @@ def test_every_query_of_every_dashboard_returns_a_series(watched: Watched) -> No
         # This farm has no devices; test_rules.py evaluates those queries.
         for expr in (each for each in shown.exprs if "tinymlaas_field_" not in each):
             if "tinymlaas_board_" in expr:  # nor has it boards
+                continue
+            if "rabbitmq_unreachable" in expr:  # not in RabbitMQ 3.10; see test_stalled_farm.py
                 continue
             asked = faster(expr).replace("$__rate_interval", RATE_INTERVAL)
             asked = asked.replace("$pool", "stub").replace("$tenant_class", ".+")

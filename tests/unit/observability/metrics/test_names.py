@@ -10,15 +10,20 @@ from tests.unit.observability.metrics.shipped import dashboards, panels, recordi
 from tinymlaas.observability.metrics import METRICS, Kind
 
 # Exported for people who look at a single process; no dashboard or rule needs it.
-UNUSED: dict[str, str] = dict.fromkeys(
-    ("tinymlaas_tasks_lost_total", "tinymlaas_tasks_doubled_total", "tinymlaas_requests_held"),
-    "it has no panel yet",
-)
+UNUSED: dict[str, str] = {}
 # Prometheus' own, and what prometheus_client says of the process.
 OTHERS = {
     "ALERTS": {"alertname", "alertstate"},
     "process_resident_memory_bytes": set[str](),
     "process_cpu_seconds_total": set[str](),
+    "up": set[str](),
+    # RabbitMQ's; test_stalled_farm.py gets them from a real one.
+    "rabbitmq_alarms_free_disk_space_watermark": set[str](),
+    "rabbitmq_alarms_memory_used_watermark": set[str](),
+    "rabbitmq_unreachable_cluster_peers_count": set[str](),
+    "rabbitmq_detailed_queue_messages": {"queue"},
+    "rabbitmq_detailed_queue_consumers": {"queue"},
+    "rabbitmq_detailed_channel_messages_acked_total": {"queue"},
 }
 EVERYWHERE = {"job", "instance", "le"}
 
