@@ -41,7 +41,7 @@ images:
   tinymlaas/worker-emx: tinymlaas/worker-emx:dev
   tinymlaas/worker-fpga: tinymlaas/worker-fpga:dev
   tinymlaas/devices: tinymlaas/devices:dev
-  rabbitmq: rabbitmq:3.13-management
+  rabbitmq: rabbitmq:4.2-management
   seaweedfs: chrislusf/seaweedfs:4.48
 clusterKinds:
 - Namespace

@@ -99,12 +99,15 @@ def run_checks(test: FarmOptions = FarmOptions(), *, farm_only: bool = False) ->
         )
     found = [] if farm_only else [*_check_this_machine()]
     usable, farm = _check_farm(test) if named else (None, [])
+    notes = [] if farm_only else [*_notes()]
+    if settings.api_url() is None and any(each.ok for each in farm):
+        notes += _warn_of_old_broker()
     return Diagnosis(
         system=f"{platform.system()} {platform.machine()}, Python {platform.python_version()}",
         compiles=_compiles_for_cortex_m(found),
         farm=usable,
         findings=(*found, *farm),
-        notes=() if farm_only else tuple(_notes()),
+        notes=tuple(notes),
         connections=tuple(list_connections()),
     )
 
@@ -307,6 +310,20 @@ def _check_farm(test: FarmOptions) -> tuple[bool, list[Finding]]:
     verdicts = {each.verdict for each in tests}
     allowed = {Verdict.PASSED} if test.pools else {Verdict.PASSED, Verdict.UNTRIED}
     return Verdict.PASSED in verdicts and verdicts <= allowed, found
+
+
+def _warn_of_old_broker() -> Iterator[str]:
+    from tinymlaas.broker.server_version import is_safe_for_tenants, read_version
+
+    try:
+        version = read_version(settings.farm_from_environment().amqp_url)
+    except TinymlaasError:  # only the findings say whether the farm works
+        return
+    if version is not None and not is_safe_for_tenants(version):
+        yield (
+            f"RabbitMQ {'.'.join(map(str, version))} is too old for several tenants: it lacks "
+            "security fixes, and its permissions keep tenants apart. Upgrade it to 4.2.6 or later"
+        )
 
 
 def _notes() -> Iterator[str]:

@@ -12,6 +12,7 @@ spec:
   rabbitmq:
     # Management and rabbitmq_prometheus are on by the operator's own choice. The image `rabbitmq`
     # without -management keeps no lengths of queues unless told to, and KEDA would read 0.
+    # pause_minority acts only in an upgraded cluster that still uses Mnesia; Khepri ignores it.
     additionalConfig: |
       consumer_timeout = 14400000
       max_message_size = 33554432

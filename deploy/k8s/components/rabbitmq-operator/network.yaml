@@ -53,7 +53,7 @@ spec:
   egress:
     - to: *nodes
       ports: *between
-    # Nodes find one another by the Kubernetes API, whose address only the cluster knows.
+    # Before RabbitMQ 4.1, nodes find one another by the Kubernetes API, whose address only the cluster knows.
     - ports:
         - {port: 443, protocol: TCP}
         - {port: 6443, protocol: TCP}

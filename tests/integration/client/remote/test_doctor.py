@@ -11,8 +11,10 @@ import pytest
 from tests.integration.cli.runner import Cli, Ran
 from tests.integration.client.remote.conftest import TOKEN
 from tests.support.farm import RunningFarm
+from tests.support.running import rabbitmq
 from tests.unit.project.project import ROOT
 from tinymlaas import HttpClient
+from tinymlaas.broker.server_version import is_safe_for_tenants
 
 pytestmark = pytest.mark.slow
 DOCTOR = ("doctor", "--farm-only", "--json")
@@ -90,3 +92,11 @@ def test_doctor_rejects_wrong_arguments_in_one_line(user: Cli, url: str) -> None
     assert unknown.status == 2
     assert "no pool tvm; its pools are native, prepare" in unknown.err
     assert "there is no farm to test" in user("doctor", "--farm-only").err
+
+
+def test_doctor_warns_of_an_old_broker_and_still_passes(cli: Cli, running: RunningFarm) -> None:
+    version = rabbitmq()._rabbitmqctl("version").strip()
+    is_old = not is_safe_for_tenants(tuple(map(int, version.split("."))))
+    ran = cli(*DOCTOR, "--no-jobs", **running.environment)
+    assert (ran.status, ran.json["farm"]) == (0, True)
+    assert (f"RabbitMQ {version} is too old for several" in str(ran.json["notes"])) == is_old

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.integration.farm.cluster.conftest import rabbitmq42  # noqa: F401 - a fixture
+from tests.integration.farm.cluster.conftest import install_rabbitmq
 from tests.integration.farm.jobs.desk import Desk
 from tests.integration.observability.metrics.conftest import await_scrapes, list_targets
 from tests.integration.observability.metrics.faster import write
@@ -59,11 +59,11 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory, rabbitmq42) -> Iterator[Site]:  # noqa: F811
+def site(tmp_path_factory) -> Iterator[Site]:
     folder = tmp_path_factory.mktemp
     stub = install(folder("stub") / "stub")
     with (
-        ShippedBroker(folder("broker"), rabbitmq42, SPEED) as broker,
+        ShippedBroker(folder("broker"), install_rabbitmq("4.2"), SPEED) as broker,
         NamedRelay(broker.url) as relay,
         pytest.MonkeyPatch.context() as patch,
         contextlib.ExitStack() as stack,
