@@ -67,7 +67,7 @@ def test_every_query_of_every_dashboard_returns_a_series(watched: Watched) -> No
         for expr in (each for each in shown.exprs if "tinymlaas_field_" not in each):
             if "tinymlaas_board_" in expr:  # nor has it boards
                 continue
-            if "rabbitmq_unreachable" in expr:  # not in RabbitMQ 3.10; see test_stalled_farm.py
+            if "rabbitmq_unreachable" in expr:  # not in RabbitMQ 3.10; see test_stall_alert.py
                 continue
             asked = faster(expr).replace("$__rate_interval", RATE_INTERVAL)
             asked = asked.replace("$pool", "stub").replace("$tenant_class", ".+")
