@@ -57,21 +57,25 @@ class Resampler:
         """
         if self._step == 1:
             return _as_float_array(read(first, count))
-        filters = _polyphase_filters(self._step)
-        taps, phases = filters.shape[1], len(filters) - 1
+        phases, taps = _measure_filters(self._step)
         down, up = self._step.as_integer_ratio()
         start = first * down // up - taps // 2 + 1
         stop = (first + max(count, 1) - 1) * down // up + taps // 2 + 1
         given = _as_float_array(read(max(start, 0), min(stop, length) - max(start, 0)))
         margins = [(max(-start, 0), max(stop - length, 0)), *[(0, 0)] * (given.ndim - 1)]
         windows = sliding_window_view(np.pad(given, margins, "edge"), taps, axis=0)
-        filters = filters.astype(given.dtype)
+        # A short take may have a rate of its own, and needs few of the filters.
+        filters = _polyphase_filters(self._step).astype(given.dtype) if count > phases else None
         result = np.empty((count, *given.shape[1:]), given.dtype)
         block = max(_BLOCK // max(windows[0].size, 1), 1)
         for at in range(0, count, block):
             numbers = np.arange(first + at, first + min(at + block, count), dtype=np.int64)
             before, rest = np.divmod(numbers * down, up)
-            weights = filters[(rest * phases + up // 2) // up]
+            rows = (rest * phases + up // 2) // up
+            if filters is None:
+                weights = _design_filters(self._step, rows).astype(given.dtype)
+            else:
+                weights = filters[rows]
             around = windows[before - first * down // up]
             result[at : at + block] = np.einsum("n...t,nt->n...", around, weights)
         return result
@@ -103,19 +107,35 @@ def _polyphase_filters(step: Fraction) -> Array:
     It is [phases + 1, taps]. Row i interpolates at i / phases of the way from one input sample to
     the next.
     """
+    return _design_filters(step, np.arange(_measure_filters(step)[0] + 1))
+
+
+def _measure_filters(step: Fraction) -> tuple[int, int]:
+    """Return the phases and the taps of the filter bank for `step`."""
     scale = min(1 / float(step), 1.0)
-    phases = min(step.denominator, ceil(_PHASES * scale))
-    half = ceil(_REACH / scale)
-    distance = np.arange(1 - half, half + 1) - np.arange(phases + 1)[:, None] / phases
-    weights = np.sinc(_CUTOFF * scale * distance) * _kaiser_window(np.abs(distance) / half)
+    return min(step.denominator, ceil(_PHASES * scale)), 2 * ceil(_REACH / scale)
+
+
+def _design_filters(step: Fraction, rows: Array) -> Array:
+    """Return these `rows` of `_polyphase_filters`."""
+    phases, taps = _measure_filters(step)
+    half = taps // 2
+    distance = np.arange(1 - half, half + 1) - rows[:, None] / phases
+    shares = np.abs(distance) / half
+    # Bessel's function would take most of the time. Interpolating it errs by 1e-8.
+    if (phases + 1) * taps > _WINDOW_POINTS:
+        window = np.interp(shares, np.linspace(0, 1, _WINDOW_POINTS), _tabulate_window())
+    else:
+        window = _kaiser_window(shares)
+    weights = np.sinc(_CUTOFF * min(1 / float(step), 1.0) * distance) * window
     return np.asarray(weights / weights.sum(axis=1, keepdims=True))
+
+
+@lru_cache(maxsize=1)
+def _tabulate_window() -> Array:
+    return _kaiser_window(np.linspace(0, 1, _WINDOW_POINTS))
 
 
 def _kaiser_window(shares: Array) -> Array:
     """Return Kaiser's window at these `shares` of its half width, from 0 to 1."""
-    # Each log has a rate of its own, and so its own filters: Bessel's function would take most of
-    # the time. Interpolating it errs by 1e-8.
-    if shares.size > _WINDOW_POINTS:
-        grid = np.linspace(0, 1, _WINDOW_POINTS)
-        return np.asarray(np.interp(shares, grid, _kaiser_window(grid)))
     return np.asarray(np.i0(_KAISER_BETA * np.sqrt(1 - shares**2)))
