@@ -368,6 +368,20 @@ class Code(Enum):
         "out of training"
     )
     DUPLICATES_LEFT_OUT = "{count:,} recordings or windows repeat others, and were left out"
+    COPIES_LEFT_OUT = (
+        "files share readings, so each reading is used only once: {copies} repeat {originals}"
+    )
+    TEST_COPIES_LEFT_OUT = (
+        "the test split shares readings with {files}: these readings were left out of training"
+    )
+    TEST_OVERLAPS_TRAINING = (
+        "the test split shares readings with most of the training data, as in {files}: split by "
+        "whole recordings, before you cut or copy them"
+    )
+    CLOCK_IS_INPUT = (
+        "a clock or counter is an input: {columns}. A device will have other values there: name "
+        "only the sensors in --columns"
+    )
     GROUPS_ACROSS_SPLITS = (
         "the groups {groups} are in both the training and the test split: the figures on new "
         "people, machines or recordings may be lower"

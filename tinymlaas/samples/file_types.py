@@ -88,7 +88,7 @@ _BINARY = (
     FileType("Parquet", (), b"PAR1", _advise_saving('pandas.read_parquet("{}").to_numpy()')),
     FileType(
         "a pickle, which is not read",
-        signature=rb"\x80",
+        signature=rb"\x80[\x02-\x05]",
         advice=_advise_saving('numpy.load("{}", allow_pickle=True)'),
     ),
     FileType(

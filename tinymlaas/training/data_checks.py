@@ -24,6 +24,8 @@ from tinymlaas.samples.readers.training_sets.recording_reader import Recording
 from tinymlaas.samples.readers.training_sets.whole_data_set import (
     UNLABELLED,
     DataSet,
+    class_of,
+    has_named_groups,
     is_for_testing,
 )
 from tinymlaas.training.folds import make_folds
@@ -74,28 +76,6 @@ class Parts:
     hides_lengths: bool = True
     event_length: int | None = None
     by_time: bool = False
-
-
-def class_of(recording: Recording) -> int:
-    """Return the class number of a recording that has only one class; 0 if it is unlabelled."""
-    return 0 if recording.labels is None else int(recording.labels[0])
-
-
-def has_named_groups(data: DataSet) -> bool:
-    """Return whether the groups are people, machines or sessions, and not only files or takes.
-
-    An id that differs in each take, or in each file of a single class, names no group, unless
-    the groups were stated.
-    """
-    recordings = data.recordings
-    groups = {each.group for each in recordings}
-    if len(groups) < 2 or all(each.group == each.file for each in recordings):
-        return False
-    if data.has_stated_groups or recordings[0].is_window:
-        return True
-    if any(each.labels is not None and np.ptp(each.labels) for each in recordings):
-        return True
-    return len({(each.group, each.file, class_of(each)) for each in recordings}) > len(groups)
 
 
 def split_recordings(request: Request, *, has_groups: bool = True) -> Parts:
@@ -366,7 +346,11 @@ def _divide_single_groups(
         elif len(own) == 1:
             pieces = _cut_into_pieces(own[0], data)
         else:
-            pieces = [[each] for each in own]
+            # One pause near the end of a long log must not leave a scrap as the only other piece.
+            most = _MOSTLY * sum(len(each.readings) for each in own)
+            pieces = []
+            for each in own:
+                pieces += _cut_into_pieces(each, data) if len(each.readings) > most else [[each]]
         for number, piece in enumerate(pieces):
             result += (replace(x, group=f"{x.group}/{at}/{number}") for x in piece)
     return result, alike

@@ -8,8 +8,8 @@ from dataclasses import replace
 import numpy as np
 
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
-from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
-from tinymlaas.training.data_checks import class_of, count_dependent_windows
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, class_of
+from tinymlaas.training.data_checks import count_dependent_windows
 
 _PARTS = 5  # the last one is held out
 

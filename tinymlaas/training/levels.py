@@ -7,11 +7,11 @@ from collections.abc import Sequence
 import numpy as np
 
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
-from tinymlaas.system.host import quote_argument
 
 _EDGE_READINGS = 5
 _MAX_RECORDINGS = 2000

@@ -4,7 +4,7 @@
 
 The arrays are a row for each recording, all readings, and the labels of those recordings in which
 they change. A regression has a fourth, with the value of each reading.
-A last line may say that the groups were stated; older workers would refuse that in the JSON.
+Last lines may give facts on the groups and the test; older workers would refuse those in the JSON.
 The same data set always gives the same bytes.
 """
 
@@ -22,7 +22,12 @@ from tinymlaas.samples.readers.training_sets.recording_reader import Recording
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
 _MAGIC = b"tinymlaas recordings 1\n"
-_STATED_GROUPS = b"stated groups\n"
+_LAST_LINES = {
+    b"stated groups\n": ("has_stated_groups", True),
+    b"groups are takes\n": ("groups_are_takes", True),
+    b"test overlap removed\n": ("test_overlap", "removed"),
+    b"test overlap kept\n": ("test_overlap", "kept"),
+}
 _NO_LABEL, _LABEL_PER_STEP = -2, -3  # in place of a recording's class
 _CHUNK_ROWS = 1 << 16
 
@@ -50,8 +55,7 @@ def pack_data_set(data: DataSet) -> bytes:
         np.save(file, array)
     if values := [each.values for each in data.recordings if each.values is not None]:
         np.save(file, np.concatenate(values, dtype=np.float32))
-    if data.has_stated_groups:
-        file.write(_STATED_GROUPS)
+    file.writelines(line for line, (name, x) in _LAST_LINES.items() if getattr(data, name) == x)
     return file.getvalue()
 
 
@@ -107,4 +111,5 @@ def _read(file: io.BytesIO) -> DataSet:
                 name, own, labels, facts["classes"], group, bool(is_window), split, values=truth
             )
         )
-    return DataSet(recordings, **facts, has_stated_groups=file.readline() == _STATED_GROUPS)
+    facts.update(_LAST_LINES[line] for line in file if line in _LAST_LINES)
+    return DataSet(recordings, **facts)

@@ -8,7 +8,9 @@ from collections.abc import Sequence
 import numpy as np
 
 from tinymlaas.contract.module.training_report import ClassPreview, DataPreview, Mistake
+from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.training_sets.summary import summarise_recordings
 from tinymlaas.samples.readers.training_sets.whole_data_set import UNLABELLED, DataSet, Windows
 from tinymlaas.training.detectors import THRESHOLD
 from tinymlaas.training.request import WrongAnswer
@@ -22,6 +24,9 @@ _TAKES = 3
 _MAX_CELLS = 6
 _MAX_MISTAKES = 6
 _MAX_NAME_CHARS = 80
+_MAX_SUMMARY_BYTES = 80_000
+_MAX_LISTED = 100  # classes, groups or columns
+_SKETCHED_SECONDS = 2
 
 
 def find_wrong_answers(outputs: Array, test: Windows, data: DataSet) -> list[WrongAnswer]:
@@ -105,3 +110,17 @@ def make_preview(data: DataSet, window: int, wrong: Sequence[WrongAnswer]) -> Da
         for each in sorted(wrong, key=lambda each: -each.lead)[:_MAX_MISTAKES]
     )
     return DataPreview(classes=tuple(classes), mistakes=tuple(mistakes))
+
+
+def summarise_for_page(data: DataSet) -> DataSetSummary | None:
+    """Return the summary of `data` with sketches; None if its names are too long for a message.
+
+    Its lists are shortened. A table with more columns has none, as a part of them would mislead.
+    """
+    summary = summarise_recordings(data)
+    half_length = max(round((data.rate or 0) * _SKETCHED_SECONDS / 2), _MAX_POINTS)
+    changes = {x: getattr(summary, x)[:_MAX_LISTED] for x in ("classes", "groups", "axes", "parts")}
+    changes["columns"] = () if summary.columns[_MAX_LISTED:] else summary.columns
+    changes["preview"] = make_preview(data, half_length, ())
+    summary = summary.model_copy(update=changes)
+    return summary if len(summary.model_dump_json().encode()) <= _MAX_SUMMARY_BYTES else None

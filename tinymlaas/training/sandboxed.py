@@ -19,8 +19,7 @@ from tinymlaas.models import class_names
 from tinymlaas.models.column_names import join_names
 from tinymlaas.models.readings import encode_readings
 from tinymlaas.samples.readers.formats.python_objects import encode_npz
-from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
-from tinymlaas.training.data_checks import has_named_groups
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
 from tinymlaas.training.packing import unpack_data_set
 from tinymlaas.training.request import Design, Request, Result
 from tinymlaas.training.units import measure_means, measure_rms
@@ -143,7 +142,9 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
         "samples": sha256(samples),
         "features": result.features,
         "meaning": result.meaning,
-        "report": add_verdict(result.report.model_copy(update=about), result.notes),
+        "report": add_verdict(
+            result.report.model_copy(update=about), result.notes, data.test_overlap
+        ),
         "notes": result.notes,
     }
     return TrainedFiles(TrainedModel.model_validate(facts), model, samples)

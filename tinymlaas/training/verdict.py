@@ -34,16 +34,28 @@ _BY_NOTE = {
     Code.CLASS_NOT_TESTED: ("leaves out {classes}, which could not be tested", "more of {classes}"),
     Code.FEW_RECORDINGS: ("rests on few recordings of {classes}", "more of {classes}"),
 }
+_BY_OVERLAP = {
+    "kept": "may be far too good: the test split shares readings with the training data",
+    "removed": "may be too good: the test split shared readings with files for training",
+}
 _GOOD_RECALL = 0.9
 _GROUP_GAP = 0.05  # between the figures for known and for new groups
 
 
-def add_verdict(report: TrainingReport, notes: Sequence[str]) -> TrainingReport:
-    """Return `report` with its `doubt` and `record_next`, given the training's `notes`."""
+def add_verdict(
+    report: TrainingReport, notes: Sequence[str], test_overlap: str | None = None
+) -> TrainingReport:
+    """Return `report` with its `doubt` and `record_next`, given the training's `notes`.
+
+    `test_overlap` is that of its `DataSet`.
+    """
     fields = {each.code: each.fields for each in notes if isinstance(each, Message)}
     if report.known_groups is not None:  # the test on new groups has shown whether levels hold
         fields.pop(Code.LEVEL_TELLS_CLASS.code, None)
-    if code := next((each for each in _BY_NOTE if each.code in fields), None):
+    if test_overlap:
+        doubt = _BY_OVERLAP[test_overlap]
+        advice = "a test with " + _OTHERS
+    elif code := next((each for each in _BY_NOTE if each.code in fields), None):
         doubt, advice = (each.format(**fields[code.code]) for each in _BY_NOTE[code])
     elif report.held_out == "files":
         doubt = f"may be lower for {_OTHERS}, since none were named"

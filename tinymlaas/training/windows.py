@@ -14,8 +14,8 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
-from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, Windows
-from tinymlaas.training.data_checks import Parts, class_of
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, Windows, class_of
+from tinymlaas.training.data_checks import Parts
 from tinymlaas.training.folds import Fold, make_folds
 from tinymlaas.training.front_ends import compute_inputs
 from tinymlaas.training.request import Design

@@ -9,7 +9,8 @@ import pytest
 
 from tests.unit.training.recordings import make_recording, make_request, make_windows
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.training.data_checks import class_of, split_into_folds, split_recordings
+from tinymlaas.samples.readers.training_sets.whole_data_set import class_of
+from tinymlaas.training.data_checks import split_into_folds, split_recordings
 from tinymlaas.training.windows import Pool, cut_test_windows, cut_training_windows, propose_lengths
 
 LEVEL = "level-tells-class"  # as it does with `count_readings`

@@ -67,6 +67,9 @@ def test_rows_that_repeat_often_are_all_kept_and_stay_on_one_side_of_the_split()
 
 
 def test_missing_values_suggest_the_option_for_tables(table):
+    with pytest.raises(UsageError, match="train with --table"):
+        read(table)
+    table.write_text(table.read_text() + "122;?;1,5;1;7,5;wet\n" * 9)  # too many for a log
     with pytest.raises(UsageError, match=r"line 122 .* train with --table"):
         read(table)
 

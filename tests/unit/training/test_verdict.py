@@ -37,6 +37,11 @@ def test_the_figure_its_test_and_its_gravest_doubt_come_first():
     assert "'heading'" in facts["unproven"]
 
 
+@pytest.mark.parametrize("overlap", ["kept", "removed"])
+def test_an_overlap_with_the_users_test_is_the_gravest_doubt(overlap):
+    assert "the test split share" in add_verdict(make_report(None), [LEVEL], overlap).doubt
+
+
 @pytest.mark.parametrize(("known", "advice"), [(HIGH, "other people"), (LOW, "more of 'b'")])
 def test_with_named_groups_the_advice_follows_the_figures(known, advice):
     facts = list_facts([LEVEL], known_groups=known)

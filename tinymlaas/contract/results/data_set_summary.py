@@ -1,11 +1,22 @@
-"""Defines what `tinymlaas inspect` says about a data set."""
+"""Defines what `tinymlaas inspect` and `tinymlaas train` say about a data set."""
 
 from __future__ import annotations
 
 from typing import Literal
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.coded_model import CodedModel, Sentences
+from tinymlaas.contract.module.training_report import DataPreview
+
+ColumnRole = Literal["input", "label", "group", "take", "time", "unused"]
+
+
+class ColumnUse(Model):
+    """The `role` that a column was given, and the `reason`. `name` is its heading or number."""
+
+    name: str
+    role: ColumnRole
+    reason: str
 
 
 class DataSetPart(Model):
@@ -27,6 +38,7 @@ class DataSetSummary(CodedModel):
 
     `lengths` are the readings in the shortest, the median and the longest recording. A reading has
     `width` values, which `axes` name if they have names. `rate` is in hertz.
+    `columns` has the role of each column of its tables. Only a farm's job has a `preview`.
     """
 
     DEFAULT_CODE = "data-set-note"
@@ -43,3 +55,5 @@ class DataSetSummary(CodedModel):
     lengths: tuple[int, int, int] | None = None
     parts: tuple[DataSetPart, ...]
     notes: Sentences = ()
+    columns: tuple[ColumnUse, ...] = omittable(())
+    preview: DataPreview | None = omittable(None)

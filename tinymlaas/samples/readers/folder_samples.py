@@ -24,6 +24,7 @@ from tinymlaas.samples.readers.folders.annotations import (
     without_masks,
 )
 from tinymlaas.samples.readers.folders.data_sets import (
+    BadFiles,
     Split,
     choose_split,
     is_log,
@@ -76,6 +77,7 @@ MAX_PICTURE_BYTES = 64 << 20
 """The limit of one picture's file, and of those in a piece."""
 _SAMPLE_BYTES_AT_ONCE = 2 * AT_ONCE
 _MAX_ARRAY_BYTES = 1 << 30
+_MAX_NAMED = 5  # of the files that cannot be read
 _MARGIN = 100  # samples after a clip, for the resampler and to see that the recording is longer
 
 
@@ -113,11 +115,21 @@ class Folder:
         path: Path, every: Sequence[Path], what: str, most: int | None, *, spread: bool
     ) -> Folder:
         """Read the headers of WAV files in `path`; `open_samples` has the options."""
+        chosen = _select_files(every, most, spread=spread)
+        bad_files = BadFiles(file.parent for file in chosen)
         entries = []
-        for file in _select_files(every, most, spread=spread):
-            with open_wav(file) as wav:
-                entries.append(_WavEntry(file, wav.rate, wav.frames))
-        return Folder(path, entries, None)
+        notes = []
+        for file in chosen:
+            try:
+                # A note is packed, and the same files must give the same bytes in any place.
+                with open_wav(file, path_text(file.relative_to(path).as_posix())) as wav:
+                    entries.append(_WavEntry(file, wav.rate, wav.frames))
+            except UsageError as error:
+                notes.append(bad_files.leave_out(error, file.parent))
+        more = (
+            [f"left out {len(notes) - _MAX_NAMED:,} more WAV files"] if notes[_MAX_NAMED:] else []
+        )
+        return Folder(path, entries, None, (*notes[:_MAX_NAMED], *more))
 
     def pack(self, *, padded: bool = True) -> UserFile:
         """Return all recordings as a file that `Recordings` reads.
@@ -226,6 +238,10 @@ class PictureFolder:
         others = list_sample_files(path, file_types.OTHER_PICTURE.suffixes)
         if not every:
             advice = f": convert pictures such as {others[0].name}" if others else ""
+            if sounds := list_sample_files(path, file_types.OTHER_AUDIO.suffixes):
+                advice = f": convert recordings such as {sounds[0].name} to WAV"
+            elif sheets := list_sample_files(path, file_types.WORKBOOK.suffixes):
+                advice = f": save workbooks such as {sheets[0].name} as CSV"
             raise UsageError(
                 f"the {what} {path} has no WAV, PNG or JPEG files, and no logs{advice}"
             )
@@ -415,7 +431,7 @@ def open_split(split: Split, what: str, choice: FolderChoice, notes: list[str]) 
         said = [each for each in said if not (found.labels and each in found.name_notes)]
     if isinstance(folder, LogFolder):
         folder = replace(folder, name_notes=found.name_notes)
-    return replace(folder, notes=(*notes, *said))
+    return replace(folder, notes=(*folder.notes, *notes, *said))
 
 
 def _list_files(split: Split) -> tuple[type[Folder | PictureFolder | LogFolder], list[Path]]:

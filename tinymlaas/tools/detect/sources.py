@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from itertools import takewhile
 from operator import eq
@@ -14,6 +14,7 @@ from pathlib import Path, PurePosixPath
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.text import path_text
 from tinymlaas.samples import file_types
+from tinymlaas.samples.readers.folder_samples import Folder
 from tinymlaas.samples.readers.folders.data_sets import (
     FileNotes,
     find_splits,
@@ -129,6 +130,11 @@ def _find_recordings(
         remarks.append(f"{said}, and were left out")
     if not recordings:
         raise UsageError(f"the folder {folder} has no WAV files and no sensor's logs")
+    if wavs and events is None:
+        with suppress(UsageError):  # too many are bad, and playing them says why
+            readable = Folder.from_files(folder, wavs, "folder", None, spread=False)
+            recordings = readable.paths
+            remarks += readable.notes
     splits = find_splits(folder)
     for part in (folder, *splits):
         own = [

@@ -16,12 +16,15 @@ from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
-from tinymlaas.samples.readers.training_sets.whole_data_set import UNLABELLED, DataSet
+from tinymlaas.samples.readers.training_sets.whole_data_set import (
+    UNLABELLED,
+    DataSet,
+    class_of,
+    has_named_groups,
+)
 from tinymlaas.training.data_checks import (
     MIN_READINGS,
     add_test_to_training,
-    class_of,
-    has_named_groups,
     split_into_folds,
     split_recordings,
 )

@@ -21,8 +21,7 @@ from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.training_report import TrainingCandidate, TrainingReport
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
-from tinymlaas.training.data_checks import has_named_groups
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
 from tinymlaas.training.front_ends import compute_inputs, to_module_input
 from tinymlaas.training.known_groups import hold_out_latest
 from tinymlaas.training.model_files import (

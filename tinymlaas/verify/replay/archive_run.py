@@ -81,7 +81,10 @@ def get_io_tensors(archive: Archive, *, quantised: bool | None = None) -> ModelT
     # One score is evaluated as the header splits it.
     head = Head.SIGNED if record.logit else Head.OTHER
     ends = replace(ends, head=head, known_headings=record.known_headings)
-    if (training := record.training) is None or training.is_table or training.stream:
+    if (training := record.training) is None or training.is_table:
+        return ends
+    ends = replace(ends, gaps=False)  # a forest takes NaN, but in a log that is a damaged line
+    if training.stream:
         return ends
     if ends.front_end is None:
         ends = replace(ends, is_raw_window=True, trained_rate=training.rate)

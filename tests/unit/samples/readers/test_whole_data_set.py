@@ -392,7 +392,8 @@ def test_inspect_counts_each_class_of_each_split_and_names_what_was_left_out(tmp
     found = inspect_data(write(tmp_path, files))
     assert (found.splits, found.groups) == (("train", "test"), ("user1", "user2", "user3"))
     idle = [(x.split, x.recordings, x.readings, x.groups) for x in found.parts if x.label == "idle"]
-    assert (idle, found.lengths) == ([("test", 1, 20, 1), ("train", 2, 128, 2)], (20, 64, 64))
+    # Training loses the 20 readings that the test repeats.
+    assert (idle, found.lengths) == ([("test", 1, 20, 1), ("train", 2, 108, 2)], (20, 64, 64))
     assert "left out plots: a folder beside the splits" in found.notes
     assert any(note.startswith("the group user2 is in several splits") for note in found.notes)
 

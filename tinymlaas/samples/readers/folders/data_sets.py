@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 import re
-from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import zip_longest
 from pathlib import Path
 
 from tinymlaas.contract.codes import about_file, with_text
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.text import path_text
 from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.formats import edge_impulse
@@ -25,7 +26,11 @@ _SPLIT_IN_NAME = re.compile(
     re.IGNORECASE,
 )
 _FIGURES = re.compile(r"(?<= )\d[\d,.]*(?= |:|,|$)( places?)?")
+_LOSS = re.compile(r"left out damaged|so the file was left out|it has other columns")
 _MAX_NOTES = 20
+_MAX_NAMED_FILES = 8
+_FILES_PER_BAD_FILE = 10
+_MIN_FILES_TO_SPARE_ONE = 4
 
 
 @dataclass(frozen=True)
@@ -203,6 +208,33 @@ def find_subfolder(folder: Path, file: Path) -> str | None:
     return first if deeper else None
 
 
+class BadFiles:
+    """Decides whether a data set can do without the files that cannot be read.
+
+    It can spare one file, or a tenth of many, but not the last one of a class.
+    """
+
+    def __init__(self, labels: Iterable[object]) -> None:
+        """Begin with the class of each file, or None where that is not known."""
+        self._left = Counter(map(str, labels))
+        self._count = self._left.total()
+        self._errors = list[UsageError]()
+
+    def leave_out(self, error: UsageError, label: object) -> str:
+        """Count a file of the class `label` that has caused `error`, and return the note on it.
+
+        Raises:
+            UsageError: the data set cannot do without it.
+        """
+        self._errors.append(error)
+        self._left[str(label)] -= 1
+        if self._count < _MIN_FILES_TO_SPARE_ONE or not self._left[str(label)]:
+            raise error
+        if len(self._errors) > max(self._count // _FILES_PER_BAD_FILE, 1):
+            raise self._errors[0]
+        return f"{error.reasons[0]}, so the file was left out"
+
+
 class FileNotes:
     """Collects remarks on many files, so that each kind is told once, with its first file."""
 
@@ -218,7 +250,15 @@ class FileNotes:
     def summarise(self) -> tuple[str, ...]:
         """Return the remarks for the user, at most `_MAX_NOTES` and a count of the others."""
         notes = list[str]()
-        for (first, text), *more in self._files.values():
+        # What was left out matters most, so it comes first, and a few files are named one by one.
+        kinds = self._files.values()
+        losses = [own for own in kinds if _LOSS.search(own[0][1])]
+        for own in losses:
+            if len(own) <= _MAX_NAMED_FILES:
+                notes += (about_file(path_text(file), text) for file, text in own)
+        summed = [own for own in losses if len(own) > _MAX_NAMED_FILES]
+        summed += [own for own in kinds if not _LOSS.search(own[0][1])]
+        for (first, text), *more in summed:
             others = {file for file, _ in more} - {first}
             count = f" and {len(others):,} more" if others else ""
             if others and any(each != text for _, each in more):

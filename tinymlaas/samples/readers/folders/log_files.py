@@ -19,7 +19,7 @@ from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
-from tinymlaas.samples.readers.folders.data_sets import FileNotes
+from tinymlaas.samples.readers.folders.data_sets import BadFiles, FileNotes
 from tinymlaas.samples.readers.folders.file_labels import to_labels
 from tinymlaas.samples.readers.folders.log_reading import Log, LogFile, peek_table, read_log_file
 from tinymlaas.samples.readers.formats.clips import CutSettings
@@ -122,13 +122,18 @@ def _iter_logs(
 ) -> Iterator[Log | None]:
     """Parse each of the `packed` logs for the model `ends`; yield None for one that is left out.
 
-    A log is left out, with a note, if it is empty or its class is not the model's. The first usable
-    log sets the number of values in a time step.
+    A log is left out, with a note, if it is empty, damaged or not of the model's classes. The
+    first usable log sets the number of values in a time step.
     """
     files, spec = list(_iter_files(packed, name)), ends.inputs[0]
     labels, groups = (packed.get(each) for each in (LABELS, naming.GROUPS))
     periods = _read_periods(packed, len(files), name)
-    signal = replace(ends.log_signal(cut), guesses_labels=labels is None)
+    signal = replace(
+        ends.log_signal(cut),
+        guesses_labels=labels is None,
+        finds_takes=not (cut.stream or cut.window),
+    )
+    bad_files = BadFiles([None] * len(files) if labels is None else labels)
     known = () if ends.any_labels else list_known_classes(ends.classes, ends.outputs)
     foreign, is_first = find_foreign_labels(labels, known), True
     for at, (path, content) in enumerate(files):
@@ -138,9 +143,9 @@ def _iter_logs(
         own = _infer_reading_width(file, ends, signal) if is_first else signal
         try:
             log = read_log_file(file, own, spec.size, notes, gaps=ends.gaps)
-        except UsageError:
+        except UsageError as error:
             if not is_foreign:
-                raise
+                notes.add(path, bad_files.leave_out(error, label))
             log = None
         if is_foreign and (log is None or not (log.has_row_labels or ends.keeps_foreign)):
             notes.add(path, f"was left out: the model has no class {str(label)[:40]!r}")

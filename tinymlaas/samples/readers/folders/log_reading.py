@@ -15,6 +15,7 @@ from tinymlaas.samples.readers.formats.file_formats import (
     Arrays,
     EmptyTable,
     InMemoryArrays,
+    Original,
     is_table,
     open_arrays,
     read_any_table,
@@ -46,7 +47,7 @@ class Log:
     """The `rows` of a sensor's log, with what is known about each.
 
     `labels` has each row's class, `groups` its person or machine, and `takes` its repetition.
-    `span` has the earliest and the latest time stamp.
+    `span` has the earliest and the latest time stamp. `original` is set if it was resampled.
     """
 
     name: str
@@ -56,13 +57,14 @@ class Log:
     has_row_labels: bool
     takes: Array | None = None
     span: tuple[float, float] | None = None
+    original: Original | None = None
 
     def select(self, samples: Array, rows: Array) -> Log:
         """Return a copy that holds `samples`; sample i gets the label and group of `rows[i]`."""
         labels, groups = (
             None if each is None else each[rows] for each in (self.labels, self.groups)
         )
-        return replace(self, rows=samples, labels=labels, groups=groups, takes=None)
+        return replace(self, rows=samples, labels=labels, groups=groups, takes=None, original=None)
 
 
 def peek_table(data: bytes, signal: ColumnSelection, *, gaps: bool) -> Table | None:
@@ -119,6 +121,7 @@ def read_log_file(
         _fill(arrays.get(naming.GROUPS), file.group, len(rows)),
         has_row_labels=labels is not None,
         takes=arrays.takes if isinstance(arrays, InMemoryArrays) else None,
+        original=arrays.original if isinstance(arrays, InMemoryArrays) else None,
         span=arrays.span if isinstance(arrays, InMemoryArrays) else None,
     )
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import Protocol, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 import numpy as np
 
@@ -44,6 +44,7 @@ from tinymlaas.samples.readers.tables.table_text import (
     NotATable,
     NotText,
 )
+from tinymlaas.samples.readers.tables.takes import divide_by_columns
 from tinymlaas.samples.user_files.excerpts import ExcerptReader
 from tinymlaas.samples.user_files.npz import (
     ArrayHeader,
@@ -101,6 +102,13 @@ class RandomAccess(Protocol):
         """Return the rows with these indices from the samples file's array `name`."""
 
 
+class Original(NamedTuple):
+    """A log's `readings` before it was resampled, and which is `nearest` to each new one."""
+
+    readings: Array
+    nearest: Array
+
+
 class InMemoryArrays:
     """Sample arrays that are already in memory, such as the columns of a parsed CSV file."""
 
@@ -113,11 +121,13 @@ class InMemoryArrays:
         labelled_lines: tuple[Array, Array] | None = None,
         takes: Array | None = None,
         span: tuple[float, float] | None = None,
+        original: Original | None = None,
     ) -> None:
         """Wrap `arrays`; `columns` are the headings of the samples' values."""
         self.labelled_lines = labelled_lines  # the label and the line of each row of a table
         self.takes = takes  # of each row of a log
         self.span = span  # a log's earliest and latest time stamp
+        self.original = original
         self._arrays = arrays
         self.columns = columns
         self.remarks = remarks
@@ -236,6 +246,8 @@ def open_arrays(
     Raises:
         UsageError: the format is not supported; says how to convert it.
     """
+    if signal.width and size is not None and size > signal.width:  # the log is cut into windows
+        signal = replace(signal, finds_takes=True)
     start = file.read(file_types.SIGNATURE_BYTES)
     file.seek(0)
     if (kind := file_types.identify(start)) is not None:
@@ -381,11 +393,16 @@ def _split_table(
     table = take_role_columns(_add_unused_columns(table, signal), size, signal, name)
     table, targets = (table, None) if signal.width else split_target_columns(table, size)
     found = assign_column_roles(table, size, signal, name)
+    if signal.finds_takes and len(found.data) == signal.width:
+        table = divide_by_columns(table, found, signal.rate)
+    original = None
     remarks = [*table.remarks, *logs.describe_column_use(table, found, signal)]
     rows: Array | slice = slice(None)
     if len(found.data) == signal.width:
         values, rows, timed = _read_each_group(table, found, signal.rate, name, whole=whole)
         remarks += timed
+        if len(values) != len(table.values):
+            original = Original(table.values[:, found.data], rows)
         if size is not None and size > signal.width:
             values, rows, cut = _cut_windows(
                 table, values, rows, size // signal.width, name, min_share=signal.min_take_share
@@ -410,14 +427,16 @@ def _split_table(
         words = {} if table.words is None else {LABELS: table.words[rows]}
         lines = None if table.words is None else (table.words, table.lines)
         arrays = {**inputs, **words} | ({} if targets is None else {TARGETS: targets})
-        return InMemoryArrays(arrays, tuple(remarks), table.unlabelled, names, lines, takes, span)
+        return InMemoryArrays(
+            arrays, tuple(remarks), table.unlabelled, names, lines, takes, span, original
+        )
     label = table.columns[found.label]
     may_be_values = label.casefold() in ("y", "target", TARGETS)
     if not may_be_values and not label.startswith(OF_OUTPUT):
         label = LABELS
     arrays = {**inputs, label: table.values[rows, found.label]}
     lines = (table.values[:, found.label].copy(), table.lines)
-    return InMemoryArrays(arrays, tuple(remarks), "", names, lines, takes, span)
+    return InMemoryArrays(arrays, tuple(remarks), "", names, lines, takes, span, original)
 
 
 def _read_each_group(
@@ -427,9 +446,11 @@ def _read_each_group(
     if (recordings := number_recordings(table.groups, table.takes)) is None:
         return logs.order_and_resample(table, found, rate, name, whole=whole)
     values, rows, remarks = [], [], dict[str, None]()
-    for own in list_rows_by_group(recordings):
-        clock = table.clock and replace(table.clock, seconds=table.clock.seconds[own])
-        part = replace(table, values=table.values[own], clock=clock)
+    parts = list_rows_by_group(recordings)
+    if table.groups is None:  # the newest take may be the first
+        parts.sort(key=lambda own: recordings[own[0]])
+    for own in parts:
+        part = table.keep_rows(own)
         readings, nearest, said = logs.order_and_resample(part, found, rate, name, whole=whole)
         values.append(readings)
         rows.append(own[nearest])

@@ -148,15 +148,15 @@ class Wav:
 
 
 @contextmanager
-def open_wav(path: Path) -> Iterator[Wav]:
-    """Open the WAV file at `path`.
+def open_wav(path: Path, name: str | None = None) -> Iterator[Wav]:
+    """Open the WAV file at `path`, which messages may call by another `name`.
 
     Raises:
         UsageError: it cannot be read.
     """
     try:
         with path.open("rb") as file:
-            yield Wav.from_file(file, path.stat().st_size, str(path))
+            yield Wav.from_file(file, path.stat().st_size, name or str(path))
     except OSError as error:
         raise UsageError(f"cannot read the recording {path}: {error.strerror or error}") from None
 

@@ -2,7 +2,7 @@
 
 Columns of text get their roles before the numbers are parsed. A column of numbers that is headed
 ``subject`` or ``activity`` may as well be an input, so it gets its role only if the model does not
-need it. Without a model, the values show which columns only count rows or mark recordings.
+need it. Without a model, `training_sets.role_rules` judges each column on all logs.
 """
 
 from __future__ import annotations
@@ -15,24 +15,22 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import to_key
 from tinymlaas.samples.readers.naming import GROUPS, LABELS, is_label, name_list
 from tinymlaas.samples.readers.numbers import is_whole
 from tinymlaas.samples.readers.tables import headings
 from tinymlaas.samples.readers.tables.clocks import is_stamp
+from tinymlaas.samples.readers.tables.column_patterns import is_rising, is_stepwise, is_ticking
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table, UnfitLog
-from tinymlaas.system.host import quote_argument
 
 TARGETS = "targets"
 MIN_ROW_WINDOW = 24
 """So many values in a row are a window, and not the axes of one reading."""
 _MAX_CLASSES = 100
-_RARE_CHANGES = 0.02  # of a log's rows
 _NEIGHBOURS = 8
 _MAX_EXTRA_COLUMNS = 2  # columns beside the axes; three may be another sensor
-_RISING = 0.95  # of the steps of a counter or a clock, which starts anew with each recording
-_MIN_ROWS = 16  # fewer show no pattern
 _TARGET_HEADINGS = (r"(target|label)s?([ _.-].+|[0-9]+)", r"y[_ ]?[0-9]+")
 
 
@@ -191,12 +189,6 @@ def split_target_columns(table: Table, size: int | None) -> tuple[Table, Array |
     return table, None
 
 
-def _is_stepwise(values: Array) -> bool:
-    """Return whether a log's column has whole numbers that seldom change, as labels do."""
-    changes = np.count_nonzero(np.diff(values))
-    return is_whole(values) and bool(changes <= _RARE_CHANGES * len(values))
-
-
 def _find_label_end(values: Array) -> int | None:
     """Return the index of the first or last column if it looks like labels; None if both do.
 
@@ -244,7 +236,7 @@ def _take_label_at_end(table: Table, size: int | None, signal: ColumnSelection) 
         return table
     found = None
     if signal.width == width - 1:
-        ends = [at for at in (0, width - 1) if _is_stepwise(table.values[:, at])]
+        ends = [at for at in (0, width - 1) if is_stepwise(table.values[:, at])]
         found = ends[0] if len(ends) == 1 and np.ptp(table.values[:, ends[0]]) else None
     elif size == width - 1 or (size in (None, signal.width) and width > MIN_ROW_WINDOW):
         is_open = size == width - 1 or signal.takes_row_windows
@@ -261,9 +253,11 @@ def _take(table: Table, roles: dict[str, int]) -> Table:
         table = replace(table, remarks=(*table.remarks, f"column {shown} has the {role}"))
         cells = table.values[:, at].copy()
         if role == GROUPS:
-            table = replace(table, groups=cells)
+            table = replace(table, groups=cells, group_column=table.name_column(at))
         else:
-            table = replace(table, words=cells, are_labels_settled=True)
+            table = replace(
+                table, words=cells, are_labels_settled=True, label_column=table.name_column(at)
+            )
     return table.keep_columns(kept)
 
 
@@ -437,18 +431,19 @@ def _find_time_columns(table: Table) -> list[int]:
     if found := [at for at, name in enumerate(table.columns) if headings.is_time(name)]:
         return found
     short = [at for at, name in enumerate(table.columns) if headings.may_be_time(name)]
-    return [at for at in short if table.clock is None and _is_monotonic(table.values[:, at])][:1]
+    return [at for at in short if table.clock is None and _runs_like_time(table.values[:, at])][:1]
 
 
 def _find_by_time_unit(table: Table, among: Sequence[int]) -> list[int]:
     """Return the first column with a unit of time in its heading whose values only rise or fall."""
     timed = [at for at in among if headings.has_time_unit(table.columns[at])]
-    return [at for at in timed if _is_monotonic(table.values[:, at])][:1]
+    return [at for at in timed if _runs_like_time(table.values[:, at])][:1]
 
 
-def _is_monotonic(values: Array) -> bool:
+def _runs_like_time(values: Array) -> bool:
     steps = np.diff(values)
-    return len(steps) > 1 and bool((steps > 0).all() or (steps < 0).all())
+    restarts = steps.all() and is_ticking(values)
+    return len(steps) > 1 and bool((steps > 0).all() or (steps < 0).all() or restarts)
 
 
 def _roles_for_readings(
@@ -537,107 +532,31 @@ def check_label_words(tables: Sequence[Table], signal: ColumnSelection, name: st
         return
     if any(x.words is not None and len(np.unique(x.words)) > 1 for x in tables):
         column = next(at for at in range(len(tables[0].places) + 1) if at not in tables[0].places)
-        raise _doubt_error(name, str(column + 1))
+        raise make_label_doubt(name, str(column + 1))
 
 
-def _doubt_error(name: str, column: str) -> UsageError:
+def make_label_doubt(name: str, column: str) -> UsageError:
+    """Return the error for a `column` of the log `name` that may or may not hold its labels."""
     quoted = quote_argument(column)
     return UsageError(
         f"{name}: column {column} may hold the labels: give --label-column {quoted}, or "
         f"--group-column {quoted} if it tells recordings apart, or name the readings with --columns"
+        "; if each row is a sample, train with --table"
     )
 
 
 def find_unusual_times(table: Table, found: ColumnRoles) -> list[int]:
     """Find a time column that has no standard heading; return a list of at most one index.
 
-    The column must be unused and rising. If there are headings, its heading must contain "time".
+    The column must be unused and rising. If there are headings, its heading must speak of time.
     """
     spare = [at for at in range(table.values.shape[1]) if at not in (*found.data, found.label)]
-    timed = [at for at in spare if not table.columns or "time" in table.columns[at].casefold()]
-    return [at for at in timed if _is_rising(table.values[:, at])][:1]
+    timed = [at for at in spare if not table.columns or _speaks_of_time(table.columns[at])]
+    columns = {at: table.values[:, at] for at in timed}
+    rising = [at for at, x in columns.items() if is_rising(x) or is_ticking(x)]
+    # A column that counts rows or takes may stand before the clock.
+    return sorted(rising, key=lambda at: np.diff(columns[at]).max() == 1)[:1]
 
 
-def drop_counters_and_marks(
-    tables: Sequence[Table],
-    found: ColumnRoles,
-    signal: ColumnSelection,
-    notes: list[str],
-    name: str,
-) -> tuple[ColumnRoles, ColumnSelection]:
-    """Drop the input columns that only rise or seldom change, because they would leak the class.
-
-    Also sorts the axes as x, y, z, and adds to `notes`. If the logs have no headings or labels, a
-    column that seldom changes becomes the label column of the returned selection.
-
-    Raises:
-        UsageError: it is unclear whether such a column holds the labels.
-    """
-    first = tables[0]
-    names = [first.columns[at] for at in found.data] if first.columns else []
-    triples = headings.find_xyz_columns(names)
-    in_order = {at: axis for each in triples for at, axis in zip(sorted(each), each, strict=True)}
-    data = [found.data[in_order.get(at, at)] for at in range(len(found.data))]
-    free = [at for place, at in enumerate(found.data) if place not in in_order]
-    if min(len(each.values) for each in tables) < _MIN_ROWS or signal.width == len(data):
-        return replace(found, data=data), signal
-    marks = [at for at in free if all(_is_stepwise(x.values[:, at]) for x in tables)]
-    rising = [at for at in free if all(_is_rising(x.values[:, at]) for x in tables)]
-    rising = [at for at in rising if at not in marks]
-    kept = [at for at in data if at not in (*rising, *marks)]
-    if not kept:
-        return replace(found, data=data), signal
-    changing = [at for at in marks if any(np.ptp(x.values[:, at]) for x in tables)]
-    is_settled = signal.width and first.columns and not signal.guesses_labels  # as for a model
-    if changing and first.words is None and found.label is None and not is_settled:
-        column = first.name_column(changing[-1])
-        if first.columns or changing[1:] or not signal.guesses_labels:
-            raise _doubt_error(name, column)
-        signal = replace(signal, label=column)
-        notes.append(f"column {column} has the labels")
-        marks.remove(changing[-1])
-    notes += _describe_left_out(first, {"only rise, as times do": rising, "seldom change": marks})
-    return replace(found, data=kept), signal
-
-
-def choose_feature_columns(table: Table, notes: list[str]) -> list[int]:
-    """Return the indices of a table's columns to train on.
-
-    Labels, times, row numbers and mostly empty columns are left out. `notes` reports the last two.
-    """
-    found = find_reading_columns(table)
-    data = found.data
-    if table.words is not None and found.label is not None:
-        is_coordinate = table.columns[found.label].casefold() == "y"
-        data = sorted([*data, found.label]) if is_coordinate else data
-    empty = [at for at in data if np.isnan(table.values[:, at]).mean() > 0.5]
-    serial = [at for at in data if _is_serial_number(table, at)]
-    kept = [at for at in data if at not in (*empty, *serial)]
-    if not kept:
-        return data
-    notes += _describe_left_out(table, {"number the rows": serial, "are mostly empty": empty})
-    return kept
-
-
-def _is_serial_number(table: Table, at: int) -> bool:
-    steps = np.diff(table.values[:, at])
-    counts = len(steps) >= _MIN_ROWS and np.mean(steps == 1) >= _RISING
-    is_named_id = to_key(table.name_column(at)).split("_")[-1] == "id"  # but so is a current
-    return bool(counts) or (is_named_id and is_whole(np.nan_to_num(table.values[:, at])))
-
-
-def _describe_left_out(table: Table, by_reason: dict[str, list[int]]) -> list[str]:
-    names = {why: [table.name_column(at)[:40] for at in own] for why, own in by_reason.items()}
-    return [
-        f"left out columns that {why}: {name_list(own)}; to use them, name them in --columns"
-        for why, own in names.items()
-        if own
-    ]
-
-
-def _is_rising(values: Array) -> bool:
-    """Return whether a column's values nearly always rise, like a time stamp or a counter."""
-    steps = np.diff(values)
-    ups, downs = np.count_nonzero(steps > 0), np.count_nonzero(steps < 0)
-    counts = ups > 2 and 2 * np.count_nonzero(steps == 1) > ups  # some may be discarded
-    return bool(ups >= _RISING * (ups + downs) and (counts or ups > len(steps) / 4))
+def _speaks_of_time(heading: str) -> bool:
+    return "time" in heading.casefold() or headings.mentions_time(heading)

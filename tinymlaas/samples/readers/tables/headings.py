@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Sequence
+from functools import lru_cache
 
 SECONDS_IN = {"s": 1.0, "ms": 1e-3, "us": 1e-6, "ns": 1e-9, "min": 60.0}
 _SPELLINGS = {
@@ -34,16 +35,35 @@ _GROUPS = (
     re.compile(r"(group|subject|user|person|participant|patient|speaker|machine)(id|name|no)?"),
     re.compile(r"(session|recording|series|trial)(id|name|no)?"),
 )
+_TAKE = re.compile(
+    r"(take|sample|rep|repetition|trial|segment|window|episode|recording|series|sequence|seq|run"
+    r"|capture|file)(id|name|no|nr|num|number|idx|index)?"
+    r"|(action|gesture|event|motion)(id|no|nr|num|number|idx)|id|num|number|idx"
+)
+_STAMP_WORDS = frozenset(("timestamp", "datetime", "uptime", "zeitstempel", "horodatage"))
+_CLOCK_WORDS = _TIME_WORDS | {
+    "ts",
+    "ms",
+    "us",
+    "ns",
+    "sec",
+    "second",
+    "clock",
+    "tick",
+    "ticks",
+    "date",
+}
 _BRACKETS = re.compile(r"[(\[].*")
 _MAX_HEADING_CHARS = 200
 # A letter on its own, as in "x-axis" and "acc_x"; then at either end, as in "accX" and "xAcc".
 _AXIS = tuple(map(re.compile, (r"(?<![a-z])[xyz](?![a-z])", r"[xyz](?![a-z])", r"^[xyz]")))
 
 
-def _split_words(heading: str) -> list[str]:
+@lru_cache(maxsize=256)
+def _split_words(heading: str) -> tuple[str, ...]:
     parted = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", heading[:_MAX_HEADING_CHARS]).casefold()
     parted = re.sub(r"\b(time|timestamp)(ms|us|ns)\b", r"\1 \2", parted)
-    return re.findall(r"[^\W_]+", parted)
+    return tuple(re.findall(r"[^\W_]+", parted))
 
 
 def _is_named_by(heading: str, names: frozenset[str]) -> bool:
@@ -62,6 +82,23 @@ def may_be_time(heading: str) -> bool:
     The caller must check the column's values, since it may as well be a temperature.
     """
     return _is_named_by(heading, _SHORT_WORDS)
+
+
+def mentions_time(heading: str) -> bool:
+    """Return whether the heading has a word of time, as ``received_ms`` and ``rise time`` do."""
+    return not _CLOCK_WORDS.isdisjoint(
+        _split_words(_BRACKETS.sub("", heading[:_MAX_HEADING_CHARS]))
+    )
+
+
+def mentions_stamp(heading: str) -> bool:
+    """Return whether the heading has a word that only a clock has, as ``recv_timestamp`` does."""
+    return not _STAMP_WORDS.isdisjoint(_split_words(heading))
+
+
+def is_take(heading: str) -> bool:
+    """Return whether the heading suggests the number of a take, as ``sample_id`` does."""
+    return _TAKE.fullmatch("".join(_split_words(heading))) is not None
 
 
 def begins_like_time(heading: str) -> bool:

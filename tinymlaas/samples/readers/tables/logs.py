@@ -7,11 +7,13 @@ user names them: they give the order of the rows, and the rate.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
 from tinymlaas.contract.codes import Code, about_file
+from tinymlaas.contract.front_ends.sensor import RATE_TOLERANCE
+from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import to_key
 from tinymlaas.samples.readers.naming import name_list
@@ -28,7 +30,6 @@ from tinymlaas.samples.readers.tables.time_stamps import (
     measure_rate,
     note_unchecked_rate,
 )
-from tinymlaas.system.host import quote_argument
 
 _MAX_RATIO = 100  # between two rates; beyond it a unit is wrong
 _MAX_VALUES = 1 << 26  # after resampling
@@ -151,6 +152,8 @@ def compare_clock(table: Table, found: ColumnRoles, rate: float) -> LogClock | N
     rate without being resampled.
     """
     _, seen = _best_time_column(table, found, rate)
+    if seen.seconds is None and table.slots is not None:  # damaged lines have taken time too
+        seen = replace(seen, seconds=table.slots / (seen.rate or rate))
     if seen.seconds is None:
         return None
     # Of rows that share a coarse time stamp, only the first was read at that time.
@@ -186,6 +189,10 @@ def order_and_resample(
         values, rows = values[::-1], rows[::-1]
     if seen.rate is None or rate is None:
         return values, rows, remarks
+    if table.slots is not None:  # with jitter, a damaged line may not show as a gap
+        fastest = seen.rate * np.ptp(table.slots) / (len(rows) - 1)
+        if seen.rate < rate <= fastest * (1 + RATE_TOLERANCE):
+            return values, rows, remarks
     shown = f"{name}: its time stamps show {seen.rate:.4g} Hz"
     ratio = rate / seen.rate
     if not 1 / _MAX_RATIO <= ratio <= _MAX_RATIO or values.size * ratio > _MAX_VALUES:

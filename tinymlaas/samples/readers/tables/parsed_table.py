@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.groups import take_groups
 from tinymlaas.samples.readers.tables.clocks import Clock
 from tinymlaas.samples.readers.tables.text_columns import TextColumns
 
@@ -31,6 +32,10 @@ class Table:
         takes: Each row's take (repetition), if a log has several.
         is_sound: Whether the file declares its values to be 16-bit audio.
         has_subjects: Whether a heading, also of a column of text, names people or machines.
+        slots: If lines were damaged, the index that each row would have without that.
+        label_column: The heading or number of the column that `words` are from.
+        group_column: The same for `groups`.
+        text_columns: The same for the other columns that hold no numbers.
     """
 
     columns: tuple[str, ...]
@@ -47,6 +52,23 @@ class Table:
     takes: Array | None = None
     is_sound: bool = False
     has_subjects: bool = False
+    slots: Array | None = None
+    label_column: str = ""
+    group_column: str = ""
+    text_columns: tuple[str, ...] = ()
+
+    def keep_rows(self, rows: Array) -> Table:
+        """Return a copy of the table with only these `rows`."""
+        return replace(
+            self,
+            values=self.values[rows],
+            lines=self.lines[rows],
+            words=take_groups(self.words, rows),
+            groups=take_groups(self.groups, rows),
+            takes=take_groups(self.takes, rows),
+            slots=take_groups(self.slots, rows),
+            clock=self.clock and replace(self.clock, seconds=self.clock.seconds[rows]),
+        )
 
     def keep_columns(self, kept: Sequence[int], *remarks: str) -> Table:
         """Return the table with only the columns `kept`, in that order, and further `remarks`."""
@@ -88,6 +110,7 @@ class ColumnSelection:
         layout: The headings and the column count of the table that `columns` were chosen for.
         label_is_value: Whether the `label` column holds regression targets, which may be missing.
         min_take_share: See `ModelTensors`.
+        finds_takes: Whether a log's clock and spare columns may divide it into takes.
     """
 
     width: int | None = None
@@ -105,3 +128,4 @@ class ColumnSelection:
     layout: tuple[tuple[str, ...], int] | None = None
     label_is_value: bool = False
     min_take_share: float = 1
+    finds_takes: bool = False

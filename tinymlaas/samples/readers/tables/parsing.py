@@ -17,15 +17,23 @@ import numpy as np
 from tinymlaas.contract.digest import sha256
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.naming import is_label, name_list
+from tinymlaas.samples.readers.tables import captures
+from tinymlaas.samples.readers.tables.captures import Damage
 from tinymlaas.samples.readers.tables.clocks import (
     Clock,
     is_stamp,
     read_clock,
     strip_serial_monitor,
 )
-from tinymlaas.samples.readers.tables.column_roles import are_columns_spare, list_unused_columns
+from tinymlaas.samples.readers.tables.column_roles import (
+    MIN_ROW_WINDOW,
+    are_columns_spare,
+    list_unused_columns,
+)
 from tinymlaas.samples.readers.tables.headings import (
+    find_window_axes,
     is_subject,
+    is_take,
     is_time,
     may_be_time,
 )
@@ -54,7 +62,13 @@ from tinymlaas.samples.readers.tables.table_text import (
     split_lines,
     strip_final_semicolons,
 )
-from tinymlaas.samples.readers.tables.takes import number_takes, remove_take_marks
+from tinymlaas.samples.readers.tables.takes import (
+    DIVIDED,
+    divide_takes,
+    find_numbered_starts,
+    number_takes,
+    remove_take_marks,
+)
 from tinymlaas.samples.readers.tables.text_columns import TextColumns, UnknownCategory
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
@@ -76,20 +90,21 @@ def read_table(
 ) -> Table:
     """Return the table in `file`, or its first `rows`; with `gaps`, missing values are NaN.
 
-    In a sensor's `log`, times of day are read too, and the last line may be cut off. The
+    In a sensor's `log`, times of day are read too, and a few lines may be damaged. The
     categories of the `signal`'s text columns become their codes. Its columns of labels and groups
     may hold anything.
 
     Raises:
         NotATable: it is no text, or a line has anything but numbers, or an ambiguous number.
     """
-    text = read_text(file, None if rows is None else rows + _SPARE)
+    text = read_text(file, None if rows is None else rows + _SPARE, log=log)
     lines, stamps = strip_serial_monitor(split_lines(text))
+    lines, value_names = captures.strip_value_names(lines) if log else (lines, ())
     marks = remove_take_marks(lines)
     if signal.text_columns is not None:
         lines = _encode_categories(lines, signal.text_columns, gaps=gaps)
     lines = strip_final_semicolons(lines)
-    form = detect_dialect(lines, signal)
+    form = detect_dialect(lines, signal, log=log, headings=value_names)
     body = lines[form.begin :]
     if total := _find_total_line(body, form):
         remark = f"its last line, {form.begin + total + 1}, is a total and was not read"
@@ -97,17 +112,17 @@ def read_table(
     if log and (cut := _find_truncated_line(body, form)):
         remark = f"its last line, {form.begin + cut + 1}, is cut off and was not read"
         body, form = body[:cut], replace(form, remarks=(*form.remarks, remark))
-    form = with_decimal_mark(form, body)
+    # Leaving out a row that is a sample of its own would shift the answers after it.
+    is_capture = log and not _has_row_windows(form)
+    damage = Damage()
     try:
-        values = _parse(body, form, rows)
-    except NotATable:
-        sparse = _with_sparse_labels(form, body) if log else None
-        lenient = _drop_spare_columns_with_units(sparse or form, body, signal)
-        lenient = _without_unused_text(lenient, body, signal)
-        if not gaps and lenient == form:
+        values, form = _parse_body(body, form, rows, signal, gaps=gaps, log=log)
+    except NotATable as error:
+        if not is_capture:
             raise
-        form = lenient
-        values = _parse(body, replace(form, gaps=gaps), rows)  # slower, so only if it is needed
+        damage = _find_damage(body, replace(form, gaps=gaps), signal, error)
+        body = damage.blank_out(body, form)
+        values, form = _parse_body(body, form, rows, signal, gaps=gaps, log=log)
     names = tuple(form.columns[column] for column in form.used) if form.columns else ()
     clock = _read_time_column(body, form, len(values)) if log else None
     numbers = _line_numbers(body, form, len(values))
@@ -117,10 +132,117 @@ def read_table(
     remarks = form.remarks
     if unread := [name for name in form.unread if name != timed]:
         remarks += (f"columns without numbers were not read: {name_list(unread)}",)
-    takes = number_takes(lines, numbers, marks) if log else None
-    table = Table(names, values, numbers, remarks, places=form.used, clock=clock, takes=takes)
-    form = replace(form, gaps=signal.label_is_value)
-    return _sort_numbered_columns(_drop_index_column(_with_text_roles(table, body, form)))
+    table = Table(
+        names, values, numbers, remarks, places=form.used, clock=clock, text_columns=form.unread
+    )
+    table = _with_text_roles(table, body, replace(form, gaps=signal.label_is_value))
+    if log:
+        table = replace(table, takes=number_takes(lines, numbers, marks, damage))
+    if is_capture and signal.finds_takes:
+        table = _divide_by_named_takes(table, body, form)
+    if is_capture:
+        odd = _find_odd_rows(table, body, form, signal, gaps=gaps)
+        table = _without_rows(table, odd, damage)
+    return _sort_numbered_columns(_drop_index_column(table))
+
+
+def _has_row_windows(form: Dialect) -> bool:
+    if not form.columns:
+        return len(form.used) >= MIN_ROW_WINDOW
+    names = [each for each in form.columns if any(map(str.isdigit, each))]
+    return len(names) >= MIN_ROW_WINDOW and bool(find_window_axes(names))
+
+
+def _parse_body(
+    body: Sequence[str],
+    form: Dialect,
+    rows: int | None,
+    signal: ColumnSelection,
+    *,
+    gaps: bool,
+    log: bool,
+) -> tuple[Array, Dialect]:
+    """Return the numbers in the lines below the headings, and the dialect that has read them."""
+    form = with_decimal_mark(form, body)
+    try:
+        return _parse(body, form, rows), form
+    except NotATable:
+        lenient = _without_odd_columns(form, body, signal, log=log)
+        if not gaps and lenient == form:
+            raise
+        return _parse(body, replace(lenient, gaps=gaps), rows), lenient  # slower
+
+
+def _without_odd_columns(
+    form: Dialect, body: Sequence[str], signal: ColumnSelection, *, log: bool
+) -> Dialect:
+    sparse = _with_sparse_labels(form, body) if log else None
+    lenient = _drop_spare_columns_with_units(sparse or form, body, signal)
+    return _without_unused_text(lenient, body, signal)
+
+
+def _find_damage(
+    body: Sequence[str], form: Dialect, signal: ColumnSelection, error: NotATable
+) -> Damage:
+    """Find the lines of a log that have caused `error`; raise that again if they are many."""
+    damage = captures.find_broken_lines(body, form)
+    whole = damage.blank_out(body, form)
+    lenient = _without_odd_columns(with_decimal_mark(form, whole), whole, signal, log=True)
+    damage.lost |= dict.fromkeys(captures.find_garbled_lines(whole, lenient), 1)
+    count = sum(1 for _ in _lines(body, form))
+    if damage.is_slight(count):
+        return damage
+    bad = len(damage.lost) + len(damage.messages)
+    if bad == count or count < captures.ROWS_PER_DAMAGED_LINE:
+        raise error
+    raise NotATable(f"{error}; {bad:,} of {count:,} lines are damaged, too many to leave out")
+
+
+def _find_odd_rows(
+    table: Table, body: Sequence[str], form: Dialect, signal: ColumnSelection, *, gaps: bool
+) -> list[int]:
+    """Return the rows that could be parsed, but have a cut label, a cut number or NaN."""
+    odd = [0] if _begins_within_number(body, form) else []
+    if table.words is not None and table.words.dtype.kind == "U":
+        odd += captures.find_cut_labels(table.words)
+    if not gaps and (is_missing := ~np.isfinite(table.values)).any():
+        unused = list_unused_columns(form.columns, form.used, signal)
+        unused += [at for at, name in enumerate(form.columns) if is_time(name)]
+        odd += np.flatnonzero(is_missing[:, ~np.isin(form.used, unused)].any(axis=1)).tolist()
+    return odd
+
+
+def _begins_within_number(body: Sequence[str], form: Dialect) -> bool:
+    """Return whether a capture begins with the decimals of a number, as 125 for 0.125."""
+    if form.begin or form.used[0]:
+        return False
+    first, *later = (form.split(x)[0] for x in itertools.islice(_lines(body, form), HEAD_LINES))
+    decimals = {_count_decimals(cell)[0] for cell in later}
+    if len(later) < _ALIKE or len(decimals) > 1:
+        return False
+    return first.isdecimal() and first != "0" and len(first) <= decimals.pop()
+
+
+def _without_rows(table: Table, odd: Sequence[int], damage: Damage) -> Table:
+    """Leave out the `odd` rows if they are few, and record them and the other `damage`."""
+    if 0 < len(odd) * captures.ROWS_PER_DAMAGED_LINE <= len(table.values):
+        damage = replace(damage, lost=damage.lost | {int(table.lines[at]): 1 for at in odd})
+        table = table.keep_rows(np.delete(np.arange(len(table.values)), odd))
+    slots = damage.number_readings(table.lines) if damage.lost else None
+    return replace(table, slots=slots, remarks=(*table.remarks, *damage.describe()))
+
+
+def _divide_by_named_takes(table: Table, body: Sequence[str], form: Dialect) -> Table:
+    """Divide a log where a column of text such as ``take_id`` changes; remark on all takes."""
+    if table.takes is not None:
+        remark = f"{DIVIDED}, at empty lines, text or rows of dashes"
+        table = replace(table, remarks=(*table.remarks, remark))
+    for heading in filter(is_take, form.unread):
+        cells = _read_cells_at(body, form, len(table.values), form.columns.index(heading))
+        if cells is not None:
+            starts = find_numbered_starts(cells, heading)
+            table = divide_takes(table, starts, f"where '{heading[:40]}' changes")
+    return table
 
 
 def _with_text_roles(table: Table, body: Sequence[str], form: Dialect) -> Table:
@@ -128,7 +250,14 @@ def _with_text_roles(table: Table, body: Sequence[str], form: Dialect) -> Table:
     roles, rows = form.roles, len(table.values)
     words, groups = (_read_cells_at(body, form, rows, at) for at in (roles.label, roles.group))
     has_subjects = any(map(is_subject, form.columns))
-    table = replace(table, groups=groups, lacking=roles.lacking, has_subjects=has_subjects)
+    table = replace(
+        table,
+        groups=groups,
+        lacking=roles.lacking,
+        has_subjects=has_subjects,
+        label_column=form.name_column(roles.label),
+        group_column=form.name_column(roles.group),
+    )
     if roles.group is not None:
         remark = f"column {form.quote_heading(roles.group)} has the groups"
         table = replace(table, remarks=(*table.remarks, remark))

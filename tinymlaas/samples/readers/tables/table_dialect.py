@@ -52,6 +52,9 @@ _QUOTED_COMMA = re.compile(r'"\s*[+-]?\d[\d.]*,\d[^"]*"')
 EMPTY = " \t;,|\"'"
 # A cell between spaces: quoted, or with the unit that follows a heading, as in time (ms).
 _SPACED_CELL = re.compile(r'"[^"]*"|\S+(?: [(\[][^\s)\]]*[)\]])?')
+_REGISTER = re.compile(r"\b0x[0-9a-f]|[a-z]:\d", re.IGNORECASE)
+_MAX_BOOT_LINES = 1000
+_USUAL_HEADER_LINES = 5
 
 
 @dataclass(frozen=True)
@@ -95,6 +98,12 @@ class Dialect:
         """Return a column's heading for a message, or else its number."""
         return f"'{self.columns[column][:40]}'" if self.columns else str(column + 1)
 
+    def name_column(self, column: int | None) -> str:
+        """Return a column's heading, or else its number; "" for None."""
+        if column is None:
+            return ""
+        return (self.columns and self.columns[column]) or str(column + 1)
+
     def split(self, line: str) -> list[str]:
         """Return the cells of a line, without quotes and surrounding space."""
         if self.separator == SPACE:
@@ -134,10 +143,17 @@ class Dialect:
         return cell
 
 
-def detect_dialect(lines: Sequence[str], named: ColumnSelection) -> Dialect:
+def detect_dialect(
+    lines: Sequence[str],
+    named: ColumnSelection,
+    *,
+    log: bool = False,
+    headings: tuple[str, ...] = (),
+) -> Dialect:
     """Find a table's separator, its header, and its columns of numbers, labels and groups.
 
-    Only the first lines are examined. `named` has the columns that the user named.
+    Only the first lines are examined. `named` has the columns that the user named. A `log` may
+    begin with boot text. `headings` are those that its lines had beside their values.
 
     Raises:
         NotATable: there is no row or column of numbers.
@@ -145,13 +161,16 @@ def detect_dialect(lines: Sequence[str], named: ColumnSelection) -> Dialect:
     declared = find_declared_separator(lines)
     start = int(bool(declared))
     filled = ((i, line) for i, line in enumerate(lines) if i >= start and line.strip(EMPTY))
-    head = list(itertools.islice(filled, HEAD_LINES))
+    boot = _count_boot_lines(lines) if log else 0
+    head = list(itertools.islice(filled, boot + HEAD_LINES))
     if not head:
         raise NoNumbers("it holds no numbers")
-    form = Dialect(declared or detect_separator([line for _, line in head]), 0, 0, (), ())
+    form = Dialect(declared or detect_separator([line for _, line in head[boot:]]), 0, 0, (), ())
     every = [(i, form.split(line.lstrip("#") if _is_comment(line) else line)) for i, line in head]
-    widths = Counter(len(row) for _, row in every)
+    widths = Counter(len(row) for _, row in every[boot:])
     width = max(widths, key=lambda each: (widths[each], each))
+    if log:
+        every = [(i, [] if i and is_boot_text(row) else row) for i, row in every]
     if width > 1 and not any(row[-1] for _, row in every if len(row) == width):
         every = [(i, row[: width - 1]) for i, row in every]  # each line ends with a separator
         width -= 1
@@ -163,14 +182,54 @@ def detect_dialect(lines: Sequence[str], named: ColumnSelection) -> Dialect:
         raise NoNumbers(f"line {head[0][0] + 1} holds no numbers: {head[0][1][:60]!a}")
     begin = rows[0][0]
     above = [(i + 1, row) for i, row in every if i < begin]
+    if log and heads[1:]:
+        heads = _find_nearest_headings(above, width)
+    if log and not heads:  # opening a port resets the board, after the rest of its last output
+        heads = [row for _, row in rows if width > 1 and _may_be_headings(row)][:1]
+    if len(headings) == width:
+        heads = [list(headings)]
     if above and not heads and _has_row_names(above[-1][1], rows, lines[begin]):
         heads = [["", *above[-1][1]]]
     # A title, or a row that groups the columns, fills fewer cells than the headings do.
     fullest = max(heads, key=lambda row: sum(map(bool, row)), default=[])
     names = tuple(next((row for row in heads if _has_label_heading(row)), fullest))
     remarks = (f"lines {above[0][0]} to {above[-1][0]} were read as a header",) if above[1:] else ()
+    if log and len(above) == 1 and tuple(above[0][1]) != names[-len(above[0][1]) :]:
+        remarks = (f"left out line {above[0][0]}, which is no whole row",)
     form = Dialect(form.separator, begin, width, names, remarks)
     return _with_column_kinds(form, [row for _, row in rows], named)
+
+
+def is_boot_text(cells: Sequence[str]) -> bool:
+    """Return whether a line is like the ESP32's ``clk_drv:0x00,q_drv:0x00``, and so no headings."""
+    if any(map(is_number, cells)):
+        return False
+    return 2 * sum(_REGISTER.search(cell) is not None for cell in cells) >= len(cells)
+
+
+def _count_boot_lines(lines: Sequence[str]) -> int:
+    """Count the filled lines before three in a row with cells of numbers; 0 if they are few."""
+    filled = (line.strip(EMPTY) for line in lines if line.strip(EMPTY))
+    first = 0
+    for at, line in enumerate(itertools.islice(filled, _MAX_BOOT_LINES)):
+        cells = re.split(f"[{EMPTY}]+", line[:200])
+        has_number = any(is_number(cell.strip()) for cell in re.split("[,;|\t]", line[:200]))
+        if not has_number and 2 * sum(map(is_number, cells)) < len(cells):
+            first = at + 1
+        elif at == first + 2:
+            return first if first > _USUAL_HEADER_LINES else 0
+    return 0
+
+
+def _find_nearest_headings(above: Sequence[Row], width: int) -> list[list[str]]:
+    """Return the last block of lines with `width` cells, such as names and their units."""
+    blocks = itertools.groupby((row for _, row in above), key=len)
+    return [list(block) for length, block in blocks if length == width][-1]
+
+
+def _may_be_headings(cells: Sequence[str]) -> bool:
+    are_words = all(cell[:1].isalpha() and not is_number(cell) for cell in cells)
+    return are_words and len(set(cells)) == len(cells)
 
 
 def _has_row_names(header: Sequence[str], rows: Sequence[Row], first_line: str) -> bool:
@@ -209,7 +268,7 @@ def _with_column_kinds(form: Dialect, rows: Sequence[list[str]], named: ColumnSe
     used = tuple(sorted(set(range(form.width)).difference(worded, taken)))
     if not used:
         raise NotATable("it has no columns of numbers besides its labels and groups")
-    unread = tuple((names and names[at]) or str(at + 1) for at in worded if at not in taken)
+    unread = tuple(form.name_column(at) for at in worded if at not in taken)
     words = any(cell.casefold() in BOOLEANS for row in rows for cell in row)
     return replace(form, used=used, roles=roles, words=words, unread=unread)
 

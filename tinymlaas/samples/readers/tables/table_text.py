@@ -21,6 +21,11 @@ _MARKS = (
 )
 _OPEN_QUOTE = re.compile(r'(?:^|[,;\t|] ?)"(?:[^"]|"")*$')
 _MAX_CELL_LINES = 20
+_CONTROL = re.compile(r"[\x00-\x08\x0e-\x1b\x7f]")
+_COLOUR = re.compile(r"\x1b\[[0-9;]{0,12}m")
+_MIN_CLEAN_LINES = 20
+NOISE = "\ufffd"
+"""Replaces a control character in a log."""
 
 
 class NotATable(Exception):
@@ -39,10 +44,11 @@ class UnclearNumber(NotATable):
     """A number such as 1,250 is ambiguous, and no other number in the table settles it."""
 
 
-def read_text(file: ExcerptReader, lines: int | None) -> str:
+def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> str:
     """Decode a text file in any usual encoding, and normalise its line ends and characters.
 
-    With `lines`, reading may stop once it has that many.
+    With `lines`, reading may stop once it has that many. A `log` may have a terminal's colours,
+    and noise from a serial line.
 
     Raises:
         NotATable: the file is binary or too large.
@@ -63,12 +69,23 @@ def read_text(file: ExcerptReader, lines: int | None) -> str:
     data = b"".join(parts)
     text = _decode_text(data, whole=at_end)
     text = text.replace("\r\n", "\n").replace("\r", "\n")
-    if found := re.search(r"[\x00-\x08\x0e-\x1b\x7f]", text[:_BLOCK]):
+    if log and _CONTROL.search(text):
+        text = _replace_noise(text)
+    if found := _CONTROL.search(text[:_BLOCK]):
         line = text.count("\n", 0, found.start()) + 1
         raise NotText(f"line {line} has the control character {found[0]!a}: save it as plain text")
     if not text.isascii():  # full-width digits, special spaces, typographic minus signs
         text = unicodedata.normalize("NFKC", text).replace("\u2212", "-")
     return text if at_end else text[: text.rfind("\n") + 1]
+
+
+def _replace_noise(text: str) -> str:
+    """Replace control characters, unless so many lines have them that the file is binary."""
+    text = _COLOUR.sub("", text)
+    lines = text[:_BLOCK].split("\n")
+    clean = sum(bool(line) and not _CONTROL.search(line) for line in lines)
+    noisy = sum(map(bool, lines)) - clean
+    return _CONTROL.sub(NOISE, text) if clean >= max(_MIN_CLEAN_LINES, 4 * noisy) else text
 
 
 def split_lines(text: str) -> list[str]:
@@ -98,7 +115,9 @@ def strip_final_semicolons(lines: list[str]) -> list[str]:
 
 def _decode_text(data: bytes, *, whole: bool) -> str:
     known = next((name for mark, name in _MARKS if data.startswith(mark)), None)
-    if known is None and len(data) > 1 and 0 in data[:2]:  # UTF-16 digits without a byte order mark
+    start = data[:1024]
+    is_wide = len(start) > 1 and 0 in start[:2] and 4 * start.count(0) > len(start)
+    if known is None and is_wide:  # UTF-16 digits without a byte order mark
         known = "utf-16-be" if data[0] == 0 else "utf-16-le"
     for encoding in (known,) if known else ("utf-8", "cp1252", "latin-1"):
         try:

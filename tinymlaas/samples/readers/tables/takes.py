@@ -2,19 +2,30 @@
 
 TensorFlow's magic wand prints ``-,-,-`` before each take, and Arduino's IMU_Capture prints an empty
 line after each. People leave empty lines by accident too, so those count only if they are regular.
+Other loggers number their takes in a column, or only their clock shows them.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 
 import numpy as np
 
 from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.groups import number_recordings
+from tinymlaas.samples.readers.tables import headings
+from tinymlaas.samples.readers.tables.captures import Damage
+from tinymlaas.samples.readers.tables.column_patterns import is_ticking
+from tinymlaas.samples.readers.tables.column_roles import ColumnRoles, find_unusual_times
+from tinymlaas.samples.readers.tables.parsed_table import Table
 from tinymlaas.samples.readers.tables.table_dialect import EMPTY
+from tinymlaas.samples.readers.tables.time_stamps import find_interruptions, runs_backwards
 
+DIVIDED = "was divided into takes"
 _MIN_READINGS = 8  # of a take; some programs write an empty line after every row
+_MIN_UNNAMED_READINGS = 16  # a column that counts faster numbers packets
 _MIN_EQUAL_TAKES = 3
 _MIN_SIMILAR_TAKES = 5
 _SIMILAR_FACTOR = 1.5  # between a take's length and the median
@@ -35,7 +46,9 @@ def _is_mark(line: str) -> bool:
     return len(cells) > 1 and set(cells) == {"-"}
 
 
-def number_takes(lines: Sequence[str], row_lines: Array, marks: Sequence[int]) -> Array | None:
+def number_takes(
+    lines: Sequence[str], row_lines: Array, marks: Sequence[int], damage: Damage
+) -> Array | None:
     """Return which repetition of a gesture each row belongs to; None if the log has only one.
 
     `row_lines` are the line numbers of the rows, and `marks` those of separators such as ``-,-,-``.
@@ -43,11 +56,88 @@ def number_takes(lines: Sequence[str], row_lines: Array, marks: Sequence[int]) -
     if marks:
         takes = np.searchsorted(marks, row_lines)
     else:
-        gaps = (np.flatnonzero(np.diff(row_lines) > 1) + 1).tolist()
-        starts = [at for at in gaps if not lines[row_lines[at - 1]].strip(EMPTY)]
-        starts = _keep_regular_starts(starts, len(row_lines))
-        takes = np.searchsorted(starts, np.arange(len(row_lines)), "right")
+        messages = set(damage.messages)
+        slots = damage.number_readings(row_lines)
+        starts = []
+        for at in (np.flatnonzero(np.diff(row_lines) > 1) + 1).tolist():
+            between = range(row_lines[at - 1] + 1, row_lines[at])
+            if breaks := [x for x in between if x in messages or not lines[x - 1].strip(EMPTY)]:
+                lost = sum(damage.lost.get(x, 0) for x in between if x > breaks[0])
+                starts.append(int(slots[at]) - lost)
+        starts = _keep_regular_starts(starts, len(row_lines) + sum(damage.lost.values()))
+        takes = np.searchsorted(starts, slots, "right")
+    takes = takes + np.searchsorted(damage.restarts, row_lines)
     return takes if len(takes) and takes[0] != takes[-1] else None
+
+
+def divide_by_columns(table: Table, found: ColumnRoles, rate: float | None) -> Table:
+    """Divide a log where a spare column numbers a new take, and where its clock is interrupted."""
+    used = (*found.data, *found.times, found.label)
+    spare = [at for at in range(table.values.shape[1]) if at not in used]
+    for at in spare:
+        heading = table.name_column(at)
+        starts = find_numbered_starts(table.values[:, at], heading)
+        table = divide_takes(table, starts, f"where '{heading[:40]}' changes")
+    counters = [at for at in spare if _counts_rows(table.values[:, at])]
+    if table.clock is not None and not found.times:
+        heading = table.clock.heading
+        stamps = table.clock.seconds
+        unit = None if table.clock.may_be_hours else "s"
+    elif clocks := found.times or find_unusual_times(table, found) or counters:
+        heading = table.name_column(clocks[0])
+        stamps = table.values[:, clocks[0]]
+        unit = headings.time_unit(heading)
+    else:
+        return table
+    starts = find_interruptions(stamps, unit, rate)
+    if not _are_long_enough(starts, len(stamps)):
+        return table
+    if (known := number_recordings(table.groups, table.takes)) is not None:
+        within = np.count_nonzero(known[starts] == known[starts - 1])
+        if 2 * within < len(starts):  # the takes are known, so the others are stalls of the link
+            starts = starts[:0]
+    divided = divide_takes(table, starts, f"where '{heading[:40]}' pauses or starts anew")
+    if divided.takes is not None and runs_backwards(stamps):
+        return replace(divided, takes=divided.takes.max() - divided.takes)
+    return divided
+
+
+def _counts_rows(values: Array) -> bool:
+    return bool(2 * np.count_nonzero(np.diff(values)) > len(values)) and is_ticking(values)
+
+
+def find_numbered_starts(cells: Array, heading: str) -> Array:
+    """Return the rows at which a column numbers a new take; none if it is no such column.
+
+    Unless its heading says so, it must count takes of similar lengths from about 0.
+    """
+    starts = np.flatnonzero(cells[1:] != cells[:-1]) + 1
+    if not _are_long_enough(starts, len(cells)) or headings.mentions_time(heading):
+        return starts[:0]
+    if headings.is_take(heading):
+        return starts
+    if len(cells) < _MIN_UNNAMED_READINGS * len(starts):
+        return starts[:0]
+    steps = (cells[starts] - cells[starts - 1])[cells[starts] > 1]  # each class may begin anew
+    # People delete the takes that went wrong.
+    counts = cells[0] in (0, 1, 2) and (steps > 0).all() and 2 * (steps == 1).sum() > len(steps)
+    return starts if counts and _keep_regular_starts(starts.tolist(), len(cells)) else starts[:0]
+
+
+def _are_long_enough(starts: Array, rows: int) -> bool:
+    lengths = np.diff(starts, prepend=0, append=rows)
+    return bool(lengths[lengths >= _MIN_READINGS].sum() >= _SIMILAR_SHARE * rows)
+
+
+def divide_takes(table: Table, starts: Array, where: str) -> Table:
+    """Return `table` with a new take at each of the rows `starts`, and a remark on `where`."""
+    for known in (table.takes, table.groups):
+        starts = starts if known is None else starts[known[starts] == known[starts - 1]]
+    if not len(starts):
+        return table
+    takes = np.searchsorted(starts, np.arange(len(table.values)), "right")
+    takes = takes if table.takes is None else takes + table.takes
+    return replace(table, takes=takes, remarks=(*table.remarks, f"{DIVIDED}, {where}"))
 
 
 def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:

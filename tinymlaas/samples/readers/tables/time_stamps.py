@@ -16,6 +16,9 @@ from tinymlaas.samples.readers.tables.headings import SECONDS_IN
 _GAP = 1.75  # usual steps: one missing reading makes 2, and jitter stays below
 _MAX_GUESS_RATIO = 10  # units are 1,000 apart, so one that gives a rate this near is the right one
 _MAX_PERIOD_SECONDS = 3600
+_MIN_PAUSE_SECONDS = 0.5
+_MIN_PAUSE_READINGS = 10
+_MIN_RESTART_READINGS = 4  # packets that overtake each other go back less far
 _SINCE_1970 = (1e9, 4e9)  # seconds, from 2001 to 2096
 
 
@@ -51,7 +54,7 @@ def check_timing(stamps: Array, heading: str, unit: str | None, wanted: float | 
         stamps = np.interp(rows, known, stamps[known])
     steps = np.diff(stamps)
     # A clock that was set while it logged leaves single steps in the other direction.
-    backwards = bool((steps < 0).sum() > (steps > 0).sum())
+    backwards = runs_backwards(stamps)
     if backwards:
         stamps, steps = stamps[::-1], -steps[::-1]
         remarks.append(f"{column} runs backwards, so the rows were read from the last to the first")
@@ -110,7 +113,7 @@ def measure_rate(stamps: Array, unit: str | None) -> tuple[float, str] | None:
     """
     stamps = stamps[np.isfinite(stamps)]
     steps = np.diff(stamps)
-    steps = -steps if (steps < 0).sum() > (steps > 0).sum() else steps
+    steps = -steps if runs_backwards(stamps) else steps
     if (steps > 0).sum() < 2:
         return None
     period = _mean_period(steps, float(np.quantile(steps[steps > 0], 0.9, method="lower")))[0]
@@ -124,6 +127,50 @@ def measure_rate(stamps: Array, unit: str | None) -> tuple[float, str] | None:
     fast = (each for each in units if period * SECONDS_IN[each] < slowest)
     unit = unit or next(iter(dated), None) or next(fast, None)
     return None if unit is None else (1 / (period * SECONDS_IN[unit]), unit)
+
+
+def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> Array:
+    """Return the rows before which a clock has paused or started anew.
+
+    A few missing readings, a single wrong stamp and a counter's overflow are no interruptions.
+    """
+    rows = np.flatnonzero(np.isfinite(stamps))
+    steps = np.diff(stamps[rows])
+    steps = -steps if runs_backwards(stamps) else steps
+    steps = np.where(steps > 0, steps / np.diff(rows), steps)
+    if (steps > 0).sum() < 2:
+        return rows[:0]
+    usual = float(np.quantile(steps[steps > 0], 0.8, method="lower"))
+    period = _mean_period(steps, usual)[0]
+    second = 1 / SECONDS_IN[unit] if unit else period * (rate or 0)
+    pause = max(3 * usual, _MIN_PAUSE_READINGS * period, _MIN_PAUSE_SECONDS * second)
+    if rate and period * rate < second / _MAX_GUESS_RATIO:  # the stamps come in bursts
+        pause = np.inf
+    for overflow in (2.0**8, 2.0**16, 2.0**32):
+        steps[np.abs(steps + overflow - period) < period / 2] = period
+
+    def is_jump(step: Array) -> Array:
+        return np.asarray((step > pause) | (step < -_MIN_RESTART_READINGS * period))
+
+    jumps = is_jump(steps)
+    returns = jumps[:-1] & jumps[1:] & ~is_jump(steps[:-1] + steps[1:])
+    jumps[:-1] &= ~returns
+    jumps[1:] &= ~returns
+    return np.asarray(rows[1:][jumps])
+
+
+def runs_backwards(stamps: Array) -> bool:
+    """Return whether a log has its newest row first."""
+    steps = np.diff(stamps)
+    return bool((steps < 0).sum() > (steps > 0).sum())
+
+
+def is_unix_time(values: Array) -> bool:
+    """Return whether all `values` are dates within a year, in seconds or a smaller unit."""
+    first, last = _SINCE_1970
+    low = float(values.min())
+    high = float(values.max())
+    return high < 1.02 * low and any(first < low * x < last for x in (1, 1e-3, 1e-6, 1e-9))
 
 
 def note_unchecked_rate(wanted: float | None, why: str) -> str:

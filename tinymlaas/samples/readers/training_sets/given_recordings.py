@@ -20,6 +20,7 @@ from tinymlaas.samples.readers.formats import python_objects as objects
 from tinymlaas.samples.readers.numbers import is_whole
 from tinymlaas.samples.readers.tables.number_notation import is_number
 from tinymlaas.samples.readers.training_sets import whole_data_set as whole
+from tinymlaas.samples.readers.training_sets.copies import remove_copies
 from tinymlaas.samples.readers.training_sets.recording_order import sort_by_time
 from tinymlaas.samples.readers.training_sets.recording_reader import (
     MAX_MAGNITUDE,
@@ -75,21 +76,32 @@ def read_for_training(
 ) -> DataSet:
     """Read a data set as `read_recordings` does, as a table or regression if `training` says so.
 
-    If no recording fills the window, logs are read again without dividing them at empty lines.
+    Copies are removed. If no take fills the window, logs are read again without dividing them.
 
     Raises:
         UsageError: it cannot be read, or no recording fills the window that the user has given.
     """
     options = replace(options, table=training.table, regression=training.regression)
     data = read_recordings(source, groups, options)
+    axes = (training.design or {}).get("axes")
+    lacks_headings = data.columns and not data.axes and not options.columns
+    if lacks_headings and isinstance(axes, int) and data.recordings[0].readings.shape[1] < axes:
+        options = replace(options, axes=axes)  # an earlier version has left out fewer columns
+        data = read_recordings(source, groups, options)
     window = training.window or (training.design or {}).get("window")
     if training.stream or not isinstance(window, int):  # a stream's window may span several takes
-        return data
+        return remove_copies(data)
     if window > _measure_longest(data):  # some loggers print an empty line after each buffer
-        data = read_recordings(source, groups, replace(options, finds_takes=False))
+        joined = read_recordings(source, groups, replace(options, finds_takes=False))
+        note = f"takes were not kept apart, since none fills the window of {window:,} readings"
+        data = (
+            replace(joined, notes=(note, *joined.notes))
+            if len(joined.recordings) < len(data.recordings)
+            else data
+        )
     if training.window and window > (longest := _measure_longest(data)):
         raise UsageError(f"--window is longer than every recording: give at most {longest:,}")
-    return data
+    return remove_copies(data)
 
 
 def _measure_longest(data: DataSet) -> int:

@@ -1,31 +1,42 @@
-"""Infers a data set's axes and sample rate from a few of its logs, when there is no model."""
+"""Infers a data set's axes and sample rate from all its logs, when there is no model."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
 
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.results.data_set_summary import ColumnRole, ColumnUse
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.folders.log_reading import LogFile, peek_table
-from tinymlaas.samples.readers.tables import headings, logs
+from tinymlaas.samples.readers.naming import name_list
+from tinymlaas.samples.readers.tables import headings
+from tinymlaas.samples.readers.tables.column_patterns import is_stepwise
 from tinymlaas.samples.readers.tables.column_roles import (
     MIN_ROW_WINDOW,
     ColumnRoles,
     assign_column_roles,
     check_label_words,
-    choose_feature_columns,
-    drop_counters_and_marks,
     find_reading_columns,
     find_unusual_times,
+    make_label_doubt,
     take_role_columns,
 )
+from tinymlaas.samples.readers.tables.logs import find_log_rate
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table
+from tinymlaas.samples.readers.training_sets.role_rules import (
+    COUNTED_TAKES,
+    MARK,
+    Rule,
+    judge_columns,
+)
 
-SURVEYED_FILES = 7
+_MAX_VALUES = 1 << 24  # of all logs; beyond that, the beginning of each is judged
+_MIN_ROWS = 64  # of such a beginning
 _MAX_AXES = 12  # that are looked for in a row without headings
 
 
@@ -33,74 +44,239 @@ _MAX_AXES = 12  # that are looked for in a row without headings
 class Survey:
     """What a look at a data set's logs has found: the columns and the rate to read (`signal`).
 
-    `axes` are the names of those columns, and `notes` explain the choice to the user.
+    `axes` are the names of those columns, and `notes` explain the choice to the user. `columns`
+    has the role of every column. See `Table` for the others.
     """
 
     signal: ColumnSelection
     axes: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
     is_sound: bool = False
+    columns: tuple[ColumnUse, ...] = ()
+    has_subjects: bool = False
+    group_column: str = ""
 
 
 def survey_logs(
-    files: Sequence[LogFile], signal: ColumnSelection, *, has_samples: bool = False
+    open_log: Callable[[int], LogFile],
+    count: int,
+    signal: ColumnSelection,
+    *,
+    has_samples: bool = False,
+    kept: Sequence[str] = (),
 ) -> Survey:
-    """Work out which columns and rate to read from a data set's logs, by their commonest layout.
+    """Work out which columns and rate to read from `count` logs, by their commonest layout.
 
     `signal` has what the user has specified. With `has_samples` each row is a sample of its own,
-    and not a reading.
+    and not a reading. If the logs have all the columns `kept`, these are the inputs.
 
     Raises:
         UsageError: a column may hold labels or not.
     """
-    peeked = (
-        (x.name, peek_table(x.data, replace(signal, guesses_labels=True), gaps=has_samples))
-        for x in files
-    )
-    tables = {name: table for name, table in peeked if table is not None}
-    if not tables:  # reading them says why
+    logs = _peek_usual_logs(open_log, count, signal, has_samples=has_samples)
+    if not logs:  # reading them says why
         return Survey(replace(signal, width=signal.width or 1))
-    layout = Counter((x.columns, x.places) for x in tables.values()).most_common(1)[0][0]
-    tables = {name: x for name, x in tables.items() if (x.columns, x.places) == layout}
-    name, bare = next(iter(tables)), replace(signal, width=None, guesses_labels=True)
-    taken = [take_role_columns(table, None, bare, name) for table in tables.values()]
-    check_label_words(taken, signal, name)
-    first = taken[0]
-    if has_samples:
-        return _survey_samples(first, signal, name)
+    first = logs[0].table
+    name = logs[0].name
+    tables = [each.table for each in logs]
+    check_label_words(tables, signal, name)
     found = find_reading_columns(first)
-    if signal.columns:
-        found = assign_column_roles(first, None, signal, name)
-    elif _has_row_windows(first, found):
-        return _survey_row_windows(first, found, signal)
-    notes, is_chosen_here = list[str](), not signal.columns
-    if is_chosen_here:
-        found, signal = drop_counters_and_marks(taken, found, signal, notes, name)
-    rate = _measure_rate(taken, found, signal, notes)
-    axes = tuple(first.name_column(at) for at in found.data)
+    if not (has_samples or signal.columns) and _has_row_windows(first, found):
+        survey = _survey_row_windows(first, found, signal)
+        return replace(survey, has_subjects=first.has_subjects, group_column=first.group_column)
+    has_words = has_samples and first.words is not None
+    if has_words and found.label is not None and first.columns[found.label].casefold() == "y":
+        found = replace(found, data=sorted([*found.data, found.label]), label=None)
+    rules = judge_columns(_sort_by_class(logs, found), found, has_samples=has_samples)
+    notes = list[str]()
+    is_chosen_here = not signal.columns
+    data, reason = _choose_inputs(first, found, rules, signal, kept, name)
+    if is_chosen_here and not has_samples:
+        data = _sort_axes(first, data)
+        signal = _settle_labels(
+            logs, found, [at for at in found.data if at not in data], rules, signal, notes
+        )
+    columns = _list_uses(first, rules, data, reason, signal)
+    notes += _describe_choice(first, found, rules, data, signal)
+    axes = tuple(map(first.name_column, data))
+    survey = Survey(signal, axes if first.columns else (), tuple(notes), columns=columns)
+    if has_samples:
+        if not first.columns and signal.label is None and first.are_labels_settled:
+            signal = replace(signal, label=first.label_column)
+        return replace(survey, signal=replace(signal, width=None, rate=None, columns=axes))
+    rate = _measure_rate(tables, replace(found, data=data), signal, notes)
+    survey = replace(
+        survey, notes=tuple(notes), has_subjects=first.has_subjects, group_column=first.group_column
+    )
     if signal.width not in (None, len(axes)):  # the rules for a model choose among them
-        return Survey(replace(signal, rate=rate), (), tuple(notes))
-    is_array = file_types.NPY.has_suffix(files[0].name)
+        return replace(survey, signal=replace(signal, rate=rate), axes=(), columns=())
+    is_array = file_types.NPY.has_suffix(name)
     signal = replace(signal, width=len(axes), rate=rate, columns=None if is_array else axes)
     if is_chosen_here and not set(axes) <= set(first.columns):  # numbers fit any table
-        read = peek_table(files[[x.name for x in files].index(name)].data, signal, gaps=False)
+        read = peek_table(open_log(logs[0].number).data, signal, gaps=False)
         read = take_role_columns(read or first, len(axes), signal, name)
         signal = replace(signal, layout=(read.columns, read.values.shape[1]))
-    return Survey(signal, axes if first.columns else (), tuple(notes), first.is_sound)
+    return replace(survey, signal=signal, is_sound=first.is_sound)
 
 
-def _survey_samples(table: Table, signal: ColumnSelection, name: str) -> Survey:
-    notes = list[str]()
+@dataclass(frozen=True)
+class _PeekedLog:
+    number: int
+    name: str
+    label: str
+    table: Table
+
+
+def _peek_usual_logs(
+    open_log: Callable[[int], LogFile], count: int, signal: ColumnSelection, *, has_samples: bool
+) -> list[_PeekedLog]:
+    """Parse all logs; return those with the commonest layout, the longest first."""
+    layouts = defaultdict[object, list[_PeekedLog]](list)
+    guessing = replace(signal, guesses_labels=True)
+    for number in range(count):
+        file = open_log(number)
+        if (table := peek_table(file.data, guessing, gaps=has_samples)) is None:
+            continue
+        rows, width = table.values.shape
+        table = table.keep_rows(np.arange(min(rows, max(_MAX_VALUES // count // width, _MIN_ROWS))))
+        layouts[table.columns, table.places].append(
+            _PeekedLog(number, file.name, str(file.label), table)
+        )
+    usual = max(
+        layouts.values(),
+        key=lambda own: (len(own), sum(x.table.values.size for x in own)),
+        default=[],
+    )
+    usual.sort(key=lambda each: -len(each.table.values))
+    bare = replace(guessing, width=None)
+    taken = [replace(x, table=take_role_columns(x.table, None, bare, x.name)) for x in usual]
+    return [each for each in taken if each.table.places == taken[0].table.places]
+
+
+def _sort_by_class(logs: Sequence[_PeekedLog], found: ColumnRoles) -> list[list[Table]]:
+    classes = defaultdict[str, list[Table]](list)
+    for log in logs:
+        labels = log.table.words if found.label is None else log.table.values[:, found.label]
+        classes[log.label if labels is None else str(labels[len(labels) // 2])].append(log.table)
+    return list(classes.values())
+
+
+def _choose_inputs(
+    table: Table,
+    found: ColumnRoles,
+    rules: Sequence[Rule],
+    signal: ColumnSelection,
+    kept: Sequence[str],
+    name: str,
+) -> tuple[list[int], str]:
+    """Return the indices of the inputs, and what has chosen them if the `rules` have not."""
     if signal.columns:
-        data = assign_column_roles(table, None, signal, name).data
-    else:
-        data = choose_feature_columns(table, notes)
-    if table.words is not None and not table.columns and signal.label is None:
-        spare = min(set(range(len(table.places) + 1)) - set(table.places))
-        signal = replace(signal, label=str(spare + 1)) if table.are_labels_settled else signal
-    columns = tuple(map(table.name_column, data))
-    signal = replace(signal, width=None, rate=None, columns=columns)
-    return Survey(signal, columns if table.columns else (), tuple(notes))
+        return assign_column_roles(table, None, signal, name).data, "named in --columns"
+    if kept and set(kept) <= set(table.columns):
+        return sorted(map(table.columns.index, kept)), "inputs of the module"
+    if signal.width == len(found.data):
+        return found.data, "needed for the number of axes"
+    return [at for at, rule in enumerate(rules) if rule.role == "input"], ""
+
+
+def _sort_axes(table: Table, data: list[int]) -> list[int]:
+    """Return the columns `data` with each sensor's axes in the order x, y, z."""
+    triples = headings.find_xyz_columns([table.columns[at] for at in data if table.columns])
+    places = {at: axis for each in triples for at, axis in zip(sorted(each), each, strict=True)}
+    return [data[places.get(at, at)] for at in range(len(data))]
+
+
+def _settle_labels(
+    logs: Sequence[_PeekedLog],
+    found: ColumnRoles,
+    spare: Sequence[int],
+    rules: Sequence[Rule],
+    signal: ColumnSelection,
+    notes: list[str],
+) -> ColumnSelection:
+    """If logs have no headings or labels, take a `spare` column that seldom changes for the labels.
+
+    Raises:
+        UsageError: it is unclear whether such a column holds the labels.
+    """
+    first = logs[0].table
+    is_settled = signal.width and first.columns and not signal.guesses_labels  # as for a model
+    if first.words is not None or found.label is not None or is_settled:
+        return signal
+    marks = [at for at in spare if rules[at] in (MARK, COUNTED_TAKES)]
+    marks = [at for at in marks if rules[at] is MARK or is_stepwise(first.values[:, at])]
+    # Where paths give the classes, a flag that changes in a few logs is no rival to them.
+    few = 0 if signal.guesses_labels else len(logs) // 4
+    changing = [at for at in marks if sum(np.ptp(x.table.values[:, at]) > 0 for x in logs) > few]
+    if not changing:
+        return signal
+    column = first.name_column(changing[-1])
+    if first.columns or changing[1:] or not signal.guesses_labels:
+        raise make_label_doubt(logs[0].name, column)
+    notes.append(f"column {column} has the labels")
+    return replace(signal, label=column)
+
+
+def _list_uses(
+    table: Table,
+    rules: Sequence[Rule],
+    data: Sequence[int],
+    chosen_by: str,
+    signal: ColumnSelection,
+) -> tuple[ColumnUse, ...]:
+    """Return the role of each column: the inputs in their order, and then the others."""
+    uses: dict[str, tuple[ColumnRole, str]] = {}
+    for at in data:
+        uses[table.name_column(at)] = (
+            "input",
+            f"are {chosen_by}" if chosen_by else rules[at].reason,
+        )
+    if table.label_column and not (table.columns or signal.guesses_labels or signal.label):
+        uses[table.label_column] = ("unused", "hold text")
+    elif label := table.label_column or signal.label:
+        uses[label] = ("label", "hold what is to be predicted")
+    if headings.is_take(table.group_column):
+        uses[table.group_column] = ("take", "number the takes")
+    elif table.group_column:
+        uses[table.group_column] = ("group", "tell people, machines or sessions apart")
+    if table.clock is not None:
+        uses[table.clock.heading] = ("time", "hold time stamps")
+    for at, rule in enumerate(rules):
+        if rule.role == "input":
+            uses.setdefault(table.name_column(at), ("unused", f"are not {chosen_by}"))
+        elif rule.role == "label" and table.are_labels_settled:
+            uses.setdefault(table.name_column(at), ("unused", "hold other labels"))
+        else:
+            uses.setdefault(table.name_column(at), (rule.role, rule.reason))
+    for name in table.text_columns:
+        uses.setdefault(
+            name, ("take", "name the takes") if headings.is_take(name) else ("unused", "hold text")
+        )
+    return tuple(
+        ColumnUse(name=name, role=role, reason=f"columns that {reason}")
+        for name, (role, reason) in uses.items()
+    )
+
+
+def _describe_choice(
+    table: Table,
+    found: ColumnRoles,
+    rules: Sequence[Rule],
+    data: Sequence[int],
+    signal: ColumnSelection,
+) -> list[str]:
+    """Return notes on the columns that the rules have left out, or that are used against them."""
+    left_out = defaultdict[str, list[str]](list)
+    for at in () if signal.columns else sorted(set(found.data).difference(data)):
+        if rules[at].role != "input" and table.name_column(at) != signal.label:
+            left_out[rules[at].reason].append(table.name_column(at)[:40])
+    notes = [
+        f"left out columns that {reason}: {name_list(names)}; to use them, name them in --columns"
+        for reason, names in left_out.items()
+    ]
+    if clocks := [table.name_column(at)[:40] for at in data if rules[at].role in ("time", "take")]:
+        notes.append(Code.CLOCK_IS_INPUT(columns=name_list(clocks)))
+    return notes
 
 
 def _has_row_windows(table: Table, found: ColumnRoles) -> bool:
@@ -145,8 +321,9 @@ def _measure_rate(
     Returns None if neither is known. If the time's unit was guessed, `notes` gets a remark.
     """
     if not found.times:
-        found = replace(found, times=find_unusual_times(tables[0], found))
-    measured = sorted(filter(None, (logs.find_log_rate(table, found) for table in tables)))
+        votes = Counter(at for table in tables for at in find_unusual_times(table, found))
+        found = replace(found, times=[at for at, _ in votes.most_common(1)])
+    measured = sorted(filter(None, (find_log_rate(table, found) for table in tables)))
     if signal.rate or not measured:
         return signal.rate
     rate, guess = measured[len(measured) // 2]

@@ -9,18 +9,25 @@ import re
 import statistics
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import USUAL_LABELS
+from tinymlaas.contract.results.data_set_summary import ColumnUse
 from tinymlaas.contract.text import path_text
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.folder_samples import Folder, FolderChoice, LogFolder, read_log_bytes
-from tinymlaas.samples.readers.folders.data_sets import FileNotes, Split
+from tinymlaas.samples.readers.folders.data_sets import (
+    BadFiles,
+    FileNotes,
+    Split,
+)
 from tinymlaas.samples.readers.folders.file_labels import to_labels
 from tinymlaas.samples.readers.folders.log_reading import Log, LogFile, peek_table, read_log_file
+from tinymlaas.samples.readers.formats.file_formats import Original
 from tinymlaas.samples.readers.formats.wav import open_wav, resampled_note
 from tinymlaas.samples.readers.groups import (
     find_stretches,
@@ -29,11 +36,12 @@ from tinymlaas.samples.readers.groups import (
     to_names,
 )
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, UnfitLog
-from tinymlaas.samples.readers.training_sets.log_survey import SURVEYED_FILES, survey_logs
+from tinymlaas.samples.readers.training_sets.log_survey import survey_logs
 
 MAX_MAGNITUDE = 1e15  # whose square float32 still holds
 MAX_TABLE_ROWS = 200_000
 MAX_TABLE_FILES = 3  # for training, validation and testing; more files are probably logs
+_MAX_ORIGINAL_SAMPLES = 1 << 26  # of resampled audio, which is kept only to find copies
 PCM_STEP = 2.0**-15
 _SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))", re.IGNORECASE)
 
@@ -47,7 +55,8 @@ class ReadOptions:
         axes: The number of values in a reading.
         table: Whether each row is an independent sample.
         regression: The column with the values to predict.
-    Without `finds_takes`, empty lines and rows of dashes do not divide a log.
+        finds_takes: Whether logs are divided into takes.
+        kept_columns: The inputs of a module that is trained again.
     """
 
     columns: tuple[str, ...] | None = None
@@ -59,6 +68,7 @@ class ReadOptions:
     table: bool = False
     regression: str | None = None
     finds_takes: bool = True
+    kept_columns: tuple[str, ...] = ()
 
     @property
     def truth_column(self) -> str | None:
@@ -83,6 +93,7 @@ class Recording:
         has_row_labels: Whether the labels come from a column, and not from the file's path.
         values: For a regression, each step's target, or NaN if that is unknown.
         span: The earliest and the latest time stamp of its file, if that has any.
+        original: The readings as the file has them, if they were resampled.
     """
 
     file: str
@@ -95,6 +106,7 @@ class Recording:
     has_row_labels: bool = False
     values: Array | None = None
     span: tuple[float, float] | None = None
+    original: Array | None = None
 
 
 class RecordingReader:
@@ -106,25 +118,32 @@ class RecordingReader:
     def __init__(
         self, root: Path, splits: Sequence[tuple[Split, Folder | LogFolder]], options: ReadOptions
     ) -> None:
-        """Look at a few files, to find the axes and the rate; raise `UsageError` if in doubt."""
+        """Survey the files, to find the axes and the rate; raise `UsageError` if in doubt."""
         self._root, self._splits, self._file_notes = root, splits, FileNotes()
         self._options = options
+        self._original_room = _MAX_ORIGINAL_SAMPLES
         self._notes = [note for _, folder in splits for note in folder.notes]
         self._void_notes = {
             note for _, x in splits if isinstance(x, LogFolder) for note in x.name_notes
         }
         self.rate, self.axes = options.rate, tuple[str, ...]()
         self.files = [path for _, folder in splits for path in folder.paths]
+        self.columns = tuple[ColumnUse, ...]()
+        self.group_column = ""
         first = splits[0][1]
         self.is_audio = isinstance(first, Folder)
         self.has_stated_groups = first.groups is not None or options.group_column is not None
         self._signal = ColumnSelection(
-            options.axes, options.rate, options.columns, takes_row_windows=True
+            options.axes,
+            options.rate,
+            options.columns,
+            takes_row_windows=True,
+            finds_takes=options.finds_takes,
         )
         if self.is_audio and options.table:
             raise UsageError(f"{root} has audio files, not a table: leave out --table")
         if isinstance(first, Folder):
-            self.rate = self.rate or statistics.mode(file.rate for file in first.files)
+            self.rate = self.rate or max(statistics.multimode(file.rate for file in first.files))
         else:
             self._survey(first, options)
 
@@ -142,10 +161,12 @@ class RecordingReader:
         """Yield all recordings in the order of their files; of a WAV file, up to `most` samples.
 
         Raises:
-            UsageError: a file is damaged, or half of them have other columns than the rest.
+            UsageError: many files are damaged, or half of them have other columns than the rest.
         """
         unfit = list[UnfitLog]()
         for split, folder in self._splits:
+            labels = [None] * len(folder.paths) if folder.labels is None else list(folder.labels)
+            bad_files = BadFiles(labels)
             for at, path in enumerate(folder.paths):
                 try:
                     if isinstance(folder, Folder):
@@ -160,6 +181,9 @@ class RecordingReader:
                         self._name(path), "was left out: it has other columns or another rate"
                     )
                     continue
+                except UsageError as error:
+                    self.add_note(self._name(path), bad_files.leave_out(error, labels[at]))
+                    continue
                 if log is not None and not log.has_row_labels:
                     self._void_notes.clear()
                 for each in (
@@ -170,18 +194,22 @@ class RecordingReader:
     def _survey(self, folder: LogFolder, options: ReadOptions) -> None:
         if options.file_pattern is None:
             _check_one_sensor(folder)
-        places = np.unique(np.linspace(0, len(folder.paths) - 1, SURVEYED_FILES).astype(int))
         signal = replace(self._signal, label=options.truth_column, group=options.group_column)
         signal = replace(signal, guesses_labels=folder.labels is None)
         signal = replace(signal, label_is_value=options.regression is not None)
-        files = [self._open_log(folder, at) for at in places.tolist()]
-        found = survey_logs(files, signal, has_samples=options.table)
+        found = survey_logs(
+            partial(self._open_log, folder),
+            len(folder.paths),
+            signal,
+            has_samples=options.table,
+            kept=options.kept_columns,
+        )
         self._signal, self.rate, self.axes = found.signal, found.signal.rate, found.axes
         self._notes += found.notes
         self.is_audio = found.is_sound
-        if not self.has_stated_groups and not options.table:
-            tables = (peek_table(each.data, self._signal, gaps=False) for each in files)
-            self.has_stated_groups = next((x.has_subjects for x in tables if x is not None), False)
+        self.columns = found.columns
+        self.group_column = found.group_column
+        self.has_stated_groups |= found.has_subjects
 
     def _name(self, path: Path) -> str:
         return path_text(path.relative_to(self._root).as_posix())
@@ -211,8 +239,6 @@ class RecordingReader:
             return None
         if not self._options.finds_takes:
             log = replace(log, takes=None)
-        if log.takes is not None and log.rows.shape[1] == self._signal.width:
-            self.add_note(log.name, "was divided into takes, at empty lines or rows of dashes")
         return replace(log, rows=log.rows * PCM_STEP) if self.is_audio else log
 
     def _has_missing_values(self, file: LogFile) -> bool:
@@ -234,13 +260,25 @@ class RecordingReader:
     def _read_wav(self, folder: Folder, at: int, path: Path, most: int | None) -> Log:
         with open_wav(path) as wav:
             samples = np.concatenate(list(wav.mono_blocks(self.rate, most)))
-        if self.rate and wav.rate != self.rate:
-            self.add_note(self._name(path), resampled_note(wav.rate, self.rate))
+            original = None
+            if self.rate and wav.rate != self.rate:
+                self.add_note(self._name(path), resampled_note(wav.rate, self.rate))
+                if most is None and self._original_room >= wav.frames:
+                    self._original_room -= wav.frames
+                    nearest = np.linspace(0, wav.frames - 1, len(samples), dtype=np.int32)
+                    original = Original(wav.read_mono(0, wav.frames)[:, None], nearest)
         labels, groups = (
             None if each is None else np.broadcast_to(each[at], len(samples))
             for each in (folder.labels, folder.groups)
         )
-        return Log(self._name(path), samples[:, None], labels, groups, has_row_labels=False)
+        return Log(
+            self._name(path),
+            samples[:, None],
+            labels,
+            groups,
+            has_row_labels=False,
+            original=original,
+        )
 
 
 def split_log(log: Log, axes: int, options: ReadOptions) -> Iterator[Recording]:
@@ -263,6 +301,10 @@ def split_log(log: Log, axes: int, options: ReadOptions) -> Iterator[Recording]:
         readings = readings[~np.isnan(readings[:, 0])] if is_window else readings
         group = None if log.groups is None else str(to_names(log.groups[first : first + 1])[0])
         recording = Recording(log.name, readings, group=group, is_window=is_window, span=log.span)
+        if log.original is not None:
+            nearest = log.original.nearest[first:end]
+            original = log.original.readings[nearest.min() : nearest.max() + 1]
+            recording = replace(recording, original=original.astype(np.float32))
         if values is not None:
             recording = replace(recording, values=np.broadcast_to(values[first:end], len(readings)))
         elif log.labels is not None:

@@ -6,10 +6,12 @@ import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Literal
 
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.results.data_set_summary import ColumnUse
 from tinymlaas.contract.text import path_text
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
@@ -21,11 +23,18 @@ from tinymlaas.samples.readers.folder_samples import (
     PictureFolder,
     open_split,
 )
-from tinymlaas.samples.readers.folders.data_sets import Split, list_splits
+from tinymlaas.samples.readers.folders.data_sets import (
+    Split,
+    describe_left_out,
+    list_sample_files,
+    list_splits,
+)
 from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.readers.formats.file_formats import MAX_SAMPLES_BYTES
 from tinymlaas.samples.readers.formats.wav import is_wav_file
 from tinymlaas.samples.readers.groups import choose_file_groups
+from tinymlaas.samples.readers.tables import headings
+from tinymlaas.samples.readers.tables.number_notation import is_number
 from tinymlaas.samples.readers.training_sets.array_recordings import read_array_recordings
 from tinymlaas.samples.readers.training_sets.recording_reader import (
     ReadOptions,
@@ -39,6 +48,8 @@ MAX_VALUES = 1 << 28
 UNLABELLED = -1
 """The label of a step whose cell is empty, or whose file has no label while others have one."""
 _SINGLE_LETTER = re.compile(r"(?<![^\W\d_])[^\W\d_](?![^\W_])")
+_MAX_TAKE_SECONDS = 10
+_USUAL_RATE = 50
 _AS_FOUND = ReadOptions()
 
 
@@ -83,6 +94,9 @@ class DataSet:
         resolution: The real value of one step, if the readings were integers and it is known.
         is_table: Whether each recording is one row of a table of samples.
         has_stated_groups: Whether an option, or a heading such as ``machine``, gave the groups.
+        groups_are_takes: Whether the groups are known to be no people, machines or sessions.
+        test_overlap: What became of training's readings that are in the test split too, if any.
+        columns: The role of each column of its tables.
     """
 
     recordings: Sequence[Recording]
@@ -95,6 +109,9 @@ class DataSet:
     resolution: float | None = None
     is_table: bool = False
     has_stated_groups: bool = False
+    groups_are_takes: bool = False
+    test_overlap: Literal["removed", "kept"] | None = None
+    columns: tuple[ColumnUse, ...] = ()
 
     @property
     def has_values(self) -> bool:
@@ -160,6 +177,32 @@ class DataSet:
         return np.asarray(starts[recording.labels[ends - 1] != UNLABELLED])
 
 
+def class_of(recording: Recording) -> int:
+    """Return the class number of a recording that has only one class; 0 if it is unlabelled."""
+    return 0 if recording.labels is None else int(recording.labels[0])
+
+
+def has_named_groups(data: DataSet) -> bool:
+    """Return whether the groups are people, machines or sessions, and not only files or takes.
+
+    An id that differs in each take, or in each file of a single class, names no group, unless
+    the groups were stated.
+    """
+    recordings = data.recordings
+    groups = {each.group for each in recordings}
+    if (
+        data.groups_are_takes
+        or len(groups) < 2
+        or all(each.group == each.file for each in recordings)
+    ):
+        return False
+    if data.has_stated_groups or recordings[0].is_window:
+        return True
+    if any(each.labels is not None and np.ptp(each.labels) for each in recordings):
+        return True
+    return len({(each.group, each.file, class_of(each)) for each in recordings}) > len(groups)
+
+
 def is_for_testing(split: str) -> bool:
     """Return whether `split` names a test or validation split; False if it is empty."""
     return bool(split) and not Split(split, Path()).is_training
@@ -197,14 +240,45 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
             return read_arrays(arrays, options, notes)
         reader = open_reader(unpacked, splits, options)
         recordings = _collect(reader.iter_recordings(), path)
+        if reader.is_audio and (others := _list_other_audio(unpacked)):
+            notes.append(describe_left_out(others, "only WAV files are read, so convert them"))
     if not recordings:
-        raise UsageError(f"{path}: has no row of numbers", *reader.notes[-1:])
+        raise UsageError(
+            f"{path}: has no row of numbers: write each reading as a line such as 0.1,0.2,9.8",
+            *reader.notes[-1:],
+        )
     found = number_classes_and_groups(recordings)
-    found = replace(found, has_stated_groups=reader.has_stated_groups)
+    found = replace(
+        found,
+        has_stated_groups=reader.has_stated_groups,
+        groups_are_takes=_are_takes(found, reader.group_column, reader.rate),
+        columns=reader.columns,
+    )
     notes = [*notes, *reader.notes, *found.notes]
     return replace(
         found, rate=reader.rate, axes=reader.axes, is_audio=reader.is_audio, notes=(*notes,)
     )
+
+
+def _list_other_audio(folder: Path) -> list[str]:
+    files = list_sample_files(folder, file_types.OTHER_AUDIO.suffixes)
+    return [each.relative_to(folder).as_posix() for each in files]
+
+
+def _are_takes(data: DataSet, heading: str, rate: float | None) -> bool:
+    """Return whether the column of groups with this `heading` only numbers takes."""
+    if not heading or headings.is_subject(heading):
+        return False
+    if headings.is_take(heading) and heading.casefold() != "id":
+        return True
+    # Each number then has one short recording of a class.
+    recordings = data.recordings
+    if any(x.is_window or (x.labels is not None and np.ptp(x.labels)) for x in recordings):
+        return False
+    is_single = len({(x.group, x.file, class_of(x)) for x in recordings}) == len(recordings)
+    seconds = np.median([len(x.readings) for x in recordings]) / (rate or _USUAL_RATE)
+    are_numbers = all(map(is_number, data.groups))
+    return is_single and are_numbers and bool(seconds <= _MAX_TAKE_SECONDS)
 
 
 def open_splits(

@@ -1,0 +1,93 @@
+"""Reads a generated data set as `train` does, and compares the result with the truth."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import groupby
+from pathlib import Path
+
+import numpy as np
+
+from tests.fuzz.data_sets.layouts import Case, write_files
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.training import Training
+from tinymlaas.samples.readers.training_sets.given_recordings import read_for_training
+from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
+from tinymlaas.targets import catalog
+from tinymlaas.training.request import Request
+
+READ = "read rightly"
+EXPLAINED = "refused with the cause"
+
+
+def read_case(case: Case, folder: Path) -> DataSet:
+    write_files(case, folder)
+    return read_for_training(folder, None, ReadOptions(), Training())
+
+
+def check_case(case: Case, folder: Path) -> tuple[str, str]:
+    """Return `READ`, `EXPLAINED` or the kind of fault, and details."""
+    try:
+        data = read_case(case, folder)
+    except UsageError as error:
+        return EXPLAINED if case.cause and case.cause in str(error) else "refused", str(error)
+    return next(_list_faults(case, data), (READ, ""))
+
+
+def _list_faults(case: Case, data: DataSet) -> Iterator[tuple[str, str]]:
+    session = case.session
+    notes = "\n".join(data.notes)
+    if case.cause:
+        yield "a class is lost", notes
+    if data.recordings[0].readings.shape[1] != len(session.axes) or data.axes not in (
+        (),
+        session.axes,
+    ):
+        yield "wrong inputs", f"{data.axes}\n{notes}"
+    if "clock" in case.layout.columns and abs((data.rate or 0) * session.period_ms - 1000) > 20:
+        yield "wrong rate", f"{data.rate} Hz for {session.period_ms} ms"
+    has_people = bool(session.takes[0].person)
+    expected = Counter((x.label, x.person, x.intact.astype("f4").tobytes()) for x in session.takes)
+    found = Counter(_list_takes(data, has_people=has_people))
+    if found != expected:
+        row_bytes = 4 * len(session.axes)
+        extra = [(x[0], len(x[2]) // row_bytes) for x in (found - expected).elements()]
+        lacking = [(x[0], len(x[2]) // row_bytes) for x in (expected - found).elements()]
+        surplus = sum(x[1] for x in extra) - sum(x[1] for x in lacking)
+        kind = "wrong takes"
+        if surplus > 0 and case.copies:
+            kind = "readings occur twice"
+        elif not surplus and len(extra) < len(lacking):
+            kind = "takes are joined"
+        yield kind, f"extra {extra[:5]}, lacking {lacking[:5]}\n{notes}"
+    if has_named_groups(data) != has_people:
+        yield "takes and people are confused", str(data.groups[:5])
+    remarks = [
+        each for each in data.notes if "left out" in each or "not read" in each or "header" in each
+    ]
+    if unnamed := [name for name in case.named if not any(name in each for each in remarks)]:
+        yield "a loss is not named", f"{unnamed}\n{notes}"
+    if bool(case.copies) != any("share readings" in each for each in data.notes):
+        yield "copies are not named", notes
+
+
+def _list_takes(data: DataSet, *, has_people: bool) -> Iterator[tuple[str, str, bytes]]:
+    for each in data.recordings:
+        readings = each.readings * np.float32(32768 if data.is_audio else 1)
+        first = 0
+        for label, run in groupby([] if each.labels is None else each.labels.tolist()):
+            end = first + len(list(run))
+            name = data.classes[label] if label >= 0 else ""
+            yield name, str(each.group) * has_people, readings[first:end].tobytes()
+            first = end
+
+
+def claims_to_learn(case: Case, folder: Path) -> bool:
+    """Run the search at a tenth of its effort, and return whether it says that it beats chance."""
+    from tinymlaas.training.search import train_model
+
+    board = catalog.get("nucleo-f446re")
+    request = Request(read_case(case, folder), board.capability_class(), board.timing, effort=0.1)
+    return train_model(request).report.learnt

@@ -1,0 +1,183 @@
+"""Lays a session out as files, in the ways of sketches, serial monitors and logging scripts."""
+
+from __future__ import annotations
+
+import io
+import wave
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+from random import Random
+
+from tests.fuzz.data_sets.takes import Session, Take
+
+EPOCH_MS = 1_760_000_000_000
+AUDIO_RATE = 8000
+HEADINGS = {
+    "clock": ("time_ms", "timestamp", "millis", "Time (ms)", "ms", "t"),
+    "PC's clock": ("received_ms", "host", "recv_timestamp_ms", "pc_time"),
+    "PC's seconds": ("unix", "wall"),
+    "date": ("logged_at",),
+    "serial date": ("Datum", "when"),
+    "counter": ("packet", "n", "seq"),
+    "wrapping counter": ("frame", "cnt"),
+    "battery": ("battery",),
+    "take": ("sample_id", "take", "rep", "trial", "Segment No", "Versuch"),
+    "label": ("label", "gesture", "Activity"),
+    "person": ("subject", "user"),
+}
+SPARE = (
+    "PC's clock",
+    "PC's seconds",
+    "date",
+    "serial date",
+    "counter",
+    "wrapping counter",
+    "battery",
+)
+DIVIDERS = ("empty line", "dashes", "message", "number", "pause", "restart")
+
+
+@dataclass
+class Line:
+    """A line of a log. If it is a reading, that is number `index` of `take`."""
+
+    text: str
+    take: Take | None = None
+    index: int = 0
+
+
+@dataclass
+class Layout:
+    """How takes become files. `columns` has the heading of each kind of column and of each axis."""
+
+    file_per: str
+    style: str
+    separator: str
+    divider: str
+    line_end: str
+    columns: dict[str, str]
+
+
+@dataclass
+class Case:
+    """A data set and what must come of it.
+
+    Attributes:
+        files: The lines of each log, or the bytes of any other file.
+        copies: The files that repeat others.
+        named: What the notes must mention.
+        cause: What a refusal must mention; None if the set must be read.
+    """
+
+    session: Session
+    layout: Layout
+    files: dict[str, list[Line] | bytes] = field(default_factory=dict)
+    mishaps: list[str] = field(default_factory=list)
+    copies: set[str] = field(default_factory=set)
+    named: list[str] = field(default_factory=list)
+    cause: str | None = None
+
+
+def draw_layout(random: Random, session: Session) -> Layout:
+    if len(session.axes) == 1 and session.decimals == 0:
+        return Layout("take", "wav", "", "", "", {})
+    file_per = random.choice(("take", "take", "class", "class", "session"))
+    style = random.choice(("headings",) * 4 + ("plotter", "bare"))
+    style = "headings" if file_per == "session" else style
+    dividers = [x for x in DIVIDERS if not (style == "bare" and x == "number")]
+    dividers = [x for x in dividers if session.axes[1:] or x not in ("dashes", "message")]
+    divider = "" if file_per == "take" else random.choice(dividers)
+    before = ["take"] if divider == "number" else []
+    if divider in ("pause", "restart") or random.random() < 0.6:
+        before.append("clock")
+    after = random.sample(SPARE, random.randint(0, 2)) if style == "headings" else []
+    if file_per == "session" or (style == "headings" and random.random() < 0.4):
+        after += ["person"] if session.takes[0].person else []
+        after.append("label")
+    kinds = [*before, *session.axes, *after]
+    if style == "headings" and random.random() < 0.3:
+        kinds = [*after, *before, *session.axes]
+    columns = {kind: random.choice(HEADINGS.get(kind, (kind,))) for kind in kinds}
+    if columns.get("take") == "Versuch" and "label" not in columns:  # it might hold the labels
+        columns["take"] = "take"
+    separator = random.choice((",", ",", ", ", "\t", ";"))
+    return Layout(file_per, style, separator, divider, random.choice(("\n", "\r\n")), columns)
+
+
+def name_file(layout: Layout, take: Take) -> str:
+    person = take.person and f"{take.person}/"
+    if layout.file_per == "take":
+        return f"{person}{take.label}/{take.number}.{'wav' if layout.style == 'wav' else 'csv'}"
+    if layout.file_per == "class":
+        return f"{person}{take.label}/log.csv" if person else f"{take.label}.csv"
+    return "data.csv"
+
+
+def sort_into_files(case: Case) -> dict[str, list[Take]]:
+    files: dict[str, list[Take]] = {}
+    for take in case.session.takes:
+        files.setdefault(name_file(case.layout, take), []).append(take)
+    return files
+
+
+def render(case: Case, takes: list[Take], trim: int = 0) -> list[Line] | bytes:
+    """Return a file with these `takes`, each without `trim` readings at both ends."""
+    layout = case.layout
+    if layout.style == "wav":
+        (take,) = takes
+        return encode_wav(take.readings[trim : -trim or None].astype("<i2").tobytes())
+    lines = [Line(layout.separator.join(layout.columns.values()))] * (layout.style == "headings")
+    for take in takes:
+        if layout.divider == "dashes":
+            lines.append(Line("-,-,-"))
+        elif layout.divider == "message":
+            lines.append(Line("Motion detected!"))
+        indices = range(trim, len(take.readings) - trim)
+        lines += (Line(_format_reading(case, take, at), take, at) for at in indices)
+        lines += [Line("")] * (layout.divider == "empty line")
+    return lines
+
+
+def _format_reading(case: Case, take: Take, index: int) -> str:
+    session = case.session
+    layout = case.layout
+    uptime = take.start_ms + index * session.period_ms
+    received = EPOCH_MS + uptime + index * 7 % 3
+    cells: dict[str, object] = {
+        "clock": uptime - take.start_ms * (layout.divider == "restart"),
+        "PC's clock": received,
+        "PC's seconds": received // 1000,
+        "serial date": f"{25569 + received / 86_400_000:.8f}",
+        "counter": uptime // session.period_ms,
+        "wrapping counter": uptime // session.period_ms % 256,
+        "battery": 100 - take.start_ms // 120_000 if "label" in layout.columns else 87,
+        "take": take.number + (take.number > 4),  # one was deleted
+        "label": take.label,
+        "person": take.person,
+    }
+    if "date" in layout.columns:
+        cells["date"] = datetime.fromtimestamp(received / 1000, UTC).isoformat(" ", "milliseconds")
+    for axis, value in zip(session.axes, take.readings[index].tolist(), strict=True):
+        cells[axis] = f"{value:.{session.decimals}f}"
+    if layout.style == "plotter":
+        return layout.separator.join(f"{x}:{cells[kind]}" for kind, x in layout.columns.items())
+    return layout.separator.join(str(cells[kind]) for kind in layout.columns)
+
+
+def encode_wav(samples: bytes) -> bytes:
+    file = io.BytesIO()
+    with wave.open(file, "wb") as sound:
+        sound.setparams((1, 2, AUDIO_RATE, 0, "NONE", ""))
+        sound.writeframes(samples)
+    return file.getvalue()
+
+
+def write_files(case: Case, folder: Path) -> None:
+    for name, content in case.files.items():
+        path = folder / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if isinstance(content, bytes):
+            path.write_bytes(content)
+        else:
+            path.write_bytes("".join(x.text + case.layout.line_end for x in content).encode())

@@ -1,0 +1,31 @@
+"""A short run of `tests.fuzz.data_sets`, and proof that it notices a reader's faults."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.fuzz.data_sets.checks import EXPLAINED, READ, check_case
+from tests.fuzz.data_sets.mishaps import draw_case
+
+READERS = "tinymlaas.samples.readers"
+
+
+@pytest.mark.parametrize("seed", range(24))
+def test_a_generated_set_is_read_rightly_or_refused_with_the_cause(seed, tmp_path):
+    outcome, details = check_case(draw_case(seed), tmp_path)
+    assert outcome in (READ, EXPLAINED), details
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "fault", "outcome"),
+    [
+        ("training_sets.role_rules.Column.holds", lambda *_: False, "wrong inputs"),
+        ("training_sets.given_recordings.remove_copies", lambda x: x, "readings occur twice"),
+        ("formats.file_formats.divide_by_columns", lambda table, *_: table, "takes are joined"),
+        ("tables.captures.Damage.is_slight", lambda *_: False, "refused"),
+    ],
+)
+def test_the_generator_finds_a_planted_fault(name, fault, outcome, tmp_path, monkeypatch):
+    monkeypatch.setattr(f"{READERS}.{name}", fault)
+    assert outcome in (check_case(draw_case(x), tmp_path / str(x))[0] for x in range(100))

@@ -1,0 +1,103 @@
+"""Clocks and counters are no inputs; they divide takes, and takes are not people."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+
+from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
+from tinymlaas.contract.codes import Code
+from tinymlaas.samples.readers.training_sets.whole_data_set import has_named_groups
+from tinymlaas.training.packing import pack_data_set, unpack_data_set
+
+ROWS = np.arange(100)
+TIMES = np.cumsum(30 + ROWS * 7 % 3 - 1)
+
+
+def write_logs(folder, make_column, heading="extra", odd=None):
+    for take in range(8):
+        column = np.zeros(100) if take == odd else make_column(take)
+        lines = to_lines(TIMES, column, noise(take, axes=2))[: 3 if take == 0 else None]
+        write(folder / f"{'ab'[take // 4]}/{take}.csv", f"time_ms,{heading},u,v", *lines)
+    return folder
+
+
+@pytest.mark.parametrize("odd", [None, 7])
+@pytest.mark.parametrize(
+    "make_column",
+    [
+        lambda take: 9000 * take + TIMES,
+        lambda take: 9000 * take + ROWS // 10 * 300,
+        lambda take: 9000 * take + TIMES[np.searchsorted([7, 11, 30, 38, 60, 64, 90], ROWS) ** 2],
+        lambda take: 1.76e9 + 9 * take + ROWS // 33,
+        lambda take: 45000 + (9000 * take + TIMES) / 864e5,
+        lambda take: (take + ROWS) % 16,
+        lambda take: 5000 - 100 * take - ROWS,
+        lambda take: np.full(100, 48.1 + take / 100),
+        lambda take: 1000 / np.diff(TIMES, prepend=0),
+    ],
+)
+def test_a_column_that_tells_when_or_where_is_no_input(make_column, odd, tmp_path):
+    assert read(write_logs(tmp_path, make_column, odd=odd)).axes == ("u", "v")
+
+
+@pytest.mark.parametrize(
+    ("heading", "make_column"),
+    [
+        ("touch", lambda take: 8 * noise(take + 9, axes=1) * (take > 3)),
+        ("height", lambda take: ROWS**1.5 * (1 if take > 3 else -1)),
+        ("echo_time_us", lambda take: noise(take + 9, axes=1)),
+    ],
+)
+def test_a_sensor_stays_an_input(heading, make_column, tmp_path):
+    assert read(write_logs(tmp_path, make_column, heading)).axes == (heading, "u", "v")
+
+
+@pytest.mark.parametrize("option", ["columns", "kept_columns"])
+def test_a_clock_that_is_asked_for_is_used_with_a_warning(option, tmp_path):
+    data = read(write_logs(tmp_path, lambda take: take + TIMES), **{option: ("extra", "u")})
+    assert data.axes == ("extra", "u")
+    assert Code.CLOCK_IS_INPUT(columns="extra") in data.notes
+    roles = {each.name: each.role for each in data.columns}
+    assert roles == {"extra": "input", "u": "input", "v": "unused", "time_ms": "time"}
+
+
+def test_a_table_loses_its_clocks_but_not_the_feature_that_it_is_sorted_by(tmp_path):
+    shuffled = np.random.default_rng(0).permutation(TIMES)
+    lines = to_lines(shuffled, TIMES, np.sort(8 * noise(0)[:, 0]), noise(1, axes=1), ROWS % 2)
+    path = write(tmp_path / "t.csv", "frame_uptime_ms,board,weight,size,label", *lines)
+    assert read(path, table=True).axes == ("weight", "size")
+
+
+@pytest.mark.parametrize(
+    ("heading", "column", "lengths"),
+    [
+        ("sample_id", ROWS // 25 + 70, [25] * 4),
+        ("take_id", [f"take-{each}" for each in ROWS // 25], [25] * 4),
+        ("Versuch", np.repeat([0, 1, 2, 4, 5], 20), [20] * 5),
+        ("step", ROWS % 25, [25] * 4),
+        ("time_ms", ROWS % 25 * 20, [25] * 4),
+        ("time_ms", ROWS * 20 + (ROWS >= 30) * 2000, [30, 70]),
+        ("time_ms", (ROWS * 20 + (ROWS >= 30) * 2000)[::-1], [30, 70]),
+        ("time_ms", ROWS * 20 + (ROWS >= 30) * 200, [100]),
+        ("time_ms", np.where(ROWS == 50, 7, 9000 + ROWS * 20), [100]),
+        ("time_ms", (65000 + ROWS * 20) % 65536, [100]),
+        ("button", ROWS // 34 % 2, [100]),
+    ],
+)
+def test_numbers_pauses_and_restarts_divide_takes(heading, column, lengths, tmp_path):
+    lines = to_lines(column, noise(0), ["wave"] * 100)
+    assert (
+        list_lengths(read(write(tmp_path / "log.csv", f"{heading},x,y,z,label", *lines))) == lengths
+    )
+
+
+@pytest.mark.parametrize(
+    ("heading", "are_people"),
+    [("action_id", False), ("trial", False), ("Versuch", False), ("subject", True)],
+)
+def test_takes_are_no_people_even_as_the_group_column(heading, are_people, tmp_path):
+    for seed, name in enumerate(("left", "right")):
+        write(tmp_path / f"{name}.csv", f"{heading},x,y,z", *to_lines(ROWS // 25, noise(seed)))
+    packed = pack_data_set(read(tmp_path, group_column=heading))
+    assert has_named_groups(unpack_data_set(packed)) == are_people

@@ -1,0 +1,170 @@
+"""Finds what a serial line has done to a log: cut and merged lines, and messages between readings.
+
+A damaged line is left out whole and never mended, so no value gets into another column.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.naming import name_list
+from tinymlaas.samples.readers.tables.number_notation import is_number
+from tinymlaas.samples.readers.tables.table_dialect import EMPTY, Dialect, is_boot_text
+from tinymlaas.samples.readers.tables.table_text import HEAD_LINES, NOISE, NotATable
+
+ROWS_PER_DAMAGED_LINE = 20
+_WORD = re.compile(rf"[^\W\d]{{2}}|[-=*]{{3}}|{NOISE}")
+_PAIR = re.compile(r"(?<![^\s,;|])([^\W\d][^:=,;|\t]{0,40})[:=][ \t]{0,9}([^\s,;|]+)")
+_MAX_EQUAL_CUTS = 2  # a label that occurs more often is a class
+
+
+@dataclass
+class Damage:
+    """The lines of a log that hold no reading, by their numbers from 1.
+
+    Attributes:
+        lost: For each damaged line, how many readings it stood for.
+        messages: The lines of text that the board printed between readings.
+        restarts: The lines that repeat the headings.
+    """
+
+    lost: dict[int, int] = field(default_factory=dict)
+    messages: list[int] = field(default_factory=list)
+    restarts: list[int] = field(default_factory=list)
+
+    def blank_out(self, body: Sequence[str], form: Dialect) -> list[str]:
+        """Return the lines below the headings, with an empty one for each that is left out."""
+        gone = {*self.lost, *self.messages, *self.restarts}
+        return ["" if at in gone else line for at, line in enumerate(body, form.begin + 1)]
+
+    def is_slight(self, lines: int) -> bool:
+        """Return whether so few of a log's `lines` are left out that the others can be trusted."""
+        rows = lines - len(self.messages) - len(self.restarts)
+        return rows >= max(ROWS_PER_DAMAGED_LINE * max(len(self.lost), 1), len(self.messages))
+
+    def number_readings(self, row_lines: Array) -> Array:
+        """Return the index that each row would have if no reading had been lost."""
+        lines = sorted(self.lost)
+        lost_so_far = np.cumsum([0, *(self.lost[each] for each in lines)])
+        return np.asarray(
+            np.arange(len(row_lines)) + lost_so_far[np.searchsorted(lines, row_lines)]
+        )
+
+    def describe(self) -> list[str]:
+        """Return the remarks that name the lines."""
+        kinds = {
+            "damaged lines": sorted(self.lost),
+            "lines of text": self.messages,
+            "repeated headings": self.restarts,
+        }
+        return [
+            f"left out {kind}: line {name_list([str(each) for each in lines])}"
+            for kind, lines in kinds.items()
+            if lines
+        ]
+
+
+def find_broken_lines(body: Sequence[str], form: Dialect) -> Damage:
+    """Find the lines that have too many or too few cells, or only text.
+
+    Raises:
+        NotATable: the headings come again in another order.
+    """
+    damage = Damage()
+    for number, line in enumerate(body, form.begin + 1):
+        if form.is_skipped_line(line):
+            continue
+        cells = form.split(line)
+        has_numbers = any(map(is_number, cells))
+        is_whole = len(cells) == form.width
+        if tuple(cells) == form.columns:
+            damage.restarts.append(number)
+        elif is_whole and not has_numbers and _has_moved_heading(cells, form.columns):
+            raise NotATable(f"line {number} has the headings in another order: split the file")
+        elif not has_numbers and _WORD.search(line) and (not is_whole or is_boot_text(cells)):
+            damage.messages.append(number)
+        elif not form.used[-1] < len(cells) <= form.width:
+            damage.lost[number] = math.ceil(len(cells) / form.width)
+    return damage
+
+
+def _has_moved_heading(cells: Sequence[str], names: Sequence[str]) -> bool:
+    return any(
+        cell and cell != name and cell in names for cell, name in zip(cells, names, strict=False)
+    )
+
+
+def find_garbled_lines(body: Sequence[str], form: Dialect) -> list[int]:
+    """Return the numbers of the lines in which a column of numbers holds something else."""
+    garbled = []
+    for number, line in enumerate(body, form.begin + 1):
+        if form.is_skipped_line(line):
+            continue
+        cells = form.split(line)
+        try:
+            for at in form.used:
+                float(form.plain_number(cells[at]))
+        except ValueError:
+            garbled.append(number)
+    return garbled
+
+
+def find_cut_labels(words: Array) -> list[int]:
+    """Return the single rows whose rare label is only the start or the end of a neighbour's."""
+    changes = np.concatenate([[True], words[1:] != words[:-1], [True]])
+    lone = np.flatnonzero(changes[:-1] & changes[1:]).tolist()
+    counts = Counter(words.tolist() if lone else ())
+    return [
+        at
+        for at in lone
+        if words[at]
+        and counts[words[at]] <= _MAX_EQUAL_CUTS
+        and any(
+            counts[other] >= ROWS_PER_DAMAGED_LINE
+            and (other.startswith(words[at]) or other.endswith(words[at]))
+            for other in words[max(at - 1, 0) : at + 2].tolist()
+        )
+    ]
+
+
+def strip_value_names(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
+    """Rewrite lines such as ``aX:0.1,aY:0.2``, for Arduino's Serial Plotter, as ``0.1,0.2``.
+
+    Returns the lines and the names; or the same lines and no names if most have another form.
+    """
+    filled = [line for line in lines if line.strip(EMPTY)]
+    sample = [_split_pairs(x) for x in filled[:: max(len(filled) // HEAD_LINES, 1)]]
+    forms = Counter((names, rest) for names, rest, values in sample if any(map(is_number, values)))
+    if not forms or 2 * max(forms.values()) <= _count_numeric(sample):
+        return lines, ()
+    headings, usual_rest = forms.most_common(1)[0][0]
+    plain = []
+    for line in lines:
+        names, rest, values = _split_pairs(line)
+        if (names, rest) == (headings, usual_rest):
+            plain.append(",".join(values))
+        elif set(names).isdisjoint(headings):
+            plain.append(line)
+        else:  # its values may lack their names, so none must be read
+            plain.append(",".join("!" * len(names)))
+    return plain, headings
+
+
+def _count_numeric(lines: Sequence[tuple[tuple[str, ...], str, list[str]]]) -> int:
+    """Count the lines that have a number, with a name or without; boot text may be the majority."""
+    return sum(
+        any(map(is_number, (*values, *re.split(f"[{EMPTY}]", rest)))) for _, rest, values in lines
+    )
+
+
+def _split_pairs(line: str) -> tuple[tuple[str, ...], str, list[str]]:
+    """Return a line's names, the text outside its pairs, and its values."""
+    parts = _PAIR.split(line) if ":" in line or "=" in line else [line]
+    return tuple(map(str.strip, parts[1::3])), "".join(parts[::3]).strip(EMPTY), parts[2::3]

@@ -1,0 +1,306 @@
+"""Keeps each reading of a data set only once, so that no split can put it on both sides.
+
+People leave trimmed, combined and shuffled copies beside their raw files. To put all files that
+share readings into one group would not do: a combined file would join every file to every other.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from itertools import pairwise
+
+import numpy as np
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.groups import find_stretches, take_groups
+from tinymlaas.samples.readers.naming import name_list
+from tinymlaas.samples.readers.training_sets.recording_reader import Recording
+from tinymlaas.samples.readers.training_sets.shared_runs import Runs, find_runs, hash_rows
+from tinymlaas.samples.readers.training_sets.whole_data_set import (
+    UNLABELLED,
+    DataSet,
+    has_named_groups,
+    is_for_testing,
+)
+
+_NOBODY = -1
+_MIN_SHARED_READINGS = 16  # a sensor's buffer may repeat a few at the start of the next take
+_NEARLY_ALL = 0.9
+_MOST = 0.6
+_SAME_TAKE = 0.2  # of the readings; less may be a chime with which every take begins
+_MAX_CHANCE_HITS = 0.3
+_MAX_SHUFFLED_ROWS = 1 << 24
+
+
+@dataclass
+class _Sifted:
+    """What is `kept` of the recordings, the files of the `copies`, and what these repeat."""
+
+    kept: list[Recording] = field(default_factory=list)
+    copies: set[str] = field(default_factory=set)
+    originals: set[str] = field(default_factory=set)
+    copies_of_test: set[str] = field(default_factory=set)
+
+
+def remove_copies(data: DataSet) -> DataSet:
+    """Return `data` without the readings that repeat others, with notes that name the files.
+
+    The user's test split keeps its readings. Training then loses them, unless that would cost a
+    class half of its own.
+
+    Raises:
+        UsageError: all classes are copies of one.
+    """
+    if max(len(each.readings) for each in data.recordings) == 1:  # the rows of a table
+        return data
+    runs = find_runs([_get_original(each) for each in data.recordings])
+    sifted = _sift(data, runs, across_splits=False)
+    notes = list[str]()
+    if len({is_for_testing(each.split) for each in data.recordings}) > 1:
+        strict = _sift(data, runs, across_splits=True)
+        files = name_list(sorted(strict.copies_of_test))
+        left = _count_training_readings(strict.kept)
+        if any(2 * left[x] < count for x, count in _count_training_readings(sifted.kept).items()):
+            data = replace(data, test_overlap="kept")
+            notes.append(Code.TEST_OVERLAPS_TRAINING(files=files))
+        elif strict.copies_of_test:
+            data = replace(data, test_overlap="removed")
+            notes.append(Code.TEST_COPIES_LEFT_OUT(files=files))
+            sifted = strict
+    _drop_shuffled_files(sifted)
+    if sifted.copies:
+        copies = name_list(sorted(sifted.copies))
+        originals = name_list(sorted(sifted.originals))
+        notes.append(Code.COPIES_LEFT_OUT(copies=copies, originals=originals))
+    if not notes:
+        return data
+    cleaned = replace(
+        _with_recordings(data, sifted.kept),
+        groups_are_takes=not has_named_groups(data),
+        notes=(*notes, *data.notes),
+    )
+    if len(cleaned.classes) < 2 <= len(data.classes):
+        raise UsageError(
+            f"the classes {name_list(data.classes)} have the same readings, as in "
+            f"{min(sifted.copies)}: give only one folder of copies, or name the real classes with "
+            "--file-pattern"
+        )
+    return cleaned
+
+
+def _get_original(recording: Recording) -> Array:
+    return recording.readings if recording.original is None else recording.original
+
+
+def _list_classes(recording: Recording) -> set[int]:
+    if (labels := recording.labels) is None:
+        return set()
+    return set(np.unique(labels if labels.strides[0] else labels[:1]).tolist()) - {UNLABELLED}
+
+
+def _count_training_readings(recordings: Sequence[Recording]) -> Counter[int]:
+    counts = Counter[int]()
+    for each in recordings:
+        if not is_for_testing(each.split):
+            counts.update(dict.fromkeys(_list_classes(each) or [UNLABELLED], len(each.readings)))
+    return counts
+
+
+def _sift(data: DataSet, runs: Sequence[Runs], *, across_splits: bool) -> _Sifted:
+    """Give each run to the first recording that has it, and cut it out of the later ones."""
+    recordings = list(data.recordings)
+    counts = np.bincount(np.concatenate([each.ids for each in runs]))
+    if counts.max(initial=0) < 2:
+        return _Sifted(recordings)
+    has_groups = has_named_groups(data)
+    series = _number_series(recordings, runs, has_groups=has_groups)
+    is_test = np.array([is_for_testing(each.split) for each in recordings])
+    usual_length = np.median([len(_get_original(each)) for each in recordings])
+    owners = np.full((2, len(counts)), _NOBODY)  # for training and for the test
+    parts = [[each] for each in recordings]
+    sifted = _Sifted()
+    for at in _rank(recordings, runs, len(counts)):
+        recording = recordings[at]
+        own = runs[at]
+        owner = owners[int(is_test[at] or across_splits)]
+        earlier = owner[own.ids]
+        is_seen = (earlier != _NOBODY) & (series[earlier] != series[at])
+        is_shared = _mark_readings(own, is_seen, len(_get_original(recording)))
+        if is_shared.sum() < min(_MIN_SHARED_READINGS, _MOST * len(is_shared)):
+            owner[own.ids[~is_seen]] = at
+            continue
+        partners = np.unique(earlier[is_seen])
+        if is_test[partners].any() and not is_test[at]:
+            sifted.copies_of_test.add(recording.file)
+        else:
+            sifted.copies.add(recording.file)
+            sifted.originals.update(recordings[each].file for each in partners)
+            if not has_groups and len(partners) == 1 and is_shared.mean() >= _SAME_TAKE:
+                recordings[at] = replace(recording, group=recordings[partners[0]].group)
+        parts[at] = []
+        for first, end in [] if recording.is_window else find_stretches(is_shared, len(is_shared)):
+            inside = own.ids[slice(*own.starts.searchsorted([first, end]))]
+            # What is left around a trimmed copy is no take of its own.
+            is_large = len(inside) > _MOST * len(own.ids) or end - first >= 2 * usual_length
+            if len(inside) and is_large and not is_shared[first]:
+                owner[inside] = at
+                parts[at].append(_cut(recordings[at], first, end))
+    sifted.kept = [each for own_parts in parts for each in own_parts]
+    return sifted
+
+
+def _mark_readings(runs: Runs, chosen: Array, length: int) -> Array:
+    """Mark the readings that lie in one of the `chosen` runs."""
+    depth = np.zeros(length + 1, np.int16)
+    np.add.at(depth, runs.starts[chosen], 1)
+    np.add.at(depth, runs.ends[chosen], -1)
+    return depth[:-1].cumsum(dtype=np.int16) > 0
+
+
+def _cut(recording: Recording, first: int, end: int) -> Recording:
+    """Return the part from `first` to `end`, which count the readings before any resampling."""
+    ratio = len(recording.readings) / len(_get_original(recording))
+    rows = slice(int(first * ratio), int(np.ceil(end * ratio)))
+    return replace(
+        recording,
+        readings=recording.readings[rows],
+        labels=take_groups(recording.labels, rows),
+        values=take_groups(recording.values, rows),
+        original=take_groups(recording.original, slice(first, end)),
+    )
+
+
+def _number_series(
+    recordings: Sequence[Recording], runs: Sequence[Runs], *, has_groups: bool
+) -> Array:
+    """Give one number to the windows that may overlap, since the split keeps them together.
+
+    Those are the windows of one named group, or else windows that mostly overlap their neighbour.
+    """
+    series = np.arange(len(recordings))
+    blocks = defaultdict[tuple[str, str | None, str], list[int]](list)
+    for at, each in enumerate(recordings):
+        if each.is_window:
+            blocks[each.file, each.group, each.split].append(at)
+    for block in blocks.values():
+        if has_groups:
+            series[block] = block[0]
+            continue
+        links = [(a, b) for a, b in pairwise(block) if np.isin(runs[b].ids, runs[a].ids).any()]
+        for earlier, later in links if 2 * len(links) > len(block) else ():
+            series[later] = series[earlier]
+    return series
+
+
+def _rank(recordings: Sequence[Recording], runs: Sequence[Runs], run_count: int) -> list[int]:
+    """Order the recordings by who should keep a shared run: a raw file before its trimmed copy.
+
+    A file that combines others comes after these, as it has lost their names and their borders.
+    """
+    sizes = Counter[str]()
+    ids = defaultdict[str, list[Array]](list)
+    classes = defaultdict[str, frozenset[int]](frozenset)
+    for each, own in zip(recordings, runs, strict=True):
+        sizes[each.file] += len(_get_original(each))
+        ids[each.file].append(own.ids)
+        classes[each.file] |= _list_classes(each)
+    files = sorted(sizes, key=lambda file: (sizes[file], file))
+    files_of_class = Counter(classes.values())
+    smallest_holder = np.full(run_count, _NOBODY)
+    combined = set()
+    for number, file in enumerate(files):
+        own_ids = np.concatenate(ids[file])
+        holders = smallest_holder[own_ids]
+        is_held = holders != _NOBODY
+        smallest_holder[own_ids[~is_held]] = number
+        sources = [classes[files[at]] for at in np.unique(holders[is_held])]
+        is_whole_class = len(sources) > max(_MOST * files_of_class[classes[file]], 1)
+        if len(set(sources)) > 1 or (is_whole_class and is_held.mean() > _MOST):
+            combined.add(file)
+
+    def rank(at: int) -> tuple[bool, bool, bool, int, int, str, int]:
+        each = recordings[at]
+        return (
+            not is_for_testing(each.split),
+            not classes[each.file],
+            each.file in combined,
+            -sizes[each.file],
+            len(each.file),  # "1.csv" before "1 (copy).csv"
+            each.file,
+            -len(each.readings),
+        )
+
+    return sorted(range(len(recordings)), key=rank)
+
+
+def _drop_shuffled_files(sifted: _Sifted) -> None:
+    """Drop each file for training whose single rows are those of other files, in another order."""
+    files = defaultdict[str, list[Recording]](list)
+    for each in sifted.kept:
+        if not is_for_testing(each.split):
+            files[each.file].append(each)
+    row_count = sum(len(each.readings) for each in sifted.kept)
+    if len(files) < 2 or sifted.kept[0].readings.shape[1] < 2 or row_count > _MAX_SHUFFLED_ROWS:
+        return
+    hashes = {file: np.unique(hash_rows(_join(own))) for file, own in files.items()}
+    known, counts = np.unique(np.concatenate([*hashes.values()]), return_counts=True)
+
+    def is_repeated(file: str) -> bool:
+        is_elsewhere = counts[known.searchsorted(hashes[file])] > 1
+        is_varied = len(is_elsewhere) > _MOST * sum(len(_get_original(x)) for x in files[file])
+        return (
+            is_varied
+            and len(is_elsewhere) >= _MIN_SHARED_READINGS
+            and is_elsewhere.mean() > _NEARLY_ALL
+        )
+
+    dropped = set()
+    for file in sorted(
+        filter(is_repeated, files), key=lambda x: _measure_disorder(files[x]), reverse=True
+    ):
+        # A coarse sensor repeats rows by chance. It then also has the rows that are mixed from two.
+        mixed = _join(files[file])
+        mixed[:, ::2] = np.roll(mixed[:, ::2], 1, axis=0)
+        control = hash_rows(mixed)
+        hits = known[known.searchsorted(control).clip(max=len(known) - 1)] == control
+        if hits.mean() < _MAX_CHANCE_HITS and is_repeated(file):
+            counts[known.searchsorted(hashes[file])] -= 1
+            dropped.add(file)
+    is_copied = np.zeros(len(known), bool)
+    for file in dropped:
+        is_copied[known.searchsorted(hashes.pop(file))] = True
+    sifted.copies |= dropped
+    sifted.originals.update(
+        x for x, own in hashes.items() if is_copied[known.searchsorted(own)].any()
+    )
+    sifted.kept = [x for x in sifted.kept if x.file not in dropped or is_for_testing(x.split)]
+
+
+def _join(recordings: Sequence[Recording]) -> Array:
+    return np.concatenate([_get_original(each) for each in recordings], dtype=np.float32)
+
+
+def _measure_disorder(recordings: Sequence[Recording]) -> tuple[int, float]:
+    """Return how often a file's label changes, and its mean step as a share of its spread."""
+    changes = sum(np.count_nonzero(np.diff(x.labels)) for x in recordings if x.labels is not None)
+    rows = _join(recordings)
+    return int(changes), float(np.abs(np.diff(rows, axis=0)).mean() / rows.std(axis=0).mean())
+
+
+def _with_recordings(data: DataSet, recordings: Sequence[Recording]) -> DataSet:
+    """Return `data` with these `recordings`, and only their classes and groups."""
+    present = sorted({number for each in recordings for number in _list_classes(each)})
+    classes = tuple(data.classes[at] for at in present)
+    if classes != data.classes:
+        numbers = np.full(len(data.classes) + 1, UNLABELLED, np.int32)
+        numbers[present] = range(len(present))
+        recordings = [
+            replace(x, labels=None if x.labels is None else numbers[x.labels], classes=classes)
+            for x in recordings
+        ]
+    groups = tuple(dict.fromkeys(str(each.group) for each in recordings))
+    return replace(data, recordings=recordings, classes=classes, groups=groups)

@@ -1,0 +1,205 @@
+"""Gives each column of numbers its role, by one ordered table of rules, when there is no model.
+
+Nothing that tells only when or where a take was recorded may become an input: classes are usually
+recorded one after another, so it would give them away in the test, and fail on a device.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import islice
+
+import numpy as np
+
+from tinymlaas.contract.results.data_set_summary import ColumnRole
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.column_names import to_key
+from tinymlaas.samples.readers.numbers import is_whole
+from tinymlaas.samples.readers.tables import column_patterns as patterns
+from tinymlaas.samples.readers.tables import headings
+from tinymlaas.samples.readers.tables.column_roles import ColumnRoles
+from tinymlaas.samples.readers.tables.parsed_table import Table
+from tinymlaas.samples.readers.tables.takes import find_numbered_starts
+from tinymlaas.samples.readers.tables.time_stamps import is_unix_time
+
+_MIN_ROWS = 16  # fewer show a pattern only if many logs agree
+_MINORITY = 0.4  # of a class's logs
+
+
+@dataclass(frozen=True)
+class Column:
+    """One column in all logs of a data set.
+
+    Attributes:
+        at: Its index in each table.
+        heading: Its heading, or its number.
+        classes: The tables that are long enough to judge it, by their class.
+        by_heading: The roles that the headings suggest.
+        is_axis: Whether it is one of a sensor's x, y and z.
+    """
+
+    at: int
+    heading: str
+    classes: Sequence[Sequence[Table]]
+    by_heading: ColumnRoles
+    is_axis: bool
+
+    def holds(self, test: Callable[[Array], object]) -> bool:
+        """Return whether `test` holds for most logs of every class.
+
+        So one odd log changes nothing, but a sensor that only one class moves is still noticed.
+        """
+        return self.holds_for_tables(lambda table: test(table.values[:, self.at]))
+
+    def holds_for_tables(self, test: Callable[[Table], object]) -> bool:
+        """Return the same for a `test` that needs other columns too."""
+        for own in self.classes:
+            failures = (table for table in own if not test(table))
+            if any(islice(failures, int(_MINORITY * len(own)), None)):
+                return False
+        return bool(self.classes)
+
+    def holds_where_it_changes(self, test: Callable[[Array], object]) -> bool:
+        """Return the same, but excuse up to half of all logs if the column is constant there."""
+        if not self.holds(lambda x: not np.ptp(x) or test(x)):
+            return False
+        return 2 * sum(bool(np.ptp(x)) for x in self.values) >= len(self.values)
+
+    @property
+    def values(self) -> list[Array]:
+        """Its values in each log."""
+        return [table.values[:, self.at] for own in self.classes for table in own]
+
+
+@dataclass(frozen=True)
+class Rule:
+    """If a column passes the `test`, it gets the `role`.
+
+    Attributes:
+        reason: Completes "columns that …".
+        for_logs: Whether it applies if rows are successive readings.
+        for_samples: Whether it applies if each row is a sample.
+        may_be_sensor: Whether such columns are used after all if there is no other input.
+    """
+
+    role: ColumnRole
+    reason: str
+    test: Callable[[Column], bool]
+    for_logs: bool = True
+    for_samples: bool = True
+    may_be_sensor: bool = False
+
+
+def _is_clock(column: Column) -> bool:
+    if headings.mentions_stamp(column.heading) or column.holds(is_unix_time):
+        return True
+    return headings.mentions_time(column.heading) and column.holds(patterns.runs_one_way)
+
+
+def _numbers_takes(column: Column) -> bool:
+    return headings.is_take(column.heading) and column.holds(
+        lambda x: is_whole(x) and (not np.ptp(x) or len(find_numbered_starts(x, column.heading)))
+    )
+
+
+def _counts_takes(column: Column) -> bool:
+    return column.holds_where_it_changes(lambda x: len(find_numbered_starts(x, column.heading)))
+
+
+def _ticks(column: Column) -> bool:
+    return column.holds_where_it_changes(
+        lambda x: is_whole(x) and (patterns.is_ticking(x) or patterns.is_ticking(-x))
+    )
+
+
+def _rises(column: Column) -> bool:
+    return column.holds_where_it_changes(
+        lambda x: patterns.is_rising(x) or patterns.is_ticking(x) or patterns.never_falls(x)
+    )
+
+
+def _follows_clock(column: Column) -> bool:
+    def follows(table: Table) -> bool:
+        own = table.values[:, column.at]
+        return any(patterns.follows_steps(own, table.values[:, x]) for x in column.by_heading.times)
+
+    return column.holds_for_tables(follows)
+
+
+def _marks_files(column: Column) -> bool:
+    levels = {float(each[0]) for each in column.values}
+    return len(levels) > 1 and column.holds(lambda x: not np.ptp(x))
+
+
+def _numbers_samples(column: Column) -> bool:
+    words = to_key(column.heading).split("_")
+    # "id" is also a current, and "window" alone may be a feature.
+    is_named_id = words[-1] in ("id", "counter") or (words[1:] and headings.is_take(column.heading))
+    if is_named_id and column.holds(lambda x: is_whole(np.nan_to_num(x))):
+        return True
+    # A table may be sorted by a real feature, but that repeats values or has uneven steps.
+    return column.holds(
+        lambda x: np.mean(np.diff(x) > 0) > 0.9 and is_whole(x) and patterns.is_ticking(x)
+    )
+
+
+def _is_mostly_empty(column: Column) -> bool:
+    return column.holds(lambda x: np.isnan(x).mean() > 0.5)
+
+
+_RISE = "only rise, as times do"
+COUNTED_TAKES = Rule(
+    "take", "count up from take to take", _counts_takes, for_samples=False, may_be_sensor=True
+)
+MARK = Rule(
+    "unused",
+    "seldom change",
+    lambda x: x.holds(patterns.is_stepwise),
+    for_samples=False,
+    may_be_sensor=True,
+)
+READING = Rule("input", "vary as readings do", lambda _: True)
+RULES = (
+    Rule("label", "are headed as labels", lambda x: x.at == x.by_heading.label),
+    Rule("time", "are headed as the time", lambda x: x.at in x.by_heading.times),
+    Rule("unused", "are mostly empty", _is_mostly_empty, for_logs=False, may_be_sensor=True),
+    Rule("input", "are a sensor's x, y and z", lambda x: x.is_axis),
+    Rule("time", "hold time stamps", _is_clock),
+    Rule("take", "number the takes", _numbers_takes, for_samples=False),
+    COUNTED_TAKES,
+    MARK,
+    Rule("time", "number the rows", _numbers_samples, for_logs=False),
+    Rule("time", _RISE, _ticks, for_samples=False),
+    Rule("time", _RISE, _rises, for_samples=False, may_be_sensor=True),
+    Rule("time", "follow the steps of the clock", _follows_clock, for_samples=False),
+    Rule(
+        "unused", "are constant in each file", _marks_files, for_samples=False, may_be_sensor=True
+    ),
+    READING,
+)
+"""The first rule that a column passes decides."""
+
+
+def judge_columns(
+    classes: Sequence[Sequence[Table]], found: ColumnRoles, *, has_samples: bool
+) -> list[Rule]:
+    """Return the rule for each column of tables with one layout, which are given by class."""
+    first = classes[0][0]
+    lengths = [len(table.values) for own in classes for table in own]
+    min_rows = _MIN_ROWS
+    if sum(lengths) >= 2 * _MIN_ROWS:
+        min_rows = int(np.clip(np.median(lengths), 4, _MIN_ROWS))
+    judged = [[table for table in own if len(table.values) >= min_rows] for own in classes]
+    judged = [own for own in judged if own]
+    axes = {at for each in headings.find_xyz_columns(first.columns) for at in each}
+    rules = [x for x in RULES if (x.for_samples if has_samples else x.for_logs)]
+    chosen = []
+    for at in range(first.values.shape[1]):
+        column = Column(at, first.name_column(at), judged, found, is_axis=at in axes)
+        with np.errstate(all="ignore"):
+            chosen.append(next(rule for rule in rules if rule.test(column)))
+    if any(rule.role == "input" for rule in chosen):
+        return chosen
+    spared = [at for at, rule in enumerate(chosen) if rule.may_be_sensor] or found.data
+    return [READING if at in spared else rule for at, rule in enumerate(chosen)]

@@ -1,0 +1,110 @@
+"""Hashes runs of readings, so that copies are found wherever they begin and end.
+
+A run is as long as it must be to be unique. A lively signal needs a few readings and a resting
+sensor many; silence, a ramp and a periodic signal give no run at all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+
+_RUN_BITS = 128  # twice a hash, as axes and neighbours depend on each other
+_MAX_VALUE_BITS = 8  # so that a few spikes make no run
+_MIN_RUN_READINGS = 8
+_MAX_RUN_READINGS = 256
+_MAX_REPEATS = 3  # of a run within a recording
+_MAX_RUNS = 1 << 21  # of more, only those with certain hashes are kept: the same in every copy
+_CHUNK_READINGS = 1 << 16
+_BASE = 0x9E3779B97F4A7C15  # odd, so it has an inverse modulo 2**64
+
+
+@dataclass(frozen=True)
+class Runs:
+    """A recording's runs, from `starts` to `ends`. Equal runs have equal `ids`, counted from 0."""
+
+    ids: Array
+    starts: Array
+    ends: Array
+
+
+def hash_rows(readings: Array) -> Array:
+    """Return 64 bits for each reading."""
+    words = (readings.astype(np.float32) + np.float32(0)).view(np.uint32)  # -0.0 becomes 0.0
+    hashes = np.ones(len(words), np.uint64)
+    for axis in words.T:
+        hashes = (hashes ^ axis) * np.uint64(_BASE)
+        hashes ^= hashes >> np.uint64(29)
+    return hashes
+
+
+def find_runs(signals: Sequence[Array]) -> list[Runs]:
+    """Return the runs of each of the `signals`, which have the shape [readings, axes]."""
+    hasher = _RunHasher(signals)
+    found = [hasher.hash_signal(each) for each in signals]
+    ids = np.unique(np.concatenate([each.ids for each in found]), return_inverse=True)[1]
+    parts = np.split(ids, np.cumsum([len(each.ids) for each in found[:-1]], dtype=int))
+    return [Runs(own, x.starts, x.ends) for own, x in zip(parts, found, strict=True)]
+
+
+class _RunHasher:
+    """Computes polynomial hashes from prefix sums, as in Karp and Rabin's search."""
+
+    def __init__(self, signals: Sequence[Array]) -> None:
+        self._resolution = _measure_resolution(signals)
+        self._stride = sum(map(len, signals)) // _MAX_RUNS + 1
+        size = min(max(map(len, signals)), _CHUNK_READINGS + _MAX_RUN_READINGS)
+        self._powers = np.full(size, _BASE, np.uint64).cumprod()
+        self._inverses = np.full(size, pow(_BASE, -1, 1 << 64), np.uint64).cumprod()
+
+    def hash_signal(self, signal: Array) -> Runs:
+        chunks = [self._hash_chunk(signal, at) for at in range(0, len(signal), _CHUNK_READINGS)]
+        hashes = np.concatenate([each.ids for each in chunks])
+        starts = np.concatenate([each.starts for each in chunks])
+        ends = np.concatenate([each.ends for each in chunks])
+        kept = ~_is_periodic(hashes, starts)
+        if self._stride > 1:  # the runs beside the kept ones are probably shared too
+            starts = np.maximum(starts - 4 * self._stride, 0)
+            ends = np.minimum(ends + 4 * self._stride, len(signal))
+        return Runs(hashes[kept], starts[kept], ends[kept])
+
+    def _hash_chunk(self, signal: Array, first: int) -> Runs:
+        readings = signal[first : first + _CHUNK_READINGS + _MAX_RUN_READINGS].astype(np.float32)
+        # A value carries about as many bits as it takes to write its distance from a straight line.
+        bends = np.abs(np.diff(readings, 2, axis=0)) / self._resolution
+        bits = np.frexp(np.fmin(bends + 0.5, (1 << _MAX_VALUE_BITS) - 1))[1].sum(axis=1)
+        totals = np.concatenate([[0], bits.cumsum()])
+        starts = np.arange(min(len(bits), _CHUNK_READINGS))
+        ends = np.searchsorted(totals, totals[starts] + _RUN_BITS) + 2
+        ends = np.maximum(ends, starts + _MIN_RUN_READINGS)
+        fits = ends <= np.minimum(starts + _MAX_RUN_READINGS, len(readings))
+        starts = starts[fits]
+        ends = ends[fits]
+        sums = np.zeros(len(readings) + 1, np.uint64)
+        sums[1:] = (hash_rows(readings) * self._powers[: len(readings)]).cumsum()
+        hashes = (sums[ends] - sums[starts]) * self._inverses[starts]
+        kept = (hashes >> np.uint64(32)) % np.uint64(self._stride) == 0
+        return Runs(hashes[kept], starts[kept] + first, ends[kept] + first)
+
+
+def _measure_resolution(signals: Sequence[Array]) -> Array:
+    """Return each axis's usual smallest difference of values; infinity if it never moves."""
+    smallest = []
+    for each in signals:
+        steps = np.diff(np.sort(each[:_CHUNK_READINGS].astype(np.float32), axis=0), axis=0)
+        smallest.append(steps.min(axis=0, where=steps > 0, initial=np.inf))
+    moving = (axis[np.isfinite(axis)] for axis in np.transpose(smallest))
+    return np.array([np.quantile(axis, 0.1) if len(axis) else np.inf for axis in moving])
+
+
+def _is_periodic(hashes: Array, starts: Array) -> Array:
+    """Mark the runs that come again soon or often within their recording."""
+    order = np.argsort(hashes, kind="stable")
+    ranked = hashes[order]
+    soon = ranked[1:][(ranked[1:] == ranked[:-1]) & (np.diff(starts[order]) < _MAX_RUN_READINGS)]
+    often = ranked[_MAX_REPEATS:][ranked[_MAX_REPEATS:] == ranked[:-_MAX_REPEATS]]
+    return np.isin(hashes, np.concatenate([soon, often]))
