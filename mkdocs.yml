@@ -74,6 +74,7 @@ nav:
   - Getting started:
       - quickstart.md
       - train.md
+      - record.md
       - notebooks.md
       - windows-macos.md
       - troubleshooting.md
