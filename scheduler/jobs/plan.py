@@ -23,6 +23,7 @@ from tinymlaas.contract.module.compiler import CompilerDescription, MovableWeigh
 from tinymlaas.contract.module.compressed_modules import Compression
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.timing import Work
+from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.contract.results.quantisation import FloatFormat, QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.rules.quality import QualityChecks
@@ -176,6 +177,7 @@ class Plan:
     Attributes:
         order: the job's order; after unpacking or training, the order for the new files.
         unpacks: whether workers first unpack the order's files.
+        data_set: how a worker has read the recordings of a training.
         notes: remarks for the user.
         table: the candidates, in the order of the result.
         rows_by_build: the candidates that are not held back, by the action that builds each.
@@ -191,6 +193,7 @@ class Plan:
 
     order: CompileOrder
     unpacks: bool = False
+    data_set: DataSetSummary | None = None
     notes: tuple[str, ...] = ()
     model: PreparedModel = field(default_factory=PreparedModel)
     failures: Failures = field(default_factory=Failures)

@@ -70,6 +70,7 @@ def current_job_status(
         waits_for=tuple(waits),
         estimate_seconds=estimate,
         labels=_labels(job),
+        data_set=plan.data_set if plan else None,
         **progress,
     )
 

@@ -66,6 +66,7 @@ class UnpackFiles(JobPhase):
             return
         self.plan.order = with_unpacked_file(self.plan.order, role, file)
         self.plan.notes += file.notes
+        self.plan.data_set = file.data_set or self.plan.data_set
 
 
 class TrainModel(JobPhase):

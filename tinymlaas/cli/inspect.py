@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -12,6 +12,9 @@ from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import READING, Options, flag
+
+if TYPE_CHECKING:
+    from tinymlaas.contract.results.data_set_summary import DataSetSummary
 
 
 @job_options("shapes", "signature", *READING, "classes", "classes_encoding")
@@ -56,16 +59,21 @@ def inspect(
     if not any(reading.values()) and not is_data_set(model):
         _inspect_model(model, options, output)
         return
-    from tinymlaas.reports.render.data_sets import list_class_rows, list_data_set_facts
-
     found = with_cli_flags(inspect_data)(model, **reading)
     if as_json:
         output.json(found)
     else:
-        output.facts(list_data_set_facts(found))
-        output.line("")
-        output.columns(list_class_rows(found))
+        show_data_set(output, found)
     output.notices(found.notes)
+
+
+def show_data_set(output: Output, found: DataSetSummary) -> None:
+    """Print how a data set was read, without its notes."""
+    from tinymlaas.reports.render.data_sets import list_class_rows, list_data_set_facts
+
+    output.facts(list_data_set_facts(found))
+    output.line("")
+    output.columns(list_class_rows(found))
 
 
 def _inspect_own_file(path: Path, output: Output) -> bool:

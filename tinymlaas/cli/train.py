@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+from contextlib import redirect_stdout
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -19,10 +21,10 @@ from tinymlaas.cli.compile import (
 )
 from tinymlaas.cli.errors import silence_logs
 from tinymlaas.cli.export import export_compiled, resolve_build_systems
+from tinymlaas.cli.inspect import show_data_set
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.plot import check_plot_path, save_figure
-from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.requests.options import TRAINING, Options
 
 if TYPE_CHECKING:
@@ -125,16 +127,18 @@ def train(
     job = prepare_training(data, board, options, asked, axes, earlier, directory, told.extend)
     device = catalog.get(job.board, Overrides.of(job.options))
     systems = resolve_build_systems(export or (), device.core)
-    try:
-        with output.progress(details=details) as progress:
-            done = train_anywhere(farm, job, progress, systems)
-    except TinymlaasError:
-        output.notices(told)
-        raise
+    if job.data_set is not None and not as_json:
+        with redirect_stdout(sys.stderr):  # it is progress: the result still begins with its figure
+            show_data_set(output, job.data_set)
+            output.line("")
+    output.notices(dict.fromkeys(told))
+    with output.progress(details=details) as progress:
+        done = train_anywhere(farm, job, progress, systems)
     result, report = done.result, done.result.training
     result = result.model_copy(update={"notes": tuple(dict.fromkeys((*told, *result.notes)))})
     notes = notes_to_show(
-        dict.fromkeys((*told, *done.remarks)), details=details or as_json or not result.module
+        (each for each in dict.fromkeys(done.remarks) if each not in told),
+        details=details or as_json or not result.module,
     )
     for table in list_training_tables(report, device) if report and details and not as_json else ():
         for line in (*table.to_lines(), ""):
@@ -160,12 +164,13 @@ def _show_files(
     output: Output, model: str | None, image: str | None, report: TrainingReport | None
 ) -> None:
     from tinymlaas.client.training import features_path
-    from tinymlaas.system.host import command_line
+    from tinymlaas.contract.quoting import command_line, quote_argument
 
     if output.as_json or model is None or report is None:
         return
     features = report.design.get("features") and features_path(Path(model))
-    output.line(f"model       {model}{f' with --features {features}' if features else ''}")
+    option = f" with --features {quote_argument(str(features))}" if features else ""
+    output.line(f"model       {model}{option}")
     if image is not None:
         output.line(f"weights     {image}")
         output.line(f"next        {command_line(['tinymlaas', 'rollout', 'start', image])}")

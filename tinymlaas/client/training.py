@@ -34,6 +34,7 @@ from tinymlaas.contract.requests.options import (
     unalias,
 )
 from tinymlaas.contract.requests.race import Limits
+from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.contract.results.report import ResultStatus
 from tinymlaas.contract.wire import format_error
 from tinymlaas.models.column_names import check_same_order
@@ -79,6 +80,7 @@ class TrainingJob:
         min_accuracy: The accuracy below which the result is rejected.
         earlier: The module whose architecture is kept (``--for``), if any.
         has_predecessor: Whether `directory` has a module that the new one would replace.
+        data_set: How the recordings were read.
     """
 
     recordings: UserFile
@@ -88,6 +90,7 @@ class TrainingJob:
     min_accuracy: float | None
     earlier: CheckedModule | None
     has_predecessor: bool = False
+    data_set: DataSetSummary | None = None
 
 
 @python_interface
@@ -198,6 +201,7 @@ def prepare_training(
         name_classes,
         read_for_training,
     )
+    from tinymlaas.samples.readers.training_sets.summary import summarise_recordings
     from tinymlaas.training.packing import pack_data_set
     from tinymlaas.training.units import check_units, restore_counts
 
@@ -226,11 +230,12 @@ def prepare_training(
     except ValidationError as error:
         raise UsageError(format_error(error)) from None
     goal = make_training_goal(training, Limits(seconds=options["max_time"]), profile)
-    data = read_for_training(source, options.groups, to_read_options(options, axes), training)
+    first = read_record(kept.archive).training if kept else None
+    reading = replace(to_read_options(options, axes), kept_columns=first.columns if first else ())
+    data = read_for_training(source, options.groups, reading, training)
     if options.classes is not None:
         data = name_classes(data, classes_of(options.classes, options.classes_encoding))
     problems = _check_split(data, goal, least)
-    first = read_record(kept.archive).training if kept else None
     if first is not None:
         check_same_order(data.axes, first.columns, "the data set", "the module")
         data = restore_counts(data, first)
@@ -253,7 +258,16 @@ def prepare_training(
     if earlier is not None and module.exists() and module.samefile(earlier):
         directory /= "retrained"  # devices have its code, so later weights need it
     has_predecessor = (directory / module.name).exists()
-    return TrainingJob(file, str(board), options, directory, least, kept, has_predecessor)
+    return TrainingJob(
+        file,
+        str(board),
+        options,
+        directory,
+        least,
+        kept,
+        has_predecessor,
+        summarise_recordings(data),
+    )
 
 
 def _check_split(data: DataSet, goal: TrainingGoal, least: float | None) -> tuple[str, ...]:

@@ -16,6 +16,7 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.job.training import PACKED_RECORDINGS, Training
 from tinymlaas.contract.job.unpacking import UnpackedFile, UnpackTask
+from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.models.c_arrays import may_hold_c_array
 from tinymlaas.models.other_files import is_tensorflow_model
 from tinymlaas.models.zip_formats import is_zip, is_zipped_folder
@@ -32,6 +33,7 @@ _MAX_NOTES = 32
 class _Content:
     data: bytes
     notes: tuple[str, ...] = ()
+    data_set: DataSetSummary | None = None
 
 
 def needs_unpacking(data: bytes, role: str, name: str = "") -> bool:
@@ -71,7 +73,10 @@ def unpack_upload(task: UnpackTask, tools: BuildTools) -> UnpackedFile:
     tools.progress.end(step, "unpacked")
     is_keras = task.role in _MODEL_ROLES and is_tensorflow_model(found.data)
     return UnpackedFile(
-        digest=sha256(found.data), is_keras=is_keras, notes=found.notes[:_MAX_NOTES]
+        digest=sha256(found.data),
+        is_keras=is_keras,
+        notes=found.notes[:_MAX_NOTES],
+        data_set=found.data_set,
     )
 
 
@@ -149,6 +154,7 @@ def _read_recordings(path: Path, task: UnpackTask) -> _Content:
     from tinymlaas.samples.readers.training_sets import given_recordings
     from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
     from tinymlaas.training.packing import pack_data_set
+    from tinymlaas.training.previews import summarise_for_page
 
     sensor = task.sensor or Sensor()
     training = task.training or Training()
@@ -163,4 +169,4 @@ def _read_recordings(path: Path, task: UnpackTask) -> _Content:
     data = given_recordings.read_for_training(path, None, options, training)
     if task.classes is not None:
         data = given_recordings.name_classes(data, task.classes)
-    return _Content(pack_data_set(data), data.notes)
+    return _Content(pack_data_set(data), data.notes, summarise_for_page(data))

@@ -81,7 +81,9 @@ def test_the_report_counts_the_answers_of_the_module(
     assert "too coarse" in printed[0]
     assert "train with --stream" in (cli.home / "tones-cmake/example/sensor.c").read_text()
 
-    lines = cli("train", "tones.npz", *QUICK, COLUMNS="200").out.splitlines()
+    again = cli("train", "tones.npz", *QUICK, COLUMNS="200")
+    assert again.err.index("50 Hz") < again.err.index("train: ")
+    lines = again.out.splitlines()
     assert [line[:12].strip() for line in lines[:3]] == ["accuracy", "tested on", "record next"]
     assert len(lines) <= 14
 

@@ -18,6 +18,7 @@ import pytest
 from selenium.webdriver import ActionChains
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
+from selenium.webdriver.support.select import Select
 
 from examples.motion.recordings import write_logs
 from tests.integration.cli.runner import Cli
@@ -31,6 +32,7 @@ from tests.integration.web.test_page_for_people import (
 from tests.integration.web.test_status_page import focused, press, tab_to, text, until
 from tests.support.browser import chromium, console, emulate
 from tests.unit.project.project import DIGITS
+from tests.unit.samples.readers.logs import noise, to_lines, write
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
 
@@ -170,6 +172,47 @@ def test_a_folder_of_recordings_becomes_an_arduino_library(page, tmp_path):
     activate(page, "button Train")
     assert [each["accuracy"] for each in await_comparison(page, 2)] == [accuracy] * 2
     assert_presentable(page)
+
+
+def test_the_reading_comes_first_and_a_role_can_be_corrected(page, tmp_path):
+    steps = np.arange(480)
+    for speed, name in enumerate(("slow", "fast"), 1):
+        waves = np.rint(600 * np.sin(steps[:, None] * speed**2 / 7 + range(3))) + noise(speed, 480)
+        lines = to_lines(steps // 40, steps * 20, waves, noise(9, 480, 1))
+        lines[100] += lines.pop(101)
+        write(tmp_path / f"waves/{name}.csv", "take,time_ms,x,y,z,<b>rssi", *lines)
+
+    def read_roles() -> dict[str, str]:
+        script = "return [...document.querySelectorAll('#column-roles tr')].map(row =>"
+        script += " [row.cells[0].textContent, row.querySelector('[selected]').value])"
+        return dict(page.execute_script(script))
+
+    type_into(page, "task-compile", Keys.ARROW_RIGHT)
+    choose(page, "Choose a folder", tmp_path / "waves")
+    type_into(page, "board-search", "nano 33 ble")
+    activate(page, "summary Training")
+    type_into(page, "training-effort", "0.05")
+    activate(page, "button Train")
+    facts = until(lambda: shown(page, "data-set-facts"), seconds=COMPILE_SECONDS)
+    assert facts == "24 takes of 38 to 40 readings in 2 files, at 50 Hz."
+    assert not shown(page, "figures")
+    assert "slow.csv: left out damaged lines: line 102" in shown(page, "data-set-notes")
+    assert len(page.find_elements(By.CSS_SELECTOR, "#data-set polyline")) == 2 * 3 * 3
+    inputs = dict.fromkeys(("x", "y", "z", "<b>rssi"), "input")
+    assert read_roles() == inputs | {"take": "take", "time_ms": "time"}
+    assert_presentable(page)
+    emulate(page, 1280, 1400)
+    page.save_screenshot(tmp_path / "reading.png")
+    emulate(page, WIDTH, 740)
+
+    Select(page.find_element(By.CSS_SELECTOR, "[aria-label$=rssi]")).select_by_value("unused")
+    activate(page, "button Start again with these roles")
+    until(lambda: read_roles()["<b>rssi"] == "unused", seconds=COMPILE_SECONDS)
+    await_result(page)
+    assert shown(page, "data-set-facts") == facts
+    page.execute_script("document.getElementById('job-title').focus()")
+    module = read_archive(downloaded(page, "Download the module", tmp_path).read_bytes())
+    assert read_record(module).training.columns == ("x", "y", "z")
 
 
 def test_one_model_is_compared_on_three_boards_and_repeated(page, tmp_path):

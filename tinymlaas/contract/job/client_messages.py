@@ -15,6 +15,7 @@ from tinymlaas.contract.envelope import Event, ExtendedEvent
 from tinymlaas.contract.job.order import CompileOrder, Labels, ReplyQueue, TenantName
 from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.requests.wire_options import ORDER_OPTIONS
+from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.contract.results.quantisation import NEWER_IN_QUANTISATION
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, CompileResult
 
@@ -164,7 +165,8 @@ class JobStanding(CodedModel):
     None. `stage`, `percent` and `line` are the latest progress of any work for the job, done by
     `pool` for `candidate`. `candidate` is None if that work is for all candidates. While candidates
     are built, `candidates_done` of `candidates_total` are finished. `details` are only sent if
-    asked for. `labels` are those of the job's order.
+    asked for. `labels` are those of the job's order. `data_set` says how a worker has read the
+    recordings of a training; only the answer to a query has it.
     """
 
     tenant: TenantName
@@ -183,6 +185,7 @@ class JobStanding(CodedModel):
     reasons: Sentences = ()
     details: JobDetails | None = None
     labels: Labels | None = omittable(None)
+    data_set: DataSetSummary | None = omittable(None)
 
 
 class JobChanged(ExtendedEvent):
@@ -196,6 +199,7 @@ class JobChanged(ExtendedEvent):
     NEWER: ClassVar[Fields] = {
         "labels": True,
         "codes": True,
+        "data_set": True,
         "details": {
             "candidates": {
                 EACH: dict.fromkeys(("report", "stage", "percent", "line", "tail"), True)
@@ -212,6 +216,7 @@ class JobEnd(CodedModel):
 
     Its `module` is the module's key in the store. `log` is the digest of the log of a failed build.
     `order` is the order with references to all files, so that it can be sent again.
+    `data_set` says how a worker has read the recordings of a training.
     """
 
     tenant: TenantName
@@ -222,6 +227,7 @@ class JobEnd(CodedModel):
     board: str | None = None
     log: Sha256 | None = None
     order: CompileOrder | None = None
+    data_set: DataSetSummary | None = omittable(None)
 
     @property
     def labels(self) -> dict[str, str]:
@@ -258,6 +264,7 @@ class JobEnded(ExtendedEvent):
             "codes": True,
         },
         "codes": True,
+        "data_set": True,
     }
     type: Literal["tinymlaas.job.result.v1"] = "tinymlaas.job.result.v1"
     data: JobEnd

@@ -8,6 +8,7 @@ from tinymlaas.contract.digest import Sha256
 from tinymlaas.contract.job.client_messages import JobEnd, JobId, JobStanding, JobState
 from tinymlaas.contract.job.order import TenantName
 from tinymlaas.contract.module.training_report import TrainingReport
+from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport
 
@@ -35,7 +36,8 @@ class JobStatus(CodedModel):
     `training` says how well a model does that the job has trained. If such a job is `done` and has
     `reasons`, its model has learnt nothing or is below the minimum accuracy.
 
-    `labels` are those that the job was given, in any state.
+    `labels` are those that the job was given, in any state. `data_set` says how a worker has read
+    the recordings of a training, from before the search on; its lists have up to 100 entries.
     """
 
     job_id: JobId
@@ -63,6 +65,7 @@ class JobStatus(CodedModel):
     notes: Sentences = omittable(())
     labels: dict[str, str] = omittable({})
     training: TrainingReport | None = omittable(None)
+    data_set: DataSetSummary | None = omittable(None)
 
     @property
     def final(self) -> bool:
@@ -98,6 +101,7 @@ def unfinished_job_status(standing: JobStanding, state: JobState) -> JobStatus:
         candidates_total=standing.candidates_total,
         reasons=standing.reasons,
         labels=standing.labels or {},
+        data_set=standing.data_set,
     )
 
 
@@ -120,5 +124,6 @@ def finished_job_status(end: JobEnd, store: str, notes: tuple[str, ...] = ()) ->
         log=end.log,
         notes=notes,
         labels=end.labels,
+        data_set=end.data_set,
         training=result.training if result else None,
     )

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Literal
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.digest import Sha256
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.job.pool_messages import ModelFile
 from tinymlaas.contract.job.training import Training
+from tinymlaas.contract.results.data_set_summary import DataSetSummary
 
 FileRole = Literal["model", "student", "calibration", "data", "recordings"]
 
@@ -43,8 +44,10 @@ class UnpackedFile(CodedModel):
         digest: The SHA-256 of the new file; None if the upload is used as it is.
         is_keras: Whether it is a model of Keras or TensorFlow.
         notes: How recordings were read, and what was left out.
+        data_set: The classes, takes and columns of recordings.
     """
 
     digest: Sha256 | None = None
     is_keras: bool = False
     notes: Sentences = ()
+    data_set: DataSetSummary | None = omittable(None)

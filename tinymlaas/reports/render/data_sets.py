@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from tinymlaas.contract.results.data_set_summary import DataSetPart, DataSetSummary
 
 _LISTED_NAMES, _LISTED_CLASSES = 6, 40
+_LISTED_COLUMNS = 24
 
 
 def list_data_set_facts(found: DataSetSummary) -> Iterator[tuple[str, str]]:
@@ -25,6 +27,12 @@ def list_data_set_facts(found: DataSetSummary) -> Iterator[tuple[str, str]]:
     length = f"{usual:,}" if least == most else f"{least:,} to {most:,} (median {usual:,})"
     axes = f" ({', '.join(found.axes)})" if found.axes else ""
     yield "shape", f"{length} readings × {found.width}{axes}"
+    names = defaultdict[tuple[str, str], list[str]](list)
+    for each in found.columns:
+        names[each.role, each.reason].append(each.name)
+    for (role, reason), own in names.items():
+        more = f" and {len(own) - _LISTED_COLUMNS:,} more" if own[_LISTED_COLUMNS:] else ""
+        yield "columns", f"{role}: {', '.join(own[:_LISTED_COLUMNS])}{more} ({reason})"
 
 
 def list_class_rows(found: DataSetSummary) -> Iterator[Sequence[str]]:

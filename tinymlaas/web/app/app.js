@@ -5,6 +5,7 @@ import { call, download, get, jobPath, token } from "./api.js";
 import { addBoard, listBoards } from "./boards.js";
 import { drawCharts } from "./charts.js";
 import { drawComparison } from "./comparison.js";
+import { readRoles } from "./data_set.js";
 import { $ } from "./dom.js";
 import { runExample } from "./examples.js";
 import { boardOf, draw, isFinal } from "./job.js";
@@ -174,6 +175,15 @@ $("add-board").onclick = guarded(async () => {
 });
 $("order").onsubmit = guarded(() => send(showNewJobs));
 $("repeat").onclick = guarded(() => fillInJob(readAddress().selected));
+$("roles").onsubmit = guarded(async () => {
+  const { selected } = readAddress();
+  const isRunning = !$("cancel").hidden;
+  await fillInJob(selected, readRoles());
+  await send((accepted, earlier) => {
+    if (isRunning) guarded(() => call(jobPath(selected), { method: "DELETE" }))();
+    showNewJobs(accepted, isRunning ? undefined : earlier);
+  });
+});
 $("compare").onclick = guarded(compareMarkedJobs);
 $("cancel").onclick = guarded(async () => {
   await call(shown(), { method: "DELETE" });

@@ -1,6 +1,7 @@
 // Draws a job.
 
 import { boardNamed } from "./boards.js";
+import { drawDataSet } from "./data_set.js";
 import { $, badge, cell, element, fill, text } from "./dom.js";
 import { bytes, costCells, percent, shareOfBoard, time } from "./figures.js";
 import { hint } from "./hints.js";
@@ -104,7 +105,8 @@ export function draw(job, race) {
   fill($("figures"), ...(chosen ? figures(chosen, board, job.training) : []));
   fill($("reasons"), ...job.reasons.map((line) => element("p", "", hint(line))));
   const skipped = job.codes?.find((each) => each.code === "did-not-race")?.text;
-  const notes = job.notes.filter((line) => line !== skipped || !chosen);
+  const notes = job.notes.filter((line) => (line !== skipped || !chosen) && !job.data_set?.notes.includes(line));
+  drawDataSet(job);
   fill($("notes"), ...notes.map((line) => element("li", "", hint(line))));
   fill($("skipped"), chosen && skipped ? hint(skipped) : "");
   const reports = standings.map((each) => each.report);

@@ -81,7 +81,8 @@ function setControls(values) {
   for (const each of controls()) if (!each.disabled && each.name in values) setControl(each, values[each.name]);
 }
 
-export async function fillInJob(id) {
+// `changes` replace the job's values, by the names of their controls.
+export async function fillInJob(id, changes = {}) {
   const form = await readForm(id);
   const { board, device, name: moduleName, ...values } = form.values;
   reset(form.task);
@@ -90,7 +91,9 @@ export async function fillInJob(id) {
     setChoice(field, { name, job: id, inherited: form.inherited });
     $(field).closest("details")?.setAttribute("open", "");
   }
-  setControls(values);
+  const { label_column: label, ...others } = changes;
+  const isRegression = label && `${TRAINING}regression` in values;
+  setControls({ ...values, ...(isRegression ? { ...others, [`${TRAINING}regression`]: label } : changes) });
   $("name").value = earlierName = moduleName; // every job has one, so its section stays closed
   chooseBoard(board ?? "", device && new File([device], `${JSON.parse(device).name}.json`));
   $("order-title").focus();
