@@ -381,7 +381,7 @@ class Core:
         else:
             if self.known.contradicts_store(heartbeat):
                 self._term.lifecycle.discard_candidates(heartbeat.pool)
-            news = self.known.on_heartbeat(heartbeat, now)
+            news = self.known.on_heartbeat(heartbeat, now, self._clock.utc())
         if news is not None:
             self._emit(StorePool(news))
         if not heartbeat.leaving and workers.last_heartbeat_time(heartbeat.worker) is None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime, timedelta
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler_names import RACES
@@ -24,6 +25,7 @@ from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.rules.former_names import required_pools, served_under_former_names
 from tinymlaas.scheduler.work_items import WorkItem
 
+_RENEWAL_INTERVAL = timedelta(minutes=15)  # of the time in a stored description
 _DOUBTFUL = 2 / 3  # of the time after which a worker counts as gone: two heartbeats are missing
 
 
@@ -228,6 +230,8 @@ class KnownPools:
         self._unconfirmed: set[str] = set()
         self._overdue: set[str] = set()
         self._woken_at: dict[str, float] = {}
+        self._heard_at: dict[str, datetime | None] = {}
+        self._stored_at: dict[str, datetime] = {}
         self._described: tuple[CompilerDescription, ...] | None = None
         self._since: float | None = None
         self.has_read_store = False
@@ -298,7 +302,9 @@ class KnownPools:
         stored = self._descriptions[heartbeat.pool]
         return heartbeat.pool in self._overdue or heartbeat.description != stored.description
 
-    def on_heartbeat(self, heartbeat: WorkerStanding, now: float) -> PoolDescription | None:
+    def on_heartbeat(
+        self, heartbeat: WorkerStanding, now: float, utc: datetime
+    ) -> PoolDescription | None:
         """Process a worker's description of its pool. Return a description to store, if any.
 
         Jobs are planned for the worker that was heard last, so that each version gets work.
@@ -319,7 +325,19 @@ class KnownPools:
         self._use(heard)
         if pool not in self._versions:
             self._versions[pool] = PoolVersions(self._own, self._policy.worker_seconds)
-        return self._versions[pool].on_heartbeat(heard, now)
+        versions = self._versions[pool]
+        self._heard_at[pool] = utc
+        news = versions.on_heartbeat(heard, now)
+        if news is None and utc - self._stored_at[pool] >= _RENEWAL_INTERVAL:
+            news = versions.chosen
+        if news is None:
+            return None
+        self._stored_at[pool] = utc
+        return news.model_copy(update={"heard_at": utc})
+
+    def last_heard_at(self, pool: str) -> datetime | None:
+        """Return when a worker last described `pool`. Earlier releases did not store that."""
+        return self._heard_at.get(pool)
 
     def on_pool_empty(self, pool: str) -> None:
         """Plan for the version that was stored, whichever worker was the last to go."""
@@ -337,6 +355,7 @@ class KnownPools:
         if description.pool in self._expected and description.pool not in self._descriptions:
             self._use(description)
             self._only_stored.add(description.pool)
+            self._heard_at[description.pool] = description.heard_at
             if description.confirmed_by != self._own:
                 self._unconfirmed.add(description.pool)
                 if description.overdue_for == self._own:

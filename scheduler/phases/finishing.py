@@ -33,6 +33,7 @@ from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
 from tinymlaas.scheduler.jobs.requests import retries_failure
 from tinymlaas.scheduler.phases.base import JobPhase
 from tinymlaas.scheduler.phases.job_end import module_key
+from tinymlaas.scheduler.phases.waking import check_sleeping_pools
 from tinymlaas.scheduler.rules.race_history import make_record
 from tinymlaas.scheduler.work_items import (
     WorkItem,
@@ -53,6 +54,9 @@ class FinishWinner(JobPhase):
         """Choose the winner and request its finishing task. End the job if it needs none."""
         self._record_race()
         state, self.result = self.shared.ending.choose_result(self.job)
+        has_winner = self.result.chosen is not None
+        used = (each.compiler for each in self.result.candidates if each.cached or not has_winner)
+        check_sleeping_pools(used, self.plan, self.shared)
         always = self.shared.policy.signs_winners_only
         if (item := finishing_work_item(self.plan, self.result, always=always)) is None:
             self.end_job(state, self.result.reasons, self.result)

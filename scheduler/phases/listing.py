@@ -14,6 +14,7 @@ from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.scheduler.jobs.plan import CandidateRow
 from tinymlaas.scheduler.phases.base import JobPhase, ListedCandidates
+from tinymlaas.scheduler.phases.waking import check_sleeping_pools
 from tinymlaas.scheduler.race.compression_goals import reject_oversized
 from tinymlaas.scheduler.race.fallback_candidates import (
     activate_reserve_compilers,
@@ -26,6 +27,7 @@ from tinymlaas.scheduler.rules.former_names import (
     former_name_note,
     is_integer_only_choice,
     means_native,
+    required_pools,
 )
 from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.scheduler.rules.quality import QualityChecks
@@ -78,6 +80,8 @@ class ListCandidates(JobPhase):
             plan.table = hold_back_fallbacks(self._make_table(missing))
         except Rejection as error:
             state = JobState.FAILED if missing or overdue else JobState.REJECTED
+            named = required_pools(plan.order.compiler, pools.all_compilers())
+            check_sleeping_pools(named, plan, self.shared)
             self.end_job(state, (*error.reasons, *doubts))
             return
         drop_skipped_compilers(plan, pools)
@@ -89,6 +93,7 @@ class ListCandidates(JobPhase):
             row.item.digest: row for row in plan.table if row.item and not row.after
         }
         if not plan.rows_by_build and not plan.has_loss_limit:
+            check_sleeping_pools((each.compiler for each in plan.reports()), plan, self.shared)
             self.shared.ending.end_with_best_candidate(self.job)
 
     def _make_table(self, missing_pools: list[str]) -> list[CandidateRow]:

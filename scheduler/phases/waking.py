@@ -1,12 +1,18 @@
-"""Wakes the pools that a job will need, before it has a task for them."""
+"""Wakes the pools that a job will need, or whose compiler may have changed during their sleep."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from datetime import UTC, timedelta
+
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import predict_compiler
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.scheduler.jobs.plan import Plan
 from tinymlaas.scheduler.phases.base import SharedState
 from tinymlaas.scheduler.rules.former_names import required_pools
+
+_MAX_DESCRIPTION_AGE = timedelta(hours=1)
 
 
 def wake_pools(plan: Plan, shared: SharedState) -> None:
@@ -25,4 +31,22 @@ def wake_pools(plan: Plan, shared: SharedState) -> None:
         described = shared.pools.all_compilers()
         likely = required_pools(predict_compiler(choice), described)
         for name in sorted(likely & {each.name for each in described}):
+            shared.actions.wake(name)
+
+
+def check_sleeping_pools(names: Iterable[str], plan: Plan, shared: SharedState) -> None:
+    """Note in the job's result which of the pools `names`, on which it rests, have no worker.
+
+    Only a worker can tell whether its compiler has changed. So a pool that has slept for long is
+    also woken, for later jobs: this one does not wait.
+    """
+    described = {each.name for each in shared.pools.all_compilers()}
+    noted = shared.pools.overdue_pools_for(plan.order.compiler)
+    for name in sorted(described.intersection(names).difference(noted)):
+        heard_at = shared.pools.last_heard_at(name)
+        if heard_at is None or shared.actions.pool(name).workers.count():
+            continue
+        time = f"{heard_at.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
+        plan.notes += (Code.POOL_ASLEEP(pool=name, time=time),)
+        if shared.clock.utc() - heard_at > _MAX_DESCRIPTION_AGE:
             shared.actions.wake(name)

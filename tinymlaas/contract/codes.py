@@ -128,6 +128,10 @@ class Code(Enum):
         "it, or give the file to the tinymlaas command"
     )
     UNTRUSTED_POOL = "in pool {pool}, {why}"
+    POOL_ASLEEP = (
+        "pool {pool} has no worker, so this result is that of its compiler as of {time}: if the "
+        "compiler has changed since, ask the farm's operator to start a worker, and compile again"
+    )
     POOL_NOT_WOKEN = (
         "no worker of pool {pool} has started, so this result may be that of an earlier release: "
         "ask the farm's operator to start one, and compile again"

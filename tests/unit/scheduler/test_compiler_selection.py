@@ -7,7 +7,7 @@ import pytest
 from tests.integration.workers.compilers.tflm import fake_tree
 from tests.unit.scheduler import world as simulated
 from tests.unit.scheduler.facts import compiler, inspection, summary_of
-from tests.unit.scheduler.world import World, request
+from tests.unit.scheduler.world import START, World, request
 from tinymlaas.contract.device import Core, Fpu, Mve
 from tinymlaas.contract.job.jobs import Inspection, Outcome
 from tinymlaas.contract.job.pool_messages import WorkerSeen, WorkerStanding
@@ -295,7 +295,7 @@ def heartbeat(pools: KnownPools, pool: str, **offer) -> None:
         pool=pool, worker=pool, service="s", description=described(pool), **offer
     )
     sent = WorkerSeen(id="1", source="test", data=standing).to_json()
-    pools.on_heartbeat(parse(sent, WorkerSeen).data, 0.0)
+    pools.on_heartbeat(parse(sent, WorkerSeen).data, 0.0, START)
 
 
 def test_older_worker_cannot_substitute_for_the_native_pool():

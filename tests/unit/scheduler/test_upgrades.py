@@ -174,6 +174,41 @@ def test_wake_up_calls_end_with_a_job_that_is_served_from_the_store(world: Upgra
     assert not world.woken_pools()
 
 
+@pytest.mark.parametrize("is_taken_over", [False, True])
+def test_a_sleeping_pool_does_not_serve_its_old_builds_for_ever(
+    world: Upgrading, is_taken_over: bool
+) -> None:
+    wait(world, 1800, step=900)
+    world.workers.clear()
+    world.described = partial(compiler, build="edited")
+    if is_taken_over:
+        world.kill_scheduler()
+    for job, woken in (("soon", set()), ("later", {"cc"})):
+        wait(world, 2000, step=1000)
+        world.send(job)
+        assert world.build_of(job) == world.build_of("before")
+        assert (
+            Code.POOL_ASLEEP(pool="cc", time="2026-01-01 00:30 UTC")
+            in world.records["a", job].notes
+        )
+        assert world.woken_pools() == woken
+    world.start_workers(SERVICE)
+    world.send("awake")
+    world.run()
+    assert world.build_of("awake") != world.build_of("before")
+    assert not world.records["a", "awake"].notes
+
+
+def test_a_sleeping_pool_does_not_refuse_for_ever(world: Upgrading) -> None:
+    world.restart_asleep(SERVICE)
+    wait(world, 4000, step=2000)
+    world.submit(request("a", "added", compiler="cc/added"))
+    world.settle()
+    assert world.records["a", "added"].data.state is JobState.REJECTED
+    assert "pool-asleep" in world.records["a", "added"].notecodes
+    assert world.woken_pools() == {"cc"}
+
+
 def test_a_pool_without_a_description_is_woken(world: Upgrading) -> None:
     del world.told["cc"], world.told["other"]
     world.restart_asleep(SERVICE)

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from enum import StrEnum
 from typing import Annotated, ClassVar, Literal
 
-from pydantic import Field
+from pydantic import AwareDatetime, Field
 from pydantic.json_schema import SkipJsonSchema
 
 from tinymlaas.contract import patterns
@@ -555,6 +555,7 @@ class PoolDescription(Model):
     `signature` is the pool's, over `service` and `description`: a key's id, a colon and base64.
     `confirmed_by` is the source digest of the scheduler that has heard it from a live worker.
     `overdue_for` is that of one that has waited in vain for a worker, so the next need not.
+    `heard_at` is a time at which a worker still had this compiler.
     """
 
     pool: PoolName
@@ -565,4 +566,5 @@ class PoolDescription(Model):
     signature: DescriptionSignature | None = omittable(None)
     confirmed_by: str | None = omittable(None)
     overdue_for: str | None = omittable(None)
+    heard_at: AwareDatetime | None = omittable(None)
     missing_extras: ExtraNames = omittable(())
