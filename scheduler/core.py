@@ -294,7 +294,7 @@ class Core:
 
     def _end_with_stored_record(self, job: FarmJob, record: JobEnded) -> None:
         if has_same_order(job, record):
-            self._term.ending.save_and_publish_end(job, record)
+            self._term.ending.repeat_stored_end(job, record)
         else:
             self._term.intake.refuse_reused_id(job)
 
@@ -336,6 +336,7 @@ class Core:
         job = self._term.jobs.get(key)
         if job is None or job.end is None:
             return
+        job.saved = False
         reasons = (Code.UNUSABLE_OBJECT(why=why),)
         with self._current.mark_in_progress(key):
             if not job.order:  # it was not admitted: it only repeats a record, which is gone now

@@ -70,6 +70,7 @@ class RequestIntake:
         self._admission = Admission(shared.policy, quota)
         self._backlog = TakeoverBacklog(shared.clock)
         self._awaiting_record: dict[AckToken, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
+        self._doubtful_cancellations: dict[AckToken, tuple[JobKey, float]] = {}  # with their time
         # With the reasons, and the request's sending.
         self._rejected_as_busy: OrderedDict[JobKey, tuple[tuple[str, ...], str]] = OrderedDict()
 
@@ -86,8 +87,12 @@ class RequestIntake:
 
     def reconsider_request(self, token: AckToken, record: JobEnded | None) -> None:
         """Decide on a request that came while the farm was full, or after a cancellation, given its
-        job's stored `record`.
+        job's stored `record`. Likewise on a cancellation that may be meant for another try.
         """
+        if token in self._doubtful_cancellations:
+            key, sent = self._doubtful_cancellations.pop(token)
+            self._apply_cancellation(key, token, sent, record)
+            return
         if token not in self._awaiting_record:  # the broker delivers it again
             return
         delivery, job, files = self._awaiting_record.pop(token)
@@ -98,7 +103,7 @@ class RequestIntake:
                 self._add_or_merge_job(delivery, job, files, has_read_record=True)
             elif has_same_order(job, record):
                 self._accept(job)
-                self._shared.ending.save_and_publish_end(job, record)
+                self._shared.ending.repeat_stored_end(job, record)
                 job.order = b""  # it was not counted, so it must not be released
             else:
                 self._refuse_request(delivery, (_ID_REUSED.format(job.job_id),))
@@ -220,11 +225,24 @@ class RequestIntake:
         """Cancel a job, as asked at `sent`. The message is acknowledged when the job has ended."""
         key = (name.tenant, name.job_id)
         job = self._shared.jobs.get(key)
-        if job is None:
+        time = sent.timestamp() if sent else None
+        if job is not None and time is not None and _may_mean_another_try(job, time):
+            self._doubtful_cancellations[token] = key, time
+            self._emit(ReadBeforeRefusing(token, key, 0))
+        else:
+            self._apply_cancellation(key, token, time, None)
+
+    def _apply_cancellation(
+        self, key: JobKey, token: AckToken, sent: float | None, record: JobEnded | None
+    ) -> None:
+        """Cancel a job, unless its stored `record` shows that another try is meant."""
+        job = self._shared.jobs.get(key)
+        if job is None or (record is not None and not retries_failure(job, record)):
             _, refused = self._rejected_as_busy.get(key, ((), None))
-            self._cancellations.add(
-                key, self._shared.clock.seconds(), sent.timestamp() if sent else None, refused
-            )
+            self._cancellations.add(key, self._shared.clock.seconds(), sent, refused)
+            self._emit(Ack(token))
+            return
+        if record is not None and job.was_sent_after(sent):
             self._emit(Ack(token))
             return
         job.tokens = (*job.tokens, token)
@@ -244,3 +262,12 @@ class RequestIntake:
 
     def _emit(self, effect: Effect) -> None:
         self._shared.effects.append(effect)
+
+
+def _may_mean_another_try(job: FarmJob, sent: float) -> bool:
+    """Return whether only the job's record can tell if a cancellation is meant for this try.
+
+    Its time alone cannot, since it may come from another machine's clock.
+    """
+    may_have_ended = job.redelivered and job.state is not JobState.COMPILING
+    return may_have_ended or job.was_sent_after(sent)

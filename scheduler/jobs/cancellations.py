@@ -64,6 +64,9 @@ class PendingCancellations:
         meant for the new try `job`.
         """
         found = self._pending.get(job.key)
+        if found is not None and job.was_sent_after(found.sent):
+            del self._pending[job.key]
+            return
         if found is None or found.received > job.received:
             return
         if job.redelivered and found.received >= active_since:  # an earlier scheduler had the job

@@ -69,7 +69,7 @@ class FarmJob:
     queued_at: float | None = None
     promised: bool = False  # see `CompileRequested`
     held_up: str | None = None
-    sent: float | None = None  # the time of its first request, by the client's clock
+    sent: float | None = None  # the time of its latest request, by the client's clock
     correlation_id: str | None = None  # of its first request
     build_seconds: float = 0.0  # its share of the time of workers
     waited_seconds: float = 0.0  # for its turn, and for workers while none worked for it
@@ -84,12 +84,17 @@ class FarmJob:
             return False
         return now < self.queued_at + _MAX_PLANNING_SECONDS
 
+    def was_sent_after(self, time: float | None) -> bool:
+        """Return whether its latest request is known to be later than a client's `time`."""
+        return time is not None and self.sent is not None and self.sent > time
+
     def merge_redelivery(self, other: FarmJob) -> None:
         """Add the reply queues, submission ids and ack token of a repeated request to this job.
 
         Ack tokens of closed connections are dropped.
         """
         (token,) = other.tokens
+        self.sent = max(filter(None, (self.sent, other.sent)), default=None)
         self.replies = tuple(dict.fromkeys(self.replies + other.replies))[-_REPLIES:]
         self.sendings = tuple(dict.fromkeys(self.sendings + other.sendings))[-_REPLIES:]
         same = (t for t in self.tokens if (t.source, t.epoch) == (token.source, token.epoch))

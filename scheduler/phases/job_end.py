@@ -262,6 +262,11 @@ class JobFinisher:
         took = max(0.0, self._clock.seconds() - job.received)
         self.save_and_publish_end(job, end_event(job, state, reasons, result, now, log, took), log)
 
+    def repeat_stored_end(self, job: FarmJob, record: JobEnded) -> None:
+        """Publish the `record` that a job had before. Its client may know it, and try again."""
+        self.save_and_publish_end(job, record)
+        job.saved = True
+
     def save_and_publish_end(self, job: FarmJob, event: JobEnded, log: bytes | None = None) -> None:
         """Have `event` stored and published as the end of `job`."""
         stage = job.state

@@ -10,10 +10,10 @@ import pytest
 from tests.unit.scheduler.farm import Farm, scheduler
 from tests.unit.scheduler.world import START, World, request
 from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded, JobName, JobState
-from tinymlaas.contract.job.delivery import AckToken, Reply
+from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.effects import ReplyBusy
+from tinymlaas.scheduler.effects import Effect, ReplyBusy, SaveFinalRecord
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.storage import keys
 
@@ -264,3 +264,63 @@ def test_a_cancellation_after_try_later_stops_only_a_try_that_was_sent_before_it
     world.submit(sent(tried))
     world.run()
     assert world.records["a", "1"].data.state is state
+
+
+def fail_without_acknowledgement(world: World) -> None:
+    """Fail the first try, and have its request delivered to the next scheduler."""
+    world.submit(sent(0))
+    unacked = dict(world.unacked)
+    failed(world, sent(0))
+    world.unacked.update(unacked)
+    world.kill_scheduler()
+
+
+def test_a_retry_that_comes_while_the_old_failure_is_repeated_runs() -> None:
+    world = World()
+    fail_without_acknowledgement(world)
+    carry_out = world._do
+
+    def retry_before_saving(effect: Effect) -> None:
+        if isinstance(effect, SaveFinalRecord):
+            del world._do
+            world.submit(sent(2))
+        carry_out(effect)
+
+    world._do = retry_before_saving  # type: ignore[method-assign]
+    world.run()
+    assert world.records["a", "1"].data.state is JobState.DONE
+
+
+@pytest.mark.parametrize(("cancelled", "state"), [(1, JobState.DONE), (3, JobState.CANCELLED)])
+@pytest.mark.parametrize(
+    "order", ["after the retry", "after the old request", "before a redelivered retry"]
+)
+def test_a_cancellations_time_decides_whenever_it_arrives(
+    order: str, cancelled: int, state: JobState
+) -> None:
+    world = World()
+    fail_without_acknowledgement(world)
+    if order == "after the old request":
+        cancel(world, cancelled)
+        world.submit(sent(2))
+    elif order == "after the retry":
+        world.settle()
+        world.submit(sent(2))
+        cancel(world, cancelled)
+    else:
+        world.settle()
+        cancel(world, cancelled)
+        world.unacked[99] = Delivery(
+            AckToken("requests", world.epoch, 99), sent(2).to_json(), earlier=1
+        )
+        world.core.on_compile_request(world.unacked[99])
+    world.run()
+    assert world.records["a", "1"].data.state is state
+
+
+def test_a_first_try_is_cancelled_by_a_client_whose_clock_is_behind() -> None:
+    world = World()
+    world.submit(sent(60))
+    cancel(world, 1)
+    world.run()
+    assert world.records["a", "1"].data.state is JobState.CANCELLED

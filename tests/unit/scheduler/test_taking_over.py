@@ -34,7 +34,8 @@ def test_reactivated_scheduler_drops_jobs_that_another_has_ended() -> None:
     assert len(first) == 0
     assert len(first.actions) == 0
     assert first._term.turns.is_idle()
-    assert first._admission._jobs.total() == first._admission._bytes == 0
+    admission = first._term.intake._admission
+    assert admission._jobs.total() == admission._bytes == 0
 
 
 def test_job_end_being_saved_during_a_takeover_stays_final() -> None:
