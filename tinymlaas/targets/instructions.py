@@ -54,9 +54,9 @@ class Instruction:
     words: int = 1
 
 
-_CONDITION = "(eq|ne|cs|hs|cc|lo|mi|pl|vs|vc|hi|ls|ge|lt|gt|le)?"
+CONDITION = "(eq|ne|cs|hs|cc|lo|mi|pl|vs|vc|hi|ls|ge|lt|gt|le)?"
 _THUMB = (
-    (Kind.BRANCH, rf"(b|bl|bx|blx){_CONDITION}$|cbn?z|wls"),
+    (Kind.BRANCH, rf"(b|bl|bx|blx){CONDITION}$|cbn?z|wls"),
     (Kind.TABLE_BRANCH, r"tb[bh]"),
     (Kind.LOOP_END, r"le(tp)?$"),
     (Kind.IF_THEN, r"it[te]*$"),

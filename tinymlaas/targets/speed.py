@@ -59,13 +59,19 @@ def with_estimated_time(
     return with_cpu_load(report, report.real_time.hops_per_second) if report.real_time else report
 
 
+def estimate_worst_cycles(work: SampleWork, board: DeviceProfile) -> int:
+    """Estimate the cycles of the slowest sample on `board`."""
+    mean = work.mean_factor * estimate_cycles(work.total, board)
+    slowest = max(estimate_cycles(each, board, work.total) for each in work.slowest)
+    return round(max(mean, work.worst_factor * slowest))
+
+
 def _with_sample_times(
     report: CandidateReport, work: SampleWork, board: DeviceProfile
 ) -> CandidateReport:
     """Replace the time of a report's first sample by the mean and the worst of all samples."""
     mean = round(work.mean_factor * estimate_cycles(work.total, board))
-    slowest = max(estimate_cycles(each, board, work.total) for each in work.slowest)
-    cycles = max(mean, round(work.worst_factor * slowest))
+    cycles = estimate_worst_cycles(work, board)
     took = cycles_to_milliseconds(cycles, board)
     worst = WorstCase(cycles=cycles, milliseconds=took, samples=work.samples, given=work.given)
     facts = {"sample_work": None, "worst_case": worst, **_describe_cycles(mean, board)}

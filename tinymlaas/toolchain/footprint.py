@@ -165,7 +165,7 @@ def format_size(size: int) -> str:
 
 
 def with_stack(footprint: Footprint, stack_bytes: int, target: CapabilityClass) -> Footprint:
-    """Return `footprint` with the stack that a run has measured, and check it again.
+    """Return `footprint` with the module's stack, and check it again.
 
     The stack goes to the chip's RAM region with the most free memory.
 

@@ -29,9 +29,10 @@ from tinymlaas.targets.xtensa import target_of_library
 from tinymlaas.toolchain import zig_runtime
 from tinymlaas.toolchain.cross_compilers import check_installed, toolchain_for, why_cannot_link
 from tinymlaas.toolchain.firmware import ModuleFiles, firmware_objects, startup_sources
+from tinymlaas.toolchain.listing import can_disassemble
+from tinymlaas.toolchain.stack_bound import can_bound_stack
 from tinymlaas.verify import harness_streams, repeats
 from tinymlaas.verify.avr_chips import SIMAVR, Chip
-from tinymlaas.verify.cycles.listing import can_disassemble
 from tinymlaas.verify.cycles.plugin import get_trace_plugin, get_unicorn_hooks
 from tinymlaas.verify.cycles.trace import TraceRequest
 from tinymlaas.verify.harness_streams import RESET, SHOW, Commands, HarnessOutput, Sample
@@ -44,6 +45,7 @@ from tinymlaas.verify.run_job import (
     RunJob,
     RunResult,
     RunTarget,
+    StackUse,
 )
 from tinymlaas.verify.run_progress import make_input_counter
 from tinymlaas.verify.simulators import bare_metal, host, mspdebug, simavr
@@ -53,6 +55,7 @@ __all__ = ["CannotSimulate", "RunFailed", "RunResult", "run_module"]
 _DEFAULT_TIMEOUT = 300.0
 # Bytes on each side of the arena. The small cores have little RAM to spare.
 _GUARD, _SMALL_GUARD = 256, 16
+_INIT_CALLER_BYTES = 16  # the most stack of the harness's function that calls init
 
 
 class ModuleInterface(Protocol):
@@ -93,6 +96,7 @@ def run_module(
     trace_all: bool = False,
     shown: Collection[int] = (),
     skip_repeats: bool = False,
+    bound_stack: bool = False,
 ) -> RunResult:
     """Run ``lib<name>.a`` on `samples`, each with one array per input, on the core of `target`.
 
@@ -108,9 +112,10 @@ def run_module(
     To run a long sequence in parts (see `can_resume`), pass an empty `arena` for the first part,
     and the previous result's `arena` for each later one.
     A `thorough` run also guards the arena and repeats a few samples (see `repeats`). Its
-    instructions and stack are those of the first five samples.
+    `instructions` and `stack_bytes` are those of the first five samples.
     With `skip_repeats`, only a module with state repeats any; the caller must check all outputs.
     The result has the arena after each sample whose index is in `shown`; see `can_show_arena`.
+    With `bound_stack`, the result's `stack` has a bound where the code gives one.
 
     Raises:
         CannotSimulate: no simulator here runs code for the target, or no machine has enough memory.
@@ -163,6 +168,8 @@ def run_module(
         tracing,
         script,
         state_bytes=boundary.arena.size if stateful and sequence else 0,
+        # An accelerator's driver is only a stand-in here.
+        bounds_stack=bound_stack and can_bound_stack(target.core) and not target.accelerator,
     )
     ran = call_shared(
         link_and_run,
@@ -356,6 +363,7 @@ def _result(
         costs=costs,
         arenas=tuple(arena for answer in answers for arena in answer.arenas),
         sample_work=ran.sample_work,
+        stack=_check_stack_bound(answers, ran.stack_bound),
     )
 
 
@@ -382,7 +390,20 @@ def _decode_harness_output(part: HarnessRun, job: RunJob, shown: Iterator[int]) 
         raise RunFailed(f"the harness ended early, after {error} of its answer") from None
 
 
-def _max_stack_bytes(answers: Sequence[HarnessOutput], samples: int) -> int | None:
+def _check_stack_bound(answers: Sequence[HarnessOutput], bound: int | None) -> StackUse | None:
+    """Return the stack of all calls, with the computed `bound` unless a call has exceeded it."""
+    deepest = _max_stack_bytes(answers, None)
+    if deepest is None:
+        return None
+    holds = bound is not None and all(
+        depth <= max(bound, answer.empty.stack)  # reading the clock takes some stack too
+        for answer in answers
+        for depth in (answer.init.stack - _INIT_CALLER_BYTES, *(m.stack for m in answer.samples))
+    )
+    return StackUse(deepest, bound if holds else None)
+
+
+def _max_stack_bytes(answers: Sequence[HarnessOutput], samples: int | None) -> int | None:
     """Return the deepest stack of init and the first `samples`; None if it cannot be measured."""
     depths = [m.stack for answer in answers for m in answer.samples][:samples]
     depths += [answer.init.stack for answer in answers]

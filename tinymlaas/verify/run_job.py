@@ -54,6 +54,24 @@ class StackTooDeep(RunFailed):
 
 
 @dataclass(frozen=True)
+class StackUse:
+    """What a run has found out about a module's stack, in bytes.
+
+    Attributes:
+        deepest: The deepest stack of init and all samples.
+        bound: The most that the code can take, if that was computed and no call took more.
+    """
+
+    deepest: int
+    bound: int | None = None
+
+    @property
+    def stated(self) -> int:
+        """The stack that firmware should reserve."""
+        return max(self.deepest, self.bound or 0)
+
+
+@dataclass(frozen=True)
 class RunResult:
     """The outputs and measurements from running a module on samples.
 
@@ -65,6 +83,7 @@ class RunResult:
     asked for. See `Verification` for what else a board measures. `costs` are the instructions of
     every sample, or its cycles if only these are counted. `sample_work` is set if all were traced.
     `arenas` are the module's after those samples for which they were asked for.
+    `stack` covers all samples, also where `stack_bytes` covers only the golden ones.
     """
 
     outputs: tuple[tuple[Array, ...], ...]
@@ -84,6 +103,7 @@ class RunResult:
     costs: tuple[int, ...] = ()
     arenas: tuple[bytes, ...] = ()
     sample_work: SampleWork | None = None
+    stack: StackUse | None = None
 
 
 @dataclass(frozen=True)
@@ -114,6 +134,7 @@ class JobResult:
     instructions: tuple[int, ...] = ()  # of each sample, if the simulator counts them itself
     cycles: tuple[int, ...] = ()  # likewise
     sample_work: SampleWork | None = None
+    stack_bound: int | None = None
 
 
 @dataclass(frozen=True)
@@ -135,6 +156,7 @@ class RunJob:
     tracing: TraceRequest | None = None
     script: Commands | None = None
     state_bytes: int = 0
+    bounds_stack: bool = False
 
 
 @dataclass(frozen=True)

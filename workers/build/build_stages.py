@@ -318,6 +318,8 @@ class Stages:
             compressed_from=job.compressed_from,
             columns=self._columns,
             readings=self._readings,
+            stack_is_bound=proof.stack_is_bound,
+            input_costs=proof.input_costs,
             bounded_sums=read_by_us and is_static,
             updatable=self._updatable.code if self._updatable else None,
         )

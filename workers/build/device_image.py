@@ -89,7 +89,8 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
         run=run,
         arena_bytes=manifest.arena.size,
         arena_alignment=manifest.arena.alignment,
-        stack_bytes=manifest.footprint.stack_bytes or 0,
+        # An image is compiled again, with other flags and its own maths functions.
+        stack_bytes=max(manifest.footprint.stack_bytes or 0, linked.stack_bound or 0),
         tensors=image.HEADER_BYTES + len(linked.content),
         inputs=len(manifest.inputs),
         outputs=len(manifest.outputs),
@@ -120,6 +121,8 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
     }
     meaning = image_meaning.infer_meaning_code(manifest, golden)
     whole = replace(bare, content=bare.content + selftest, meaning=meaning)
+    if linked.stack_bound is None:
+        whole = replace(whole, stack_bytes=max(whole.stack_bytes, ran.stack_bytes or 0))
     if address is None:  # the agent does not run on an AVR
         whole = add_test_sequence(whole, manifest, samples, ran.outputs[1:])
     return UnsignedImage(whole, ran, layer_entries(archive, functions))

@@ -155,6 +155,7 @@ def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleR
             "from_float": was_quantised_from_float(model),
             "scales": read_graph_scales(job.task.summary, model),
             "detector": job.detector,
+            "input_costs": None,  # they were those of the first weights
             "columns": input_columns.read_embedded(model),
             "readings": find_readings(job.task.summary, model, job.sensor),
             "updatable": describe_code(
@@ -275,6 +276,9 @@ def _verify(
     view = ArenaView.from_members(module.members)
     shown = view.samples_to_show(reference.inner, target)
     ran, tested = run_with_self_test(module, reference.samples, cache, thorough=True, shown=shown)
+    # An older module states the stack of its golden inputs, and its devices may refuse more.
+    if ran.stack and read_record(module).stack_is_bound is not None:
+        ran = replace(ran, stack_bytes=ran.stack.deepest)
     described = tools.compilers.get(job.compiler).describe()
     exact = promises_exactness(described, summary, job.task.kernels)
     classes = read_record(module).classes

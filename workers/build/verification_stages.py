@@ -32,7 +32,7 @@ from tinymlaas.contract.module.stand_in import (
     OTHER_CORE,
     XTENSA_MACHINE,
 )
-from tinymlaas.contract.module.timing import ModuleWork, SampleWork
+from tinymlaas.contract.module.timing import InputCosts, ModuleWork, SampleWork
 from tinymlaas.contract.module.variants import is_slow_to_simulate
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.tflite import tflm_host
@@ -52,7 +52,7 @@ from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.toolchain.footprint import with_stack
 from tinymlaas.toolchain.static_library import Library
 from tinymlaas.verify.chip_run import VendorRunner, run_on_chip
-from tinymlaas.verify.cycles.sample_work import measure_sample_work
+from tinymlaas.verify.cycles.sample_work import measure_sample_work, summarise_costs
 from tinymlaas.verify.harness_streams import Sample
 from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.reference import budget
@@ -98,6 +98,8 @@ class Evidence:
     own_arithmetic: OwnArithmetic | None = None
     sample_work: SampleWork | None = None
     view: ArenaView | None = None
+    stack_is_bound: bool | None = None
+    input_costs: InputCosts | None = None
 
 
 class VerificationStages:
@@ -272,9 +274,14 @@ class VerificationStages:
         proof = Evidence(footprint, None, reference.golden, remark, work, sample_work=varied)
         proof = replace(proof, view=view if shown else None)
         proof = self._compare_with_reference(proof, files, reference, ran)
-        if ran.stack_bytes is None:
+        proof = replace(proof, input_costs=summarise_costs(work, ran.costs, varied))
+        if ran.stack is None:
             return proof
-        return replace(proof, footprint=with_stack(footprint, ran.stack_bytes, target))
+        return replace(
+            proof,
+            footprint=with_stack(footprint, ran.stack.stated, target),
+            stack_is_bound=ran.stack.bound is not None,
+        )
 
     def _make_arena_view(self, compiled: Compiled) -> ArenaView:
         """Return the intermediate tensors to compare bit for bit; none for an inexact module."""
@@ -312,6 +319,7 @@ class VerificationStages:
                 for each in compiled.layers
             ),
             thorough=True,
+            bound_stack=True,
             skip_repeats=is_slow_to_simulate(self._task),
             shown=shown,
             slow_arena=FAST_REGION in self._task.options,

@@ -332,7 +332,7 @@ def test_slower_weights_are_reported_and_refused_beyond_the_time_limit(cli: Cli)
     own = cli("compile", "slow.onnx", "--board", "nucleo-l4r5zi", *ONE_BUILD, "-o", "own", "--json")
     slow = own.json["candidates"][own.json["chosen"]]
     assert image.decode((cli.home / "new.tmi").read_bytes()).stack_bytes >= slow["stack_bytes"]
-    assert "more-stack" in {each["code"] for each in made.json["codes"]}
+    assert "more-stack" not in {each["code"] for each in made.json["codes"]}  # the bound covers it
 
     module = compile_module(cli, "usual.onnx", "--max-time", f"{0.95 * slow['milliseconds']}ms")
     usual = cli("image", "usual.onnx", "--for", module, "--json")

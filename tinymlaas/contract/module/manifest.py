@@ -65,7 +65,7 @@ class Footprint(Model):
     """The memory that the module uses when linked for the board, in bytes.
 
     `flash_bytes` is the whole linked image (start-up code, module, run-time library, initialised
-    data); `ram_bytes` is arena + data + bss + stack, the stack by watermark where the module was
+    data); `ram_bytes` is arena + data + bss + stack, the stack only if the module was
     run. `code_bytes`/`weight_bytes` split the module's own part of the flash.
     """
 

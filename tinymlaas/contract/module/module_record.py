@@ -18,6 +18,7 @@ from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.export_check import ExportCheck
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
+from tinymlaas.contract.module.timing import InputCosts
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.tensors import DType, Quantization
@@ -154,6 +155,9 @@ class BuildFacts(Model):
     - `columns`: the input columns that hold text categories or are unused.
     - `readings`: the layout of sensor readings in the first input.
     - `bounded_sums`: the model is quantised ONNX, and no sum can overflow. Older modules lack it.
+    - `stack_is_bound`: true if the stated stack is computed from the code, and false if it is the
+      deepest of all generated inputs. Older modules lack it, and state that of the golden inputs.
+    - `input_costs`: how the time of an inference varies over the generated inputs.
     """
 
     classes: tuple[str, ...] = omittable(())
@@ -173,6 +177,8 @@ class BuildFacts(Model):
     updatable: UpdatableCode | None = omittable(None)
     readings: Readings | None = omittable(None)
     bounded_sums: bool = omittable(False)
+    stack_is_bound: bool | None = omittable(None)
+    input_costs: InputCosts | None = omittable(None)
 
 
 class ModuleRecord(JobFacts, BuildFacts):

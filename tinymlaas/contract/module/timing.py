@@ -106,6 +106,24 @@ class SampleWork(Model):
     worst_factor: Annotated[float, Field(ge=0, le=1e9)] = 1.0
 
 
+class InputCosts(Model):
+    """The instructions of an inference on generated inputs, or cycles if only these are counted.
+
+    Attributes:
+        inputs: How many inputs were run.
+        first: The cost of the first, which is the one that was traced.
+        fastest: The lowest cost.
+        slowest: The highest cost.
+        work: The work of these inputs, if a result states their mean and their worst time.
+    """
+
+    inputs: Count
+    first: Count
+    fastest: Count
+    slowest: Count
+    work: SampleWork | None = omittable(None)
+
+
 class WorstCase(Model):
     """The time of the slowest of `samples` inputs: the user's if `given`, or else generated."""
 

@@ -6,16 +6,21 @@ import re
 from collections.abc import Iterator
 
 from tinymlaas.contract.device import DeviceProfile, Timing
-from tinymlaas.contract.module.timing import ModuleWork
+from tinymlaas.contract.module.timing import InputCosts, ModuleWork, SampleWork, Work
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.sources import has_vector_kernels
 from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import read_record
 from tinymlaas.targets import catalog
 from tinymlaas.targets.cores import record_of
-from tinymlaas.targets.speed import cycles_to_milliseconds, estimate_cycles, estimate_first_call
+from tinymlaas.targets.speed import (
+    cycles_to_milliseconds,
+    estimate_cycles,
+    estimate_first_call,
+    estimate_worst_cycles,
+)
 
-_MAX_BOARDS = 4  # several may share one module
+_MAX_BOARDS = 4  # several may share one module; those with the most cycles come first
 
 
 def describe_budget(archive: Archive, *, calls_esp_nn: bool) -> list[str]:
@@ -30,7 +35,7 @@ def describe_budget(archive: Archive, *, calls_esp_nn: bool) -> list[str]:
         )
     if calls_esp_nn:
         lines.append("They do not include the calls of esp-nn.")
-    return [re.sub(r"[^A-Za-z0-9 _.,:;=()+'-]", "_", line) for line in lines]
+    return [re.sub(r"[^A-Za-z0-9 _.,:;=()+%'-]", "_", line) for line in lines]
 
 
 def _describe_stack(archive: Archive) -> Iterator[str]:
@@ -40,7 +45,13 @@ def _describe_stack(archive: Archive) -> Iterator[str]:
         yield "The stack was not measured."
         return
     flags = " ".join(flag for flag in compiler.cflags if flag.startswith(("-O", "-m", "-f")))
-    yield f"A call took {stack:,} bytes of stack, built by {compiler.toolchain} with {flags}."
+    figure = f"{stack:,} bytes of stack, built by {compiler.toolchain} with {flags}"
+    if read_record(archive).stack_is_bound:
+        yield f"A call takes at most {figure}."
+        yield "That is computed from the linked code, with that toolchain's C library."
+    else:
+        yield f"A call took {figure}."
+        yield "That is the deepest seen on test inputs, and no bound: other inputs may take more."
     yield "Interrupts add to that, and another compiler or other flags may take several times more."
 
 
@@ -49,37 +60,52 @@ def _describe_time(archive: Archive) -> Iterator[str]:
     if work is None:
         yield "The time was not modelled: measure it on your board."
         return
+    costs = read_record(archive).input_costs
+    slowest = _find_slowest_work(work.total, costs)
+    call = f"the longest call of {archive.manifest.name}_invoke" if costs else "an inference"
     boards = _find_boards(archive)
-    for board in boards:
-        yield f"On {board.name}, {_describe_calls(work, board)}. {_describe_caches(board)}"
+    boards.sort(key=lambda board: -estimate_worst_cycles(slowest, board))
+    for board in boards[:_MAX_BOARDS]:
+        times = _describe_calls(work, slowest, board)
+        yield f"On {board.name}, {call} takes {times}. {_describe_caches(board)}"
     if not boards:
-        yield f"An inference takes the core {work.total.cycles:,} cycles, without waits for memory."
-    yield (
-        f"Times are {work.total.level} for the first test input, without interrupts. "
-        "Other inputs may take longer."
-    )
+        cycles = round(slowest.worst_factor * max(each.cycles for each in slowest.slowest))
+        yield f"Without waits for memory, {call} takes {cycles:,} cycles."
+    inputs = f"slowest of {costs.inputs:,} generated inputs" if costs else "first test input"
+    yield f"Times are {work.total.level} for the {inputs}, without interrupts."
+    if costs and costs.fastest < costs.slowest:
+        share = 100 * costs.fastest // costs.slowest
+        yield f"The time depends on the data: the fastest input took about {share}% of it."
+    yield "Other inputs may take longer."
+
+
+def _find_slowest_work(first: Work, costs: InputCosts | None) -> SampleWork:
+    if costs and costs.work:
+        return costs.work
+    factor = costs.slowest / costs.first if costs and costs.first else 1.0
+    return SampleWork(total=first, slowest=(first,), worst_factor=factor)
 
 
 def _find_boards(archive: Archive) -> list[DeviceProfile]:
     if saved := read_record(archive).board:
         return [saved]
     target = archive.manifest.target
-    alike = [each for each in catalog.all_boards() if each.capability_class() == target]
-    return alike[:_MAX_BOARDS]
+    return [each for each in catalog.all_boards() if each.capability_class() == target]
 
 
-def _describe_calls(work: ModuleWork, board: DeviceProfile) -> str:
+def _describe_calls(work: ModuleWork, slowest: SampleWork, board: DeviceProfile) -> str:
     def format_time(cycles: int) -> str:
         took = cycles_to_milliseconds(cycles, board)
         return f"{cycles:,} cycles" + (f" ({took:,.3f} ms)" if took else "")
 
-    text = (
-        f"the longest call, an inference, takes {format_time(estimate_cycles(work.total, board))}"
-    )
-    if first := estimate_first_call(work.total, board):
+    longest = estimate_worst_cycles(slowest, board)
+    text = format_time(longest)
+    if first := estimate_first_call(work.total, board, slowest):
         text += f", with empty caches {format_time(first.cycles)}"
     if steps := [estimate_cycles(step, board, work.total) for step in work.long_steps]:
-        text += f", and its longest step {format_time(max(steps))}"
+        # Only the first input is traced by steps. All that the slowest adds may fall into one.
+        added = max(longest - estimate_cycles(work.total, board), 0)
+        text += f", and its longest step {format_time(max(steps) + added)}"
     return text + (f" at {board.clock_hz / 1e6:g} MHz" if board.clock_hz else "")
 
 

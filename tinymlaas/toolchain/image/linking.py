@@ -23,6 +23,8 @@ from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.firmware import UNDEFINED
 from tinymlaas.toolchain.kernel_objects import Compilation, load_or_compile
 from tinymlaas.toolchain.library_job import compile_source, first_error, make_object, object_name
+from tinymlaas.toolchain.listing import read_listing
+from tinymlaas.toolchain.stack_bound import bound_stack, can_bound_stack
 
 _FOLDER = Path(__file__).parent
 # Functions of our own in the place of a C library's.
@@ -66,11 +68,13 @@ class LinkedImage:
 
     `functions` maps the name of every function to its byte offsets in the image. It has several if
     gcc made specialised copies of it.
+    `stack_bound` is the most stack that an entry takes, if the code shows that.
     """
 
     content: bytes
     entries: tuple[int, ...]
     functions: dict[str, list[int]]
+    stack_bound: int | None = None
 
 
 def add_own_objects(recipe: ImageRecipe, cache: Path | None) -> ImageRecipe:
@@ -126,7 +130,15 @@ def link(recipe: ImageRecipe) -> LinkedImage:
     made = [_link(recipe, flags, objects, base) for base in bases]
     if (made[0].content, made[0].entries) != (made[-1].content, made[-1].entries):
         raise NoImage(_explain_address_dependence(made, Path(f"{bases[0]:x}.elf")))
-    return made[0]
+    return replace(made[0], stack_bound=_bound_stack(recipe, made[0], bases[0]))
+
+
+def _bound_stack(recipe: ImageRecipe, linked: LinkedImage, base: int) -> int | None:
+    if not can_bound_stack(recipe.core):
+        return None
+    code = base + min(map(min, linked.functions.values()), default=0)  # it follows the weights
+    listing = read_listing(Path(f"{base:x}.elf"), recipe.core, start=code)
+    return bound_stack(listing, recipe.core, recipe.entries)
 
 
 def _add_own_functions(recipe: ImageRecipe, objects: list[str]) -> None:

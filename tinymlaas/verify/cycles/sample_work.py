@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from statistics import fmean
 
-from tinymlaas.contract.module.timing import SampleWork, Work
+from tinymlaas.contract.module.timing import InputCosts, ModuleWork, SampleWork, Work
 from tinymlaas.verify.harness_streams import Sample
 
 _STEADY = 0.05  # a time that varies by less than this share is stated as one number
@@ -50,3 +50,14 @@ def measure_sample_work(
         return None
     factors = {"mean_factor": mean / max(unit, 1), "worst_factor": most / max(unit, 1)}
     return SampleWork(total=first, slowest=(first,)).model_copy(update=facts | factors)
+
+
+def summarise_costs(
+    first: ModuleWork | None, costs: Sequence[int], work: SampleWork | None
+) -> InputCosts | None:
+    """Return what a module records of its generated inputs' `costs`; None if they give no time."""
+    if first is None or first.total.accelerator_cycles or not costs:
+        return None
+    return InputCosts(
+        inputs=len(costs), first=costs[0], fastest=min(costs), slowest=max(costs), work=work
+    )

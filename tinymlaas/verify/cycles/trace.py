@@ -24,7 +24,7 @@ from tinymlaas.contract.module.timing import (
 )
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.pipelines import count_cycles
-from tinymlaas.verify.cycles.listing import read_listing
+from tinymlaas.toolchain.listing import read_listing
 
 TRACE_FILE = "trace.out"
 _CALLER = "measure"  # in harness/measure.c
@@ -61,25 +61,25 @@ class Trace:
         with_capstone: bool = False,
     ) -> None:
         self._tracing, self._folder, self._core = tracing, program.parent, core
-        self._listing = read_listing(program, core, with_capstone=with_capstone)
+        self.listing = read_listing(program, core, with_capstone=with_capstone)
         names = {layer.function for layer in tracing.layers}
-        symbols = self._listing.symbols
+        symbols = self.listing.symbols
         # A module that runs other weights is called through a static function in its header.
         static = next((s.place for s in symbols if s.name == function and s.local), None)
-        self._entry = (static or self._listing.function_addresses(function)).start
+        self._entry = (static or self.listing.function_addresses(function)).start
         self._layers = {s.place.start: s.name for s in symbols if s.function and s.name in names}
         # The plugin begins a new part at this function as at a layer's, which separates the steps.
         plain = f"{function.removesuffix('_invoke')}_run_step"
-        find = self._listing.function_addresses
+        find = self.listing.function_addresses
         step = find(f"{plain}_with") or find(plain)  # an updatable module calls only the first
         self._step = step.start if step and tracing.calls == 1 else None
 
     def settings(self) -> tuple[int, ...]:
         """Return the numbers that tell the tracer what to trace."""
-        sections = self._listing.sections
+        sections = self.listing.sections
         code = _align_to_cache_lines(range(sections[".text"].start, sections[".rodata"].stop))
         spans = (
-            self._listing.function_addresses(_CALLER),
+            self.listing.function_addresses(_CALLER),
             code,
             _align_to_cache_lines(sections.get(".weights", range(0))),
             _align_to_cache_lines(sections[".arena"]) if self._tracing.slow_arena else range(0),
@@ -90,7 +90,7 @@ class Trace:
 
     def prepare(self) -> tuple[str, ...]:
         """Write the plugin and its input beside the program; return QEMU's arguments."""
-        emulators = map(self._listing.function_addresses, _EMULATORS)
+        emulators = map(self.listing.function_addresses, _EMULATORS)
         numbers = (*(n for each in emulators for n in (each.start, each.stop)), *self.settings())
         (self._folder / "trace.in").write_text(
             " ".join(f"{number:x}" for number in numbers), newline="\n"
@@ -154,13 +154,13 @@ class Trace:
         for address, times, jumps in lines:
             executed[address] += times
             jumped[address] += jumps
-        code = ((self._listing.instruction_at(a), executed[a], jumped[a]) for a in sorted(executed))
+        code = ((self.listing.instruction_at(a), executed[a], jumped[a]) for a in sorted(executed))
         return count_cycles(record_of(self._core).pipeline, code, unaligned), executed.total()
 
     def _layer_flash_bytes(self) -> Counter[str]:
         """Return each layer's flash bytes: its function, and all symbols with that name prefix."""
         sizes, functions = Counter[str](), set(self._layers.values())
-        for symbol in self._listing.symbols:
+        for symbol in self.listing.symbols:
             owner = symbol.name
             while owner and owner not in functions:
                 owner = owner.rpartition("_")[0]

@@ -12,6 +12,8 @@ from tinymlaas.targets.machines import InstructionClock, Machine
 from tinymlaas.targets.simulator_choice import UNICORN, unicorn_version
 from tinymlaas.toolchain import elf_image, linker_scripts
 from tinymlaas.toolchain.firmware import FIRMWARE, LinkOverflow
+from tinymlaas.toolchain.listing import read_listing
+from tinymlaas.toolchain.stack_bound import bound_stack
 from tinymlaas.verify.cycles.trace import Trace
 from tinymlaas.verify.harness_streams import HarnessOutput
 from tinymlaas.verify.machines import CannotSimulate
@@ -57,10 +59,20 @@ def run_on_machine(job: RunJob) -> JobResult:
         else:
             if trace is not None and job.tracing and job.tracing.calls > 1:
                 return replace(bench.read_result(number), sample_work=trace.read_sample_work())
-            return bench.read_result(number, trace.read_layer_cycles() if trace else None)
+            result = bench.read_result(number, trace.read_layer_cycles() if trace else None)
+            if job.bounds_stack:
+                result = replace(result, stack_bound=_bound_stack(bench, trace))
+            return result
     raise CannotSimulate(
         f"the module is too large for {' and '.join(machine.name for machine in machines)}"
     )
+
+
+def _bound_stack(bench: RunFolder, trace: Trace | None) -> int | None:
+    core = bench.job.target.core
+    listing = trace.listing if trace else read_listing(bench.folder / FIRMWARE, core)
+    entries = [f"{bench.job.name}_{each}" for each in ("init", "reset", "invoke")]
+    return bound_stack(listing, core, entries)
 
 
 def _emulate_npu_if_needed(bench: RunFolder) -> contextlib.AbstractContextManager[None]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import importlib.util
 import re
+from bisect import bisect_right
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
@@ -20,6 +21,7 @@ from tinymlaas.targets.instructions import Instruction, decode_riscv, decode_thu
 from tinymlaas.targets.xtensa_instructions import decode_xtensa
 
 _TIMEOUT = 120.0
+_EXECUTABLE = 4  # SHF_EXECINSTR
 _SECTION = re.compile(r"^ +\d+ (\S+) +([0-9a-f]{8})  ([0-9a-f]{8})", re.MULTILINE)
 _CODE = re.compile(r"^ +\d+ \.text +(\w{8})  \w{8}  \w{8}  (\w{8})", re.MULTILINE)
 _SYMBOL = re.compile(r"^([0-9a-f]{8}) (.).{5}([FO]) \S+\t([0-9a-f]{8}) (?:\S+ )?(\S+)$", re.M)
@@ -38,6 +40,20 @@ class Symbol(NamedTuple):
     local: bool
 
 
+class Line(NamedTuple):
+    """A disassembled instruction. An unknown one has no `mnemonic`."""
+
+    address: int
+    size: int
+    mnemonic: str
+    operands: str
+
+    @property
+    def end(self) -> int:
+        """The address after it."""
+        return self.address + self.size
+
+
 class Listing(Protocol):
     """The disassembly, sections and symbols of a linked program."""
 
@@ -51,12 +67,32 @@ class Listing(Protocol):
     def instruction_at(self, address: int) -> Instruction:
         """Decode the instruction at `address`. Bytes that are taken for data count as a nop."""
 
+    def line_at(self, address: int) -> Line | None:
+        """Return the text of the Thumb or RV32 instruction at `address`; None for data."""
 
-def read_listing(program: Path, core: Core, *, with_capstone: bool = False) -> Listing:
-    """Read `program` with objdump; with Capstone if that is asked for, or objdump is missing."""
+    def word_at(self, address: int) -> int:
+        """Return the 32-bit constant that lies among the code at `address`."""
+
+    def list_lines(self, place: range) -> Iterator[Line]:
+        """Yield the instructions of a function."""
+        address = place.start
+        while address < place.stop:
+            line = self.line_at(address)
+            if line is not None:
+                yield line
+            address = line.end if line else address + 2
+
+
+def read_listing(
+    program: Path, core: Core, *, with_capstone: bool = False, start: int = 0
+) -> Listing:
+    """Read `program` with objdump; with Capstone if that is asked for, or objdump is missing.
+
+    No code below the address `start` is needed.
+    """
     if with_capstone or not _has_objdump(core):
         return CapstoneListing(program, core)
-    return ObjdumpListing(program, core)
+    return ObjdumpListing(program, core, start)
 
 
 def can_disassemble(core: Core) -> bool:
@@ -77,14 +113,14 @@ def _has_objdump(core: Core) -> bool:
 class ObjdumpListing(Listing):
     """A linked program as objdump lists it."""
 
-    def __init__(self, program: Path, core: Core) -> None:
-        """Disassemble `program`.
+    def __init__(self, program: Path, core: Core, start: int = 0) -> None:
+        """Disassemble `program` from the address `start` on.
 
         Raises:
             ToolchainError: objdump is missing or failed.
         """
         xtensa = family_of(core) is CoreFamily.XTENSA
-        shown = ("-h", "-t") if xtensa else ("-h", "-t", "-d", "-z")
+        shown = ("-h", "-t") if xtensa else ("-h", "-t", "-d", "-z", f"--start-address={start}")
         command = [tools.require(*_objdump_and_package(core)), *shown, program.name]
         command += record_of(core).objdump_flags
         done = tools.run(command, program.parent, _TIMEOUT)
@@ -109,6 +145,18 @@ class ObjdumpListing(Listing):
             self._decoded[line] = self._decode(line[1], line[2], size)
         return self._decoded[line]
 
+    def line_at(self, address: int) -> Line | None:
+        """Return the text of the instruction at `address`; None for data."""
+        digits, mnemonic, operands = self._lines.get(address, ("", ".word", ""))
+        if mnemonic in (".word", ".short", ".byte"):
+            return None
+        known = "" if mnemonic.startswith(".") else mnemonic
+        return Line(address, len(digits.replace(" ", "")) // 2, known, operands.strip())
+
+    def word_at(self, address: int) -> int:
+        """Return the 32-bit constant that lies among the code at `address`."""
+        return int(self._lines[address][0], 16)
+
 
 class CapstoneListing(Listing):
     """A linked program for a Cortex-M or RV32, read with pyelftools and Capstone."""
@@ -123,38 +171,77 @@ class CapstoneListing(Listing):
                 each.name: range(each["sh_addr"], each["sh_addr"] + each["sh_size"])
                 for each in elf.iter_sections()
             }
-            self.symbols = tuple(_read_symbols(elf.get_section_by_name(".symtab")))
-            self._code = elf.get_section_by_name(".text").data()
+            table = list(elf.get_section_by_name(".symtab").iter_symbols())
+            number, code = next(
+                (number, each)
+                for number, each in enumerate(elf.iter_sections())
+                if each["sh_flags"] & _EXECUTABLE
+            )
+            self._code: bytes = code.data()
+        self._place = self.sections[code.name]
+        self.symbols = tuple(_read_symbols(table))
+        # The ELF's mapping symbols: each begins data ($d) or code.
+        self._marks = sorted(
+            (each["st_value"] & ~1, not each.name.startswith("$d"))
+            for each in table
+            if each.name.startswith("$") and each["st_shndx"] == number
+        )
         self._riscv = family_of(core) is CoreFamily.RV32
         if self._riscv:
             self._capstone = cs.Cs(cs.CS_ARCH_RISCV, cs.CS_MODE_RISCV32 | cs.CS_MODE_RISCVC)
         else:
             mode = cs.CS_MODE_THUMB | cs.CS_MODE_MCLASS | cs.CS_MODE_V8
             self._capstone = cs.Cs(cs.CS_ARCH_ARM, mode)
+        self._lines: dict[int, Line] = {}
         self._decoded: dict[int, Instruction] = {}
 
     def instruction_at(self, address: int) -> Instruction:
-        """Decode the instruction at `address`, and with an IT the instructions that it governs."""
+        """Decode the instruction at `address`. An unknown one counts as a nop."""
         if address not in self._decoded:
-            at = address - self.sections[".text"].start
-            lines = [*self._capstone.disasm_lite(self._code[at : at + _IT_BLOCK_BYTES], address)]
-            _, _, first, _ = lines[0] if lines else (0, 0, "", "")
-            for where, size, name, operands in lines[: len(first) if _IT.match(first) else 1]:
-                self._decoded[where] = self._decode(name, operands, size)
-        return self._decoded.get(address) or self._decode("nop", "", 0)
+            line = self._disassemble(address) or Line(address, 0, "nop", "")
+            decode = decode_riscv if self._riscv else decode_thumb
+            self._decoded[address] = decode(line.mnemonic, line.operands, line.size)
+        return self._decoded[address]
 
-    def _decode(self, name: str, operands: str, size: int) -> Instruction:
-        if not self._riscv:
-            return decode_thumb(name, operands, size)
-        if name.startswith("c."):  # objdump shows the instruction that a compressed one stands for
-            name = _STACK_FORMS.sub("", name.removeprefix("c."))
-            if name in _DESTRUCTIVE:
-                operands = f"{operands.partition(',')[0]}, {operands}"
-        return decode_riscv(name, operands, size)
+    def line_at(self, address: int) -> Line | None:
+        """Return the text of the instruction at `address`; None for data."""
+        marks = bisect_right(self._marks, (address, True))
+        if address not in self._place or (marks and not self._marks[marks - 1][1]):
+            return None
+        return self._disassemble(address) or Line(address, 2, "", "")
+
+    def word_at(self, address: int) -> int:
+        """Return the 32-bit constant that lies among the code at `address`."""
+        at = address - self._place.start
+        return int.from_bytes(self._code[at : at + 4], "little")
+
+    def _disassemble(self, address: int) -> Line | None:
+        """Read the instruction at `address`, and with an IT the instructions that it governs."""
+        if address not in self._lines:
+            at = address - self._place.start
+            found = self._capstone.disasm_lite(self._code[at : at + _IT_BLOCK_BYTES], address)
+            lines = list(map(Line._make, found))
+            first = lines[0].mnemonic if lines else ""
+            for line in lines[: len(first) if _IT.match(first) else 1]:
+                self._lines[line.address] = _respell_riscv(line) if self._riscv else line
+        return self._lines.get(address)
 
 
-def _read_symbols(table: Any) -> Iterator[Symbol]:
-    for each in table.iter_symbols():
+def _respell_riscv(line: Line) -> Line:
+    """Return Capstone's line as objdump has it: not compressed, and with an absolute target."""
+    name = line.mnemonic
+    operands = line.operands.split(", ")
+    if name.startswith("c."):
+        name = _STACK_FORMS.sub("", name.removeprefix("c."))
+        if name in _DESTRUCTIVE:
+            operands.insert(0, operands[0])
+    if name.startswith("b") or name in ("j", "jal"):
+        operands[-1] = hex(line.address + int(operands[-1], 0))
+    return line._replace(mnemonic=name, operands=", ".join(operands))
+
+
+def _read_symbols(table: list[Any]) -> Iterator[Symbol]:
+    for each in table:
         info, start = each["st_info"], each["st_value"]
         if (function := info["type"] == "STT_FUNC") or info["type"] == "STT_OBJECT":
             start &= ~1 if function else ~0  # the lowest bit marks Thumb code
