@@ -270,10 +270,13 @@ class BuiltModule:
         return ()
 
     def _weights_note(self) -> tuple[str, ...]:
-        # The pointer to a camera's frame is resident too, and lies last.
-        moved = (value.resident and not value.last for value in self.program.values.values())
-        if self.switches.resident and not any(moved):
+        if not self.switches.resident:
+            return ()
+        if not self.module.copied_weights:
             return ("--option weights=ram has no effect: no weights could be moved into RAM",)
+        if left := self.module.constants_read_in_place() - self.module.constants_with_code():
+            size = sum(each.data.nbytes for each in left)
+            return (f"{size:,} B of weights are not copied into RAM, so keep their flash on",)
         return ()
 
     def _arena_tensor(self, spec: TensorSpec, number: int) -> ArenaTensor:

@@ -121,3 +121,8 @@ def pools_of(compiler: str) -> tuple[str, ...]:
     New modules are built and signed only by the compiler's own pool.
     """
     return (compiler, *FORMER_POOLS) if compiler == NATIVE else (compiler,)
+
+
+WITH_CODE_MARK = "/* stays with the code */ "
+"""In a header of weights, it begins a definition that ``--weights-section`` must not move."""
+WITH_CODE_SECTION = ".rodata.tinymlaas_with_code"

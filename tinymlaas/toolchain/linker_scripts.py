@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tinymlaas.contract.compiler_names import FAST_SECTION
+from tinymlaas.contract.compiler_names import EXTERNAL_FLASH, FAST_SECTION, WITH_CODE_SECTION
 from tinymlaas.contract.device import MemoryRegion
 from tinymlaas.targets.machines import Machine
 from tinymlaas.toolchain.elf_image import Section
@@ -63,7 +63,7 @@ SECTIONS
   {{
     KEEP(*(.vectors))
     *(.literal .literal.* .text .text.*)
-    KEEP(*(.init)) KEEP(*(.fini))
+    KEEP(*(.init)) KEEP(*(.fini)){with_code}
     . = ALIGN(8);
   }} > {code}
   .weights : ALIGN(8)
@@ -139,6 +139,7 @@ def render(
         fast = _FAST.format(section=FAST_SECTION, region=placement.fast.name)
     return _SCRIPT.format(
         fast=fast,
+        with_code=f" *({WITH_CODE_SECTION})" if placement.weights.name == EXTERNAL_FLASH else "",
         memory="\n".join(_format_memory_region(region, relaxed) for region in placement.regions()),
         name=name,
         code=placement.code.name,

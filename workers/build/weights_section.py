@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tinymlaas.contract.compiler_names import WITH_CODE_MARK, WITH_CODE_SECTION
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.targets.core_record import CoreFamily
@@ -22,6 +23,14 @@ _PLACEMENT = """\
 #endif
 #endif
 """
+# By this section, the link for the board counts these arrays as the chip's own flash.
+_WITH_CODE = f"""\
+#if defined(__GNUC__) && defined(__ELF__)
+#define TINYMLAAS_WITH_CODE __attribute__((section("{WITH_CODE_SECTION}")))
+#else
+#define TINYMLAAS_WITH_CODE
+#endif
+"""
 
 
 def place_weights(output: Output, task: CompileTask) -> Output:
@@ -39,7 +48,7 @@ def place_weights(output: Output, task: CompileTask) -> Output:
         )
     head = _PLACEMENT.format(section=section).encode()
     placed = {
-        path: (head + text).replace(b"\nstatic const ", _PLACED_DEFINITION)
+        path: (head + _keep_with_code(text)).replace(b"\nstatic const ", _PLACED_DEFINITION)
         for path, text in output.files.items()
         if path.endswith(_HEADERS)
     }
@@ -48,3 +57,10 @@ def place_weights(output: Output, task: CompileTask) -> Output:
         raise UnsupportedModel("cannot place its weights: --weights-section needs another compiler")
     notes = (*compiled.notes, f"have your linker put the section {section} into flash")
     return Output(compiled.model_copy(update={"notes": notes}), {**output.files, **placed})
+
+
+def _keep_with_code(header: bytes) -> bytes:
+    mark = WITH_CODE_MARK.encode()
+    if mark not in header:
+        return header
+    return _WITH_CODE.encode() + header.replace(mark, b"TINYMLAAS_WITH_CODE ")

@@ -14,6 +14,7 @@ from elftools.elf.elffile import ELFFile
 from tests.integration.cli.runner import Cli
 from tests.support.optional import needs
 from tests.unit.compiler.onnx_networks import Net
+from tests.unit.compiler.stream.test_bad_readings import model, node
 from tests.unit.project.project import DIGITS
 
 INPUTS, OUTPUTS = 80, 64  # the matrix is large enough to be written as a string, the bias is not
@@ -72,6 +73,56 @@ def test_firmware_has_the_weights_in_their_section_and_computes_with_them(cli: C
         printed = subprocess.check_output(QEMU.split(), cwd=folder, stdin=subprocess.DEVNULL)
         scores = np.array(printed.split(), int) / 1000
         np.testing.assert_allclose(scores, matrix.sum(axis=1) + bias, atol=2e-3)
+
+
+# The section lies in RAM here, so that the firmware can wipe it.
+WIPED_SCRIPT = """
+MEMORY { external : ORIGIN = 0x20018000, LENGTH = 16K }
+SECTIONS { .external : { *(.ext_flash) } > external }
+INCLUDE nucleo-f446re.ld
+"""
+WIPING_MAIN = """
+#include <stdio.h>
+#include <string.h>
+#include "net.h"
+static _Alignas(NET_ARENA_ALIGN) uint8_t arena[NET_ARENA_BYTES];
+int main(void) {
+  if (net_init(arena) != 0) return 1;
+  memset((void *)0x20018000, 0x55, 16384);
+  for (int turn = 0; turn < 3; turn++) {
+    for (int i = 0; i < 80; i++) ((float *)net_input(0))[i] = turn == 1 ? 3e38f : 1.0f;
+    if (net_invoke() != 0) continue; /* the state has overflowed, and is reset */
+    for (int i = 0; i < 9; i++) printf("%d ", (int)((const float *)net_output(0))[i]);
+  }
+  return 0;
+}
+"""
+
+
+def test_with_weights_in_ram_no_inference_reads_the_external_flash(cli: Cli) -> None:
+    matrix = np.random.default_rng(0).integers(1, 9, (80, 9))
+    bias = np.arange(9)
+    nodes = [
+        node("Gemm", ["x", "w", "b"], ["v"]),
+        node("Add", ["h", "v"], ["H"]),
+        node("Relu", ["H"], ["y"]),
+    ]
+    inputs = {"x": (1, 80), "h": (1, 9)}
+    made = model(nodes, inputs, dict.fromkeys("yH", (1, 9)), w=matrix, b=bias)
+    (cli.home / "net.onnx").write_bytes(made)
+    options = ("--option=weights=ram", "--option=objective=latency", "--state", "h=H", "--json")
+    ran = cli("compile", "net.onnx", "--board", "STM32H750VB+flash=8M", *options)
+    assert ran.status == 0, ran.err
+    sections = ran.json["candidates"][ran.json["chosen"]]["sections"]
+    (external,) = (each["bytes"] for each in sections if each["section"] == ".weights")
+    assert external == 4 * matrix.size
+    folder = shutil.copytree(DIGITS.parent / "bare_metal", cli.home / "firmware")
+    shutil.unpack_archive(cli.home / ran.json["module"], folder)
+    (folder / "banks.ld").write_text(WIPED_SCRIPT)
+    (folder / "main.c").write_text(WIPING_MAIN)
+    subprocess.run([*GCC.split(), "lib/libnet.a", "-lm"], cwd=folder, check=True)
+    printed = subprocess.check_output(QEMU.split(), cwd=folder, stdin=subprocess.DEVNULL)
+    assert [*map(int, printed.split())] == [*matrix.sum(axis=0) + bias] * 2
 
 
 @pytest.mark.slow

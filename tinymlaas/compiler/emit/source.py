@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -23,11 +23,12 @@ from tinymlaas.compiler.memory.arena import Layout
 from tinymlaas.compiler.memory.taps import TensorDebugCopy
 from tinymlaas.compiler.packers.fields import pack_array, pack_fill_byte, pack_scalars
 from tinymlaas.compiler.updatable.layout import Block
-from tinymlaas.contract.compiler_names import FAST_SECTION
+from tinymlaas.contract.compiler_names import FAST_SECTION, WITH_CODE_MARK
 from tinymlaas.contract.module.weights_layout import CONSTANTS_ALIGNMENT
 from tinymlaas.contract.tensors import DType
 
 _MAX_NAME_CHARS = 72
+_MAX_WITH_CODE_BYTES = 16 << 10  # a chip with external flash may have little of its own
 _HELIUM = "<arm_mve.h>"
 # What an inference without an answer leaves in its outputs: NaN, and label 0. Others are untouched.
 _NO_ANSWER_BYTES = {DType.FLOAT32: 0xFF, DType.INT32: 0, DType.INT64: 0, DType.BOOL: 0}
@@ -144,6 +145,21 @@ class Module:
             for c in self.constants()
         }
 
+    @property
+    def copied_weights(self) -> list[int]:
+        """The weights that setup copies into RAM. The `last` resident value is only a pointer."""
+        return [n for n, value in self.program.values.items() if value.resident and not value.last]
+
+    def constants_read_in_place(self) -> set[Constant]:
+        """Return the arrays that an inference reads from flash."""
+        copied = {self.tensor_name(number, "initial") for number in self.copied_weights}
+        return {array for name, array in self.unique_constants().items() if name not in copied}
+
+    def constants_with_code(self) -> set[Constant]:
+        """Return the arrays that stay out of the weights' section, so that only setup reads it."""
+        left = self.constants_read_in_place() if self.copied_weights else set()
+        return left if sum(each.data.nbytes for each in left) <= _MAX_WITH_CODE_BYTES else set()
+
 
 def emit(module: Module) -> str:
     """Return C11 source that defines ``int32_t entry(uint8_t *arena)``."""
@@ -196,7 +212,8 @@ def emit_weights(module: Module) -> str:
         content = np.frombuffer(module.block.content, np.uint8)
         block = Constant(f"{module.entry}_linked", content, alignment=CONSTANTS_ALIGNMENT)
         stored = {block.name: block}
-    return f"/* The constants of {module.entry}(), for its C file alone. */\n" + _define(stored)
+    head = f"/* The constants of {module.entry}(), for its C file alone. */\n"
+    return head + _define(stored, module.constants_with_code())
 
 
 def _locate_constants(module: Module, block: Block) -> str:
@@ -211,7 +228,7 @@ def _locate_constants(module: Module, block: Block) -> str:
     return "\n".join(["", "/* All that was trained is in one block. */", *macros, fixed])
 
 
-def _define(stored: Mapping[str, Constant]) -> str:
+def _define(stored: Mapping[str, Constant], with_code: Collection[Constant] = ()) -> str:
     parts = [""]
     listed = [array for array in stored.values() if not is_large(array)]
     if not all(np.isfinite(array.data).all() for array in listed):
@@ -222,7 +239,8 @@ def _define(stored: Mapping[str, Constant]) -> str:
         if array.name != name:
             parts.append(f"#define {name} {array.name}\n")
         else:
-            parts.append(define_large(array) if is_large(array) else define_c_array(array))
+            text = define_large(array) if is_large(array) else define_c_array(array)
+            parts.append(WITH_CODE_MARK + text if array in with_code else text)
     return "\n".join(parts)
 
 
@@ -283,8 +301,12 @@ def _emit_state_check(module: Module) -> Iterator[str]:
     if not (states := find_checked_states(module.program)):
         return
     yield f"if ({_non_finite_condition(module, states)}) {{ /* the state has overflowed */"
-    call = "_with(arena, constants)" if module.updatable else "(arena)"
-    yield f"  (void){module.init_name}{call};"
+    if copied := module.copied_weights:  # setup would copy them again, and their flash may be off
+        for line in (*_init_state(module, skipped=copied), *_emit_history_priming(module)):
+            yield f"  {line}"
+    else:
+        call = "_with(arena, constants)" if module.updatable else "(arena)"
+        yield f"  (void){module.init_name}{call};"
     yield from _emit_no_answer(module)
     yield "}"
 
@@ -346,9 +368,11 @@ def _emit_stepwise(module: Module, before: Sequence[str], after: Sequence[str]) 
     return f"\n{head};\n\nNN_LAYER {head} {{\n{body}}}\n{entry}"
 
 
-def _init_state(module: Module) -> Iterator[str]:
+def _init_state(module: Module, skipped: Collection[int] = ()) -> Iterator[str]:
     """Yield the statements that give persistent values their initial content."""
     for number, offset in module.layout.persistent.items():
+        if number in skipped:
+            continue
         data = module.program.values[number].initial
         assert data is not None  # noqa: S101 - for the type checker
         content = data.tobytes()
