@@ -149,7 +149,7 @@ def comparison(sides: list[Side]) -> Table:
         "  computed by": [side.judge for side in sides],
         "  outputs beside it": [nearness(side.differences) for side in sides],
         "flash, linked": [number(report.flash_bytes, " B") for report in reports],
-        "RAM, linked; stack simulated": [number(report.ram_bytes, " B") for report in reports],
+        "RAM, linked, with the stack": [number(report.ram_bytes, " B") for report in reports],
         "instructions, simulated": [number(side.ran.instructions) for side in sides],
         f"time, {reports[0].cycle_level}": [number(r.milliseconds, " ms", 2) for r in reports],
     }.items():

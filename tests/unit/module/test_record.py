@@ -33,6 +33,8 @@ BUILT = {
     "logit": True,
     "from_float": True,
     "bounded_sums": True,
+    "stack_is_bound": False,
+    "input_costs": {"inputs": 53, "first": 900, "fastest": 800, "slowest": 1000},
     "missing_values": True,
     "scales": {"x": {"scale": 0.25, "zero_point": -3}},
     "sensor": {"columns": ["x", "y"], "rate": 50.0},

@@ -104,6 +104,7 @@ class CandidateReport(CodedModel):
 
     `size_level` says how flash, arena, sections and RAM (except the stack) were obtained. `level`
     says the same for stack, instructions and errors, or for the sizes if the module was not run.
+    Where the code gives a bound for the stack, the run only checks it.
     The errors are against the model that was compiled. If the job quantised it (`quantised`),
     `quantisation_error` is its largest difference from the original, as a share of the output's
     range. `accuracy` is measured on labelled samples, as `level` says; None without labels.
