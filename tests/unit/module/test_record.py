@@ -117,7 +117,7 @@ def test_a_module_of_an_earlier_version_has_the_same_record(tmp_path: Path) -> N
         BUILT
         | beside
         | {"tensor_names": {}, "columns": [], "updatable": None, "readings": None}
-        | {"bounded_sums": False}
+        | {"bounded_sums": False, "stack_is_bound": None, "input_costs": None}
     )
     other = read_record(read_archive(modules.archive()), path)
     assert other == ModuleRecord(), "the files are about another archive and target"
