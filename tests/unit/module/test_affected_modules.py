@@ -142,6 +142,18 @@ def test_a_folder_is_found_as_it_was_packed_with_a_modules_classes(
     assert ([each.digest for each in found.modules], found.sources_unknown) == ([sha256(new)], 1)
 
 
+def test_a_trained_module_is_found_by_its_recordings(tmp_path: Path) -> None:
+    for name in ("up", "down"):
+        rows = (f"{at * 20},{at * at % 17 / 4},{at % len(name)}\n" for at in range(40))
+        (tmp_path / f"{name}.csv").write_text("time_ms,u,v\n" + "".join(rows))
+    released = "33c2e8c2c9bfdf894ed88de7c8eaebc9df85f53fa6fb724574f289c7f29c3e52"  # by c4f589d8c
+    record = ModuleRecord(origin=Origin(model="b" * 64, converted_from=released))
+    trained = pack(modules.manifest(), modules.MEMBERS | encode_record(record))
+    store = MemoryStore()
+    store.put(keys.module_archive(sha256(trained)), trained)
+    assert len(keep_made_from(search(store, "", "", "", ""), tmp_path).modules) == 1
+
+
 def test_an_unsigned_module_is_written_without_a_provenance_file(tmp_path: Path) -> None:
     store, data = MemoryStore(), module("ours")
     store.put(keys.module_archive(sha256(data)), data)

@@ -25,6 +25,7 @@ from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
+from tinymlaas.tools.inputs.data_set_summary import is_data_set
 from tinymlaas.tools.outputs.delivery import check_directory, write_file, write_module
 
 _READERS = 8
@@ -189,6 +190,20 @@ def _list_digests_of(
     return found
 
 
+def _list_training_digests(path: Path, pattern: str | None) -> set[str]:
+    """Return the digest of the recordings at `path` as `train` packs them without other options."""
+    from tinymlaas.contract.job.training import Training
+    from tinymlaas.samples.readers.training_sets.given_recordings import read_for_training
+    from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+    from tinymlaas.training.packing import pack_data_set
+
+    try:
+        data = read_for_training(path, None, ReadOptions(file_pattern=pattern), Training())
+    except UsageError:  # it holds no recordings
+        return set()
+    return {sha256(pack_data_set(data))}
+
+
 def keep_made_from(found: Affected, path: Path, file_pattern: str | None = None) -> Affected:
     """Return those of the `found` modules that were made from the model or samples at `path`.
 
@@ -199,6 +214,8 @@ def keep_made_from(found: Affected, path: Path, file_pattern: str | None = None)
     """
     class_lists = {m.classes for m in found.modules if "data" in m.sources}
     digests = _list_digests_of(path, class_lists, file_pattern)
+    if is_data_set(path) and any("converted-from" in m.sources for m in found.modules):
+        digests |= _list_training_digests(path, file_pattern)
     kept = tuple(m for m in found.modules if digests & {m.model_digest, *m.sources.values()})
     unknown = sum(m.without_record for m in found.modules) - sum(m.without_record for m in kept)
     return found.model_copy(update={"modules": kept, "sources_unknown": unknown})
