@@ -202,6 +202,7 @@ def test_the_reading_comes_first_and_a_role_can_be_corrected(page, tmp_path):
     assert read_roles() == inputs | {"take": "take", "time_ms": "time"}
     assert_presentable(page)
     emulate(page, 1280, 1400)
+    page.execute_script("scrollTo(0, 0)")
     page.save_screenshot(tmp_path / "reading.png")
     emulate(page, WIDTH, 740)
 

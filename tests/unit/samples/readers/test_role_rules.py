@@ -101,3 +101,9 @@ def test_takes_are_no_people_even_as_the_group_column(heading, are_people, tmp_p
         write(tmp_path / f"{name}.csv", f"{heading},x,y,z", *to_lines(ROWS // 25, noise(seed)))
     packed = pack_data_set(read(tmp_path, group_column=heading))
     assert has_named_groups(unpack_data_set(packed)) == are_people
+
+
+def test_a_gap_is_named_by_its_row_in_the_file(tmp_path):
+    lines = to_lines(ROWS // 25, (ROWS + (ROWS >= 60)) * 20, noise(0))
+    notes = read(write(tmp_path / "log.csv", "take,time_ms,x,y,z", *lines)).notes
+    assert any("first after row 60" in each for each in notes)

@@ -76,6 +76,8 @@ def find_time_span(table: Table, found: ColumnRoles) -> tuple[float, float] | No
 
 def describe_column_use(table: Table, found: ColumnRoles, signal: ColumnSelection) -> list[str]:
     """Return remarks on which columns were used, and which were not."""
+    if signal.are_roles_shown:
+        return []
     names = [name[:40] for name in table.columns] or [str(at + 1) for at in table.places]
     used = set(found.data)
     times = [at for at in found.times if at not in used]
@@ -114,7 +116,7 @@ def describe_use_by_position(taken: Sequence[str], known: Sequence[str]) -> list
 
 
 def _best_time_column(
-    table: Table, found: ColumnRoles, rate: float | None
+    table: Table, found: ColumnRoles, rate: float | None, first_row: int = 0
 ) -> tuple[str, LogTiming]:
     """Choose a log's time column, preferably one with a unit; return its heading and its timing."""
     clocks = [(table.columns[at], table.values[:, at]) for at in found.times]
@@ -130,7 +132,7 @@ def _best_time_column(
     if not stamps or len(table.values) < 2:
         return "", LogTiming()
     heading, column, unit = next((each for each in stamps if each[2]), stamps[0])
-    return heading, check_timing(column, heading, unit, rate)
+    return heading, check_timing(column, heading, unit, rate, first_row)
 
 
 def _to_seconds(clock: Clock, rate: float | None) -> Array:
@@ -168,18 +170,24 @@ def compare_clock(table: Table, found: ColumnRoles, rate: float) -> LogClock | N
 
 
 def order_and_resample(
-    table: Table, found: ColumnRoles, rate: float | None, name: str, *, whole: bool
+    table: Table,
+    found: ColumnRoles,
+    rate: float | None,
+    name: str,
+    *,
+    whole: bool,
+    first_row: int = 0,
 ) -> tuple[Array, Array, list[str]]:
     """Reverse a log that runs backwards, and resample it to `rate` Hz if it has another rate.
 
     `whole` says that the table has all rows of its file. Returns the readings as [readings, width],
-    the table's row that is nearest to each, and remarks for the user.
+    the table's row that is nearest to each, and remarks for the user. A take begins at `first_row`.
 
     Raises:
         UnfitLog: the log runs backwards and was not read whole, or it cannot be resampled.
     """
     values, rows = table.values[:, found.data], np.arange(len(table.values))
-    heading, seen = _best_time_column(table, found, rate)
+    heading, seen = _best_time_column(table, found, rate, first_row)
     remarks = [about_file(name, remark) for remark in seen.remarks]
     if seen.reversed:
         if not whole:

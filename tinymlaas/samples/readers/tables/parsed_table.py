@@ -111,6 +111,7 @@ class ColumnSelection:
         label_is_value: Whether the `label` column holds regression targets, which may be missing.
         min_take_share: See `ModelTensors`.
         finds_takes: Whether a log's clock and spare columns may divide it into takes.
+        are_roles_shown: Whether the caller shows each column's role, so that no remark need do so.
     """
 
     width: int | None = None
@@ -129,3 +130,4 @@ class ColumnSelection:
     label_is_value: bool = False
     min_take_share: float = 1
     finds_takes: bool = False
+    are_roles_shown: bool = False

@@ -39,10 +39,13 @@ class LogTiming:
     start: float = 0.0
 
 
-def check_timing(stamps: Array, heading: str, unit: str | None, wanted: float | None) -> LogTiming:
+def check_timing(
+    stamps: Array, heading: str, unit: str | None, wanted: float | None, first_row: int = 0
+) -> LogTiming:
     """Check a sensor log's time `stamps` for order, gaps, and the `wanted` sample rate.
 
-    If `unit` is None, the unit of the time stamps is guessed.
+    If `unit` is None, the unit of the time stamps is guessed. `first_row` is where they begin in
+    their file.
     """
     column = f"'{heading[:40]}'"
     known, remarks = np.flatnonzero(np.isfinite(stamps)), []
@@ -62,7 +65,7 @@ def check_timing(stamps: Array, heading: str, unit: str | None, wanted: float | 
         return LogTiming(remarks=(f"{column} never changes, so the time was not checked",))
 
     def row(step: int) -> int:
-        return int(known[0]) + (len(steps) - step if backwards else step + 1)
+        return first_row + int(known[0]) + (len(steps) - step if backwards else step + 1)
 
     if (jumps := np.flatnonzero(steps < 0)).size:
         remarks.append(

@@ -81,7 +81,9 @@ def read_for_training(
     Raises:
         UsageError: it cannot be read, or no recording fills the window that the user has given.
     """
-    options = replace(options, table=training.table, regression=training.regression)
+    options = replace(
+        options, table=training.table, regression=training.regression, are_roles_shown=True
+    )
     data = read_recordings(source, groups, options)
     axes = (training.design or {}).get("axes")
     lacks_headings = data.columns and not data.axes and not options.columns

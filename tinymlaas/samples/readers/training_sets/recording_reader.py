@@ -57,6 +57,7 @@ class ReadOptions:
         regression: The column with the values to predict.
         finds_takes: Whether logs are divided into takes.
         kept_columns: The inputs of a module that is trained again.
+        are_roles_shown: See `ColumnSelection`.
     """
 
     columns: tuple[str, ...] | None = None
@@ -69,6 +70,7 @@ class ReadOptions:
     regression: str | None = None
     finds_takes: bool = True
     kept_columns: tuple[str, ...] = ()
+    are_roles_shown: bool = False
 
     @property
     def truth_column(self) -> str | None:
@@ -208,6 +210,8 @@ class RecordingReader:
         self._notes += found.notes
         self.is_audio = found.is_sound
         self.columns = found.columns
+        if found.columns:
+            self._signal = replace(self._signal, are_roles_shown=options.are_roles_shown)
         self.group_column = found.group_column
         self.has_stated_groups |= found.has_subjects
 
