@@ -34,7 +34,7 @@ from tinymlaas import sandbox
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection
-from tinymlaas.contract.module.compiler import Compiled
+from tinymlaas.contract.module.compiler import ArenaTensor, Compiled
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite import tflm_host
@@ -113,16 +113,22 @@ class Check:
         outputs, arenas = zip(*self._module.run(reference.samples, shown), strict=True)
         try:
             self._verifier.verify_arenas(reference, self._view, list(filter(None, arenas)))
-            with mock.patch.object(LayerProbe, "_build_and_run", self._run_with_taps):
+            with mock.patch.object(LayerProbe, "_build", self._build_with_taps):
                 verify(reference, list(outputs))
         except Failure as error:
             return str(error)
         return ""
 
-    def _run_with_taps(self, _target: object, samples: Samples) -> tuple[Compiled, Samples]:
+    def _build_with_taps(self, _target: object) -> tuple[Compiled, Callable[..., object]]:
         if not self._module.compiled.taps:
             raise CannotProbe("the module keeps no tensors")
-        return self._module.compiled, [each for each, _ in self._module.run(samples, taps=True)]
+        return self._module.compiled, lambda tensors: partial(self._record, tensors)
+
+    def _record(self, tensors: Sequence[ArenaTensor], samples: Samples) -> Samples:
+        compiled = self._module.compiled
+        every = [*compiled.outputs, *(tap.tensor for tap in compiled.taps)]
+        places = [*map(every.index, tensors)]
+        return [[each[n] for n in places] for each, _ in self._module.run(samples, taps=True)]
 
 
 def measure(subject: Subject, faults: int, seed: int, folder: Path) -> Tally:

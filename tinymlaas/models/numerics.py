@@ -139,7 +139,7 @@ def _check_structure(reference: Sequence[Outputs], got: Sequence[Outputs], outpu
 
 
 def _max_difference(expected: Array, actual: Array) -> float:
-    if expected.size == 0:
+    if np.array_equal(expected, actual):
         return 0.0
     one, other = expected.astype(np.float64), actual.astype(np.float64)
     same = (one == other) | (np.isnan(one) & np.isnan(other))

@@ -113,6 +113,8 @@ def describe_coverage(coverage: Coverage) -> str:
     second = f"; {others[0]} is the second reference" if others else ""
     weakly = "weakly, " if coverage.weak else ""
     parts = [f"{weakly}on {coverage.inputs:,} inputs{own} against {first}{second}"]
+    if coverage.rms_error:
+        parts.append(f"an RMS error of {format_error(coverage.rms_error, None)}")
     if coverage.tensors:
         parts.append(f"also {coverage.tensors:,} of its inner tensors, in the same run")
     if coverage.layers_on_host:

@@ -333,6 +333,8 @@ def _describe_verification(report: CandidateReport) -> str:
     else:
         error = report_text.format_error(report.max_rel_error, None)
         match = f"{report.verdict}, within {error} of {reference}"
+        if coverage and coverage.rms_error:
+            match += f" (RMS {report_text.format_error(coverage.rms_error, None)})"
     level = f", {report.level}" if report.level else ""
     layers = "; its layers only on the host" if coverage and coverage.layers_on_host else ""
     if coverage and coverage.outputs_only:

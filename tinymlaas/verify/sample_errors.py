@@ -66,11 +66,26 @@ def max_differences(expected: Sequence[Array], actual: Sequence[Array]) -> Array
     """Return the largest difference of each sample and output; `WORST` for NaN against a number."""
     found = []
     for one, other in zip(map(_flatten_rows, expected), map(_flatten_rows, actual), strict=True):
-        same = (one == other) | (np.isnan(one) & np.isnan(other))
         with np.errstate(invalid="ignore"):
-            apart = np.nan_to_num(np.abs(one - other), nan=WORST, posinf=WORST)
-        found.append(np.where(same, 0.0, np.minimum(apart, WORST)).max(axis=1, initial=0.0))
+            apart = np.abs(one - other)
+        if np.isnan(apart).any():
+            apart[(one == other) | (np.isnan(one) & np.isnan(other))] = 0.0
+        found.append(np.fmin(apart.max(axis=1, initial=0.0), WORST))
     return np.stack(found, axis=1)
+
+
+def measure_rms_error(expected: Sequence[Array], actual: Sequence[Array], largest: float) -> float:
+    """Return the root-mean-square error of the worst output, as a share of its range.
+
+    Errors beyond the stated `largest` one belong to inconclusive inputs, and are left out.
+    """
+    worst = 0.0
+    for one, other in zip(map(_flatten_rows, expected), map(_flatten_rows, actual), strict=True):
+        with np.errstate(invalid="ignore"):
+            errors = np.abs(one - other) / value_range([one])
+        if (counted := errors[errors <= largest]).size:
+            worst = max(worst, float(np.sqrt(np.mean(counted**2))))
+    return worst
 
 
 def find_lost_numbers(expected: Sequence[Array], actual: Sequence[Array]) -> Array:

@@ -15,7 +15,8 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.module.golden_vectors import Vectors, split_samples
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.verify.reference.front_ends import to_network_inputs
-from tinymlaas.workers.build.layer_probe import CannotProbe, LayerProbe, Outputs, ProbeResult
+from tinymlaas.workers.build.layer_batches import ProbeResult, join_results, plan_batches
+from tinymlaas.workers.build.layer_probe import CannotProbe, LayerProbe, Outputs
 from tinymlaas.workers.build.layerwise_verification import LayerwiseResult, verify_each_layer
 from tinymlaas.workers.build.reference_outputs import Reference
 
@@ -32,17 +33,29 @@ class ConvertedProbe(LayerProbe):
         """Check that the converted model reproduces the module's `outputs`; compare its layers."""
         summary = self.job.task.summary
         samples = to_network_inputs(summary.front_end, split_samples(golden.inputs, golden.samples))
-        taps, ran = sandbox.call(
-            run_converted_layers, self.data, samples, step=WorkKind.REFERENCE, what="the reference"
-        )
         count = len(summary.outputs)
-        if not taps or [len(each) for each in ran] != [count + len(taps)] * len(samples):
-            raise CannotProbe(
-                "the converted model shows no layers: it has no intermediate tensors to compare"
+        results = []
+        done = 0
+        while done < len(samples):
+            taps, ran = sandbox.call(
+                run_converted_layers,
+                self.data,
+                samples[done:],
+                step=WorkKind.REFERENCE,
+                what="the reference",
             )
-        self._check_same_outputs([sample[:count] for sample in ran], outputs)
-        found = self.compare_stepwise(golden, outputs, taps, [sample[count:] for sample in ran])
-        return replace(found, on_host=True)
+            if not taps or {len(each) for each in ran} != {count + len(taps)}:
+                raise CannotProbe(
+                    "the converted model shows no layers: it has no intermediate tensors to compare"
+                )
+            batch = slice(done, done + len(ran))
+            self._check_same_outputs([sample[:count] for sample in ran], outputs[batch])
+            tensors = [sample[count:] for sample in ran]
+            results.append(
+                self.compare_stepwise(golden.select(batch), outputs[batch], taps, tensors)
+            )
+            done = batch.stop
+        return replace(join_results(results), on_host=True)
 
 
 def verify_via_tflite(
@@ -68,7 +81,10 @@ def verify_via_tflite(
 
 
 def run_converted_layers(data: bytes, samples: Outputs) -> tuple[list[Tap], Outputs]:
-    """Run an ONNX model as int8 TFLite; return its outputs and every requantised tensor."""
+    """Run an ONNX model as int8 TFLite; return its outputs and every requantised tensor.
+
+    Only the first batch of the `samples` is run.
+    """
     import onnx
 
     from tinymlaas.contract.models.model import ModelFormat
@@ -86,4 +102,5 @@ def run_converted_layers(data: bytes, samples: Outputs) -> tuple[list[Tap], Outp
             taps.append(Tap(layer=index, operator=node.op_type, tensor=kept))
     opened = convert_unchecked(model.SerializeToString(), ModelFormat.ONNX)
     interpreter = open_reference(opened, ModelFormat.TFLITE, DType.INT8)
-    return taps, [interpreter.run(sample) for sample in samples]
+    first = plan_batches(len(samples), [tap.tensor for tap in taps])[0]
+    return taps, [interpreter.run(sample) for sample in samples[first]]

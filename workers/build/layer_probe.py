@@ -6,8 +6,10 @@ runs where the module ran, if there is room for that and the simulation is short
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
+from itertools import chain
 from pathlib import Path
 
 from tinymlaas import sandbox
@@ -22,13 +24,12 @@ from tinymlaas.contract.errors import (
 )
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
-from tinymlaas.contract.module.compiler import Compiled, CompilerDescription, Tap
-from tinymlaas.contract.module.manifest import LayerNumerics, Layers
+from tinymlaas.contract.module.compiler import ArenaTensor, Compiled, CompilerDescription, Tap
 from tinymlaas.contract.module.variants import is_slow_to_simulate
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import compare
 from tinymlaas.models.onnx.quantised import has_quantised_activations
-from tinymlaas.module.golden_vectors import Vectors, split_samples
+from tinymlaas.module.golden_vectors import Vectors, split_samples, stack
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.toolchain.static_library import build_library
@@ -45,14 +46,21 @@ from tinymlaas.verify.reference.mixed_models import (
     choose_reference_type,
     is_mixed_tflite,
 )
-from tinymlaas.verify.reference.stepwise.comparison import StepwiseResult, compare_stepwise
+from tinymlaas.verify.reference.stepwise.comparison import compare_stepwise
 from tinymlaas.verify.run import run_module
+from tinymlaas.workers.build.layer_batches import (
+    ProbeResult,
+    group_tensors,
+    join_results,
+    plan_batches,
+)
 from tinymlaas.workers.compilers.interface import Compiler
 
 Outputs = Sequence[Sequence[Array]]
+Run = Callable[[Outputs], Outputs]
+"""Runs a module on a sequence of samples."""
 
 _CANNOT_RUN = (CannotLink, CannotSimulate, Rejection, ToolchainError)
-_MAX_RECORDED_BYTES = 128 << 20  # of all samples together
 
 
 class CannotProbe(Failure):
@@ -63,20 +71,6 @@ class CannotProbe(Failure):
 
 class OutputMismatch(CannotProbe):
     """A module and its layer-recording debug build give different outputs, so one is wrong."""
-
-
-@dataclass(frozen=True)
-class ProbeResult:
-    """The result of a layer-by-layer comparison: errors for each tensor, and their summary.
-
-    `stepwise` is set if the model was compared in stretches.
-    `on_host` says that the target had no room, or would have taken long.
-    """
-
-    rows: tuple[LayerNumerics, ...]
-    layers: Layers
-    stepwise: StepwiseResult | None = None
-    on_host: bool = False
 
 
 def can_probe(compiler: Compiler) -> bool:
@@ -141,6 +135,10 @@ class LayerProbe:
         task = self.job.task
         return list_exact_operators(self.compiler.describe(), task.format, task.kernels)
 
+    @property
+    def _is_stepped(self) -> bool:
+        return self.stepwise or needs_probe(self.job.task.summary)
+
     def compare_by_layer(self, golden: Vectors, outputs: Outputs) -> ProbeResult:
         """Compare a module with the reference layer by layer, on the `golden` inputs.
 
@@ -152,8 +150,8 @@ class LayerProbe:
             UnsupportedModel: the compiler or the reference cannot keep the tensors.
             Failure: a tool or simulator failed, or no machine has enough memory for the copies.
         """
-        task, samples = self.job.task, split_samples(golden.inputs, golden.samples)
-        stepped = self.stepwise or needs_probe(task.summary)
+        task = self.job.task
+        stepped = self._is_stepped
         if (stream := task.summary.stream) is not None:
             # Sliding layers keep only their newest results. Behind them, ONNX has no strict rule.
             onnx_shows = stream.window is None and is_mixed(task.summary)
@@ -162,10 +160,75 @@ class LayerProbe:
                     "the layers of a streaming module cannot be compared: compile without --stream "
                     "and --state"
                 )
-        compiled, ran, on_host = self._record_layers(samples, outputs, stepped=stepped)
-        count = len(compiled.outputs)
+        # Integers are the same on every core. So the host saves a second long simulation, if it
+        # gives the outputs that the module gave on its own core.
+        if stepped and is_slow_to_simulate(task) and not is_mixed(task.summary):
+            try:
+                return self._compare_build(golden, outputs, on_host=True)
+            except (OutputMismatch, *_CANNOT_RUN) as error:
+                if isinstance(error, MachineFault):
+                    raise
         try:
-            self._check_same_outputs([list(sample[:count]) for sample in ran], outputs)
+            return self._compare_build(golden, outputs, on_host=False)
+        except _CANNOT_RUN as error:
+            if not stepped or isinstance(error, MachineFault):
+                raise
+        return self._compare_build(golden, outputs, on_host=True)  # no room for the copies
+
+    def _compare_build(self, vectors: Vectors, outputs: Outputs, *, on_host: bool) -> ProbeResult:
+        """Build the layer-recording module, and compare its tensors in batches of inputs.
+
+        A reference cannot keep its state from batch to batch, so each starts from a reset. One more
+        run, which records no layers, then shows that this build follows the module to the end.
+        """
+        task = self.job.task
+        compiled, link = self._build(CapabilityClass(core=Core.HOST) if on_host else task.target)
+        recorded = (*compiled.outputs, *(tap.tensor for tap in compiled.taps))
+        runs = [*map(link, group_tensors(recorded))]
+        batches = plan_batches(vectors.samples, recorded)
+        samples = split_samples(vectors.inputs, vectors.samples)
+        restarts = task.summary.stateful and len(batches) > 1
+        if restarts:
+            self._check_second_build(link(compiled.outputs)(samples), outputs, on_host=on_host)
+        count = len(compiled.outputs)
+        results = []
+        for batch in batches:
+            parts = zip(*(run(samples[batch]) for run in runs), strict=True)
+            ran = [[*chain.from_iterable(each)] for each in parts]
+            ends: Outputs = [each[:count] for each in ran]
+            if not restarts:
+                self._check_second_build(ends, outputs[batch], on_host=on_host)
+                ends = outputs[batch]
+            tensors = [each[count:] for each in ran]
+            results.append(self._compare_batch(compiled, vectors.select(batch), ends, tensors))
+        found = replace(join_results(results), on_host=on_host)
+        if restarts and (stepwise := found.stepwise):
+            choices = zip(stepwise.loose, vectors.outputs, stack(outputs), strict=False)
+            expected = [theirs if loose else ours for loose, theirs, ours in choices]
+            found = replace(found, stepwise=replace(stepwise, outputs=expected))
+        return found
+
+    def _build(
+        self, target: CapabilityClass
+    ) -> tuple[Compiled, Callable[[tuple[ArenaTensor, ...]], Run]]:
+        """Compile the layer-recording module; return it, and what links it to show some tensors."""
+        task = self.job.task.model_copy(update={"tapped": True, "target": target})
+        output = self.compiler.compile(task, self.data)
+        if not output.compiled.taps:
+            raise CannotProbe(f"{self.job.compiler} keeps no tensor of the model unchanged")
+
+        def link(tensors: tuple[ArenaTensor, ...]) -> Run:
+            shown = output.compiled.model_copy(update={"outputs": tensors})
+            library = build_library(output.files, shown, task.name, target, cache=self.cache)
+            run = partial(run_module, library, task.name, target, shown, cache=self.cache)
+            return lambda samples: run(samples).outputs
+
+        return output.compiled, link
+
+    def _check_second_build(self, probe: Outputs, module: Outputs, *, on_host: bool) -> None:
+        task = self.job.task
+        try:
+            self._check_same_outputs(probe, module)
         except OutputMismatch:
             # Floats round differently on the host, and may in the older code that takes weights.
             updatable = task.options.get(WEIGHTS_BLOCK) == "on"
@@ -174,58 +237,18 @@ class LayerProbe:
             ):
                 raise CannotProbe("a second build does not give the module's outputs") from None
             raise
-        got = [sample[count:] for sample in ran]
-        if stepped:
-            found = self.compare_stepwise(golden, outputs, compiled.taps, got)
-            return replace(found, on_host=on_host)
-        samples = to_network_inputs(task.summary.front_end, samples)
-        whole_tensors, tensors = self._run_reference_layers(compiled, samples)
+
+    def _compare_batch(
+        self, compiled: Compiled, vectors: Vectors, outputs: Outputs, tensors: Outputs
+    ) -> ProbeResult:
+        if self._is_stepped:
+            return self.compare_stepwise(vectors, outputs, compiled.taps, tensors)
+        samples = split_samples(vectors.inputs, vectors.samples)
+        samples = to_network_inputs(self.job.task.summary.front_end, samples)
+        whole_tensors, count = self._run_reference_layers(compiled, samples)
         expected = [_to_recorded_layouts(compiled.taps, sample) for sample in whole_tensors]
-        rows = compare_layers(compiled.taps, expected, got, exact=self.exact)
-        return ProbeResult(tuple(rows), summarise(rows, tensors))
-
-    def _record_layers(
-        self, samples: Outputs, outputs: Outputs, *, stepped: bool
-    ) -> tuple[Compiled, Outputs, bool]:
-        """Return the result of `_build_and_run`, and whether it ran on the host.
-
-        Integers are the same on every core. So the host saves a second long simulation, if it
-        gives the `outputs` that the module gave on its own core.
-        """
-        task, host = self.job.task, CapabilityClass(core=Core.HOST)
-        if stepped and is_slow_to_simulate(task) and not is_mixed(task.summary):
-            try:
-                compiled, ran = self._build_and_run(host, samples)
-                self._check_same_outputs([each[: len(compiled.outputs)] for each in ran], outputs)
-            except (OutputMismatch, *_CANNOT_RUN) as error:
-                if isinstance(error, MachineFault):
-                    raise
-            else:
-                return compiled, ran, True
-        try:
-            return *self._build_and_run(task.target, samples), False
-        except _CANNOT_RUN as error:
-            if not stepped or isinstance(error, MachineFault):
-                raise
-        return *self._build_and_run(host, samples), True  # a small core has no room for the copies
-
-    def _build_and_run(self, target: CapabilityClass, samples: Outputs) -> tuple[Compiled, Outputs]:
-        """Build and run the layer-recording module; return it, and its outputs and tensors."""
-        task = self.job.task.model_copy(update={"tapped": True, "target": target})
-        output = self.compiler.compile(task, self.data)
-        compiled = output.compiled
-        if not compiled.taps:
-            raise CannotProbe(f"{self.job.compiler} keeps no tensor of the model unchanged")
-        kept = tuple(tap.tensor for tap in compiled.taps)
-        recorded_bytes = sum(each.spec.nbytes for each in kept) * len(samples)
-        if recorded_bytes > _MAX_RECORDED_BYTES and is_mixed(task.summary):
-            raise CannotProbe(
-                f"its tensors take more than {_MAX_RECORDED_BYTES >> 20} MiB to record"
-            )
-        whole = compiled.model_copy(update={"outputs": (*compiled.outputs, *kept)})
-        library = build_library(output.files, whole, task.name, target, cache=self.cache)
-        ran = run_module(library, task.name, target, whole, samples, cache=self.cache)
-        return compiled, ran.outputs
+        rows = compare_layers(compiled.taps, expected, tensors, exact=self.exact)
+        return ProbeResult(tuple(rows), summarise(rows, count))
 
     def compare_stepwise(
         self, vectors: Vectors, outputs: Outputs, taps: Sequence[Tap] = (), tensors: Outputs = ()

@@ -23,12 +23,12 @@ from tinymlaas.module.golden_vectors import Vectors, split_samples
 from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.workers.build.layer_batches import ProbeResult
 from tinymlaas.workers.build.layer_probe import (
     CannotProbe,
     LayerProbe,
     OutputMismatch,
     Outputs,
-    ProbeResult,
 )
 from tinymlaas.workers.build.reference_outputs import Reference
 

@@ -49,7 +49,13 @@ from tinymlaas.verify.reference.mixed_models import has_quantised_layers
 from tinymlaas.verify.reference.noisy_models import is_flat
 from tinymlaas.verify.reference.runners import FLOAT64, ModelFiles
 from tinymlaas.verify.reference.singularities import Singularity
-from tinymlaas.verify.sample_errors import Errors, max_differences, pick_nearer, sample_errors
+from tinymlaas.verify.sample_errors import (
+    Errors,
+    max_differences,
+    measure_rms_error,
+    pick_nearer,
+    sample_errors,
+)
 from tinymlaas.verify.tied_classes import accept_tied_classes
 from tinymlaas.workers.build.arena_comparison import ArenaView
 from tinymlaas.workers.build.converted_verification import ConvertedProbe, verify_via_tflite
@@ -186,7 +192,8 @@ class Verifier:
                 further = replace(further, by_float64=True)
                 name += f" and {FLOAT64}"
         by_outputs = is_mixed(self._summary) and (stepwise is None or layers is None)
-        found = {"export": export, "outputs_only": by_outputs}
+        rms_error = find_rms_error(reference, outputs, numerics)
+        found = {"export": export, "outputs_only": by_outputs, "rms_error": rms_error}
         coverage = self._build_coverage(whole, further.with_left_out(defined))
         coverage = coverage.model_copy(update=found)
         return Verdict(name + BY_OUTPUTS * by_outputs, numerics, golden, coverage, layers)
@@ -587,6 +594,13 @@ class Verifier:
             f"{error:.2g} of the range on {self.machine}{where}, allowed {allowed:.2g}",
             *filter(None, (*findings, reference.facts.remark)),
         )
+
+
+def find_rms_error(reference: Reference, outputs: Outputs, numerics: Numerics) -> float | None:
+    """Return the `Coverage.rms_error` of a module that has passed with these `numerics`."""
+    if numerics.max_rel_error <= FLOAT32_TOLERANCE:
+        return None
+    return measure_rms_error(reference.vectors.outputs, stack(outputs), numerics.max_rel_error)
 
 
 def promises_exactness(

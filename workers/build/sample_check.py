@@ -37,6 +37,7 @@ from tinymlaas.workers.build.arena_comparison import ArenaView
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.output_verification import (
     Verifier,
+    find_rms_error,
     is_its_own_reference,
     promises_exactness,
 )
@@ -142,6 +143,7 @@ def compare_on_samples(
         samples=reference.vectors.samples,
         inconclusive=found.inconclusive,
         numerics=found.numerics,
+        rms_error=find_rms_error(reference, ran.outputs, found.numerics),
         unvaried=flat_outputs(model.summary, [np.concatenate(pair) for pair in pairs], exact=exact),
         remarks=(*remarks, *filter(None, [reference.facts.remark, *found.remarks])),
         work=measure_sample_work(first.total if first else None, *timed, given=True),

@@ -33,6 +33,7 @@ class SampleCheck(Model):
     loss: Loss | None = omittable(None)
     work: SampleWork | None = omittable(None)
     won: tuple[int, ...] = omittable(())
+    rms_error: float | None = omittable(None)
 
 
 class UnseenClass(Model):
@@ -59,6 +60,8 @@ class Coverage(Model):
     were chosen. `unseen_classes` won for no input; each has its name, if there is one. If the model
     is a `detector`, which has one score, class 1 means that it fires.
     `outputs_only` says that the model has integer and float layers, and the module shows none.
+    `rms_error` is the root-mean-square error of the worst output, as a share of its range. It is
+    set if the module is only near its reference, for the worse of the inputs and the samples.
     """
 
     inputs: int
@@ -77,6 +80,7 @@ class Coverage(Model):
     unseen_classes: tuple[UnseenClass, ...] = omittable(())
     detector: bool = omittable(False)
     outputs_only: bool = omittable(False)
+    rms_error: float | None = omittable(None)
 
     def weighed(self) -> Coverage:
         """Return a copy in which `weak` says whether a wrong module could have passed."""
@@ -88,6 +92,7 @@ class Coverage(Model):
         both = {
             "samples": check.samples,
             "inconclusive": self.inconclusive + check.inconclusive,
+            "rms_error": max(self.rms_error or 0.0, check.rms_error or 0.0) or None,
             "unvaried": tuple(unvaried),
             "unseen_classes": tuple(c for c in self.unseen_classes if c.number not in check.won),
             "remarks": tuple(dict.fromkeys((*self.remarks, *check.remarks))),
