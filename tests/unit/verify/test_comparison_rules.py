@@ -8,7 +8,12 @@ import pytest
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.numerics import WORST, compare, is_discrete, tolerances
 from tinymlaas.models.tolerance import widen_tolerances
-from tinymlaas.verify.sample_errors import max_differences, pick_nearer, sample_errors
+from tinymlaas.verify.sample_errors import (
+    max_differences,
+    measure_rms_error,
+    pick_nearer,
+    sample_errors,
+)
 from tinymlaas.verify.tied_classes import accept_tied_classes
 
 NAN, INF = np.nan, np.inf
@@ -126,3 +131,14 @@ def test_outputs_that_are_not_a_label_and_its_scores_have_no_ties(first: np.ndar
     expected = first, np.float32([[[0.5, 0.5]]])
     actual = first + 1, np.float32([[[0.4, 0.6]]])
     assert not accept_tied_classes(expected, actual)[0].any()
+
+
+def test_rms_error_is_a_share_of_the_range_without_inconclusive_values():
+    expected = np.float32([[0, 10, 5], [5, 5, 5]])
+    got = expected + np.float32([[2, 0, 0], [0, 9, np.nan]])
+    assert measure_rms_error([expected], [got], largest=0.2) == pytest.approx(0.1)
+
+
+def test_float64_never_replaces_a_number_by_nan():
+    nan = [np.float32([[np.nan]])]
+    assert pick_nearer([np.float32([[1]])], nan, nan)[0].item() == 1

@@ -6,6 +6,7 @@ Modules are compiled from a twin of the model, which has the fault or rounds oth
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -29,6 +30,7 @@ from tinymlaas.storage import keys
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.replay.archive_run import replay_golden, verify_golden
 from tinymlaas.verify.run import RunResult
+from tinymlaas.workers.build import layer_batches
 from tinymlaas.workers.build.reference_outputs import make_reference
 from tinymlaas.workers.build.stream_inspection import add_stream_summary
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
@@ -147,6 +149,22 @@ def test_fault_of_less_than_one_step_is_caught(make, stream, taps, fault, tmp_pa
         assert reason.count("is off by 1 step") == 1
     else:
         assert "MUL" in reason.upper()
+
+
+@pytest.mark.parametrize(
+    ("make", "stream", "limit"),
+    [
+        (mixed_onnx, None, 2000),
+        (mixed_tflite, STATE, 9000),
+        pytest.param(mixed_tflite, None, 200, marks=slow),
+    ],
+    ids=["batches", "batches with state", "one input in parts"],
+)
+def test_layers_that_outgrow_one_run_are_judged_alike(make, stream, limit, tmp_path, monkeypatch):
+    monkeypatch.setattr(layer_batches, "_MAX_BATCH_BYTES", limit)
+    make = partial(make, state=stream is STATE)
+    assert not find_fault(make(ties=True), make(LAST_PLACE, ties=True), tmp_path, stream)
+    assert "is off by 1 step" in find_fault(make(), make(bias=64), tmp_path, stream)
 
 
 @slow
