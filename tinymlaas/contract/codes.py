@@ -72,6 +72,11 @@ class Code(Enum):
         "int8 weights can change the answers, and without samples the loss is not known: give a "
         "recording or other samples as --calibration, which may also lower it"
     )
+    INT8_WEIGHTS_HARM = (
+        "int8 weights harm this model: on generated inputs its answers move by about {share:.0%} "
+        "of their standard deviation; give typical samples as --calibration, or leave out "
+        "--int8-weights"
+    )
     CALIBRATION_WOULD_HELP = (
         "int8 weights would have about {share:.0%} less error if they were fitted to samples: "
         "--data only tests, so give others as --calibration"

@@ -1,13 +1,17 @@
-"""Fits the int8 weights of a float model to samples.
+"""Fits the int8 weights of a float model to its inputs, with or without samples.
 
 A row of weights has one scale, so the small weights of a loud input get few steps, and that input
 multiplies their errors. The layer therefore multiplies each input by a factor, and its weights are
 divided by that factor before they are rounded. With enough samples, they are also rounded so that
 the errors of correlated inputs cancel.
 
-A layer gets factors if they take a fifth off its error. Its errors are made to cancel if it has at
-most 1,000 inputs and twice as many samples. The weights on the state within an LSTM or GRU operator
-are not fitted.
+Without samples, a layer gets factors if they halve its error on the inputs that `input_units`
+infers. Samples change the factors if that takes a fifth off their error, and hardly harms the
+inferred inputs: the samples may have been taken at rest. The errors are made to cancel if a layer
+has at most 1,000 inputs and twice as many samples. The weights on the state within an LSTM or GRU
+operator are not fitted.
+
+A large offset in a model's input multiplies the errors too. The bias takes that constant back.
 """
 
 from __future__ import annotations
@@ -26,6 +30,7 @@ from tinymlaas.graph.convert import convert_unchecked
 from tinymlaas.graph.loops import unroll_loops
 from tinymlaas.graph.while_loops import whiles_to_loops
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.input_layers import InputLayer, list_input_layers
 from tinymlaas.models.int8_weights import (
     PEAK_STEPS,
     change_matrices,
@@ -36,6 +41,12 @@ from tinymlaas.models.int8_weights import (
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.tflite.model import read_tflite
 from tinymlaas.quantise.error_feedback import error_feedback_factors, round_by_columns
+from tinymlaas.quantise.input_units import (
+    MIN_FACTOR,
+    infer_deviations,
+    infer_offsets,
+    measure_columns,
+)
 
 Samples = Sequence[Sequence[Array]]
 
@@ -43,35 +54,70 @@ _MAX_VECTORS = 2000  # that are kept of a layer's inputs, unless there are more 
 _MAX_VALUES = 1 << 21
 _MAX_ERROR_RATIO = 0.8  # a smaller gain is not worth four bytes and a product for each input
 _MIN_INFLUENCE = 1 / 4  # of the mean: an input that the samples leave quiet keeps usable weights
-_MIN_FACTOR = 2.0**-40
+_MAX_INFERRED_ERROR_RATIO = 0.5
+_MAX_HARM_RATIO = 1.1
+_MAX_LEVEL = 600  # deviations from zero; 16-bit inputs then err as much as 8-bit weights
+_TRUSTS = (1.0, 0.5, 0.25, 0.0)  # in the samples, as an exponent
+_MIN_VARIATION = 0.1  # of the samples' power; with less they show little but an offset
 _MIN_VECTORS_PER_INPUT = 2  # fewer do not show how the inputs are correlated
 _DAMPING = 0.1  # of the inputs' mean power, for directions that the samples lack
 
 
 @dataclass
 class FittedWeights:
-    """What samples have shown about `count` of a model's matrices.
+    """How to round a model's matrices, of which `count` were fitted to samples.
 
     Attributes:
         factors: The factors for a matrix's inputs, by its `name_factors`.
+        offsets: The means of those inputs, if the bias cancels them.
         rounded: Rounded rows, by their bytes after the division by any factors. A file may store
             one matrix in several tensors, such as an LSTM's gates.
     """
 
     count: int = 0
     factors: dict[str, Array] = field(default_factory=dict)
+    offsets: dict[str, Array] = field(default_factory=dict)
     rounded: dict[bytes, Array] = field(default_factory=dict)
 
-    def add(self, rows: Array, vectors: Array) -> None:
-        """Fit the weights `rows` to their input `vectors`, in each way that helps."""
+    def add(self, rows: Array, vectors: Array, layer: InputLayer | None = None) -> None:
+        """Fit the weights `rows` to their input `vectors`, if any, in each way that helps.
+
+        `layer` is given if they read an input of the model.
+        """
+        name = name_factors(rows)
         x = vectors[np.isfinite(vectors).all(axis=1)].astype(np.float64)
-        if (factors := _fit_factors(rows, x)) is not None:
-            self.factors[name_factors(rows)] = factors
-            rows = rows / factors
-            x *= factors
-        if (rounded := _round_with_feedback(rows, x)) is not None:
-            self.rounded.update(zip((row.tobytes() for row in rows), rounded, strict=True))
-        self.count += factors is not None or rounded is not None
+        offsets = infer_offsets(layer, x.mean(axis=0) if len(x) else None) if layer else None
+        deviations = infer_deviations(rows)
+        inferred = _infer_factors(rows, deviations)
+        is_loud = False
+        if offsets is not None:
+            self.offsets[name] = offsets.likeliest
+            x -= offsets.likeliest
+            # An input far from zero would leave the others few of their 16 bits.
+            levels = np.abs(offsets.likeliest) / np.where(deviations > 0, deviations, np.inf)
+            damping = np.sqrt(levels / _MAX_LEVEL).clip(1).astype(np.float32)
+            inferred = inferred / damping
+            is_loud = bool(damping.max() > 1)
+        factors = inferred
+        rounded = None
+        if _vary_enough(x * measure_columns(rows)):
+            factors = inferred if is_loud else _fit_factors(rows, x, inferred, deviations)
+            rounded = _round_with_feedback(rows / factors, x * factors)
+        if (factors != 1).any():
+            self.factors[name] = factors
+        if rounded is not None:
+            self.rounded.update(
+                zip((row.tobytes() for row in rows / factors), rounded, strict=True)
+            )
+        self.count += factors is not inferred or rounded is not None or bool(offsets and len(x))
+
+    def correct_bias(self, layer: InputLayer) -> Array | None:
+        """Return what rounding takes from a layer's results at its inputs' offsets, if any."""
+        if (name := name_factors(layer.rows)) not in self.offsets:
+            return None
+        factors = self.factors.get(name, np.float32(1))
+        rounded = self.round(layer.rows / factors).astype(np.float64) * factors
+        return np.asarray((layer.rows - rounded) @ self.offsets[name])
 
     def round(self, rows: Array) -> Array:
         """Round a matrix as it was fitted, and otherwise as `round_rows` does."""
@@ -84,27 +130,53 @@ def fit_weights(
 ) -> FittedWeights:
     """Fit a model's weights. Its variables are reset for each sample, unless it `keeps_state`."""
     matrices, inputs = _record_inputs(data, format, samples, keeps_state)
-    if matrices.keys() - inputs.keys():  # no runtime shows the tensors within a loop
+    if samples and matrices.keys() - inputs.keys():  # no runtime shows the tensors within a loop
         with suppress(Rejection, LookupError):  # not every operator can be written again
             flat = _unroll_to_tflite(data, format)
             inputs = _record_inputs(flat, ModelFormat.TFLITE, samples, keeps_state)[1] | inputs
     fitted = FittedWeights()
+    first = {name_factors(layer.rows): layer for layer in list_input_layers(data, format)}
     for name, rows in matrices.items():
-        if name in inputs:
-            fitted.add(rows, inputs[name])
+        fitted.add(rows, inputs.get(name, rows[:0]), first.get(name))
     return fitted
 
 
-def _fit_factors(rows: Array, x: Array) -> Array | None:
-    peaks = np.abs(rows).max(axis=0)
-    influence = peaks * np.linalg.norm(x, axis=0)
-    if not influence.any():
-        return None
-    # An input and its largest weight each become the square root of their product.
-    factors: Array = peaks / np.sqrt(influence.clip(_MIN_INFLUENCE * influence.mean()))
-    factors = (factors / factors.max()).clip(_MIN_FACTOR).astype(np.float32)
-    error = _measure_error(rows / factors, x * factors)
-    return factors if error < _MAX_ERROR_RATIO * _measure_error(rows, x) else None
+def _vary_enough(x: Array) -> bool:
+    return len(x) > 1 and bool(x.var(axis=0).mean() > _MIN_VARIATION * np.mean(x**2))
+
+
+def _infer_factors(rows: Array, deviations: Array) -> Array:
+    """Return the factors that the weights alone call for, which may be ones."""
+    sizes = measure_columns(rows)
+    ones = np.ones_like(sizes)
+    limit = _MAX_INFERRED_ERROR_RATIO * _expect_error(rows, ones, deviations)
+    return sizes if _expect_error(rows, sizes, deviations) < limit else ones
+
+
+def _fit_factors(rows: Array, x: Array, inferred: Array, deviations: Array) -> Array:
+    """Return the best factors for the samples `x`; the `inferred` ones if others gain little."""
+    sizes = measure_columns(rows)
+    influence = sizes * np.linalg.norm(x, axis=0)
+    influence = influence.clip(_MIN_INFLUENCE * influence.mean())
+    max_harm = _MAX_HARM_RATIO * _expect_error(rows, inferred, deviations)
+    best = inferred
+    least_error = _MAX_ERROR_RATIO * _measure_error(rows / inferred, x * inferred)
+    for trust in _TRUSTS:
+        # With full trust, an input and its weights each become the square root of their product.
+        factors = sizes / influence ** (trust / 2)
+        factors = (factors / factors.max()).clip(MIN_FACTOR).astype(np.float32)
+        if _expect_error(rows, factors, deviations) > max_harm:
+            continue
+        if (error := _measure_error(rows / factors, x * factors)) < least_error:
+            best = factors
+            least_error = error
+    return best
+
+
+def _expect_error(rows: Array, factors: Array, deviations: Array) -> float:
+    """Return the error that rounding with `factors` has on independent inputs."""
+    exact, scales = divide_by_scales(rows / factors)
+    return float(np.linalg.norm((np.rint(exact) - exact) * scales * factors * deviations))
 
 
 def _round_with_feedback(rows: Array, x: Array) -> Array | None:
@@ -141,7 +213,7 @@ def _record_inputs(
 
     probe = change_matrices(data, format, lambda rows: rows, factors=add_ones) or data
     products = [each for each in _list_products(probe, format) if each[1] in matrices]
-    if not products:
+    if not products or not samples:
         return matrices, {}
     runtime = open_reference(probe, format, keep=[(index, 0) for index, _, _ in products])
     random = np.random.default_rng(0)

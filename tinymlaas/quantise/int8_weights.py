@@ -11,6 +11,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import INT8_WEIGHTS_MARK
+from tinymlaas.models.input_layers import shift_biases
 from tinymlaas.models.int8_weights import (
     MIN_INPUTS,
     MIN_WEIGHTS,
@@ -66,8 +67,8 @@ def round_weights(
     They are still stored as floats. The result warns if less than half of the weights were rounded.
     `boundary` supplies the metadata that a TFLite file would otherwise lose.
 
-    Layers get factors for their inputs where the `samples` show a gain. All layers of an
-    `updatable` module get them, as ones if need be, since later weights may need them.
+    Layers get factors for their inputs where the weights or the `samples` show a gain. All layers
+    of an `updatable` module get them, as ones if need be, since later weights may need them.
     For `input_factors`, see `QuantiseTask`.
 
     Raises:
@@ -81,8 +82,8 @@ def round_weights(
     fitted = FittedWeights()
     if input_factors:
         data = move_weights_right(data, format)
-    if input_factors and samples:
         fitted = fit_weights(data, format, samples, keeps_state=boundary.has_variables)
+        data = shift_biases(data, format, fitted.correct_bias)
 
     def find_factors(rows: Array) -> Array | None:
         ones = np.ones(rows.shape[1], np.float32) if input_factors and updatable else None

@@ -27,6 +27,7 @@ from tinymlaas.system import guardian
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.model_inspection import TENSORFLOW_MODULES
 from tinymlaas.workers.build.quantised_model import WHO
+from tinymlaas.workers.build.rounding_estimate import warn_of_rounding_loss
 from tinymlaas.workers.build.task_keys import make_result_key
 
 
@@ -53,7 +54,8 @@ def round_without_samples(model: bytes, name: str, task: QuantiseTask) -> Quanti
         updatable=task.updatable,
     )
     reference = open_reference(rounded.model, rounded.summary.format).name
-    warnings = (*notes, *boundary.notes, *rounded.warnings, Code.LOSS_NOT_MEASURED())
+    harm = warn_of_rounding_loss(static, rounded)
+    warnings = (*notes, *boundary.notes, *rounded.warnings, *harm, Code.LOSS_NOT_MEASURED())
     report = QuantisationReport(
         source=source,
         activations=task.activations,

@@ -87,7 +87,7 @@ def draw_spectra(count: int, *shape: int) -> np.ndarray:
 
 
 @pytest.mark.parametrize("kind", LAYERS)
-def test_samples_cut_the_error_of_a_layer_on_a_spectrum(kind, tmp_path):
+def test_factors_cut_the_error_of_a_layer_on_a_spectrum(kind, tmp_path):
     found = inspect(model := LAYERS[kind](), "model")
     calibration, test = (
         [[x] for x in draw_spectra(n, *found.summary.inputs[0].shape)] for n in (100, 30)
@@ -99,7 +99,9 @@ def test_samples_cut_the_error_of_a_layer_on_a_spectrum(kind, tmp_path):
 
     round_with = partial(round_weights, *read_float_model(model, "model", {}))
     fitted = round_with(calibration)
-    assert measure_error(round_with().open_runtime()) > 0.2
+    if "left" not in kind:  # which stays float without factors
+        assert measure_error(round_with(input_factors=False).open_runtime()) > 0.2
+    assert measure_error(round_with().open_runtime()) < 0.015
     assert measure_error(fitted.open_runtime()) < 0.015
     assert measure_error(Module(fitted.model, tmp_path)) < 0.015
     assert count_weight_bytes(fitted.model) < 0.4 * count_weight_bytes(model)
@@ -132,7 +134,8 @@ def test_inputs_that_are_silent_in_the_samples_keep_their_weights():
 
 
 def test_test_data_does_not_shape_the_model_but_shows_that_calibration_would_help(tmp_path):
-    model, samples = LAYERS["dense"](), encode_npz(draw_spectra(100, 48))
+    model = LAYERS["dense"]()
+    samples = encode_npz(EVEN.reshape(-1, 4)[:200].astype("f4") @ draw_spectra(4, 48))
     request = partial(Request, model, "model", samples, "x", int8_weights=True, input_factors=True)
     judged = quantise(request(calibration_is_test_data=True), tmp_path)
     assert judged.model == round_weights(*read_float_model(model, "model", {})).model

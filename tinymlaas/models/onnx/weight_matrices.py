@@ -44,8 +44,8 @@ def change_onnx_matrices(
     added: dict[str, Array] = {}
     names: dict[tuple[int, int, bool], str] = {}  # the steps of an unrolled loop share weights
     scaled: dict[str, tuple[str, Array]] = {}
-    for node, position, weights in list(_find_weights(model.graph, {}, model.opset_import)):
-        axis = _find_input_axis(node, weights.shape)
+    for node, position, weights in list(find_weights(model.graph, {}, model.opset_import)):
+        axis = find_input_axis(node, weights.shape)
         if axis is None or not weights.size:
             continue
         moved = np.moveaxis(weights, axis, -1)
@@ -100,7 +100,7 @@ def _multiply_inputs(
         graph.node.insert(index, product)
 
 
-def _find_weights(
+def find_weights(
     graph: Any, outer: Mapping[str, Array], opsets: Any
 ) -> Iterator[tuple[Node, int, Array]]:
     """Yield (node, index among its inputs, array) for all constant weights, also within loops.
@@ -114,7 +114,7 @@ def _find_weights(
     for node in graph.node:
         bodies = [each.g for each in node.attribute if each.HasField("g")]
         for body in bodies:
-            yield from _find_weights(body, _constants_in_body(node, body, constants), opsets)
+            yield from find_weights(body, _constants_in_body(node, body, constants), opsets)
         if bodies or node.op_type in NOT_FOLDED:
             continue
         if all(name in constants for name in node.input if name):
@@ -142,7 +142,7 @@ def _constants_in_body(node: Node, body: Any, outer: Mapping[str, Array]) -> dic
     return constants
 
 
-def _find_input_axis(node: Node, shape: tuple[int, ...]) -> int | None:
+def find_input_axis(node: Node, shape: tuple[int, ...]) -> int | None:
     """Return the axis of its weights that a layer sums over; None if they are not a matrix."""
     given = attributes(node)
     if node.op_type == "Conv":

@@ -40,7 +40,7 @@ def change_tflite_matrices(
     tree = unpack(data)
     first_new_buffer = len(tree.buffers)
     for graph, edited in zip(read_tflite(data).graphs, tree.subgraphs, strict=True):
-        found = list(_find_weights(graph, tree))
+        found = list(find_weights(graph, tree))
         of_inputs = (each for each in found if each[1] < _FIRST_RECURRENT_POSITION)
         scaled = {
             index: find_factors(*(weights for _, _, weights in matrices))
@@ -89,23 +89,32 @@ def _multiply_input(new: Appender, layer: Any, name: str, factors: Array) -> int
     return new.add_operator("MUL", source, constant, result=result, table="MulOptions")
 
 
-def _find_weights(graph: TfliteGraph, tree: Any) -> Iterator[tuple[int, int, Array]]:
+def find_weights(graph: TfliteGraph, tree: Any) -> Iterator[tuple[int, int, Array]]:
     """Yield (operator's index, index among its inputs, matrix) for each float weight matrix."""
-    widened = {x.outputs[0]: x.inputs[0] for x in graph.operators if x.name == "DEQUANTIZE"}
     for index, operator in enumerate(graph.operators):
         for position, number in enumerate(operator.inputs):
             if number < 0 or position not in _WEIGHT_POSITIONS.get(operator.name, ()):
                 continue
-            tensor = graph.tensors[widened.get(number, number)]
-            content = tree.buffers[tensor.buffer].data
-            if content is None or not len(content) or tensor.sparse or tensor.type not in _FLOATS:
-                continue
+            shape = graph.tensors[number].shape
             depth = graph.tensors[operator.inputs[0]].shape[-1:]
-            has_groups = operator.name == "CONV_2D" and depth != tensor.shape[-1:]
-            is_float32 = graph.tensors[number].type == "FLOAT32"
-            if is_float32 and prod(tensor.shape[1:-1]) == 1 and not has_groups:
-                values = np.frombuffer(content, _FLOATS[tensor.type], tensor.size)
-                yield index, position, values.reshape(tensor.shape[0], -1).astype(np.float32)
+            has_groups = operator.name == "CONV_2D" and depth != shape[-1:]
+            is_matrix = prod(shape[1:-1]) == 1 and not has_groups
+            if is_matrix and (values := read_floats(graph, tree, number)) is not None:
+                yield index, position, values.reshape(shape[0], -1)
+
+
+def read_floats(graph: TfliteGraph, tree: Any, number: int) -> Array | None:
+    """Return the elements of a float32 constant, which may be stored as float16; else None."""
+    tensor = graph.tensors[number]
+    if tensor.type != "FLOAT32":
+        return None
+    if not tensor.data_bytes:
+        widening = (x for x in graph.operators if x.name == "DEQUANTIZE" and number in x.outputs)
+        tensor = graph.tensors[next((x.inputs[0] for x in widening), number)]
+    content = tree.buffers[tensor.buffer].data
+    if content is None or not len(content) or tensor.sparse or tensor.type not in _FLOATS:
+        return None
+    return np.frombuffer(content, _FLOATS[tensor.type], tensor.size).astype(np.float32)
 
 
 def _empty_unused_buffers(tree: Any) -> None:

@@ -106,7 +106,7 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
     if not summary.inputs or not budget.extra_count(summary):
         samples = golden_inputs(summary, budget.GOLDEN_SAMPLES)
         return _ReferenceRunner(files, None, samples[0], effort, sequence=True).run_checked(samples)
-    hints = _find_input_hints(files)
+    hints = find_input_hints(files)
     drawing = InputGenerator(summary, hints)
     usual, _ = drawing.generate_golden_inputs(budget.GOLDEN_SAMPLES)
     examiner = _ReferenceRunner(files, drawing, usual[0], effort, sequence=True)
@@ -132,7 +132,7 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
 
 def _signal_test_vectors(files: ModelFiles, front_end: FrontEnd, effort: Effort) -> GoldenVectors:
     """Generate one continuous test signal for a streaming front end, with expected outputs."""
-    drawing = InputGenerator(files.summary, _find_input_hints(files))
+    drawing = InputGenerator(files.summary, find_input_hints(files))
     signal = make_signals(
         front_end, drawing.random, budget.GOLDEN_SAMPLES + budget.extra_count(files.summary)
     )
@@ -146,7 +146,7 @@ def _signal_test_vectors(files: ModelFiles, front_end: FrontEnd, effort: Effort)
 def _stream_test_vectors(files: ModelFiles, stream: Stream, effort: Effort) -> GoldenVectors:
     """Join informative test windows into a recording for a stream, with expected outputs."""
     whole = replace(files, summary=files.summary.unstreamed())
-    drawing = InputGenerator(whole.summary, _find_input_hints(whole))
+    drawing = InputGenerator(whole.summary, find_input_hints(whole))
     windows, _ = drawing.generate_golden_inputs(1)
     if effort is not Effort.PLAIN and not stream.state:  # extremes would stay in a state
         examiner = _ReferenceRunner(whole, drawing, windows[0], effort, sequence=True)
@@ -156,7 +156,7 @@ def _stream_test_vectors(files: ModelFiles, stream: Stream, effort: Effort) -> G
     more = (drawing.to_sample(drawing.generate_typical_input()) for _ in count())
     hops = split_into_hops(chain(windows, more), stream)
     samples = list(islice(hops, budget.GOLDEN_SAMPLES + budget.extra_count(files.summary)))
-    own = InputGenerator(files.summary, _find_input_hints(files))
+    own = InputGenerator(files.summary, find_input_hints(files))
     examiner = _ReferenceRunner(files, own, samples[0], effort, sequence=True)
     watch = examiner.choose_watch(samples[0]).only_logits() if stream.state else Watch()
     if watch.logits is not None:  # a detector's state averages independent inputs away
@@ -175,7 +175,7 @@ def vectors_for_samples(files: ModelFiles, samples: list[Sample], effort: Effort
     Raises:
         UnsupportedModel: no reference can run the model, or any of the samples.
     """
-    drawing = InputGenerator(files.summary, _find_input_hints(files))
+    drawing = InputGenerator(files.summary, find_input_hints(files))
     examiner = _ReferenceRunner(files, drawing, samples[0], effort, sequence=True)
     valid = InputSearch(files.summary, drawing, examiner.open_fastest().run).keep_finite(samples)
     if not valid:
@@ -203,7 +203,7 @@ def rank_samples(files: ModelFiles, samples: list[Sample], count: int) -> list[i
     Raises:
         UnsupportedModel: the reference cannot run the model.
     """
-    drawing = InputGenerator(files.summary, _find_input_hints(files))
+    drawing = InputGenerator(files.summary, find_input_hints(files))
     examiner = _ReferenceRunner(files, drawing, samples[0], Effort.BOTH, sequence=True)
     watch = examiner.choose_watch(samples[0])
     search = InputSearch(files.summary, drawing, examiner.open_fastest(watch.places).run, watch)
@@ -226,7 +226,7 @@ def run_samples(
 
 def measure_tolerance(files: ModelFiles, samples: list[Sample], name: str, sequence: bool) -> Array:
     """Return the extra tolerance that rounding justifies, measured with the reference `name`."""
-    drawing = InputGenerator(files.summary, _find_input_hints(files))
+    drawing = InputGenerator(files.summary, find_input_hints(files))
     examiner = _ReferenceRunner(files, drawing, samples[0], Effort.BOTH, sequence=sequence)
     return examiner.rounding_margin(
         next(each for each in examiner.openers if each().name == name), samples
@@ -243,7 +243,8 @@ def run_in_float64(files: ModelFiles, samples: list[Sample], sequence: bool) -> 
     )
 
 
-def _find_input_hints(files: ModelFiles) -> Hints:
+def find_input_hints(files: ModelFiles) -> Hints:
+    """Return what a model's first operators tell about the range of its inputs."""
     summary = files.summary
     if summary.stream or summary.front_end:  # the model's hints are about its own inputs
         return Tracer(summary.inputs, range(len(summary.inputs))).hints

@@ -1,0 +1,165 @@
+"""Reads and changes the biases of the float layers that take a model's input as it is."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.tflite import weight_matrices as tflite_matrices
+from tinymlaas.models.tflite.appending import Appender
+from tinymlaas.models.tflite.editing import pack, unpack
+from tinymlaas.models.tflite.model import read_tflite
+
+_MOVES = {
+    *("EXPAND_DIMS", "RESHAPE", "SQUEEZE", "TRANSPOSE"),
+    *("Cast", "Dropout", "Flatten", "Identity", "Reshape", "Squeeze", "Transpose", "Unsqueeze"),
+}
+_RECURRENT = ("GRU", "LSTM", "RNN", "UNIDIRECTIONAL_SEQUENCE_LSTM")
+_ACTIVATIONS = ("elu", "erf", "logistic", "sigmoid", "softmax", "swish", "tanh")  # also ReLU, GELU
+_LSTM_GATES = 4
+_LSTM_BIAS_DISTANCE = 11  # from the position of a gate's weights
+
+
+@dataclass(frozen=True)
+class InputLayer:
+    """A layer that computes ``rows @ x + bias`` from the model's input number `source`.
+
+    If it `is_activated`, a large bias makes sense only as the counterpart of an offset in x.
+    """
+
+    source: int
+    rows: Array
+    bias: Array
+    is_activated: bool
+
+
+Shift = Callable[[InputLayer], Array | None]
+
+
+def list_input_layers(data: bytes, format: ModelFormat) -> list[InputLayer]:
+    """Return the dense, recurrent and pointwise layers that read an input of a static model."""
+    layers: list[InputLayer] = []
+    shift_biases(data, format, layers.append)
+    return layers
+
+
+def shift_biases(data: bytes, format: ModelFormat, shift: Shift) -> bytes:
+    """Return the model with the result of `shift` added to each input layer's bias.
+
+    A layer without a bias is shown with zeros, and gets none: the operators stay the same.
+    """
+    return _shift_onnx(data, shift) if format is ModelFormat.ONNX else _shift_tflite(data, shift)
+
+
+class _Wiring:
+    """Says which operators of a graph in either format read an input, and what follows them."""
+
+    def __init__(self, inputs: Sequence[Any], operators: list[tuple[str, Any, Any]]) -> None:
+        """Take each operator as its type, its inputs and its outputs."""
+        self._operators = operators
+        self._readers = defaultdict(list)
+        self.sources = {name: number for number, name in enumerate(inputs)}
+        for index, (kind, reads, writes) in enumerate(operators):
+            for name in reads:
+                self._readers[name].append(index)
+            if kind in _MOVES and reads[0] in self.sources:
+                self.sources[writes[0]] = self.sources[reads[0]]
+
+    def list_added_operands(self, index: int) -> Iterator[tuple[int, int]]:
+        """Yield the operator and position of what is added to operator `index`'s result, if any."""
+        result = self._operators[index][2][0]
+        if len(readers := self._readers[result]) == 1:
+            kind, reads, _ = self._operators[readers[0]]
+            if kind.lower() == "add":
+                yield readers[0], int(reads[0] == result)
+
+    def is_activated(self, index: int) -> bool:
+        """Return whether operator `index` is recurrent, or an activation reads its result."""
+        kind, _, writes = self._operators[index]
+        later = " ".join(self._operators[n][0].lower() for n in self._readers[writes[0]])
+        return kind in _RECURRENT or any(each in later for each in _ACTIVATIONS)
+
+
+def _shift_onnx(data: bytes, shift: Shift) -> bytes:
+    from onnx import numpy_helper
+
+    from tinymlaas.models.onnx.graph import parse_onnx, runtime_inputs
+    from tinymlaas.models.onnx.node_fields import attributes, input_at
+    from tinymlaas.models.onnx.weight_matrices import find_input_axis, find_weights
+
+    model = parse_onnx(data)
+    nodes = model.graph.node
+    inputs = [each.name for each in runtime_inputs(model.graph)]
+    wiring = _Wiring(inputs, [(each.op_type, each.input, each.output) for each in nodes])
+    indices = {tuple(node.output): index for index, node in enumerate(nodes)}
+    stored = {each.name: each for each in model.graph.initializer}
+    is_changed = False
+    for node, position, weights in list(find_weights(model.graph, {}, model.opset_import)):
+        axis = find_input_axis(node, weights.shape)
+        index = indices.get(tuple(node.output))
+        source = wiring.sources.get(node.input[0])
+        if position != 1 or axis is None or index is None or source is None or not weights.size:
+            continue
+        rows = np.moveaxis(weights, axis, -1).reshape(-1, weights.shape[axis])
+        is_recurrent = node.op_type in _RECURRENT
+        owner, place = index, 3 if is_recurrent else 2
+        if not input_at(node, place) and not is_recurrent:
+            owner, place = next(wiring.list_added_operands(index), (owner, place))
+        tensor = stored.get(input_at(nodes[owner], place))
+        whole = numpy_helper.to_array(tensor).copy() if tensor else np.zeros((0, 0))
+        bias = whole[:, : whole.shape[1] // 2] if is_recurrent else whole  # the rest is the state's
+        is_plain = all(attributes(node).get(name, 1) == 1 for name in ("alpha", "beta"))
+        if bias.size != len(rows) or not is_plain:
+            shift(InputLayer(source, rows, np.zeros(len(rows)), is_activated=False))
+            continue
+        change = shift(InputLayer(source, rows, bias.flatten(), wiring.is_activated(owner)))
+        if change is not None:
+            bias += change.reshape(bias.shape)
+            name = f"{nodes[owner].input[place]}_shifted_{index}"  # others may read the old one
+            nodes[owner].input[place] = name
+            model.graph.initializer.append(numpy_helper.from_array(whole, name))
+            is_changed = True
+    return bytes(model.SerializeToString(deterministic=True)) if is_changed else data
+
+
+def _shift_tflite(data: bytes, shift: Shift) -> bytes:
+    tree = unpack(data)
+    graph = read_tflite(data).graphs[0]
+    edited = tree.subgraphs[0]
+    wiring = _Wiring(graph.inputs, [(x.name, x.inputs, x.outputs) for x in graph.operators])
+    matrices: dict[int, dict[int, Array]] = defaultdict(dict)
+    for index, position, weights in tflite_matrices.find_weights(graph, tree):
+        if position <= _LSTM_GATES and graph.operators[index].inputs[0] in wiring.sources:
+            matrices[index][position] = weights
+    is_changed = False
+    for index, parts in matrices.items():
+        operator = graph.operators[index]
+        distance = _LSTM_BIAS_DISTANCE if operator.name in _RECURRENT else 1
+        places = [(index, position + distance) for position in parts]
+        if max(operator.inputs[2:], default=-1) < 0:
+            places = list(wiring.list_added_operands(index))
+        numbers = [graph.operators[owner].inputs[place] for owner, place in places]
+        biases = [tflite_matrices.read_floats(graph, tree, number) for number in numbers]
+        source = wiring.sources[operator.inputs[0]]
+        rows = np.concatenate([*parts.values()])
+        bias = np.concatenate([np.zeros(0), *(each for each in biases if each is not None)])
+        if bias.size != len(rows):
+            shift(InputLayer(source, rows, np.zeros(len(rows)), is_activated=False))
+            continue
+        owner = places[0][0]
+        fused = getattr(edited.operators[owner].builtinOptions, "fusedActivationFunction", 0)
+        change = shift(InputLayer(source, rows, bias, bool(fused) or wiring.is_activated(owner)))
+        if change is not None:
+            inputs = [*map(int, edited.operators[owner].inputs)]
+            for (_, place), part in zip(places, np.split(bias + change, len(places)), strict=True):
+                shape = graph.tensors[inputs[place]].shape
+                inputs[place] = Appender(tree, edited).add_constant(part.reshape(shape))
+            edited.operators[owner].inputs = inputs
+            is_changed = True
+    return pack(tree) if is_changed else data

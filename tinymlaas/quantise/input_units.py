@@ -1,0 +1,108 @@
+"""Infers the units and offsets of a layer's inputs from its weights and bias alone.
+
+Converters fold ``(x - mean) / deviation`` into the first layer. An input with a large unit then has
+small weights, and the bias cancels its mean. So the inputs are taken to matter about equally, and
+the layer's results to lie near zero.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.input_layers import InputLayer
+
+MIN_FACTOR = 2.0**-40
+_BALANCING_ROUNDS = 4
+_MAX_ORDINARY_BIAS = 2.0  # RMS; training leaves less before an activation
+_MAX_LONE_OFFSETS = 16
+_MAX_SOLVED_ROWS = 1024
+
+
+@dataclass(frozen=True)
+class Offsets:
+    """The `likeliest` means of a layer's inputs, and `possible` others that suit its bias too."""
+
+    likeliest: Array
+    possible: Array
+
+
+def measure_columns(rows: Array) -> Array:
+    """Return the size of each input's weights, as a share of the largest; in any row's scale."""
+    squares = np.square(rows, dtype=np.float64)
+    of_rows = np.ones((len(rows), 1))
+    for _ in range(_BALANCING_ROUNDS):
+        of_columns = _replace_zeros((squares / of_rows).mean(axis=0))
+        of_rows = _replace_zeros((squares / of_columns).mean(axis=1, keepdims=True))
+    sizes = np.sqrt((squares / of_rows).max(axis=0))
+    return np.asarray((sizes / sizes.max()).clip(MIN_FACTOR), np.float32)
+
+
+def infer_deviations(rows: Array) -> Array:
+    """Return deviations with which all inputs matter equally, and the results deviate by 1."""
+    sizes = measure_columns(rows).astype(np.float64)
+    deviations = (sizes > MIN_FACTOR) / sizes  # smaller weights are those of a dead channel
+    return np.asarray(deviations * np.sqrt(len(rows)) / np.linalg.norm(rows * deviations))
+
+
+def infer_offsets(layer: InputLayer, seen: Array | None = None) -> Offsets | None:
+    """Return the means of the inputs that a layer's bias cancels; None if it cancels none.
+
+    `seen` are the means of samples, which are refined because samples may not be typical.
+    """
+    if not np.isfinite(layer.bias).all() or _rms(layer.bias) < _MAX_ORDINARY_BIAS:
+        return None
+    cancels = seen is not None and 2 * _rms(layer.rows @ seen + layer.bias) < _rms(layer.bias)
+    if not layer.is_activated:
+        return Offsets(seen, seen) if seen is not None and cancels else None
+    if seen is not None and not cancels:
+        return None
+    start = np.zeros(layer.rows.shape[1]) if seen is None else seen
+    rows = layer.rows[:_MAX_SOLVED_ROWS].astype(np.float64)
+    wanted = -(rows @ start + layer.bias[:_MAX_SOLVED_ROWS])
+    deviations = infer_deviations(layer.rows)
+    # The effect of each input's offset, and last that of one offset which all inputs share.
+    effects = np.column_stack([rows * deviations, rows.sum(axis=1)])
+    spreads = _guess_spreads(effects, wanted)
+    effects *= spreads
+    # Bayesian linear regression, in which the trained part of the bias is noise of deviation 1.
+    left, values, right = np.linalg.svd(effects, full_matrices=False)
+    solve = (right.T * (values / (values**2 + 1))) @ left.T
+    drawn = np.random.RandomState(0).standard_normal(len(spreads))
+
+    def to_means(solution: Array) -> Array:
+        offsets = solution * spreads
+        return np.asarray(start + offsets[:-1] * deviations + offsets[-1])
+
+    return Offsets(to_means(solve @ wanted), to_means(drawn + solve @ (wanted - effects @ drawn)))
+
+
+def _guess_spreads(effects: Array, wanted: Array) -> Array:
+    """Return how large each offset may be: a few may stand out, and the others share the rest.
+
+    The few are found by orthogonal matching pursuit, and counted by an information criterion.
+    """
+    count, columns = effects.shape
+    lengths = _replace_zeros(np.linalg.norm(effects, axis=0))
+    chosen: list[int] = []
+    rests = [wanted]
+    for _ in range(min(count // 3, _MAX_LONE_OFFSETS)):
+        chosen.append(int(np.argmax(np.abs(rests[-1] @ effects) / lengths)))
+        part = effects[:, chosen] / lengths[chosen]
+        rests.append(wanted - part @ np.linalg.lstsq(part, wanted, rcond=None)[0])
+    penalty = np.log(count * columns**2)
+    scores = [count * np.log1p(_rms(rest) ** 2) + n * penalty for n, rest in enumerate(rests)]
+    lone = chosen[: int(np.argmin(scores))]
+    spreads = np.append(np.full(columns - 1, _rms(rests[len(lone)])), 0.0)
+    spreads[lone] = np.linalg.norm(wanted) / lengths[lone]
+    return spreads
+
+
+def _replace_zeros(values: Array) -> Array:
+    return np.where(values > 0, values, 1.0)
+
+
+def _rms(values: Array) -> float:
+    return float(np.sqrt(np.mean(np.square(values, dtype=np.float64))))
