@@ -22,6 +22,7 @@ import numpy as np
 from tests.fuzz.__main__ import OUT
 from tests.fuzz.graphs import cases
 from tests.fuzz.graphs.cases import CRASHED, FAULTS, NO_REFERENCE, REFUSED, Case, Verdict
+from tests.fuzz.graphs.graph import NoReference
 from tests.fuzz.graphs.shrinking import shrunk
 from tinymlaas.system import startup
 
@@ -58,10 +59,18 @@ def _limited(function, argument):
     return function(argument)
 
 
+def _draw(number: int) -> Case | None:
+    try:
+        return cases.drawn(number)
+    except NoReference:
+        return None
+
+
 def main() -> int:
     """Try the cases, print what was found and the counts; return 0 if nothing was."""
     parser = argparse.ArgumentParser(prog="python -m tests.fuzz.graphs")
     parser.add_argument("--cases", type=int, default=3000)
+    parser.add_argument("--converted", type=int, default=0, help="further cases from Keras")
     parser.add_argument("--seed", type=int, default=0, help=f"begin with case SEED * {_APART}")
     parser.add_argument("--only", type=int, nargs="+", help="the numbers of single cases")
     parser.add_argument("--seconds", type=float, default=np.inf, help="begin no case after these")
@@ -76,11 +85,12 @@ def main() -> int:
         return apart(cases.verdict, case) or Verdict(CRASHED, "the process died or hung")
 
     first = options.seed * _APART
-    for number in options.only or cases.list_seeds(first, options.cases):
+    from_keras = (cases.FIRST_CONVERTED + first + n for n in range(options.converted))
+    for number in options.only or (*cases.list_seeds(first, options.cases), *from_keras):
         if time.monotonic() - began > options.seconds:
             break
-        case = apart(cases.drawn, number)
-        found = judge(case) if case else Verdict(NO_REFERENCE, "it ended the process")
+        case = apart(_draw, number)
+        found = judge(case) if case else Verdict(NO_REFERENCE, "it could not be drawn")
         counts.update([found.kind, *(f"{found.kind}: {way}" for way in found.ways)])
         if found.kind in (REFUSED, NO_REFERENCE):
             reasons[f"{found.kind}: {re.sub(r'#[0-9]+', '#', found.why)[:200]}"] += 1

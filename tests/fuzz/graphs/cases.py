@@ -8,12 +8,14 @@ import tempfile
 import traceback
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import numpy as np
 
-from tests.fuzz.graphs import extreme_sums, onnx_moves, tflite_moves
+from benchmarks.faulty_module import FaultyModule
+from benchmarks.planted_faults import Check, make_native_job, without_sandbox
+from tests.fuzz.graphs import converted, extreme_sums, onnx_moves, tflite_moves, unlike_units
 from tests.fuzz.graphs.comparison import difference
 from tests.fuzz.graphs.graph import Graph, NoReference
 from tests.fuzz.graphs.tflite_graph import TfliteGraph
@@ -22,18 +24,28 @@ from tests.support import libraries
 from tests.unit.compiler.operators.running import Oracle
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
+from tinymlaas.contract.job.pool_messages import QuantiseTask
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.models.reference import IntegerReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain.static_library import build_library
+from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.run import run_module
 from tinymlaas.workers.build.output_verification import promises_exactness
+from tinymlaas.workers.build.reference_outputs import make_reference
+from tinymlaas.workers.build.rounded_model import round_without_samples
 from tinymlaas.workers.compilers.native import plugin as native
 
 RIGHT, REFUSED, NO_REFERENCE = "right", "refused", "no reference"
-WRONG, CRASHED, UNEXPLAINED = "wrong", "crashed", "refused without a cause"
-FAULTS = (WRONG, CRASHED, UNEXPLAINED)
+WRONG, CRASHED, UNEXPLAINED = "wrong", "crashed", "refused, unlike the manual"
+MISJUDGED = "right, but failed by the product"
+WARNED = "harmed, with a warning"
+FAULTS = (WRONG, CRASHED, UNEXPLAINED, MISJUDGED)
+PASSED, PASSED_INSIDE, LEFT_OUT = "passed", "passed, with inner tensors", "left out"
+FIRST_CONVERTED = 10**12
+"""Cases from this number on are Keras models, and need TensorFlow."""
 SUPPLIED = "with kernels of TVM"
 KERNELS = ("portable", "tvm")
 # The C for each of these has a plain form, which this machine can run.
@@ -41,17 +53,28 @@ TARGETS = {**CORES, **{c.value: CapabilityClass(core=c) for c in (Core.AVR, Core
 TARGETS["rv32f"] = CapabilityClass(core=Core.RV32IMAFC, fpu=Fpu.SINGLE, float_abi=FloatAbi.HARD)
 _SIMULATED = 0.02  # the share of cases that run on a Cortex-M4 or M55, with its own instructions
 _GUARD = 256
-_EXTREME_SUMS_EVERY = 20  # cases
+# Of every 20 negative seeds, these are used.
+_CYCLE = 20
+_EXTREME_SUMS = (19,)
+_UNLIKE_UNITS = (9,)
+_UNGUARDED = (1, 5, 7, 13, 17)
+_MANUAL = Path(__file__).parents[3] / "docs" / "reference" / "compilers.md"
+_REFUSING_SECTION = "### What only TFLM runs"
 
 
 @dataclass(frozen=True)
 class Case:
-    """A graph, and how it is compiled. The first of `KERNELS` that takes it is used."""
+    """A graph, and how it is compiled. The first of `KERNELS` that takes it is used.
+
+    A right module of a `verified` case must also pass the product's own verification.
+    """
 
     graph: Graph
     target: str = "m4"
     options: dict[str, str] = field(default_factory=dict)
     simulated: bool = False
+    verified: bool = False
+    int8_weights: bool = False
 
     def __str__(self) -> str:
         where = f"{self.target}{', simulated' * self.simulated}"
@@ -69,15 +92,15 @@ class Verdict:
 
 
 def list_seeds(first: int, count: int) -> Iterator[int]:
-    """Yield `count` seeds of grown graphs, and after every twentieth also its negative."""
+    """Yield `count` seeds of grown graphs, and after some of them also their negative."""
     for seed in range(first, first + count):
         yield seed
-        if (seed + 1) % _EXTREME_SUMS_EVERY == 0:
+        if seed % _CYCLE in (*_EXTREME_SUMS, *_UNLIKE_UNITS, *_UNGUARDED):
             yield -seed
 
 
 def drawn(seed: int) -> Case:
-    """Return the case of `seed`. A negative seed gives a network from onnxruntime's quantiser."""
+    """Return the case of `seed`. Negative seeds give extreme sums, unlike units or flat inputs."""
     rng = np.random.default_rng(abs(seed))
 
     def pick(*items):
@@ -88,16 +111,27 @@ def drawn(seed: int) -> Case:
         pick(0, 1),
     )
     mixed = rng.random() < 0.65 - 0.3 * quantised
-    if seed >= 0:
+    int8_weights = seed < 0 and -seed % _CYCLE in _UNLIKE_UNITS
+    unguarded = seed < 0 and -seed % _CYCLE in _UNGUARDED
+    if seed >= FIRST_CONVERTED:
+        graph = converted.draw_graph(rng, converted.FORMS[seed % len(converted.FORMS)])
+    elif int8_weights:
+        graph = unlike_units.draw_graph(rng)
+    elif unguarded:
+        moves = pick(onnx_moves, tflite_moves, tflite_moves)
+        graph = moves.grown(rng, quantised=pick(False, False, True), mixed=mixed, unguarded=True)
+    elif seed >= 0:
         graph = moves.grown(rng, quantised=bool(quantised), mixed=mixed)
     else:
         graph = extreme_sums.draw_graph(rng)
     options = {"objective": pick("latency", "latency", "flash", "ram")}
     options |= pick(*[{}] * 6, {"convolution": "winograd"}, {"specialise": "off"}, {"fma": "off"})
+    verified = unguarded or seed >= FIRST_CONVERTED
+    case = Case(graph, options=options, verified=verified, int8_weights=int8_weights)
     if rng.random() < _SIMULATED:
-        return Case(graph, pick("m4", "m55"), options, simulated=True)
+        return replace(case, target=pick("m4", "m55"), simulated=True)
     target = "host" if rng.random() < 0.03 else pick("m4", "m4", "m55", "m0+", "rv32", "m7", "avr")
-    return Case(graph, target, options)
+    return replace(case, target=target)
 
 
 def verdict(case: Case) -> Verdict:
@@ -109,28 +143,70 @@ def verdict(case: Case) -> Verdict:
         return Verdict(NO_REFERENCE, str(error))
     with tempfile.TemporaryDirectory() as name:
         try:
-            task, compiled = _compiled(case, folder := Path(name))
+            model, warned = _prepare_file(case)
+            task, compiled = _compiled(case, model, folder := Path(name))
             ways = (task.kernels, *_kernels(folder), *["simulated"] * case.simulated)
             got = (_simulated if case.simulated else run_here)(
                 task, compiled, folder, graph.samples()
             )
         except Rejection as error:
             named = isinstance(error, UnsupportedModel) and all(
-                _names_a_cause(reason, graph) for reason in error.reasons
+                _is_in_the_manual(reason, graph) for reason in error.reasons
             )
             return Verdict(REFUSED if named else UNEXPLAINED, "; ".join(error.reasons))
         except Exception as error:
             place = traceback.extract_tb(error.__traceback__)[-1]
             where = f"{Path(place.filename).name}:{place.lineno}"
             return Verdict(CRASHED, f"{type(error).__name__} in {where}: {str(error)[:300]}")
+    if case.int8_weights:
+        found = unlike_units.find_loss(graph, got)
+        return Verdict(RIGHT if not found else WARNED if warned else WRONG, found, ways)
     found = difference(graph, got)
-    if not found and promises_exactness(native.describe(), task.summary, task.kernels):
+    has_loop = "WHILE" in graph.list_operators()
+    if (
+        not found
+        and not has_loop
+        and promises_exactness(native.describe(), task.summary, task.kernels)
+    ):
         found = unlike_tflm(graph, got)
+    if not found and case.verified:
+        if (outcome := verify_by_product(case)) not in (PASSED, PASSED_INSIDE, LEFT_OUT):
+            return Verdict(MISJUDGED, outcome, ways)
+        ways = (*ways, f"verification {outcome}")
     return Verdict(WRONG if found else RIGHT, found, ways)
 
 
-def _compiled(case: Case, folder: Path) -> tuple[CompileTask, Compiled]:
-    found, refusal = inspect(case.graph.file(), "model"), None
+def _prepare_file(case: Case) -> tuple[bytes, bool]:
+    """Return the file to compile, and whether the user is warned that int8 weights harm it."""
+    if not case.int8_weights:
+        return case.graph.file(), False
+    task = QuantiseTask.model_construct(activations=Activations.INT8, input_factors=True)
+    rounded = round_without_samples(case.graph.file(), "model", task)
+    return rounded.model, any("harm this model" in each for each in rounded.report.warnings)
+
+
+def verify_by_product(case: Case) -> str:
+    """Return `PASSED`, `PASSED_INSIDE` or `LEFT_OUT`, or why the product fails the module."""
+    with tempfile.TemporaryDirectory() as folder, without_sandbox():
+        try:
+            found = inspect(data := case.graph.file(), "model")
+            files = ModelFiles(found.summary, found.model, data)
+            job = make_native_job(files, options_for(case, native.describe().options))
+            task = job.task.model_copy(update={"target": TARGETS[case.target]})
+            if native.supports(task).reasons:
+                return LEFT_OUT
+            module = FaultyModule(task, found.model, Path(folder), "-O0")
+            reference = make_reference(files)
+        except Rejection:
+            return LEFT_OUT
+        inside = module.compiled.visible and reference.inner.places
+        return Check(job, files, module).find_fault(reference) or (
+            PASSED_INSIDE if inside else PASSED
+        )
+
+
+def _compiled(case: Case, model: bytes, folder: Path) -> tuple[CompileTask, Compiled]:
+    found, refusal = inspect(model, "model"), None
     for kernels in KERNELS:
         task = CompileTask(
             name="net",
@@ -159,11 +235,16 @@ def _kernels(folder: Path) -> tuple[str, ...]:
     return (SUPPLIED,) if supplied else ()
 
 
-def _names_a_cause(reason: str, graph: Graph) -> bool:
-    words = set(re.findall(r"[\w.]+", reason))
-    return any(node.op in words for node in graph.nodes) or bool(
-        re.search(r"needs [\d,]+ B", reason)
-    )
+def _is_in_the_manual(reason: str, graph: Graph) -> bool:
+    """Return whether a refusal is for lack of memory, or of an operator that the manual lists.
+
+    A listed operator is refused only in some forms. No generator here makes such a loop.
+    """
+    section = _MANUAL.read_text().partition(_REFUSING_SECTION)[2].partition("\n#")[0]
+    cells = " ".join(re.findall(r"^\|([^|]*)", section, re.MULTILINE))
+    listed = set(re.findall(r"`(\w+)`", cells)) - {"WHILE"}
+    named = set(re.findall(r"[\w.]+", reason)) & graph.list_operators()
+    return bool(named & listed or re.search(r"needs [\d,]+ B", reason))
 
 
 def run_here(

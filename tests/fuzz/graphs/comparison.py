@@ -12,8 +12,8 @@ import numpy as np
 
 from tests.fuzz.graphs.graph import Graph, Node, NoReference
 
-_CLOSE = 2e-5  # of an output's largest value in that sample
-_ROUNDING = 1e-6  # eight units in the last place of a float32
+_CLOSE = 20  # times `Graph.rounding`, of an output's largest value in that sample
+_HUGE = 1e30  # from a division by zero; such a value widens no other's tolerance
 _TRIALS = 60
 _MARGIN = 2
 # These only move, choose or compare values, so they add no error. Lower case, without "_".
@@ -40,7 +40,7 @@ def difference(graph: Graph, got: list[list[np.ndarray]]) -> str:
         for name, ours, theirs in zip(graph.outputs, outputs, wanted, strict=True):
             if (ours.shape, ours.dtype) != (theirs.shape, theirs.dtype):
                 return f"{name} is {ours.dtype}{ours.shape}, not {theirs.dtype}{theirs.shape}"
-        room = [_CLOSE * np.abs(each).max() if each.dtype.kind == "f" else 0 for each in wanted]
+        room = [_CLOSE * graph.rounding * _magnitudes(each) for each in wanted]
         if not _beyond(graph, outputs, wanted, room):
             continue
         shaken = shaken or _Shaken(graph)
@@ -80,7 +80,15 @@ def _wide(array) -> np.ndarray:
 
 
 def _distance(one, other) -> np.ndarray:
-    return np.nan_to_num(np.abs(_wide(one) - _wide(other)), nan=np.inf, posinf=np.inf)
+    with np.errstate(invalid="ignore"):
+        apart = np.nan_to_num(np.abs(_wide(one) - _wide(other)), nan=np.inf, posinf=np.inf)
+    return np.where(one == other, 0, apart)
+
+
+def _magnitudes(array: np.ndarray) -> np.ndarray:
+    """Return the largest ordinary magnitude of floats, and for each huge element its own."""
+    sizes = np.nan_to_num(np.abs(_wide(array)), posinf=0) * (array.dtype.kind == "f")
+    return np.maximum(sizes, sizes[sizes < _HUGE].max(initial=0))
 
 
 def _beyond(graph: Graph, outputs, wanted, room) -> str:
@@ -119,16 +127,17 @@ class _Shaken:
 
     def _result(self, node: Node, array: np.ndarray) -> np.ndarray:
         if array.dtype.kind == "f":
-            return self._off(array, np.abs(array).max() + (_plain(node) in _APPROXIMATED))
+            return self._off(array, _magnitudes(array) + (_plain(node) in _APPROXIMATED))
         if not self._graph.rounds(node):
             return array
         limits, steps = np.iinfo(array.dtype), self._rng.integers(-1, 2, array.shape)
         return np.asarray(np.clip(array + steps, limits.min, limits.max), array.dtype)
 
-    def _off(self, array: np.ndarray, floor: float) -> np.ndarray:
+    def _off(self, array: np.ndarray, floor) -> np.ndarray:
         if array.dtype.kind != "f":
             return array
-        error = _ROUNDING * (np.abs(array) + floor) * self._rng.uniform(-1, 1, array.shape)
+        sizes = np.where(np.abs(array) < _HUGE, np.abs(_wide(array)) + floor, 0)
+        error = self._graph.rounding * sizes * self._rng.uniform(-1, 1, array.shape)
         return np.asarray(array + error, array.dtype)
 
 

@@ -9,6 +9,13 @@ import numpy as np
 
 _MAX_MAGNITUDE = 1e12  # squares of such values are still finite
 _MIN_SAMPLES = 4
+_FLAT_INPUTS = 3
+# The formats define what these make of huge numbers and infinity. Lower case, without "_".
+_TAKING_INFINITY = frozenset(
+    """abs add concat concatenation div expanddims identity log logistic max maximum maxpool2d min
+    minimum mul neg pack pad reciprocal relu relu6 reshape rsqrt sigmoid slice split sqrt squeeze
+    stridedslice sub tanh transpose""".split()  # noqa: SIM905
+)
 
 
 class NoReference(Exception):
@@ -27,13 +34,17 @@ class Node:
 
 @dataclass
 class Graph:
-    """`values` has one array for each sample, of every input and every computed tensor."""
+    """`values` has one array for each sample, of every input and every computed tensor.
+
+    A right kernel may err by the share `rounding`: by default, eight last places of a float32.
+    """
 
     inputs: list[str] = field(default_factory=list)
     outputs: list[str] = field(default_factory=list)
     nodes: list[Node] = field(default_factory=list)
     constants: dict[str, np.ndarray] = field(default_factory=dict)
     values: dict[str, list[np.ndarray]] = field(default_factory=dict)
+    rounding: float = 1e-6
 
     def file(self) -> bytes:
         """Return the model's file."""
@@ -46,6 +57,9 @@ class Graph:
     def rounds(self, node: Node) -> bool:
         """Return whether a right module may be a quantisation step off in the node's results."""
         raise NotImplementedError
+
+    def list_operators(self) -> set[str]:
+        return {node.op for node in self.nodes}
 
     def samples(self) -> list[list[np.ndarray]]:
         return [*map(list, zip(*(self.values[name] for name in self.inputs), strict=True))]
@@ -100,8 +114,14 @@ class Grower:
         if not quantised:
             self.magnitudes[3:] = [(0, 1e-3), (0, 30), (0, 1e3), (1e4, 3)]
         self.most_elements = 800
+        self.unguarded = False
         self._count = 0
         self._pattern = self.pick("t{}", "t{}", "{}", "/block.{}/Out:0")
+
+    def allow_singularities(self) -> None:
+        """Add flat and unscaled samples, and keep those that make a tensor infinite."""
+        self.unguarded = True
+        self.magnitudes += [(0, 0)] * _FLAT_INPUTS
 
     def pick(self, *items):
         return items[self.rng.integers(len(items))]
@@ -180,6 +200,8 @@ class Grower:
         """Add an input of real numbers."""
         arrays = [self.rng.normal(*each, shape).astype("f4") for each in self.magnitudes]
         arrays[1] = np.asarray(np.rint(arrays[1] * 2) / 2)  # equal values and halves
+        if self.unguarded:
+            arrays[-_FLAT_INPUTS:] = draw_flat_inputs(self.rng, shape)
         self.reals.append(self.entered(arrays))
         return self.reals[-1]
 
@@ -248,10 +270,38 @@ class Grower:
 
     def _finite(self) -> list[int]:
         """Return the samples for which no tensor overflows or is not a number."""
+        if self.unguarded:
+            return [n for n in range(len(self.magnitudes)) if self._is_defined(n)]
         names = [name for node in self.graph.nodes for name in node.outputs]
         reals = [each for each in map(self.graph.values.get, names) if each[0].dtype.kind == "f"]
         samples = range(len(self.magnitudes))
         return [n for n in samples if all(np.abs(each[n]).max() < _MAX_MAGNITUDE for each in reals)]
+
+    def _is_defined(self, sample: int) -> bool:
+        values = self.graph.values
+        for node in self.graph.nodes:
+            results = (values[name][sample] for name in node.outputs)
+            operands = [values[name][sample] for name in node.inputs if name in values]
+            if any(np.isnan(each).any() for each in results):
+                return False
+            if not all(is_defined(node.op, each) for each in operands):
+                return False
+        return True
+
+
+def is_defined(operator: str, operand: np.ndarray) -> bool:
+    """Return whether all right kernels of an `operator` agree on this operand."""
+    limit = np.inf if operator.lower().replace("_", "") in _TAKING_INFINITY else _MAX_MAGNITUDE
+    return bool((np.abs(operand) <= limit).all())
+
+
+def draw_flat_inputs(rng: np.random.Generator, shape: Sequence[int]) -> list[np.ndarray]:
+    """Return a constant input, a nearly constant one, and one with columns in unlike units."""
+    level = rng.choice([1, -2, 0.5, 1024])
+    noise = rng.normal(size=(2, *shape))
+    units = 10 ** rng.uniform(-3, 3, shape[-1:])
+    arrays = np.full(shape, level), level * (1 + 1e-4 * noise[0]), noise[1] * units
+    return [np.asarray(each, "f4") for each in arrays]
 
 
 def fitted(arrays: Sequence[np.ndarray]) -> tuple[np.float32, int]:

@@ -420,6 +420,24 @@ def odd_recurrent(n: G, x: str) -> str:
     return recurrent(n, x, odd=True)
 
 
+def singular(n: G, x: str) -> str:
+    """Divide, normalise, or take a root or logarithm, without a guard against zero."""
+    axes = n.axes(x)
+
+    def reduce(op: str, y: str) -> str:
+        return n.since(18, f"Reduce{op}", y, axes=axes)
+
+    if n.chance(0.5):
+        x = n.real("Sub", x, reduce(n.pick("Mean", "Min"), x))
+    size = n("Abs", x) if n.chance(0.5) else n("Mul", x, x)
+    size = reduce(n.pick("Mean", "Max"), size) if n.chance(0.7) else size
+    return n.pick(
+        lambda: n.real("Div", n.twin(x), size),
+        lambda: n.real("Mul", n("Reciprocal", n("Sqrt", size)), n.partner(x)),
+        lambda: n.real("Log", size),
+    )()
+
+
 OWN = (
     *(conv, conv, conv, residual, dense, dense, pool, pool, batch_norm, activation, activation),
     *(arithmetic, arithmetic, arithmetic, nothing, nothing, reshape, transpose, concat, cut, split),
@@ -432,11 +450,20 @@ OTHERS = (
 )
 
 
-def grown(rng: np.random.Generator, *, quantised: bool, mixed: bool) -> Graph:
-    """Return a random graph; a `mixed` one also has operators for which we have no kernel."""
+def grown(
+    rng: np.random.Generator, *, quantised: bool, mixed: bool, unguarded: bool = False
+) -> Graph:
+    """Return a random graph; a `mixed` one also has operators for which we have no kernel.
+
+    An `unguarded` one has flat samples, and may divide by zero.
+    """
     n = G(rng, quantised=quantised)
+    moves = OWN + OTHERS * mixed
+    if unguarded:
+        n.allow_singularities()
+        moves += (singular,) * (len(moves) // 2)
     sides = np.take(n.image(), [0, 3, 1, 2]).tolist()
     n.input(n.pick(sides, sides, sides, sides[:3], [sides[0], n.between(2, 20)]))
-    n.grow(OWN + OTHERS * mixed, n.between(2, 6 if mixed else 9))
+    n.grow(moves, n.between(2, 6 if mixed or unguarded else 9))
     n.graph.open_batch = n.chance(0.2)
     return n.graph

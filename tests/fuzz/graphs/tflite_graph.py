@@ -58,29 +58,10 @@ class TfliteGraph(Graph):
         return Tensor(*kind, data, *self.steps.get(name, ()))
 
     def reference(self):
-        from ai_edge_litert.interpreter import Interpreter, OpResolverType
-
         # The reference kernel of SUM ignores scales, and that of TILE takes no int8.
         lacking = any(n.op in ("SUM", "TILE") and n.outputs[0] in self.steps for n in self.nodes)
-        kernels = OpResolverType["BUILTIN_WITHOUT_DEFAULT_DELEGATES" if lacking else "BUILTIN_REF"]
-        try:
-            lite = Interpreter(model_content=self.file(), experimental_op_resolver_type=kernels)
-            lite.allocate_tensors()
-        except (RuntimeError, ValueError) as error:
-            raise NoReference(str(error)) from None
-        inputs = [each["index"] for each in lite.get_input_details()]
-        outputs = [each["index"] for each in lite.get_output_details()]
-
-        def run(sample):
-            try:
-                for number, value in zip(inputs, sample, strict=True):
-                    lite.set_tensor(number, value)
-                lite.invoke()
-                return [np.array(lite.get_tensor(number)) for number in outputs]
-            except (RuntimeError, ValueError) as error:
-                raise NoReference(str(error)) from None
-
-        return run
+        kernels = "BUILTIN_WITHOUT_DEFAULT_DELEGATES" if lacking else "BUILTIN_REF"
+        return open_litert(self.file(), kernels)
 
     def rounds(self, node: Node) -> bool:
         averages = node.op in ("AVERAGE_POOL_2D", "RESIZE_BILINEAR")
@@ -89,6 +70,32 @@ class TfliteGraph(Graph):
     def _shown(self, name: str) -> str:
         scale, zero = self.steps.get(name, (None, 0))[:2]
         return super()._shown(name) + (f"@{np.max(scale):.4g},{zero}" if scale is not None else "")
+
+
+def open_litert(model: bytes, kernels: str):
+    """Return what runs a `model` on one sample. Either may raise `NoReference`."""
+    from ai_edge_litert.interpreter import Interpreter, OpResolverType
+
+    try:
+        lite = Interpreter(
+            model_content=model, experimental_op_resolver_type=OpResolverType[kernels]
+        )
+        lite.allocate_tensors()
+    except (RuntimeError, ValueError) as error:
+        raise NoReference(str(error)) from None
+    inputs = [each["index"] for each in lite.get_input_details()]
+    outputs = [each["index"] for each in lite.get_output_details()]
+
+    def run(sample):
+        try:
+            for number, value in zip(inputs, sample, strict=True):
+                lite.set_tensor(number, value)
+            lite.invoke()
+            return [np.array(lite.get_tensor(number)) for number in outputs]
+        except (RuntimeError, ValueError) as error:
+            raise NoReference(str(error)) from None
+
+    return run
 
 
 class TfliteGrower(Grower):

@@ -268,6 +268,28 @@ def product(n: G, x: str) -> str:
     return n("BATCH_MATMUL", x, n.twin(x), table="BatchMatMul", adjX=left, adjY=not left)
 
 
+def singular(n: G, x: str) -> str:
+    """Divide, normalise, or take a root or logarithm, without a guard against zero."""
+    axes = n.axes(x := at_most_4(n, x))
+
+    def reduce(op: str, y: str) -> str:
+        return n(op, y, axes, table="Reducer", keepDims=True)
+
+    def apply(op: str, *operands) -> str:
+        return n(op.upper(), *operands, table=op)
+
+    if n.chance(0.5):
+        x = apply("Sub", x, reduce(n.pick("MEAN", "REDUCE_MIN"), x))
+    size = n(n.pick("ABS", "SQUARE"), x)
+    size = reduce(n.pick("MEAN", "REDUCE_MAX"), size) if n.chance(0.7) else size
+    return n.pick(
+        lambda: apply("Div", n.twin(x), size),
+        lambda: apply("Mul", x, apply("Div", 1.0, n("SQRT", size) if n.chance(0.5) else size)),
+        lambda: apply("Mul", n("RSQRT", size), n.partner(x)),
+        lambda: n("LOG", size),
+    )()
+
+
 OWN = (
     *(conv, conv, conv, depthwise, depthwise, residual, dense, dense, pool, pool, activation),
     *(activation, arithmetic, arithmetic, arithmetic, nothing, nothing, reshape, transpose, concat),
@@ -279,10 +301,19 @@ OTHERS = (
 )
 
 
-def grown(rng: np.random.Generator, *, quantised: bool, mixed: bool) -> Graph:
-    """Return a random graph; a `mixed` one also has operators for which we have no kernel."""
+def grown(
+    rng: np.random.Generator, *, quantised: bool, mixed: bool, unguarded: bool = False
+) -> Graph:
+    """Return a random graph; a `mixed` one also has operators for which we have no kernel.
+
+    An `unguarded` one has flat samples, and may divide by zero.
+    """
     n = G(rng, quantised=quantised)
+    moves = OWN + OTHERS * mixed
+    if unguarded:
+        n.allow_singularities()
+        moves += (singular,) * (len(moves) // 2)
     sides = n.image()
     n.input(n.pick(sides, sides, sides, sides[:3], [sides[0], n.between(2, 20)]))
-    n.grow(OWN + OTHERS * mixed, n.between(2, 6 if mixed else 9))
+    n.grow(moves, n.between(2, 6 if mixed or unguarded else 9))
     return n.graph
