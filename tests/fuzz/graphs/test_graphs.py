@@ -14,6 +14,7 @@ from tests.fuzz.graphs.cases import FAULTS, RIGHT, WRONG, Case, drawn, verdict
 from tests.fuzz.graphs.comparison import difference
 from tests.fuzz.graphs.shrinking import shrunk
 from tests.fuzz.graphs.test_graph_regressions import onnx, tflite
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph.from_onnx import elementwise, table
 
 _QUICK = 60
@@ -82,3 +83,20 @@ def test_graph_fuzzer_continues_after_a_case_crashes_its_process():
 def test_the_products_verification_passes_right_modules() -> None:
     verdicts = {verification.verify_graph(seed) for seed in range(60)}
     assert verdicts == {verification.PASSED, verification.PASSED_INSIDE, verification.LEFT_OUT}
+
+
+def test_refusal_that_the_manual_does_not_list_is_a_fault(monkeypatch):
+    def refuse(*_):
+        raise UnsupportedModel("TANH #0: not supported")
+
+    monkeypatch.setattr(cases.native, "compile", refuse)
+    n = tflite()
+    n.graph.outputs = [n("TANH", n.input([1, 4]))]
+    assert verdict(Case(n.graph)).kind == cases.UNEXPLAINED
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", range(9))
+def test_converted_keras_models_compile_to_correct_outputs(number):
+    found = verdict(drawn(cases.FIRST_CONVERTED + number))
+    assert found.kind == RIGHT, found.why
