@@ -46,6 +46,7 @@ from tinymlaas.quantise.input_units import (
     infer_deviations,
     infer_offsets,
     measure_columns,
+    shows_units,
 )
 
 Samples = Sequence[Sequence[Array]]
@@ -88,7 +89,9 @@ class FittedWeights:
         x = vectors[np.isfinite(vectors).all(axis=1)].astype(np.float64)
         offsets = infer_offsets(layer, x.mean(axis=0) if len(x) else None) if layer else None
         deviations = infer_deviations(rows)
-        inferred = _infer_factors(rows, deviations)
+        inferred: Array = np.ones(rows.shape[1], np.float32)
+        if shows_units(rows, layer):
+            inferred = _infer_factors(rows, deviations)
         is_loud = False
         if offsets is not None:
             self.offsets[name] = offsets.likeliest

@@ -19,6 +19,9 @@ _BALANCING_ROUNDS = 4
 _MAX_ORDINARY_BIAS = 2.0  # RMS; training leaves less before an activation
 _MAX_LONE_OFFSETS = 16
 _MAX_SOLVED_ROWS = 1024
+_CHANCE = 0.01
+_PEAK_DEVIATIONS = 3  # of the largest among normal weights
+_MAX_UNEXPLAINED = 0.05  # of a bias that may also be a regression's intercept
 
 
 @dataclass(frozen=True)
@@ -40,6 +43,15 @@ def measure_columns(rows: Array) -> Array:
     return np.asarray((sizes / sizes.max()).clip(MIN_FACTOR), np.float32)
 
 
+def shows_units(rows: Array, layer: InputLayer | None = None) -> bool:
+    """Return whether small weights may mean large units. With few rows, some are so by chance."""
+    if layer and _rms(layer.bias) >= _MAX_ORDINARY_BIAS:
+        return True
+    sizes = measure_columns(rows)[rows.any(axis=0)]
+    by_chance = (_CHANCE / len(sizes)) ** (1 / len(rows)) / _PEAK_DEVIATIONS
+    return bool(sizes.min() < by_chance)
+
+
 def infer_deviations(rows: Array) -> Array:
     """Return deviations with which all inputs matter equally, and the results deviate by 1."""
     sizes = measure_columns(rows).astype(np.float64)
@@ -55,17 +67,17 @@ def infer_offsets(layer: InputLayer, seen: Array | None = None) -> Offsets | Non
     if not np.isfinite(layer.bias).all() or _rms(layer.bias) < _MAX_ORDINARY_BIAS:
         return None
     cancels = seen is not None and 2 * _rms(layer.rows @ seen + layer.bias) < _rms(layer.bias)
-    if not layer.is_activated:
-        return Offsets(seen, seen) if seen is not None and cancels else None
-    if seen is not None and not cancels:
-        return None
+    if seen is not None and not (cancels and layer.is_activated):
+        return Offsets(seen, seen) if cancels else None
     start = np.zeros(layer.rows.shape[1]) if seen is None else seen
     rows = layer.rows[:_MAX_SOLVED_ROWS].astype(np.float64)
     wanted = -(rows @ start + layer.bias[:_MAX_SOLVED_ROWS])
     deviations = infer_deviations(layer.rows)
     # The effect of each input's offset, and last that of one offset which all inputs share.
     effects = np.column_stack([rows * deviations, rows.sum(axis=1)])
-    spreads = _guess_spreads(effects, wanted)
+    spreads, unexplained = _guess_spreads(effects, wanted)
+    if not layer.is_activated and unexplained >= _MAX_UNEXPLAINED * wanted.std():
+        return None
     effects *= spreads
     # Bayesian linear regression, in which the trained part of the bias is noise of deviation 1.
     left, values, right = np.linalg.svd(effects, full_matrices=False)
@@ -79,10 +91,11 @@ def infer_offsets(layer: InputLayer, seen: Array | None = None) -> Offsets | Non
     return Offsets(to_means(solve @ wanted), to_means(drawn + solve @ (wanted - effects @ drawn)))
 
 
-def _guess_spreads(effects: Array, wanted: Array) -> Array:
+def _guess_spreads(effects: Array, wanted: Array) -> tuple[Array, float]:
     """Return how large each offset may be: a few may stand out, and the others share the rest.
 
     The few are found by orthogonal matching pursuit, and counted by an information criterion.
+    The second result is the RMS of the rest.
     """
     count, columns = effects.shape
     lengths = _replace_zeros(np.linalg.norm(effects, axis=0))
@@ -95,9 +108,10 @@ def _guess_spreads(effects: Array, wanted: Array) -> Array:
     penalty = np.log(count * columns**2)
     scores = [count * np.log1p(_rms(rest) ** 2) + n * penalty for n, rest in enumerate(rests)]
     lone = chosen[: int(np.argmin(scores))]
-    spreads = np.append(np.full(columns - 1, _rms(rests[len(lone)])), 0.0)
+    unexplained = _rms(rests[len(lone)])
+    spreads = np.append(np.full(columns - 1, unexplained), 0.0)
     spreads[lone] = np.linalg.norm(wanted) / lengths[lone]
-    return spreads
+    return spreads, unexplained
 
 
 def _replace_zeros(values: Array) -> Array:

@@ -16,7 +16,7 @@ from tinymlaas.models.int8_weights import should_round
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise
 from tinymlaas.module.golden_vectors import stack
-from tinymlaas.quantise.input_units import infer_deviations, infer_offsets
+from tinymlaas.quantise.input_units import infer_deviations, infer_offsets, shows_units
 from tinymlaas.quantise.int8_weights import RoundedModel
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.jobs import find_input_hints
@@ -52,7 +52,8 @@ def _draw_samples(model: bytes, summary: ModelSummary) -> Sequence[Sample]:
     samples = [drawing.to_sample(drawing.generate_typical_input()) for _ in range(count)]
     for layer in list_input_layers(model, summary.format):
         spec = summary.inputs[layer.source]
-        if spec.dtype is not DType.FLOAT32 or not should_round(layer.rows):
+        is_rounded = spec.dtype is DType.FLOAT32 and should_round(layer.rows)
+        if not is_rounded or not shows_units(layer.rows, layer):
             continue
         deviations = infer_deviations(layer.rows)
         offsets = infer_offsets(layer)

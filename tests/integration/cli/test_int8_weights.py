@@ -11,11 +11,14 @@ from benchmarks.planted_faults import Check, make_native_job, without_sandbox
 from tests.integration.cli.test_new_weights import compile_module, make_image, predict, run_firmware
 from tests.unit.compiler import rounded_networks as networks
 from tests.unit.compiler.onnx_networks import Net
-from tests.unit.quantise.test_fitted_weights import LAYERS, LOUDNESS, W, draw_spectra
+from tests.unit.quantise.test_fitted_weights import LOUDNESS, W
+from tests.unit.quantise.test_input_units import STANDARD, make_model
 from tinymlaas.models.int8_weights import change_matrices
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
+from tinymlaas.quantise.int8_weights import round_weights
+from tinymlaas.quantise.source_model import read_float_model
 from tinymlaas.verify.reference import rounding_tolerance
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.reference_outputs import make_reference
@@ -109,9 +112,11 @@ def test_an_updatable_module_takes_another_float_training(cli):
     assert np.abs(scores - predict(classifier(2), x)).max() < 0.01
 
 
-def test_calibration_fits_a_spectrum_also_in_new_weights_and_in_a_rebuild(cli):
-    (cli.home / "net.onnx").write_bytes(model := LAYERS["dense"]())
-    np.save(cli.home / "x.npy", draw_spectra(100, 48))
+def test_calibration_fits_large_offsets_also_in_new_weights_and_in_a_rebuild(cli):
+    offsets = 200 * STANDARD[0]
+    rows = (offsets + STANDARD).astype("f4")
+    (cli.home / "net.onnx").write_bytes(model := make_model(offsets, 1.0, "linear"))
+    np.save(cli.home / "x.npy", rows[:100])
     options = ("--board=host", "--int8-weights", "--option=objective=latency", "--meaning=values")
     for accepts in ([], ["--accept-loss"]):
         tested = cli("compile", "net.onnx", *options, "--data=x.npy", *accepts)
@@ -120,7 +125,7 @@ def test_calibration_fits_a_spectrum_also_in_new_weights_and_in_a_rebuild(cli):
         assert "give others as --calibration" in said
     assert "of its standard deviation" in said
 
-    labels = ",".join(f"c{number}" for number in range(64))
+    labels = ",".join(f"c{number}" for number in range(32))
     fitted = ("--int8-weights", "--calibration=x.npy", f"--labels={labels}")
     module = compile_module(cli, "net.onnx", *fitted)
     rebuilt = cli("rebuild", module, "--model=net.onnx", "--calibration=x.npy")
@@ -128,7 +133,7 @@ def test_calibration_fits_a_spectrum_also_in_new_weights_and_in_a_rebuild(cli):
     unfitted = cli("image", "net.onnx", "--for", module, "-o", "plain.tmi")
     assert "were fitted to samples" in " ".join((unfitted.out + unfitted.err).split())
     make_image(cli, "net.onnx", module, "--calibration=x.npy")
-    x = draw_spectra(30, 48)
+    x = rows[-30:]
     assert np.std(run_firmware(module, x)[1] - predict(model, x)) < 0.015
 
 
@@ -171,7 +176,8 @@ def test_allowance_for_rounded_inputs_is_needed_and_hides_no_wrong_weight(
 
     n = Net(1, 48)
     model = n.model(n("MatMul", n("Mul", "x", LOUDNESS), W.T))
-    found = inspect(networks.with_int8_weights(model), "model")
+    rounded = round_weights(*read_float_model(model, "model", {}), input_factors=False)
+    found = inspect(rounded.model, "model")
     files = ModelFiles(found.summary, found.model, found.model)
     job = make_native_job(files, {})
     twin = change_matrices(found.model, found.format, move_a_weight)

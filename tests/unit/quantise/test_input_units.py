@@ -43,6 +43,8 @@ def make_model(mean, deviation, form: str = "Gemm") -> bytes:
         x = n("Reshape", "x", np.int64([1, 1, INPUTS]))
         biases = np.append(bias, 0 * bias)[None]
         return n.model(n("LSTM", x, weights[None], n.weights(1, 32, 8), biases, hidden_size=8))
+    if form == "linear":
+        return n.model(n("Gemm", "x", weights, bias, transB=1))
     if form == "MatMul":
         return n.model(n("Relu", n("Add", bias, n("MatMul", "x", weights.T))))
     return n.model(n("Relu", n("Gemm", "x", weights, bias, transB=1)))
@@ -76,7 +78,7 @@ def test_any_units_cost_little_with_or_without_samples(units):
     assert not find_warnings(model)
 
 
-@pytest.mark.parametrize("form", ["MatMul", "LSTM", "tflite"])
+@pytest.mark.parametrize("form", ["MatMul", "linear", "LSTM", "tflite"])
 def test_module_keeps_a_pressure_in_pascal(form, tmp_path):
     mean, deviation = UNITS["pascal"]
     rows = mean + deviation * STANDARD[:50]
@@ -95,6 +97,14 @@ def test_intercept_of_a_regression_is_not_taken_for_an_offset():
     n = Net(1, INPUTS)
     model = n.model(n("Gemm", "x", n.weights(8, INPUTS), np.full(8, 1013.0), transB=1))
     assert measure_error(model, STANDARD) < 0.015
+
+
+@pytest.mark.parametrize("outputs", [1, 2, 4, 10])
+def test_weights_that_are_small_by_chance_get_no_factors_and_no_warning(outputs):
+    n = Net(1, 400)
+    model = n.model(n.dense("x", outputs, 400))
+    assert b"input_factors" not in round_weights(*read_float_model(model, "model", {})).model
+    assert not find_warnings(model)
 
 
 def test_harm_that_remains_is_stated_and_samples_remove_it():
