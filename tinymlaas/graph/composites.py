@@ -128,8 +128,8 @@ def _embedding_lookup(graph: Graph, operator: Operator) -> list[Tensor]:
 def _dynamic_update_slice(graph: Graph, operator: Operator) -> list[Tensor]:
     """Write at positions in the flat tensor. As in TFLite, a slice is moved to lie within it."""
     x, update, start = operator.inputs
-    grid = np.indices(update.shape).reshape(len(x.shape), -1)
-    positions = constant(np.ravel_multi_index(tuple(grid), x.shape)[:, None], start.dtype)
+    grid = np.indices(update.shape).reshape(len(x.shape), -1, 1)
+    positions = constant(np.ravel_multi_index(tuple(grid), x.shape), start.dtype)
     start = graph.add("MAXIMUM", start, constant(0, start.dtype))
     start = graph.add("MINIMUM", start, constant(np.subtract(x.shape, update.shape), start.dtype))
     for axis in np.flatnonzero(np.not_equal(x.shape, update.shape)):
