@@ -7,8 +7,6 @@ import os
 import sys
 
 from tinymlaas.contract.errors import Failure
-from tinymlaas.contract.quoting import command_line as command_line  # noqa: PLC0414
-from tinymlaas.contract.quoting import quote_argument as quote_argument  # noqa: PLC0414
 
 _NAMES = {"win32": "Windows", "darwin": "macOS"}
 # Without these, Windows' programs find no system libraries, processor or file name extensions.
