@@ -6,7 +6,7 @@ PYTHON_IN_VENV := .venv/bin/python
 ON_OWN_FILES = $(PYTHON_IN_VENV) scripts/allow_sandbox.py
 
 .DEFAULT_GOAL := help
-.PHONY: help setup laptop demo demo-farm motion words quick test test-full test-rest test-all durations coverage soak fuzz lint tested-versions format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel clean
+.PHONY: help setup laptop demo demo-farm motion words quick test test-full test-rest test-all durations coverage soak fuzz simulate lint tested-versions format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel clean
 
 help:  ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -66,6 +66,9 @@ soak: setup  ## the farm's long tests only: 300 jobs under random kills, brokers
 fuzz: setup  ## 3,000 random graphs and 100 Keras models, then 50,000 mutated files and messages; GRAPHS=, CONVERTED=, CASES=, SEED= for others
 	@$(PYTHON_IN_VENV) -m tests.fuzz.graphs --cases $(or $(GRAPHS),3000) --converted $(or $(CONVERTED),100) --seed $(or $(SEED),0)
 	@$(PYTHON_IN_VENV) -m tests.fuzz --cases $(or $(CASES),50000) --seed $(or $(SEED),0)
+
+simulate: setup  ## 2,000 simulated farms with random faults; SEEDS=, SEED= for others
+	@$(PYTHON_IN_VENV) -m tests.unit.scheduler.simulation --seeds $(or $(SEEDS),2000) --seed $(or $(SEED),0)
 
 lint: setup  ## everything `make test-full` does before pytest
 	@scripts/test.sh --lint

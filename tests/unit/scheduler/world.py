@@ -1,7 +1,8 @@
 """A farm in one thread with simulated time: broker, store and workers around the real core.
 
 Events happen in order of time. The scheduler and workers may be killed at any moment, as the
-contents of the broker and the store are kept outside them.
+contents of the broker and the store are kept outside them. `simulation` extends this by whole
+processes, and by links that fail.
 """
 
 from __future__ import annotations
@@ -133,6 +134,9 @@ class World:
         self._tag = itertools.count(1)
         self.inspections: set[str] = set()
         self._standby: Core | None = None
+        self._start_farm()
+
+    def _start_farm(self) -> None:
         names = dict.fromkeys([*self.pools, PREPARE_POOL])
         self.workers = [
             Worker(pool, f"{pool}-{n}") for pool in names for n in range(self.pools.get(pool, 1))

@@ -120,6 +120,8 @@ def make_schedule(seed: int, kinds: Collection[Kind] = tuple(Kind)) -> Schedule:
         others = {*processes, *NODES} - healthy
         faults = [replace(f, seconds=math.inf) if f.target in others else f for f in faults]
     faults.sort(key=lambda fault: fault.at)
+    if rng.random() < 0.25:
+        jobs = tuple(_make_failing(rng, job, number) for number, job in enumerate(jobs))
     return Schedule(seed, processes, jobs, tuple(faults), frozenset(healthy))
 
 
@@ -153,6 +155,11 @@ def _make_jobs(rng: random.Random) -> tuple[Job, ...]:
             job = replace(job, resend_at=round(job.at + _draw_seconds(rng, 1, 60), 2))
         jobs.append(job)
     return tuple(sorted(jobs, key=lambda job: job.at))
+
+
+def _make_failing(rng: random.Random, job: Job, number: int) -> Job:
+    resend_at = round(job.at + _draw_seconds(rng, 1, 60), 2)
+    return replace(job, model=f"m{number}", fails_once=True, resend_at=resend_at)
 
 
 def _make_fault(

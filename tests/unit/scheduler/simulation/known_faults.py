@@ -1,0 +1,111 @@
+"""Shows that the search can fail: puts faults that releases had back into the source, one by one.
+
+    python -m tests.unit.scheduler.simulation.known_faults [NAME]...
+
+The source is changed only in memory, as it is imported. No schedule was written for any of these.
+Each gets other seeds. The seed that finds it must pass without the fault.
+"""
+
+from __future__ import annotations
+
+import multiprocessing
+import sys
+from importlib.machinery import SourceFileLoader
+from types import CodeType
+from unittest.mock import patch
+
+_SEEDS = 300
+_MIN_FOUND = 8
+
+# By name: a module of tinymlaas, and the texts that are replaced in it.
+KNOWN_FAULTS: dict[str, tuple[str, dict[str, str]]] = {
+    "stays-with-cut-off-node": ("broker.health", {"return Verdict.RECONNECT": "pass"}),
+    "doubled-task-goes-on": (
+        "scheduler.dispatch.task_copies",
+        {
+            "if len(workers) < 2:": "if True:",
+            'worker in self._ended_by.get(task_id or "", ())': "task_id in self._ended_by",
+        },
+    ),
+    # As once botocore's quota of retries is used up.
+    "slow-store-counts-as-dead": (
+        "storage.attempts",
+        {
+            "(3.0, 6.0, 10.0, 15.0)": "(3.0,)",
+            "MAX_ANSWER_SECONDS = 30.0": "MAX_ANSWER_SECONDS = 3.0",
+        },
+    ),
+    "refused-scheduler-keeps-lead": ("storage.health", {'_REFUSED = "refused"': '_REFUSED = ""'}),
+    "late-delete-removes-result": (
+        "scheduler.runtime.final_records",
+        {
+            "return self._save(replaces=kept)": (
+                "from tinymlaas.storage.keys import job_result; "
+                "self._store._store.delete(job_result(*self._effect.key)); return self._save()"
+            )
+        },
+    ),
+    "wake-up-call-outlives-job": (
+        "scheduler.dispatch.actions",
+        {"pool.wake_calls.is_wanted = False": "pass"},
+    ),
+    # Drawn at random from sixteen earlier fixes, before the generator was written.
+    "former-leader-keeps-jobs": (
+        "scheduler.core",
+        {
+            "dropped()\n        self._term = self._begin_term()": "dropped()",
+            "self.known = self.known.copy_without_descriptions()": "pass",
+        },
+    ),
+    "late-cancellation-ends-retry": (
+        "scheduler.intake",
+        {"self._cancellations.drop_if_late(job, record, self._active_since)": "pass"},
+    ),
+    "old-heartbeat-confirms-pool": (
+        "scheduler.core",
+        {"elif self._may_predate_upgrade(heartbeat, now):": "elif False:"},
+    ),
+    "slow-store-pauses-again": (
+        "storage.health",
+        {"min(max(2 * took, _PROBE_SECONDS), _MAX_PROBE_SECONDS)": "_PROBE_SECONDS"},
+    ),
+}
+
+
+def search_with(name: str) -> list[int]:
+    """Return the seed that finds a known fault, if any. The product must not be imported yet."""
+    module, changes = KNOWN_FAULTS[name]
+    get_code = SourceFileLoader.get_code
+
+    def get_faulty_code(loader: SourceFileLoader, imported: str) -> CodeType:
+        if imported != f"tinymlaas.{module}":
+            return get_code(loader, imported)
+        source = loader.get_source(imported)
+        for old, new in changes.items():
+            assert source.count(old) == 1, f"{name}: {module} has changed at {old!r}"
+            source = source.replace(old, new)
+        return loader.source_to_code(source, loader.path)
+
+    with patch.object(SourceFileLoader, "get_code", get_faulty_code):
+        from tests.unit.scheduler.simulation.__main__ import search
+
+    print(f"== {name}", flush=True)
+    first = _SEEDS * list(KNOWN_FAULTS).index(name)
+    return search(range(first, first + _SEEDS), max_failures=1)
+
+
+def main() -> int:
+    from tests.unit.scheduler.simulation.__main__ import search
+
+    found = 0
+    names = sys.argv[1:] or list(KNOWN_FAULTS)
+    with multiprocessing.get_context("spawn").Pool(1, maxtasksperchild=1) as pool:
+        for seeds in pool.imap(search_with, names):
+            for seed in seeds:
+                found += not search(range(seed, seed + 1), max_failures=1)
+    print(f"found {found} of {len(names)} within {_SEEDS} seeds")
+    return int(found < min(_MIN_FOUND, len(names)))
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

@@ -1,0 +1,43 @@
+"""A short run of the search for faults of the farm. `make simulate` is the long one."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from dataclasses import replace
+
+import pytest
+
+from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
+from tests.unit.scheduler.simulation.schedule import Kind, make_schedule
+from tinymlaas.scheduler.core import Core
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_the_farm_keeps_its_properties(seed: int) -> None:
+    world = FaultyWorld(make_schedule(seed))
+    world.play()
+    assert all(client.ends for client in world.clients)
+
+
+def test_schedules_have_ten_jobs_and_three_faults_and_use_every_kind() -> None:
+    schedules = [make_schedule(seed) for seed in range(100)]
+    assert min(len(each.jobs) for each in schedules) >= 10
+    assert min(len(each.faults) for each in schedules) >= 3
+    assert {fault.kind for each in schedules for fault in each.faults} == set(Kind)
+
+
+def test_a_failure_names_its_seed_and_what_has_happened(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Core, "on_compile_request", lambda *_: None)
+    with pytest.raises(AssertionError, match=r"(?s)no job has moved.*seed 3.*client: compile"):
+        FaultyWorld(replace(make_schedule(3), faults=())).play()
+
+
+def test_a_seed_replays_exactly_in_another_process() -> None:
+    FaultyWorld(make_schedule(1)).play()  # fills the caches that the other process lacks
+    world = FaultyWorld(make_schedule(2))
+    world.play()
+    command = [sys.executable, "-m", __package__, "--only", "2"]
+    printed = subprocess.check_output(command, env=os.environ | {"PYTHONHASHSEED": "7"}, text=True)
+    assert printed.splitlines()[len(world.clients) :] == world.trace
