@@ -113,7 +113,7 @@ class Actions:
     def wake(self, name: str) -> None:
         """Have a worker of a pool started, unless it has a worker or a task."""
         pool = self.pool(name)
-        pool.wake_calls.is_wanted = not pool.workers.count() and not pool.out
+        pool.wake_calls.is_wanted |= not pool.workers.count() and not pool.out
 
     def send_next(self, job: FarmJob, digest: str) -> None:
         """Move an action to the front, as the rest of the turn of `job`.
@@ -250,6 +250,7 @@ class Actions:
     def _mark_running(self, action: Action, task_id: str, now: float) -> None:
         action.seen_at = now
         action.unseen = 0
+        action.was_begun = True
         if action.state is TaskState.QUEUED:  # an earlier scheduler has sent it
             action.adopt(task_id, now)
             self.pool(action.item.pool).out.add(action.item.digest)
@@ -332,7 +333,8 @@ class Actions:
             elif pool.workers.count_idle():
                 lost += [self._resend_lost_task(pool, digest, now) for digest in sorted(pool.out)]
             self._withdraw_if_unneeded(pool, now, cut_off=cut_off)
-            pool.wake_calls.is_wanted = False  # each job that needs the pool says so at each tick
+            # Jobs that need the pool for another reason say so again at each tick.
+            pool.wake_calls.is_wanted = self._has_orphaned_task(pool, now)
         for action in self._actions.values():
             if action.idle_since is None and not self.is_running(action):
                 action.idle_since = now  # its worker has died, or it is to be tried again
@@ -341,6 +343,16 @@ class Actions:
             with self._current.mark_in_progress(*action.waiters):
                 judged.append(self._resolve_suspect_task(action, now))
         return [end for end in (*lost, *judged) if end is not None]
+
+    def _has_orphaned_task(self, pool: Pool, now: float) -> bool:
+        """Return whether a pool's last worker has gone during a task.
+
+        If that task ran twice, its message has left the queue with the copy that was stopped.
+        """
+        if pool.workers.count():
+            return False
+        begun = (each for each in self.sent_to(pool) if each.was_begun and each.waiters)
+        return any(now - each.seen_at > self._policy.unseen_seconds for each in begun)
 
     def _withdraw_if_unneeded(self, pool: Pool, now: float, *, cut_off: bool) -> None:
         """Empty the queue of a pool without workers, once no job has needed it for a while.

@@ -47,7 +47,7 @@ KNOWN_FAULTS: dict[str, tuple[str, dict[str, str]]] = {
     ),
     "wake-up-call-outlives-job": (
         "scheduler.dispatch.actions",
-        {"pool.wake_calls.is_wanted = False": "pass"},
+        {"is_wanted = self._has_orphaned": "is_wanted |= self._has_orphaned"},
     ),
     # Drawn at random from sixteen earlier fixes, before the generator was written.
     "former-leader-keeps-jobs": (

@@ -1,0 +1,35 @@
+"""Single schedules that once failed. `play` checks all properties."""
+
+from __future__ import annotations
+
+from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
+from tests.unit.scheduler.simulation.schedule import Fault, Job, Kind, Schedule
+
+LONG_JOB = Job(at=2, tenant="a", job_id="long", model="m0", seconds=60)
+# Whichever worker has the task, the other gets a copy.
+CONNECTIONS_CLOSE = (
+    Fault(at=10, seconds=2, kind=Kind.REFUSE, target="cc-0", link="tasks"),
+    Fault(at=18, seconds=2, kind=Kind.REFUSE, target="cc-1", link="tasks"),
+)
+
+
+def play(jobs: list[Job], faults: list[Fault]) -> FaultyWorld:
+    processes = ("scheduler-0", "scheduler-1", "prepare-0", "cc-0", "cc-1")
+    world = FaultyWorld(Schedule(0, processes, tuple(jobs), tuple(faults)))
+    world.play()
+    return world
+
+
+def test_a_worker_gives_up_its_copy_without_ending_the_task() -> None:
+    world = play([LONG_JOB], [*CONNECTIONS_CLOSE])
+    assert world.meter.counts["doubled"] == 1
+    assert not world.meter.counts["killed"]
+    (end,) = world.clients[0].ends.values()
+    assert end["milliseconds"] < 63_000, "the first copy was not kept"
+
+
+def test_a_pool_is_woken_for_a_task_that_died_without_a_message() -> None:
+    sleeps = Fault(at=40, seconds=5, kind=Kind.SLEEP, target="cc")
+    dies = Fault(at=41, seconds=1, kind=Kind.KILL, target="cc")
+    world = play([LONG_JOB], [*CONNECTIONS_CLOSE, sleeps, dies])
+    assert world.meter.counts["lost"] == 1
