@@ -253,14 +253,35 @@ class Stages:
         def run(samples: list[list[Array]]) -> Sequence[Sequence[Array]]:
             if proof.by_vendor and isinstance(runner, VendorRunner):
                 members = archive_members(library, task)
-                given = (task.name, task.target, compiled.options, compiled, samples)
-                return run_on_chip(runner, members, *given, sequence=False)[0].outputs
-            module = (library, task.name, task.target, compiled)
-            return run_module(*module, samples, cache=self._cache, sequence=False).outputs
+                return run_on_chip(
+                    runner=runner,
+                    members=members,
+                    name=task.name,
+                    target=task.target,
+                    options=compiled.options,
+                    boundary=compiled,
+                    samples=samples,
+                    sequence=False,
+                )[0].outputs
+            return run_module(
+                library,
+                task.name,
+                task.target,
+                compiled,
+                samples,
+                cache=self._cache,
+                sequence=False,
+            ).outputs
 
         self._announce("scoring the normal samples")
-        asked = (task, files, normal, run if simulated else None, self._job.sensor)
-        return compute_threshold(*asked, own_arithmetic=proof.own_arithmetic is not None)
+        return compute_threshold(
+            task=task,
+            model=files,
+            file=normal,
+            run=run if simulated else None,
+            sensor=self._job.sensor,
+            own_arithmetic=proof.own_arithmetic is not None,
+        )
 
     def _pack_module(
         self, output: Output, library: Library, proof: Evidence, threshold: AnomalyThreshold | None
@@ -294,9 +315,19 @@ class Stages:
         remarks = (proof.remark, *notes, static_data_remark(library), converted)
         remark = "; ".join(filter(None, remarks))
         archive, memory = pack(manifest, members), output.compiled.own_memory
-        facts = (proof.work, proof.coverage, memory, threshold, proof.own_arithmetic)
         movable = output.compiled.movable_weights if proof.work else None
-        return BuiltModule(manifest, archive, remark, *facts, proof.sample_work, movable)
+        return BuiltModule(
+            manifest=manifest,
+            archive=archive,
+            remark=remark,
+            work=proof.work,
+            coverage=proof.coverage,
+            own_memory=memory,
+            threshold=threshold,
+            own_arithmetic=proof.own_arithmetic,
+            sample_work=proof.sample_work,
+            movable_weights=movable,
+        )
 
     def _make_record(self, proof: Evidence, threshold: AnomalyThreshold | None) -> ModuleRecord:
         job = self._job

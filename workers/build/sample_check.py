@@ -137,7 +137,6 @@ def compare_on_samples(
         return run_archive(archive, chosen, cache, trace_all=True).sample_work
 
     first, tracer = read_cycle_counts(archive), trace if model.summary.trees else None
-    timed = reference.samples, ran.costs, tracer
     pairs = zip(golden.outputs, reference.vectors.outputs, strict=True)
     return SampleCheck(
         samples=reference.vectors.samples,
@@ -146,7 +145,13 @@ def compare_on_samples(
         rms_error=find_rms_error(reference, ran.outputs, found.numerics),
         unvaried=flat_outputs(model.summary, [np.concatenate(pair) for pair in pairs], exact=exact),
         remarks=(*remarks, *filter(None, [reference.facts.remark, *found.remarks])),
-        work=measure_sample_work(first.total if first else None, *timed, given=True),
+        work=measure_sample_work(
+            first=first.total if first else None,
+            samples=reference.samples,
+            costs=ran.costs,
+            tracer=tracer,
+            given=True,
+        ),
         won=list_winning_classes(
             model.summary, reference.vectors.outputs, read_record(archive).classes
         ),

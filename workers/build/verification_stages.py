@@ -204,9 +204,17 @@ class VerificationStages:
         if not isinstance(runner, VendorRunner):
             raise CompilerCrashed(f"{compiled.compiler} says that it runs modules, but cannot")
         self._announce("running in the compiler's simulator")
-        given = (task.name, task.target, compiled.options, compiled, self._test_inputs(reference))
+        samples = self._test_inputs(reference)
         with relay_progress_to(self._announce):
-            result, ran = run_on_chip(runner, archive_members(library, task), *given)
+            result, ran = run_on_chip(
+                runner=runner,
+                members=archive_members(library, task),
+                name=task.name,
+                target=task.target,
+                options=compiled.options,
+                boundary=compiled,
+                samples=samples,
+            )
         footprint = footprint or reported_footprint(library, compiled, task.target, ran)
         proof = Evidence(footprint, golden=reference.golden, by_vendor=ran)
         proof = self._compare_with_reference(proof, files, reference, result)
@@ -264,13 +272,26 @@ class VerificationStages:
         work = add_accelerator_cycles(ran.work, compiled.accelerator)
 
         def trace(samples: Sequence[Sample]) -> SampleWork | None:
-            module = (library, self._task.name, target, compiled)
             slow = FAST_REGION in self._task.options
-            ran = run_module(*module, samples, cache=self._cache, slow_arena=slow, trace_all=True)
+            ran = run_module(
+                library,
+                self._task.name,
+                target,
+                compiled,
+                samples,
+                cache=self._cache,
+                slow_arena=slow,
+                trace_all=True,
+            )
             return ran.sample_work
 
-        timed = reference.samples, ran.costs, trace if files.summary.trees else None
-        varied = measure_sample_work(work.total if work else None, *timed, given=False)
+        varied = measure_sample_work(
+            first=work.total if work else None,
+            samples=reference.samples,
+            costs=ran.costs,
+            tracer=trace if files.summary.trees else None,
+            given=False,
+        )
         proof = Evidence(footprint, None, reference.golden, remark, work, sample_work=varied)
         proof = replace(proof, view=view if shown else None)
         proof = self._compare_with_reference(proof, files, reference, ran)
