@@ -41,7 +41,7 @@ def measure_case(seed: int, cache: Path) -> StackUse | None:
             )
     with tempfile.TemporaryDirectory() as folder:
         try:
-            task, compiled = cases._compiled(case, Path(folder))
+            task, compiled = cases._compiled(case, case.graph.file(), Path(folder))
         except Rejection:
             return None
         files = job_files.read(Path(folder))
