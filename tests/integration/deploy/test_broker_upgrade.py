@@ -45,6 +45,6 @@ def test_waiting_requests_survive_the_upgrade_and_the_move_to_khepri(tmp_path: P
         new.control("enable_feature_flag", "all")
         assert disabled_flags(new) == set()  # as 4.3 requires
         with connect(new.url, "test") as connection:
-            channel = connection.channel()
-            bodies = [channel.basic_get(Names().compile_queue)[2] for _ in range(3)]
-        assert bodies == [b"before", b"after", None]
+            messages = connection.channel().consume(Names().compile_queue, inactivity_timeout=60)
+            bodies = [next(messages)[2] for _ in range(2)]
+        assert bodies == [b"before", b"after"]

@@ -85,7 +85,7 @@ def test_alerts_fire_for_what_happened_and_for_nothing_else(watched: Watched) ->
     assert fired >= MUST_FIRE
     # Where an answer takes a second, as on a busy machine, nobody may have been seen to be active.
     silent = {alert["alert"] for alert in alerts()} - MUST_FIRE - MAY_FIRE - unseen
-    assert not fired & silent
+    assert sorted(fired & silent) == []
     assert len(silent) > 15
 
 
