@@ -16,6 +16,7 @@ from tinymlaas.cli.fleet_options import ToOption, open_fleet, parse_share, split
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.rollout_view import show_field_counters
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.fleets.devices import FLASH_OVERLAP
 from tinymlaas.contract.fleets.field import FieldReport
 from tinymlaas.system.host import require_linux
 from tinymlaas.system.inputs import read_input
@@ -100,6 +101,8 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
         if version := lines.pop(fact, None):
             lines["gave up"] = f"version {version}: {reason}"
             lines.pop("fault_version", None)
+    if lines.pop("flash_overlap", None):
+        lines["overlap"] = FLASH_OVERLAP
     if device.facts.runs_linked_weights:
         lines["version"] += " (the linked weights)"
     lines["code"] = lines.pop("code_id", "")

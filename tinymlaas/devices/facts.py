@@ -35,6 +35,7 @@ _RELAYED_NUMBERS = ("fpu", "mve", "dsp", "float_abi", "arena_bytes", "slot_bytes
 _NO_SUCH_RESOURCE = (Code.NOT_FOUND, Code.METHOD_NOT_ALLOWED)
 # An agent's fault codes that are not in `Fault`, as older clients reject unknown values.
 _FACTS_BY_FAULT = {10: "revoked_version", 11: "other_code_version", 12: "superseded_version"}
+_OVERLAP_FAULT = 13
 # Binary resources. A client without TLV support is asked for each of them separately.
 _OPAQUE = (
     _DIGEST,
@@ -166,6 +167,7 @@ def _record_module(
     fault, code_id = to_int(found.get(_FAULT)), found.get(_CODE_ID)
     for number, name in _FACTS_BY_FAULT.items():
         facts[name] = facts["fault_version"] if fault == number else 0
+    facts["flash_overlap"] = fault == _OVERLAP_FAULT
     facts["code_id"] = code_id[:CODE_ID_BYTES].hex() if isinstance(code_id, bytes) else ""
     if facts["code_id"] != device.facts.code_id:  # one version then stands for another module
         device.counters = device.reading = None

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from aiocoap import Code
 
-from tinymlaas.contract.fleets.devices import LINKED_VERSION, MODULE_FAULTS, Fault
+from tinymlaas.contract.fleets.devices import FLASH_OVERLAP, LINKED_VERSION, MODULE_FAULTS, Fault
 from tinymlaas.devices import facts
 from tinymlaas.devices.lwm2m import CoapError, NoAnswer, Server
 from tinymlaas.devices.packages import Package
@@ -197,6 +197,8 @@ class Update:
     def _refusal_error(self, result: int) -> DeviceSideFailure:
         reported = self.device.facts
         fault = reported.fault_with(self.version)
+        if reported.flash_overlap:
+            return DeviceSideFailure(FLASH_OVERLAP)
         if reported.other_code_version == self.version and result == _UNSUITABLE:
             return DeviceSideFailure(_OTHER_CODE)
         if reported.code_id and fault is Fault.INTERFACE:

@@ -52,6 +52,12 @@ MODULE_FAULTS = {
 }
 """The faults that count against a module, with their reasons."""
 
+FLASH_OVERLAP = (
+    "firmware or foreign data lies in its agent's journal or slots: move one of them, or erase "
+    "the journal if that data is not needed"
+)
+"""Explains `DeviceFacts.flash_overlap`."""
+
 
 class DeviceFacts(Model):
     """What a device reports about itself; empty or 0 where it reports nothing.
@@ -70,6 +76,7 @@ class DeviceFacts(Model):
         revoked_version: A version that was dropped because its signing key was revoked.
         other_code_version: A version that was refused or dropped as not made for `code_id`.
         superseded_version: A version that was dropped because a new firmware has a new model.
+        flash_overlap: Firmware or foreign data lies in the agent's flash, so it takes no image.
     """
 
     name: str
@@ -105,6 +112,7 @@ class DeviceFacts(Model):
     code_id: str = omittable("")
     other_code_version: int = omittable(0)
     superseded_version: int = omittable(0)
+    flash_overlap: bool = omittable(False)
 
     @property
     def runs_linked_weights(self) -> bool:

@@ -51,7 +51,8 @@ enum tinymlaas_fault {
     TINYMLAAS_RESETS,  /* three on trial with no good inference before them, and no port.crashed to ask */
     TINYMLAAS_REVOKED, /* a key list has revoked the key that signed it */
     TINYMLAAS_OTHER_CODE, /* it is not weights for the port's `code` */
-    TINYMLAAS_SUPERSEDED  /* a later firmware has the same code, and other linked weights */
+    TINYMLAAS_SUPERSEDED, /* a later firmware has the same code, and other linked weights */
+    TINYMLAAS_OVERLAP     /* firmware or foreign data lies in the agent's flash, so it writes none */
 };
 
 /* A sensor as an IPSO object: 3303 is a thermometer, 3313 an accelerometer. */
@@ -295,7 +296,7 @@ struct tinymlaas_agent {
     bool firmware_touched; /* since the start; until then the firmware says how its last update went */
     bool is_writing;       /* flash may differ from what this state says; see slots_sleep.h */
     bool has_written_slot; /* since the last start */
-    bool is_read_only;     /* firmware lies in the journal or a slot */
+    bool is_read_only;     /* see TINYMLAAS_OVERLAP */
 
     struct tinymlaas_exchange exchange;
 

@@ -1,11 +1,11 @@
-/* Flash as the slots use it, and the journal: two pages of records, of which the latest says how things stand.
- * A part of slots.c. */
+/* The journal: two pages of records, of which the latest says how things stand. A part of slots.c. */
 #ifndef TINYMLAAS_JOURNAL_H
 #define TINYMLAAS_JOURNAL_H
 
 #include <stddef.h>
 #include <string.h>
 
+#include "slots_overlap.h"
 #include "slots_sleep.h"
 
 /* Agents of every version read each other's records, for a firmware may be reverted. Those without trials leave
@@ -28,7 +28,6 @@ struct record {
 #endif
 };
 
-enum { RECORD_BYTES = 32 }; /* up to `check`: what every agent writes */
 enum { COMPARED = UINT8_MAX };
 enum { UNFINISHED = 5 }; /* a state beside those of object 9, which earlier agents take for the initial one */
 
@@ -36,39 +35,9 @@ _Static_assert(offsetof(struct record, check) + sizeof(uint32_t) == RECORD_BYTES
 _Static_assert(TINYMLAAS_WRITE_BYTES >= 256 && (TINYMLAAS_WRITE_BYTES & (TINYMLAAS_WRITE_BYTES - 1)) == 0,
                "an image's header is judged before it is written");
 
-static bool is_readable(const struct tinymlaas_port *port, const void *at, uint32_t bytes)
-{
-    return port->readable == 0 || port->readable(port->context, at, bytes);
-}
-
-static bool erase_flash(const struct tinymlaas_port *port, const uint8_t *at, uint32_t bytes)
-{
-    tinymlaas_show_progress();
-    return port->erase(port->context, at, bytes);
-}
-
-/* Writes `bytes` of a buffer that has room to fill up the last unit, and reads them back: worn flash may not tell. */
-static bool program(const struct tinymlaas_port *port, const uint8_t *at, uint8_t *buffer, uint32_t bytes)
-{
-    uint32_t whole = (bytes + port->write_bytes - 1) & ~(port->write_bytes - 1);
-
-    if (whole > TINYMLAAS_WRITE_BYTES) {
-        return false;
-    }
-    memset(buffer + bytes, 0xff, whole - bytes);
-    tinymlaas_show_progress();
-    return port->write(port->context, at, buffer, whole) && is_readable(port, at, whole) &&
-           memcmp(at, buffer, bytes) == 0;
-}
-
 static uint32_t check_of(const struct record *record)
 {
     return tinymlaas_digest(TINYMLAAS_DIGEST, record, offsetof(struct record, check));
-}
-
-static uint32_t place_bytes(const struct tinymlaas_port *port)
-{
-    return port->write_bytes > RECORD_BYTES ? port->write_bytes : RECORD_BYTES;
 }
 
 #ifdef TINYMLAAS_WEIGHTS_ONLY
@@ -77,22 +46,6 @@ static uint32_t linked_check_of(const struct record *record)
     return record->check + record->linked.code + record->linked.weights;
 }
 #endif
-
-/* What cannot be read counts as used: it may be a write that was cut short. */
-static bool is_blank(const struct tinymlaas_port *port, const uint8_t *at)
-{
-    bool blank = is_readable(port, at, place_bytes(port));
-
-#ifdef TINYMLAAS_ENCRYPTED_FLASH
-    if (port->erased != 0) {
-        return blank && port->erased(port->context, at, place_bytes(port));
-    }
-#endif
-    for (uint32_t i = 0; blank && i < place_bytes(port); i++) {
-        blank = at[i] == 0xff;
-    }
-    return blank;
-}
 
 /* Puts the latest record into `latest`, which stays as it is if there is none. */
 static void journal_read(struct tinymlaas_agent *agent, struct record *latest)
@@ -145,7 +98,7 @@ static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
     const uint8_t *last = page + port->page_bytes - sizeof *record; /* where a record still fits */
     _Alignas(8) uint8_t buffer[TINYMLAAS_WRITE_BYTES];
 
-    if (!begin_writing(agent)) {
+    if (!begin_writing(agent) || (agent->sequence == 0 && !claim_journal(agent, buffer))) {
         return false;
     }
     record->sequence = ++agent->sequence;

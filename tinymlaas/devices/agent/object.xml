@@ -237,9 +237,9 @@
         <MultipleInstances>Single</MultipleInstances>
         <Mandatory>Optional</Mandatory>
         <Type>Integer</Type>
-        <RangeEnumeration>0..12</RangeEnumeration>
+        <RangeEnumeration>0..13</RangeEnumeration>
         <Units></Units>
-        <Description>Why the last module was refused or given up: 0 it was not, 1 self-test, 2 crashes on trial, 3 errors on trial, 4 rejected by the firmware, 5 other inputs or outputs, 6 too much stack, 7 flash cannot be written, 8 damaged slot (that version is accepted again), 9 resets on trial, 10 its key was revoked, 11 it is not weights for the firmware's code, 12 a later firmware has other linked weights.</Description>
+        <Description>Why the last module was refused or given up: 0 it was not, 1 self-test, 2 crashes on trial, 3 errors on trial, 4 rejected by the firmware, 5 other inputs or outputs, 6 too much stack, 7 flash cannot be written, 8 damaged slot (that version is accepted again), 9 resets on trial, 10 its key was revoked, 11 it is not weights for the firmware's code, 12 a later firmware has other linked weights, 13 firmware or foreign data lies in the agent's flash.</Description>
       </Item>
       <Item ID="23">
         <Name>Fault Version</Name>

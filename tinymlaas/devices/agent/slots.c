@@ -9,9 +9,10 @@
  *     slots_trial.h slots_download.h slots_inference.h    an image's way from its first byte to its answers
  *     slots_state.h comparing.h                           which module is active, and how it differs from the former
  *     slots_verify.h slots_selftest.h                     whether an image may run
- *     trust.h slots_overlap.h                             which keys count, and whether the flash is the agent's
+ *     trust.h                                             which keys count
  *     journal.h                                           records in flash
- *     slots_sleep.h                                       the agent's copy in retained RAM
+ *     slots_sleep.h slots_overlap.h                       the agent's copy in retained RAM, and whose the flash is
+ *     slots_flash.h                                       reads and writes flash
  *     counters.h slots_run.h slots_lock.h                 counts, calls of a module, and the lock
  *     slots_types.h                                       constants and accessors
  */
@@ -97,7 +98,7 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
     bool is_new_firmware = false, keeps_record = false;
 
     journal_read(agent, &latest);
-    agent->is_read_only = overlaps_firmware(agent);
+    agent->is_read_only = overlaps_firmware(port) || (agent->sequence == 0 && has_foreign_bytes(agent));
     trust_start(agent);
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     is_new_firmware = latest.linked.weights != slots_linked_id(port).weights;

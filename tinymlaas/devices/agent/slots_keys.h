@@ -31,6 +31,9 @@ static bool adopt_key_list(struct tinymlaas_agent *agent, struct tinymlaas_key_l
     const struct tinymlaas_key_list *before = agent->key_list;
     uint32_t floor = agent->floor, newest = prepare_for_journal(agent, list);
 
+    if (agent->sequence == 0) { /* or a list that is cut short might pass for foreign data */
+        (void)save(agent);
+    }
     stop_comparing(agent, TINYMLAAS_OBSTACLE_UPDATE); /* the list may revoke the former module's key */
     agent->floor = newest < floor ? newest : floor;
     agent->key_list = list;

@@ -1,14 +1,92 @@
-/* Finds firmware in the journal or a slot, for builds that do not run check_flash.cmake. A part of slots.c. */
+/* Finds firmware or foreign data in the agent's flash, which check_flash.cmake may not see. A part of slots.c. */
 #ifndef TINYMLAAS_SLOTS_OVERLAP_H
 #define TINYMLAAS_SLOTS_OVERLAP_H
 
-#include "journal.h"
+#include "slots_flash.h"
+
+#if defined(ESP_PLATFORM) || defined(__ZEPHYR__) || defined(TINYMLAAS_ENCRYPTED_FLASH)
+
+/* A partition table gives the agent its flash, or the content cannot be judged. */
+#define has_foreign_bytes(agent) false
+#define claim_journal(agent, buffer) true
+
+#else
+
+/* Precedes a journal's first record. A record that is cut short can look like anything; this word, followed by erased
+ * bytes, cannot. Earlier agents skip it as a damaged record. */
+#define CLAIM 0x4a4c4d55u
+
+/* Whether these bytes are erased, or the zeros that fill a gap in a .bin file. */
+static bool is_filling(const uint8_t *at, const uint8_t *end)
+{
+    while (at < end && (*at == 0 || *at == 0xff)) {
+        at++;
+    }
+    return at == end;
+}
+
+/* Whether a journal without any record holds something that no agent has written. */
+static bool has_foreign_bytes(const struct tinymlaas_agent *agent)
+{
+    const struct tinymlaas_port *port = agent->port;
+    const uint32_t step = place_bytes(port);
+    const uint8_t *second = port->journal + port->page_bytes;
+    bool follows_blank = false;
+
+    for (const uint8_t *at = port->journal; at < second + port->page_bytes; at += step) {
+        uint32_t word;
+        uint32_t excused = 0; /* bytes of a write that was cut short */
+
+        tinymlaas_show_progress();
+        if (!is_readable(port, at, step)) {
+            continue;
+        }
+        memcpy(&word, at, sizeof word);
+        if (word == CLAIM) {
+            return false;
+        }
+        if (!follows_blank) { /* a first record has the sequence 1, and a cut write leaves bits set */
+            excused = word == 1 || (at == second && (word & 1) != 0) ? RECORD_BYTES : sizeof word;
+        }
+        if (!is_filling(at + excused, at + step)) {
+            return true;
+        }
+        follows_blank |= is_blank(port, at);
+        /* Without room for a claim, the agent erases the second page and begins it with its key list, if any. */
+        if (!follows_blank && at + step == second && (agent->key_list != 0 || !is_blank(port, at + port->page_bytes))) {
+            return false;
+        }
+    }
+    return false;
+}
+
+/* Call it before the first record is written. Returns false if the journal is not the agent's. */
+static bool claim_journal(struct tinymlaas_agent *agent, uint8_t buffer[TINYMLAAS_WRITE_BYTES])
+{
+    const struct tinymlaas_port *port = agent->port;
+    const uint32_t claim = CLAIM;
+
+    if (has_foreign_bytes(agent)) { /* the firmware may have written them since the start */
+        agent->is_read_only = true;
+        return false;
+    }
+    for (const uint8_t *at = port->journal; at < port->journal + port->page_bytes; at += place_bytes(port)) {
+        if (is_blank(port, at)) {
+            memcpy(buffer, &claim, sizeof claim);
+            (void)program(port, at, buffer, sizeof claim);
+            break;
+        }
+    }
+    return true;
+}
+
+#endif
 
 #if defined(__unix__) || defined(__APPLE__) || defined(_WIN32) || defined(ESP_PLATFORM) || defined(__XTENSA__) || \
     defined(__ZEPHYR__) || defined(TINYMLAAS_ENCRYPTED_FLASH)
 
 /* These map their flash, so that addresses say nothing about it, or divide it into partitions. */
-#define overlaps_firmware(agent) false
+#define overlaps_firmware(port) false
 
 #else
 
@@ -27,38 +105,18 @@ LINKER_SYMBOL(cmsis_data_in_flash, __etext);
 LINKER_SYMBOL(cmsis_data_start, __data_start__);
 LINKER_SYMBOL(cmsis_data_end, __data_end__);
 
-/* An address that is further away is in another memory. */
-#define MAX_FLASH_BYTES 0x1000000u
-
-/* Whether a journal without any record holds anything but a gap's filling. Its start may have records that were cut
- * short, and its second page an erase that was. */
-static bool has_foreign_bytes(const struct tinymlaas_port *port)
-{
-    uint32_t at = port->page_bytes / 4;
-
-    if (!is_readable(port, port->journal, port->page_bytes)) {
-        return false;
-    }
-    while (at < port->page_bytes && (port->journal[at] == 0 || port->journal[at] == 0xff)) {
-        at++;
-    }
-    return at < port->page_bytes;
-}
-
 /* Returns where the initial values of the variables end in flash, or 0. */
 static inline uintptr_t end_of_data(uintptr_t in_flash, uintptr_t start, uintptr_t end)
 {
     return in_flash != 0 && start != 0 ? in_flash + (end - start) : in_flash;
 }
 
-/* Call it after journal_read. Firmware that goes on behind the journal may have a gap for it, so there the content
- * decides. */
-static bool overlaps_firmware(const struct tinymlaas_agent *agent)
+/* Whether one of the firmware's known addresses lies in the journal or a slot. */
+static bool overlaps_firmware(const struct tinymlaas_port *port)
 {
     static const uint8_t own_constant = 1;
-    const struct tinymlaas_port *port = agent->port;
     const uintptr_t used[] = {
-        (uintptr_t)journal_write,
+        (uintptr_t)program,
         (uintptr_t)&own_constant,
         (uintptr_t)text_end - 1,
         end_of_data((uintptr_t)st_data_in_flash, (uintptr_t)st_data_start, (uintptr_t)st_data_end) - 1,
@@ -69,8 +127,7 @@ static bool overlaps_firmware(const struct tinymlaas_agent *agent)
         const uintptr_t behind = used[i] - (uintptr_t)port->journal;
 
         if (behind < 2 * port->page_bytes || used[i] - (uintptr_t)port->slots[0] < port->slot_bytes ||
-            used[i] - (uintptr_t)port->slots[1] < port->slot_bytes ||
-            (behind < MAX_FLASH_BYTES && agent->sequence == 0 && has_foreign_bytes(port))) {
+            used[i] - (uintptr_t)port->slots[1] < port->slot_bytes) {
             return true;
         }
     }

@@ -76,6 +76,9 @@ uint8_t slots_fault(const struct tinymlaas_agent *agent, uint32_t *version)
     bool lost = agent->wanted != agent->counters.version;
 
     *version = agent->fault != 0 ? agent->fault_version : lost ? agent->wanted : 0;
+    if (agent->is_read_only) {
+        return TINYMLAAS_OVERLAP;
+    }
     return agent->fault != 0 ? agent->fault : lost ? TINYMLAAS_DAMAGED : TINYMLAAS_NO_FAULT;
 }
 
