@@ -101,8 +101,7 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
         if version := lines.pop(fact, None):
             lines["gave up"] = f"version {version}: {reason}"
             lines.pop("fault_version", None)
-    if lines.pop("flash_overlap", None):
-        lines["overlap"] = FLASH_OVERLAP
+    lines["flash_overlap"] = FLASH_OVERLAP if device.facts.flash_overlap else ""
     if device.facts.runs_linked_weights:
         lines["version"] += " (the linked weights)"
     lines["code"] = lines.pop("code_id", "")

@@ -297,6 +297,8 @@ struct tinymlaas_agent {
     bool is_writing;       /* flash may differ from what this state says; see slots_sleep.h */
     bool has_written_slot; /* since the last start */
     bool is_read_only;     /* see TINYMLAAS_OVERLAP */
+    bool is_untested;      /* nothing shows that the module on trial has passed its self-test */
+    bool has_tombstone[2]; /* see slots_recovery.h */
 
     struct tinymlaas_exchange exchange;
 

@@ -92,7 +92,6 @@ APART static const uint8_t *journal_page(const struct tinymlaas_agent *agent)
  * from the moment that the record behind it is whole. */
 static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
 {
-    enum { STEP = TINYMLAAS_WRITE_BYTES < TINYMLAAS_KEY_LIST_BYTES ? TINYMLAAS_WRITE_BYTES : TINYMLAAS_KEY_LIST_BYTES };
     const struct tinymlaas_port *port = agent->port;
     const uint8_t *at = agent->latest_record, *page = journal_page(agent), *list = (const uint8_t *)agent->key_list;
     const uint8_t *last = page + port->page_bytes - sizeof *record; /* where a record still fits */
@@ -115,15 +114,11 @@ static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
         if (!erase_flash(port, page, port->page_bytes)) {
             return false;
         }
-        while (list != 0 && at < page + TINYMLAAS_KEY_LIST_BYTES) {
-            memcpy(buffer, list + (at - page), STEP);
-            if (!program(port, at, buffer, STEP)) {
-                return false;
-            }
-            at += port->write_bytes > STEP ? port->write_bytes : STEP;
+        if (list != 0) {
+            at = program_key_list(port, page, list, buffer);
         }
         memcpy(buffer, record, sizeof *record);
-        if (!program(port, at, buffer, sizeof *record)) {
+        if (at == 0 || !program(port, at, buffer, sizeof *record)) {
             return false;
         }
         agent->key_list = list != 0 ? (const void *)page : 0;

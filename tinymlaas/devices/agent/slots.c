@@ -6,9 +6,11 @@
  * They form layers. Each header includes and calls only those of the lines below its own:
  *
  *     slots_keys.h                                        takes key lists
+ *     slots_recovery.h                                    what the slots tell if the journal is lost
  *     slots_trial.h slots_download.h slots_inference.h    an image's way from its first byte to its answers
  *     slots_state.h comparing.h                           which module is active, and how it differs from the former
  *     slots_verify.h slots_selftest.h                     whether an image may run
+ *     slots_key_copies.h                                  copies of the key lists in the slots
  *     trust.h                                             which keys count
  *     journal.h                                           records in flash
  *     slots_sleep.h slots_overlap.h                       the agent's copy in retained RAM, and whose the flash is
@@ -22,24 +24,11 @@
 #include "slots_inference.h"
 #include "slots_keys.h"
 #include "slots_overlap.h"
+#include "slots_recovery.h"
 #include "slots_sleep.h"
 #include "slots_trial.h"
 
 enum { MOST_TRIES = 2 };
-
-/* With no record at all, a signed image in slot 0 can only be the factory's: the agent records before it writes one. */
-static void adopt_factory_image(struct tinymlaas_agent *agent)
-{
-    if (examined(agent, 0) == 0) {
-        use(agent, 0, false);
-        agent->floor = agent->wanted = agent->counters.version;
-        agent->state = INSTALLED;
-        agent->result = SUCCESSFULLY_INSTALLED;
-        (void)save(agent);
-    } else if (slots_code(agent->port) != 0) {
-        (void)slots_stop(agent);
-    }
-}
 
 /* Without a clock, each tick counts as a second. Comparisons count so too while the clock reads 0: firmware without
  * LwM2M may never have filled in the one of the port's template. */
@@ -90,6 +79,24 @@ static bool drop_downloads(const struct tinymlaas_agent *agent, struct record *l
 }
 #endif
 
+/* Goes on from a record that was rebuilt, and writes it unless the device has nothing to remember. */
+static void begin_journal(struct tinymlaas_agent *agent, bool crashed)
+{
+    use(agent, agent->active, true);
+    if (agent->active < SLOT_LINKED) {
+        agent->flags |= FORMER_ON_TRIAL;
+        agent->state = INSTALLED;
+        agent->result = SUCCESSFULLY_INSTALLED;
+    }
+    if ((agent->floor != 0 || agent->key_list != 0) && !save(agent)) {
+        agent->key_list = 0; /* it lies in the buffer for packages */
+        if (crashed && agent->flags != 0) { /* crashes that cannot be counted would never end */
+            agent->former = 0;
+            end_trial(agent, TINYMLAAS_CRASHED);
+        }
+    }
+}
+
 /* Finds out from the journal how things stand. */
 APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
 {
@@ -98,8 +105,12 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
     bool is_new_firmware = false, keeps_record = false;
 
     journal_read(agent, &latest);
+    if (agent->sequence != 0) {
+        trust_start(agent);
+    } else {
+        rebuild_record(agent, &latest);
+    }
     agent->is_read_only = overlaps_firmware(port) || (agent->sequence == 0 && has_foreign_bytes(agent));
-    trust_start(agent);
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     is_new_firmware = latest.linked.weights != slots_linked_id(port).weights;
     /* Weights for other code are found by their own code id, and may come again for this code. */
@@ -121,7 +132,7 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
     agent->result = agent->fault != 0 ? latest.result : RESULT_INITIAL;
     agent->checked_at = read_clock(agent);
     if (agent->sequence == 0) {
-        adopt_factory_image(agent);
+        begin_journal(agent, crashed);
         return;
     }
     slots_check(agent);
@@ -133,6 +144,7 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
         agent->counters.resets = latest.resets;
         agent->counters.crashes = latest.trial || latest.wanted == 0 ? 0 : latest.tries;
         agent->successes = latest.successes;
+        agent->is_untested = (agent->flags & ON_TRIAL) != 0 && latest.successes == 0;
         agent->wanted = latest.wanted != 0 ? latest.wanted : agent->counters.version;
         resume_comparing(agent, latest.successes == COMPARED);
     }
@@ -185,6 +197,7 @@ void slots_start(struct tinymlaas_agent *agent)
         start_after_sleep(agent);
     } else {
         start_after_reset(agent, crashed);
+        erase_dropped_images(agent);
     }
     slots_retain(agent);
     if (slots_code(port) != 0 && slots_code(port)->agent != 0) {
@@ -218,6 +231,7 @@ void slots_tick(struct tinymlaas_agent *agent)
         agent->changed = true;
         (void)save(agent);
     }
+    erase_dropped_images(agent);
 }
 
 void slots_counters(const struct tinymlaas_agent *agent, struct tinymlaas_counters *counters)

@@ -3,6 +3,7 @@
 #define TINYMLAAS_SLOTS_DOWNLOAD_H
 
 #include "comparing.h"
+#include "slots_key_copies.h"
 #include "slots_state.h"
 
 void slots_count(struct tinymlaas_transfer *transfer, const uint8_t *data, uint32_t bytes)
@@ -87,6 +88,16 @@ bool slots_reopen(struct tinymlaas_agent *agent, uint8_t source)
     return true;
 }
 
+/* Records that a slot's image is no longer needed, and rescues its key lists. */
+APART static bool prepare_to_erase(struct tinymlaas_agent *agent, uint8_t slot)
+{
+    if (!save(agent)) {
+        return false;
+    }
+    move_key_copies(agent->port, slot);
+    return true;
+}
+
 /* Judges the header while it is still in RAM, so that a package that is refused costs no former module. */
 static bool admit(struct tinymlaas_agent *agent)
 {
@@ -112,28 +123,33 @@ static bool admit(struct tinymlaas_agent *agent)
     if (needs_more_stack(agent->port, image)) {
         return blame(agent, TINYMLAAS_TOO_MUCH_STACK, image->version);
     }
+    if (agent->former != 0) {
+        agent->flags &= ON_TRIAL | IDLE_ON_TRIAL;
+    }
     agent->former = has_replaced_linked(agent) ? TINYMLAAS_LINKED : 0; /* no package overwrites those */
     stop_comparing(agent, TINYMLAAS_OBSTACLE_UPDATE);
-    return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, image->version);
+    return prepare_to_erase(agent, agent->receiving) || blame(agent, TINYMLAAS_FLASH_ERROR, image->version);
 }
 
-/* Writes the last `bytes` that were received, after erasing the pages that they are the first to reach. */
-APART static bool write_down(struct tinymlaas_agent *agent, uint32_t bytes)
+/* Writes the first `bytes` of a buffer, after erasing the pages that they are the first to reach. */
+APART static bool write_to_slot(struct tinymlaas_agent *agent, uint8_t slot, uint32_t offset, uint8_t *buffer,
+                                uint32_t bytes)
 {
     const struct tinymlaas_port *port = agent->port;
-    const uint8_t *slot = port->slots[agent->receiving];
-    uint32_t offset = agent->received - bytes, page = port->erase_bytes != 0 ? port->erase_bytes : port->slot_bytes;
+    const uint32_t page = port->erase_bytes != 0 ? port->erase_bytes : port->slot_bytes;
+    const uint32_t end = offset + round_to_units(port, bytes); /* a unit may have several pages */
 
     if (!begin_writing(agent)) {
         return false;
     }
     agent->has_written_slot = true;
-    for (uint32_t at = (offset + page - 1) / page * page; at < agent->received; at += page) {
-        if (!erase_flash(port, slot + at, page)) {
+    agent->has_tombstone[slot] = false;
+    for (uint32_t at = (offset + page - 1) / page * page; at < end; at += page) {
+        if (!erase_flash(port, port->slots[slot] + at, page)) {
             return false;
         }
     }
-    return program(port, slot + offset, agent->unwritten.bytes, bytes);
+    return program(port, port->slots[slot] + offset, buffer, bytes);
 }
 
 bool slots_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t bytes, bool more)
@@ -154,7 +170,7 @@ bool slots_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t byt
             }
         }
         if (held == TINYMLAAS_WRITE_BYTES || (!more && bytes == 0 && held > 0 && agent->received >= head)) {
-            if (!write_down(agent, held)) {
+            if (!write_to_slot(agent, agent->receiving, agent->received - held, agent->unwritten.bytes, held)) {
                 return blame(agent, TINYMLAAS_FLASH_ERROR, agent->fault_version);
             }
             held = 0;

@@ -19,10 +19,15 @@ static bool erase_flash(const struct tinymlaas_port *port, const uint8_t *at, ui
     return port->erase(port->context, at, bytes);
 }
 
+static uint32_t round_to_units(const struct tinymlaas_port *port, uint32_t bytes)
+{
+    return (bytes + port->write_bytes - 1) & ~(port->write_bytes - 1);
+}
+
 /* Writes `bytes` of a buffer that has room to fill up the last unit, and reads them back: worn flash may not tell. */
 static bool program(const struct tinymlaas_port *port, const uint8_t *at, uint8_t *buffer, uint32_t bytes)
 {
-    uint32_t whole = (bytes + port->write_bytes - 1) & ~(port->write_bytes - 1);
+    uint32_t whole = round_to_units(port, bytes);
 
     if (whole > TINYMLAAS_WRITE_BYTES) {
         return false;
@@ -40,19 +45,53 @@ static uint32_t place_bytes(const struct tinymlaas_port *port)
 }
 
 /* What cannot be read counts as used: it may be a write that was cut short. */
-static bool is_blank(const struct tinymlaas_port *port, const uint8_t *at)
+static bool is_erased(const struct tinymlaas_port *port, const uint8_t *at, uint32_t bytes)
 {
-    bool blank = is_readable(port, at, place_bytes(port));
+    bool erased = is_readable(port, at, bytes);
 
 #ifdef TINYMLAAS_ENCRYPTED_FLASH
     if (port->erased != 0) {
-        return blank && port->erased(port->context, at, place_bytes(port));
+        return erased && port->erased(port->context, at, bytes);
     }
 #endif
-    for (uint32_t i = 0; blank && i < place_bytes(port); i++) {
-        blank = at[i] == 0xff;
+    for (uint32_t i = 0; erased && i < bytes; i++) {
+        erased = at[i] == 0xff;
     }
-    return blank;
+    return erased;
+}
+
+/* Whether a record can be written here. */
+static bool is_blank(const struct tinymlaas_port *port, const uint8_t *at)
+{
+    return is_erased(port, at, place_bytes(port));
+}
+
+/* Writes a key list, which may lie in flash itself. Returns the address behind it, or null after a failure. */
+static const uint8_t *program_key_list(const struct tinymlaas_port *port, const uint8_t *at, const void *list,
+                                       uint8_t buffer[TINYMLAAS_WRITE_BYTES])
+{
+    enum { STEP = TINYMLAAS_WRITE_BYTES < TINYMLAAS_KEY_LIST_BYTES ? TINYMLAAS_WRITE_BYTES : TINYMLAAS_KEY_LIST_BYTES };
+
+    for (uint32_t done = 0; done < TINYMLAAS_KEY_LIST_BYTES; done += STEP) {
+        memcpy(buffer, (const uint8_t *)list + done, STEP);
+        if (!program(port, at, buffer, STEP)) {
+            return 0;
+        }
+        at += TINYMLAAS_WRITE_BYTES > STEP && port->write_bytes > STEP ? port->write_bytes : STEP;
+    }
+    return at;
+}
+
+/* Whether a slot begins like an image. Nothing is verified. */
+APART static bool has_header(const struct tinymlaas_port *port, const struct tinymlaas_image *image)
+{
+    return is_readable(port, image, sizeof *image) && memcmp(image->magic, "TMLI", 4) == 0;
+}
+
+/* Whether there is room for firmware between the journal and the slots. Its .bin file then covers the journal. */
+static bool is_journal_exposed(const struct tinymlaas_port *port)
+{
+    return (uintptr_t)port->journal + 2 * port->page_bytes < (uintptr_t)port->slots[0];
 }
 
 #endif

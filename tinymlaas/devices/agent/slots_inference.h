@@ -48,7 +48,7 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     if (inference->version != inference->image->version || inference->needs_setup) {
         inference->version = 0;
         inference->has_former = inference->has_bad_reading = inference->needs_setup = false;
-        if (inference->image->arena_bytes > inference->arena_bytes ||
+        if (inference->image->arena_bytes > inference->arena_bytes || !test_active_module(inference) ||
             setup_module(agent, inference->image, inference->arena) != 0) {
             tinymlaas_end(inference);
             return false;

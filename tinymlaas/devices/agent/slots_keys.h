@@ -2,6 +2,7 @@
 #ifndef TINYMLAAS_SLOTS_KEYS_H
 #define TINYMLAAS_SLOTS_KEYS_H
 
+#include "slots_recovery.h"
 #include "slots_trial.h"
 #include "trust.h"
 
@@ -29,11 +30,17 @@ uint32_t slots_keys(const struct tinymlaas_agent *agent, uint8_t report[TINYMLAA
 static bool adopt_key_list(struct tinymlaas_agent *agent, struct tinymlaas_key_list *list)
 {
     const struct tinymlaas_key_list *before = agent->key_list;
-    uint32_t floor = agent->floor, newest = prepare_for_journal(agent, list);
+    uint32_t floor = agent->floor;
+    uint32_t newest;
 
     if (agent->sequence == 0) { /* or a list that is cut short might pass for foreign data */
         (void)save(agent);
     }
+    if (begin_writing(agent)) {
+        copy_key_list(agent->port, 0, list);
+        copy_key_list(agent->port, 1, list);
+    }
+    newest = prepare_for_journal(agent, list);
     stop_comparing(agent, TINYMLAAS_OBSTACLE_UPDATE); /* the list may revoke the former module's key */
     agent->floor = newest < floor ? newest : floor;
     agent->key_list = list;
@@ -45,6 +52,10 @@ static bool adopt_key_list(struct tinymlaas_agent *agent, struct tinymlaas_key_l
     }
     if (agent->key_list != list) { /* the journal has it */
         agent->changed = true; /* not after a failure: the server would answer that report with the list again */
+        if (slots_former(agent) == SLOT_NONE) {
+            agent->former = 0;
+        }
+        erase_dropped_images(agent);
         return true;
     }
     agent->key_list = before;
@@ -71,7 +82,7 @@ uint8_t slots_trust(struct tinymlaas_agent *agent, uint32_t offset, const uint8_
     if (more) {
         return 0;
     }
-    if (offset + bytes != sizeof *list || list->count - 1 >= sizeof list->keys / sizeof *list->keys) {
+    if (offset + bytes != sizeof *list || !has_valid_count(list)) {
         return UNSUPPORTED_TYPE;
     }
     if (list->version <= trusted(agent).version) {

@@ -74,6 +74,31 @@ static uint8_t continue_test(struct tinymlaas_inference *inference, bool may_spr
     return UNTESTED;
 }
 
+/* Tests the module that an inference holds, if that is due. Returns whether it may answer. */
+static bool test_active_module(struct tinymlaas_inference *inference)
+{
+    struct tinymlaas_agent *agent = inference->agent;
+    struct tinymlaas_test_progress progress;
+    enum tinymlaas_test_result result = TINYMLAAS_TEST_UNFINISHED;
+
+    if (!agent->is_untested || inference->slot != agent->active) {
+        return true;
+    }
+    progress.inferences = 0;
+    while (result == TINYMLAAS_TEST_UNFINISHED && agent->decision != TINYMLAAS_FAILED_SELFTEST) {
+        result = tinymlaas_selftest_step(slots_code(agent->port), inference->image, inference->arena, &progress);
+    }
+    lock(agent);
+    if (inference->slot == agent->active) {
+        agent->is_untested = result != TINYMLAAS_TEST_PASSED;
+        if (agent->is_untested) {
+            agent->decision = TINYMLAAS_FAILED_SELFTEST;
+        }
+    }
+    unlock(agent);
+    return result == TINYMLAAS_TEST_PASSED;
+}
+
 /* Works on the test, if one is due. It stays with the thread that began it, unless that has stopped calling. */
 static void test_if_due(struct tinymlaas_inference *inference, bool may_spread)
 {

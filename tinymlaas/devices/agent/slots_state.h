@@ -100,6 +100,7 @@ static void use(struct tinymlaas_agent *agent, uint8_t slot, bool on_trial)
     agent->decision = 0;
     agent->active = slot;
     agent->flags = on_trial && slot != SLOT_NONE ? ON_TRIAL | IDLE_ON_TRIAL : 0;
+    agent->is_untested = agent->flags != 0 && !agent->trial;
     unlock(agent);
     agent->changed = true;
 }
@@ -108,9 +109,9 @@ static void use(struct tinymlaas_agent *agent, uint8_t slot, bool on_trial)
  * what runs then, or be decoded from what is damaged, and is dropped. */
 static void fall_back(struct tinymlaas_agent *agent)
 {
+    agent->trial = 0;
     use(agent, slots_former(agent), (agent->flags & FORMER_ON_TRIAL) != 0);
     agent->former = 0;
-    agent->trial = 0;
     slots_fail(agent, RESULT_INITIAL);
 }
 

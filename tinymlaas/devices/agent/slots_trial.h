@@ -116,6 +116,7 @@ static void end_trial(struct tinymlaas_agent *agent, uint8_t decision)
 
     if (decision == CONFIRMED) {
         agent->flags &= FORMER_ON_TRIAL;
+        agent->is_untested = false;
         agent->changed = true;
         if (agent->port->crashed == 0) { /* they were only suspected, and the server would take the module back */
             agent->counters.crashes = 0;
@@ -146,12 +147,21 @@ static void follow_trial(struct tinymlaas_agent *agent)
     }
 }
 
+/* For a port without `crashed`. An image that was found alone, beside a journal that no firmware covers, is the
+ * factory's: a production line switches a device on many times before it infers. */
+static bool suspects_crash(const struct tinymlaas_agent *agent)
+{
+    bool was_found_alone = (agent->flags & FORMER_ON_TRIAL) != 0 && agent->former == 0;
+
+    return (agent->flags & IDLE_ON_TRIAL) != 0 && (!was_found_alone || is_journal_exposed(agent->port));
+}
+
 /* Counts the reset that the active module has just been through. `must_save`: even if nothing is counted. */
 static void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_save)
 {
     struct tinymlaas_counters *counters = &agent->counters;
     bool on_trial = (agent->flags & ON_TRIAL) != 0, knows = agent->port->crashed != 0;
-    bool strike = (knows ? crashed : (agent->flags & IDLE_ON_TRIAL) != 0) && counters->crashes < UINT8_MAX;
+    bool strike = (knows ? crashed : suspects_crash(agent)) && counters->crashes < UINT8_MAX;
 
     if (!on_trial && !strike && !must_save && counters->resets == UINT8_MAX) {
         return; /* which bounds the wear of a device that resets whenever it wakes */

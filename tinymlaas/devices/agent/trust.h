@@ -96,6 +96,11 @@ static void trust_start(struct tinymlaas_agent *agent)
     }
 }
 
+static bool has_valid_count(const struct tinymlaas_key_list *list)
+{
+    return list->count - 1 < sizeof list->keys / sizeof *list->keys;
+}
+
 /* Whether a list that has arrived is signed as TUF signs a new root: by the root in force, and by the root that it
  * names. The second signature proves that somebody holds the key which can send the next list. */
 static bool is_authorised(const struct tinymlaas_agent *agent, const struct tinymlaas_key_list *list)

@@ -1,0 +1,94 @@
+/* Lets a device do without its journal, which a new firmware may overwrite. A part of slots.c.
+ *
+ * An image that the device has dropped is replaced by a tombstone, so the slots hold only what may still run. */
+#ifndef TINYMLAAS_SLOTS_RECOVERY_H
+#define TINYMLAAS_SLOTS_RECOVERY_H
+
+#include "slots_download.h"
+#include "slots_key_copies.h"
+
+/* The start of a slot whose image was dropped. To earlier agents the slot is empty. */
+struct tombstone {
+    uint32_t floor;
+    uint32_t keys_version; /* a later key list may have lowered the floor */
+    uint32_t check;
+};
+
+static uint32_t check_of_tombstone(const struct tombstone *tombstone)
+{
+    return tinymlaas_digest(TINYMLAAS_DIGEST, tombstone, offsetof(struct tombstone, check));
+}
+
+/* Whether a slot has an image that does not run, cannot be returned to, and is not on its way. */
+static bool has_dropped_image(const struct tinymlaas_agent *agent, uint8_t slot)
+{
+    const struct tinymlaas_image *image = slots_image(agent, slot);
+
+    return slot != agent->active && (slot != agent->receiving || agent->state == INITIAL) &&
+           has_header(agent->port, image) && image->version != agent->former;
+}
+
+APART static void write_tombstone(struct tinymlaas_agent *agent, uint8_t slot)
+{
+    union {
+        _Alignas(8) uint8_t bytes[TINYMLAAS_WRITE_BYTES];
+        struct tombstone tombstone;
+    } buffer;
+
+    memset(buffer.bytes, 0, HEADER_BYTES); /* with small pages, fewer bytes would leave a part of the header */
+    buffer.tombstone.floor = agent->floor;
+    buffer.tombstone.keys_version = trusted(agent).version;
+    buffer.tombstone.check = check_of_tombstone(&buffer.tombstone);
+    (void)write_to_slot(agent, slot, 0, buffer.bytes, HEADER_BYTES);
+}
+
+static void erase_dropped_images(struct tinymlaas_agent *agent)
+{
+    /* A firmware that is reverted must find the module that this one does not run. */
+    if (slots_unfinished(agent) || agent->wanted != agent->counters.version || agent->fault == TINYMLAAS_SUPERSEDED) {
+        return;
+    }
+    for (uint8_t slot = 0; slot < 2; slot++) {
+        /* No thread can begin to hold a slot that was dropped. */
+        if (!agent->has_tombstone[slot] && has_dropped_image(agent, slot) && agent->holders[slot] == 0) {
+            if (prepare_to_erase(agent, slot)) {
+                write_tombstone(agent, slot);
+            }
+            agent->has_tombstone[slot] = true; /* also after a failure: retries at each tick would wear the flash */
+        }
+    }
+}
+
+/* Makes a first record from what the slots hold. The factory's image looks like one that an earlier agent has rolled
+ * back, so the newest image is put on trial, with the other one as its former module. */
+APART static void rebuild_record(struct tinymlaas_agent *agent, struct record *record)
+{
+    const uint32_t owners_newest = restore_key_list(agent);
+
+    for (uint8_t slot = 0; slot < 2; slot++) {
+        const struct tinymlaas_image *image = slots_image(agent, slot);
+        const struct tombstone *tombstone = (const void *)image;
+        uint32_t floor = 0;
+
+        if (examined(agent, slot) == 0) {
+            floor = record->former = image->version;
+            if (floor > record->wanted) {
+                record->former = record->wanted;
+                record->wanted = floor;
+                record->active = slot;
+                record->marks = slot;
+            }
+        } else if (has_header(agent->port, image)) { /* it may be unfinished, and come again */
+            floor = signer_of(agent, image) != 0 && image->version != 0 ? image->version - 1 : 0;
+        } else if (is_readable(agent->port, tombstone, sizeof *tombstone) &&
+                   tombstone->check == check_of_tombstone(tombstone)) {
+            floor = tombstone->floor;
+            if (floor > owners_newest && tombstone->keys_version < trusted(agent).version) {
+                floor = owners_newest;
+            }
+        }
+        record->floor = floor > record->floor ? floor : record->floor;
+    }
+}
+
+#endif
