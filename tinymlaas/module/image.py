@@ -29,6 +29,8 @@ ALIGNMENT = 16
 SIGNATURE_BYTES = 64
 HEADER_BYTES = 240
 CODE_ID_BYTES = 32
+VERSION_FIELD = 88
+"""Where the header has the version."""
 TENSORS_FIELD, TENSOR_BYTES, SCALE_FIELD = 104, 20, 12
 """Where the header has the offset of the tensors, the size of one, and where that has its scale."""
 DTYPES = (

@@ -26,13 +26,16 @@ int32_t {name}_run_with(uint8_t *arena, const uint8_t *constants);
  * image in use, or is null for the linked weights:
  *   extern const struct tinymlaas_image *in_use;   (set it to inference.image)
  *   #define {upper}_WEIGHTS in_use
- * They are then no constants. Start a detector again when the weights have changed. */
+ * They are then no constants. */
 #if defined({upper}_WEIGHTS)
 #define {upper}_IN_USE(kind, key, linked) \\
   {name}_##kind##_in((const uint8_t *)({upper}_WEIGHTS), key, linked)
 static inline uint32_t {name}_word_in(const uint8_t *image, uint32_t at) {{
   const uint8_t *bytes = image + at;
   return bytes[0] | (uint32_t)bytes[1] << 8 | (uint32_t)bytes[2] << 16 | (uint32_t)bytes[3] << 24;
+}}
+static inline uint32_t {name}_field_in(const uint8_t *image, uint32_t at, uint32_t linked) {{
+  return image ? {name}_word_in(image, at) : linked;
 }}
 static inline float {name}_float_in(const uint8_t *image, uint32_t at) {{
   float value;
@@ -113,8 +116,9 @@ class WeightsInUse:
     def choose(self, kind: str, key: int | str, linked: str) -> str:
         """Return a C expression for a value that may change with the weights.
 
-        `kind` and `key` select it: a tensor's ``scale`` or ``zero_point``, a class's ``name``, or
-        the ``class`` with a name. `linked` is the value that is linked into the firmware.
+        `kind` and `key` select it: a tensor's ``scale`` or ``zero_point``, a class's ``name``, the
+        ``class`` with a name, or the header's ``field`` at an offset. `linked` is the value that is
+        linked into the firmware.
         """
         if not self.can_change:
             return linked

@@ -12,6 +12,7 @@ from tinymlaas.contract.front_ends.stream import (
     window_of,
 )
 from tinymlaas.contract.module.compiler import Compiled
+from tinymlaas.module.image import VERSION_FIELD
 from tinymlaas.module.weights_image import Threshold
 from tinymlaas.toolchain.c_weights import WeightsInUse
 
@@ -36,7 +37,16 @@ typedef struct {{
   {macro}_TYPE scores[{upper}_MOST_SMOOTHED][{macro}_ELEMENTS];
   {sum} least;
   uint32_t smooth, pause, ignored, next, waiting;
+  uint32_t generation, has_module_settings;
+  float threshold;
 }} {name}_detector;
+
+/* This number changes when an update empties the window. The detector then starts again. */
+#if defined(TINYMLAAS_COUNTS_RESETS)
+#define {upper}_GENERATION tinymlaas_resets_by_updates
+#else
+#define {upper}_GENERATION {version}
+#endif
 
 /* A class is hit when its mean score over the last `smooth` inferences is the highest and reaches
  * `threshold`, a real number. Bit i of `ignored` leaves out class i, such as silence. There is no
@@ -50,13 +60,20 @@ static inline int32_t {name}_detector_init({name}_detector *detector, uint32_t s
 {least}  detector->smooth = smooth;
   detector->pause = pause;
   detector->ignored = ignored;
+  detector->generation = {upper}_GENERATION;
+  detector->has_module_settings = 0;
+  detector->threshold = threshold;
   detector->next = 0;
   detector->waiting = {filling}u + smooth - 1u;
   return 0;
 }}
-
+{settings}
 /* Call it after each inference with {name}_output({number}). Returns the class hit, or -1. */
 static inline int32_t {name}_detect({name}_detector *detector, const void *output) {{
+  if (detector->generation != {upper}_GENERATION{start}) {{
+    (void){name}_detector_init(detector, detector->smooth, detector->threshold, detector->pause,
+        detector->ignored);
+  }}
   int32_t best = -1;
   {sum} most = detector->least;
 {skip}  for (uint32_t i = 0; i < {macro}_ELEMENTS; i++) {{
@@ -94,10 +111,15 @@ _SETTINGS = """
 
 /* Calls {name}_detector_init with these settings. */
 static inline int32_t {name}_detector_start({name}_detector *detector) {{
-  return {name}_detector_init(detector, {upper}_DETECTOR_SMOOTH, {upper}_DETECTOR_THRESHOLD,
-      {upper}_DETECTOR_PAUSE, {upper}_DETECTOR_IGNORED);
+  const int32_t status = {name}_detector_init(detector, {upper}_DETECTOR_SMOOTH,
+      {upper}_DETECTOR_THRESHOLD, {upper}_DETECTOR_PAUSE, {upper}_DETECTOR_IGNORED);
+  detector->has_module_settings = 1;
+  return status;
 }}
 """
+
+_START_WITH_NEW_SETTINGS = """ &&
+      (!detector->has_module_settings || {name}_detector_start(detector) != 0)"""
 
 # By its bits, for -ffast-math. A score of -infinity is the logarithm of 0, and counts.
 _SKIP_NON_FINITE = """\
@@ -146,7 +168,14 @@ def stream_header_code(
         return text
     macro, steps = f"{name.upper()}_OUTPUT{number}", outputs[number].quantization is not None
     in_use = in_use or WeightsInUse(name)
+    settings = ""
+    if detector is not None:
+        mask = detector.mask(outputs[number].size, classes)
+        settings = _SETTINGS.format(**_write_settings(detector, mask, in_use), **names)
     code = _DETECTOR.format(
+        settings=settings,
+        start=_START_WITH_NEW_SETTINGS.format(name=name) if settings else "",
+        version=in_use.choose("field", f"{VERSION_FIELD}u", "0u"),
         number=number,
         macro=macro,
         most=max(MAX_SMOOTHED, detector.smooth if detector else 1),
@@ -156,9 +185,6 @@ def stream_header_code(
         filling=window.hops - 1 if window else 0,
         **names,
     )
-    if detector is not None:
-        mask = detector.mask(outputs[number].size, classes)
-        code += _SETTINGS.format(**_write_settings(detector, mask, in_use), **names)
     return text + in_use.guard(code)
 
 

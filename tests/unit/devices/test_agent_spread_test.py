@@ -113,7 +113,7 @@ def test_interrupted_test_runs_at_once(library: ctypes.CDLL, event: str) -> None
 
 def test_without_room_the_test_runs_at_once(library: ctypes.CDLL) -> None:
     start_update(device := running(library, arena=95))
-    assert count_old_answers(device) == 1
+    assert count_old_answers(device) == 0  # the old module has lost its state
 
 
 @pytest.mark.parametrize(("earlier_pairs", "left"), [(0, 0), (10, SEEDED + STORED - 1)])

@@ -272,6 +272,9 @@ struct tinymlaas_spread_test {
     uint32_t seconds;     /* since it became due */
     uint32_t other_calls; /* by other threads, since its last inference */
     bool has_verified_active; /* when it became due */
+    bool has_reset_state;     /* of the active module, for want of room */
+    uint8_t decision;         /* by the firmware, if the module has answered before its activation */
+    uint32_t version;         /* of the module, once the test has ended */
 };
 
 /* The agent's state; its fields are its own. The small ones come first, where short instructions reach them. */
@@ -391,7 +394,15 @@ struct tinymlaas_inference {
     bool has_bad_reading; /* the module's state may hold one */
     bool needs_setup;     /* that reading has spoiled the state */
     bool is_idle;         /* tinymlaas_run has not been called since tinymlaas_begin */
+    /* For the firmware: the module's state and a stream's window are empty, as after a start or an update.
+     * tinymlaas_begin sets it, and the tinymlaas_end after the next run clears it. */
+    bool state_was_reset;
 };
+
+/* Changes when an update resets the state of any inference. A module's detector has no inference to ask, so it reads
+ * this if its header is included after this one. */
+extern volatile uint32_t tinymlaas_resets_by_updates;
+#define TINYMLAAS_COUNTS_RESETS /* earlier agents do not */
 
 bool tinymlaas_begin(struct tinymlaas_inference *inference);
 void tinymlaas_end(struct tinymlaas_inference *inference);

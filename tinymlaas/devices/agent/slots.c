@@ -30,6 +30,8 @@
 
 enum { MOST_TRIES = 2 };
 
+volatile uint32_t tinymlaas_resets_by_updates;
+
 /* Without a clock, each tick counts as a second. Comparisons count so too while the clock reads 0: firmware without
  * LwM2M may never have filled in the one of the port's template. */
 APART static uint32_t read_clock(struct tinymlaas_agent *agent)

@@ -15,6 +15,17 @@ APART static void succeed(struct tinymlaas_agent *agent)
     agent->has_succeeded = true;
 }
 
+/* A module that has passed its test usually waits for the tick that activates it. It answers at once if the test has
+ * cost the active module its state, or if the last start did not live to that tick: the active one may crash. */
+static uint8_t choose_slot(const struct tinymlaas_agent *agent)
+{
+    if (agent->trial && agent->verdict == PASSED &&
+        (agent->tries > 1 || (agent->test.has_reset_state && !agent->port->answers_with_former))) {
+        return agent->receiving;
+    }
+    return agent->active;
+}
+
 bool tinymlaas_begin(struct tinymlaas_inference *inference)
 {
     struct tinymlaas_agent *agent = inference->agent;
@@ -32,8 +43,7 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     inference->is_idle = true;
     lock(agent);
     agent->recent_calls++;
-    /* If the last start did not live to activate the new module, the active one may be what crashes. */
-    slot = agent->trial && agent->verdict == PASSED && agent->tries > 1 ? agent->receiving : agent->active;
+    slot = choose_slot(agent);
     if (slot != SLOT_NONE) {
         agent->holders[slot]++;
         void_state(agent);
@@ -45,8 +55,12 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     }
     inference->slot = slot;
     inference->image = slots_image(agent, slot);
-    if (inference->version != inference->image->version || inference->needs_setup) {
+    if (inference->version != inference->image->version) {
+        discard_state(inference);
+    }
+    if (inference->version == 0 || inference->needs_setup) {
         inference->version = 0;
+        inference->state_was_reset = true;
         inference->has_former = inference->has_bad_reading = inference->needs_setup = false;
         if (inference->image->arena_bytes > inference->arena_bytes || !test_active_module(inference) ||
             setup_module(agent, inference->image, inference->arena) != 0) {
@@ -133,6 +147,7 @@ void tinymlaas_end(struct tinymlaas_inference *inference)
             test_if_due(inference, false);
         }
     }
+    inference->state_was_reset &= inference->is_idle;
     inference->image = 0;
     retain_state(agent);
 }
@@ -148,6 +163,8 @@ static void decide(const struct tinymlaas_inference *inference, uint8_t decision
     lock(agent);
     if (agent->counters.version == inference->version && agent->decision != TINYMLAAS_REJECTED) {
         agent->decision = decision;
+    } else if (inference->version == agent->test.version && agent->test.decision != TINYMLAAS_REJECTED) {
+        agent->test.decision = decision;
     }
     unlock(agent);
     retain_state(agent);

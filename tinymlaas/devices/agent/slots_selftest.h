@@ -22,19 +22,25 @@ static void age_calls(struct tinymlaas_agent *agent, uint32_t seconds)
     agent->test.seconds += seconds;
 }
 
-/* Returns where in its arena an inference can spread the test of `image`, or 0 if it must test at once. */
+/* Returns where in its arena an inference can test `image` beside the active module, or 0. */
 static uint32_t find_test_offset(const struct tinymlaas_inference *inference, const struct tinymlaas_image *image)
 {
     const struct tinymlaas_agent *agent = inference->agent;
     uint32_t offset;
 
-    if (agent->active == SLOT_NONE || agent->recent_calls < FREQUENT_CALLS || agent->test.seconds > MAX_TEST_SECONDS ||
-        tinymlaas_is_stateless(image) || /* its test is one inference */
+    if (agent->active == SLOT_NONE || tinymlaas_is_stateless(image) ||
         (agent->comparing && agent->port->answers_with_former)) {
         return 0;
     }
     offset = (slots_image(agent, agent->active)->arena_bytes + image->arena_alignment - 1) & ~(image->arena_alignment - 1);
     return offset + image->arena_bytes <= inference->arena_bytes ? offset : 0;
+}
+
+/* Has an inference set its module up again, because of an update. */
+static void discard_state(struct tinymlaas_inference *inference)
+{
+    tinymlaas_resets_by_updates += inference->version != 0;
+    inference->version = 0;
 }
 
 APART static uint32_t digest_arena(const struct tinymlaas_image *image, const uint8_t *arena)
@@ -50,22 +56,28 @@ static uint8_t continue_test(struct tinymlaas_inference *inference, bool may_spr
     struct tinymlaas_agent *agent = inference->agent;
     struct tinymlaas_spread_test *test = &agent->test;
     const struct tinymlaas_image *image = slots_image(agent, agent->receiving);
-    uint32_t offset = may_spread ? find_test_offset(inference, image) : 0;
+    uint32_t offset = find_test_offset(inference, image);
     enum tinymlaas_test_result result;
 
     if (image->arena_bytes > inference->arena_bytes) {
         return FAILED;
     }
-    if (offset == 0 || (test->arena != 0 && test->digest != digest_arena(image, inference->arena + offset))) {
-        offset = test->progress.inferences = 0;
-        inference->version = 0; /* the arena is another's now */
+    if (offset == 0) {
+        test->has_reset_state = inference->version != 0 && !tinymlaas_is_stateless(image);
+        discard_state(inference);
     }
+    if (offset == 0 || (test->arena != 0 && test->digest != digest_arena(image, inference->arena + offset))) {
+        test->progress.inferences = 0;
+        may_spread = false;
+    }
+    may_spread = may_spread && agent->recent_calls >= FREQUENT_CALLS && test->seconds <= MAX_TEST_SECONDS;
     inference->has_former = false;
     do {
         result = tinymlaas_selftest_step(slots_code(agent->port), image, inference->arena + offset, &test->progress);
-    } while (result == TINYMLAAS_TEST_UNFINISHED && offset == 0);
+    } while (result == TINYMLAAS_TEST_UNFINISHED && !may_spread);
     if (result != TINYMLAAS_TEST_UNFINISHED) {
         agent->idle_calls = 0;
+        test->version = image->version;
         return result == TINYMLAAS_TEST_PASSED ? PASSED : FAILED;
     }
     test->arena = inference->arena;

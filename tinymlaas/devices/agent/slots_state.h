@@ -97,7 +97,7 @@ static void use(struct tinymlaas_agent *agent, uint8_t slot, bool on_trial)
     agent->comparing = false;
     agent->successes = 0;
     agent->has_succeeded = false;
-    agent->decision = 0;
+    agent->decision = agent->trial ? agent->test.decision : 0;
     agent->active = slot;
     agent->flags = on_trial && slot != SLOT_NONE ? ON_TRIAL | IDLE_ON_TRIAL : 0;
     agent->is_untested = agent->flags != 0 && !agent->trial;
