@@ -20,9 +20,8 @@ from tinymlaas.devices.esp32_partitions import (
     read_partitions,
 )
 from tinymlaas.devices.export import agent_sources
-from tinymlaas.devices.linked_code import code_sources
+from tinymlaas.devices.linked_code import code_sources, list_agent_macros
 from tinymlaas.devices.management.fleet_room import measure_room
-from tinymlaas.devices.simulation import WEIGHTS_ONLY
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.module.exports.esp32_memory import (
@@ -39,7 +38,7 @@ from tinymlaas.targets.cores import non_custom_cores, record_of
 from tinymlaas.targets.esp32_chips import Esp32Board, find_esp32_board
 
 PORT = Path(__file__).parent / "esp32"
-_AGENT_MACROS = ("TINYMLAAS_WITHOUT_LWM2M", WEIGHTS_ONLY, "TINYMLAAS_ENCRYPTED_FLASH")
+_AGENT_MACROS = ("TINYMLAAS_WITHOUT_LWM2M", "TINYMLAAS_ENCRYPTED_FLASH")
 _ALLOCATED_ARENA = "TINYMLAAS_ALLOCATED_ARENA"
 _AGENT_UNITS = ("module.c", "slots.c", "updater.c")  # Arduino compiles every C file that it finds
 
@@ -143,7 +142,8 @@ def make_component(archive: Archive, hardware: Hardware) -> Component:
     files = make_files(archive, _COMPONENT, Metadata(), facts)
     files |= dict.fromkeys(_TABLES, table.text.encode())
     has_psram = any(region.name == EXTERNAL_RAM for region in manifest.target.memory)
-    agent = agent_sources((*_AGENT_MACROS, _ALLOCATED_ARENA) if has_psram else _AGENT_MACROS)
+    macros = (*_AGENT_MACROS, *list_agent_macros(archive))
+    agent = agent_sources((*macros, _ALLOCATED_ARENA) if has_psram else macros)
     needed = {name: agent[name] for name in agent if name.endswith(".h") or name in _AGENT_UNITS}
     # In a folder of their own, so that names such as module.h stay off the include path.
     files |= {

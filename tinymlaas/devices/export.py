@@ -10,8 +10,8 @@ from string import Template
 from tinymlaas.contract.device import CapabilityClass, FloatAbi, Fpu, MemoryKind, Mve
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.devices import flash_layout
-from tinymlaas.devices.linked_code import updatable_sources
-from tinymlaas.devices.simulation import AGENT, WEIGHTS_ONLY
+from tinymlaas.devices.linked_code import list_agent_macros, updatable_sources
+from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.signing.keys import PublicKey
@@ -80,7 +80,7 @@ def export_agent_sources(
             another core, or `folder` holds something.
     """
     facts = _board_template_values(board, module)
-    files = agent_sources([WEIGHTS_ONLY] if module else [])
+    files = agent_sources(list_agent_macros(module) if module else [])
     if module:
         own = updatable_sources(module)
         files |= {f"updatable/{name}": content for name, content in own.items()}

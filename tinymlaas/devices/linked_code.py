@@ -8,8 +8,8 @@ from pathlib import Path
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
-from tinymlaas.devices.management.fleet_room import measure_room
-from tinymlaas.devices.simulation import AGENT
+from tinymlaas.devices.management.fleet_room import measure_room, measure_room_without_frame
+from tinymlaas.devices.simulation import AGENT, WEIGHTS_ONLY
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.package import Metadata, make_files, render
@@ -76,7 +76,17 @@ _ALIAS = """\
 #define TINYMLAAS_CODE {name}_code
 #define TINYMLAAS_CODE_ARENA_BYTES {upper}_AGENT_ARENA_BYTES
 #define TINYMLAAS_CODE_MIN_ARENA_BYTES {min_arena_bytes}u /* with no room to compare */
+{without_frame}"""
+_WITHOUT_FRAME = """\
+#define TINYMLAAS_CODE_ARENA_BYTES_WITHOUT_FRAME {}u /* for tinymlaas_begin_frame */
 """
+
+
+def list_agent_macros(archive: Archive) -> list[str]:
+    """Return the macros with which the agent is compiled for an updatable module."""
+    if image.can_take_frame(archive.manifest):
+        return [WEIGHTS_ONLY, "TINYMLAAS_CAMERA_FRAMES"]
+    return [WEIGHTS_ONLY]
 
 
 def read_updatable_module(path: Path) -> Archive:
@@ -147,7 +157,12 @@ def describe_code(linked: Image, name: str, constants: bytes) -> dict[str, bytes
     data = image.encode(replace(linked, version=LINKED_VERSION, setup=0, signature=linked_id))
     lines = (data[at : at + _BYTES_A_LINE] for at in range(0, len(data), _BYTES_A_LINE))
     room = measure_room(linked, linked.arena_bytes)
+    without_frame = ""
+    if linked.takes_frame:
+        smaller = measure_room_without_frame(linked)
+        without_frame = _WITHOUT_FRAME.format(smaller + -smaller % image.ALIGNMENT)
     values = {
+        "without_frame": without_frame,
         "name": name,
         "upper": name.upper(),
         "arena_bytes": room + -room % image.ALIGNMENT,

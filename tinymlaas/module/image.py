@@ -15,8 +15,10 @@ from tinymlaas.contract.compiler_names import INSTEAD_OF_TFLM
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.models.evaluation import Meaning, TaskName
 from tinymlaas.contract.module.compiler import ArenaTensor
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.module.scales import format_scales
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.targets.cores import record_of
@@ -50,6 +52,7 @@ TASKS = dict(enumerate(TaskName, 1))
 
 _STATELESS = 0x100  # beside the task, in the word that older versions leave 0
 _SHORT_HOP = 0x200  # likewise
+_TAKES_FRAME = 0x400
 _MAGIC, _CODE, _WEIGHTS = b"TMLI", 1, 2
 _HEADER = struct.Struct("<4sHH9I2H2I16s4B32s32s32sI")
 _STARTS = tuple(struct.pack("<4sHH", _MAGIC, each, HEADER_BYTES) for each in (_CODE, _WEIGHTS))
@@ -72,7 +75,8 @@ class Image:
     `MEANINGS` and `task` one of `TASKS`, or 0. A `stateless` module is known to keep nothing from
     one inference to the next. An image of weights has the `code_id` of the code that it belongs
     to, with which its `content` begins; its self-test may take several `selftest_calls`.
-    A stream with a `short_hop` has no time to run two modules in one hop.
+    A stream with a `short_hop` has no time to run two modules in one hop. A module that
+    `takes_frame` can read its only input, a camera's frame, from outside its arena.
     """
 
     name: str
@@ -97,6 +101,7 @@ class Image:
     code_id: str | None = None
     selftest_calls: int = 1
     short_hop: bool = False
+    takes_frame: bool = False
 
 
 def unsupported_reason(target: CapabilityClass, compiler: str) -> str | None:
@@ -108,6 +113,14 @@ def unsupported_reason(target: CapabilityClass, compiler: str) -> str | None:
     if compiler == "tflm":
         return f"TFLM's interpreter is not position-independent; {INSTEAD_OF_TFLM}"
     return None
+
+
+def can_take_frame(manifest: ModuleManifest) -> bool:
+    """Return whether a module's only input is a camera's frame that ends its arena."""
+    if not isinstance(manifest.front_end, ImageFrontEnd) or len(manifest.inputs) != 1:
+        return False
+    frame = manifest.inputs[0]
+    return frame.offset + frame.spec.nbytes == manifest.arena.size
 
 
 def encode_tensor_table(tensors: Sequence[ArenaTensor], steps: Sequence[float] = ()) -> bytes:
@@ -146,7 +159,10 @@ def encode_header(image: Image) -> bytes:
         HEADER_BYTES,
         HEADER_BYTES + len(image.content),
         *(getattr(image, name) for name in _NUMBERS),
-        image.task | _STATELESS * image.stateless | _SHORT_HOP * image.short_hop,
+        image.task
+        | _STATELESS * image.stateless
+        | _SHORT_HOP * image.short_hop
+        | _TAKES_FRAME * image.takes_frame,
         target.core.value.encode(),
         _FPUS.index(target.fpu),
         _MVES.index(target.mve),
@@ -208,6 +224,7 @@ def decode(data: bytes) -> Image:
         task=fields[15] & 0xFF,
         stateless=bool(fields[15] & _STATELESS),
         short_hop=bool(fields[15] & _SHORT_HOP),
+        takes_frame=bool(fields[15] & _TAKES_FRAME),
         code_id=content[:CODE_ID_BYTES].hex() if of_weights else None,
         selftest_calls=max(calls, 1) if of_weights else 1,
     )

@@ -89,7 +89,8 @@ def linked_weights(archive: Archive) -> Image:
     Raises:
         UsageError: the module is not updatable.
     """
-    return replace(describe_weights(archive, b""), setup=0)
+    takes_frame = image.can_take_frame(archive.manifest)
+    return replace(describe_weights(archive, b""), setup=0, takes_frame=takes_frame)
 
 
 def describe_weights(archive: Archive, constants: bytes) -> Image:

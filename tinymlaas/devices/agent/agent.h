@@ -397,6 +397,11 @@ struct tinymlaas_inference {
     /* For the firmware: the module's state and a stream's window are empty, as after a start or an update.
      * tinymlaas_begin sets it, and the tinymlaas_end after the next run clears it. */
     bool state_was_reset;
+#ifdef TINYMLAAS_CAMERA_FRAMES
+    bool has_spoiled_frame; /* by a self-test */
+    uint8_t *frame;         /* between tinymlaas_begin_frame and tinymlaas_end */
+    uint32_t frame_bytes;
+#endif
 };
 
 /* Changes when an update resets the state of any inference. A module's detector has no inference to ask, so it reads
@@ -407,8 +412,19 @@ extern volatile uint32_t tinymlaas_resets_by_updates;
 bool tinymlaas_begin(struct tinymlaas_inference *inference);
 void tinymlaas_end(struct tinymlaas_inference *inference);
 
+#ifdef TINYMLAAS_CAMERA_FRAMES
+/* Like tinymlaas_begin, but input 0 is a driver's `frame`, and the arena needs no room for it. The camera must not
+ * write to the frame before tinymlaas_end. A self-test overwrites it: the result is then false, so take the next. */
+bool tinymlaas_begin_frame(struct tinymlaas_inference *inference, void *frame, uint32_t frame_bytes);
+#endif
+
 static inline void *tinymlaas_input(struct tinymlaas_inference *inference, uint32_t index)
 {
+#ifdef TINYMLAAS_CAMERA_FRAMES
+    if (index == 0 && inference->frame != 0) {
+        return inference->frame;
+    }
+#endif
     return inference->arena + tinymlaas_tensors(inference->image)[index].offset;
 }
 

@@ -193,6 +193,12 @@ static void separate_states(const struct tinymlaas_inference *inference, uint8_t
     }
 }
 
+/* Returns the size of the inputs' copy. A driver's frame needs none, since no run changes it. */
+static inline uint32_t copied_input_bytes(const struct tinymlaas_inference *inference)
+{
+    return frame_of(inference) != 0 ? 0 : tinymlaas_module_pack(inference->image, false, 0, 0);
+}
+
 /* Runs the former module, which is held, and leaves the active one ready to run. Returns the copy of inputs and
  * outputs, which `finish_comparison` must then be given, or null. `counts`: the two answers belong in the sums. */
 APART static uint8_t *run_former(struct tinymlaas_inference *inference, bool *counts)
@@ -201,16 +207,19 @@ APART static uint8_t *run_former(struct tinymlaas_inference *inference, bool *co
     struct tinymlaas_comparison *comparison = &agent->comparison;
     const struct tinymlaas_image *image = inference->image, *former = slots_image(agent, former_slot(inference));
     bool may_feed = tinymlaas_module_may_feed_back(image), has_outputs, answered = false;
-    uint32_t input_bytes = tinymlaas_module_pack(image, false, 0, 0);
+    const uint8_t *frame = frame_of(inference);
+    const uint32_t own_bytes = needed_arena(inference, image);
+    const uint32_t former_bytes = needed_arena(inference, former);
+    uint32_t input_bytes = copied_input_bytes(inference);
     uint32_t output_bytes = tinymlaas_module_pack(image, true, 0, 0) << may_feed, copied = input_bytes + output_bytes;
-    uint32_t beside = (image->arena_bytes + former->arena_alignment - 1) & ~(former->arena_alignment - 1), digest;
+    uint32_t beside = (own_bytes + former->arena_alignment - 1) & ~(former->arena_alignment - 1), digest;
     uint8_t *arena = inference->arena, *copy;
 
-    if (tinymlaas_is_stateless(image) && beside + former->arena_bytes + copied > inference->arena_bytes) {
+    if (tinymlaas_is_stateless(image) && beside + former_bytes + copied > inference->arena_bytes) {
         beside = 0;
     }
-    if (image->arena_bytes + copied > inference->arena_bytes ||
-        beside + former->arena_bytes + copied > inference->arena_bytes) {
+    if (own_bytes + copied > inference->arena_bytes ||
+        beside + former_bytes + copied > inference->arena_bytes) {
         comparison->state = TINYMLAAS_NO_ROOM_TO_COMPARE;
         return abandon_comparison(inference, TINYMLAAS_OBSTACLE_ARENA);
     }
@@ -219,23 +228,29 @@ APART static uint8_t *run_former(struct tinymlaas_inference *inference, bool *co
     if (may_feed && !has_outputs && needs_last_outputs(agent)) {
         return abandon_comparison(inference, TINYMLAAS_OBSTACLE_STATE);
     }
-    (void)tinymlaas_module_pack(image, false, arena, copy);
-    digest = tinymlaas_digest(TINYMLAAS_DIGEST, copy, input_bytes);
+    if (frame != 0) {
+        digest = tinymlaas_digest(TINYMLAAS_DIGEST, frame, tinymlaas_tensors(image)->bytes);
+    } else {
+        (void)tinymlaas_module_pack(image, false, arena, copy);
+        digest = tinymlaas_digest(TINYMLAAS_DIGEST, copy, input_bytes);
+    }
     if (digest != agent->compared_input || needs_every_input(inference)) {
         if (inference->has_former || setup_module(agent, former, arena + beside) == 0) {
             inference->has_former = beside != 0;
-            tinymlaas_module_unpack(image, false, copy, former, arena + beside);
+            if (frame == 0) {
+                tinymlaas_module_unpack(image, false, copy, former, arena + beside);
+            }
             if (has_outputs) {
                 separate_states(inference, copy, copy + input_bytes, arena + beside);
             }
-            answered = run_module(agent, former, arena + beside) == 0 &&
+            answered = run_module(inference, former, arena + beside) == 0 &&
                        tinymlaas_module_finite(former, arena + beside);
             (void)tinymlaas_module_pack(former, true, arena + beside, answered ? copy + input_bytes : 0);
         }
         if (beside == 0) {
             (void)setup_module(agent, image, arena);
         }
-        if (beside == 0 || has_outputs) {
+        if (frame == 0 && (beside == 0 || has_outputs)) {
             tinymlaas_module_unpack(image, false, copy, image, arena);
         }
     }
@@ -278,7 +293,8 @@ APART static int32_t finish_comparison(struct tinymlaas_inference *inference, ui
 {
     struct tinymlaas_agent *agent = inference->agent;
     const struct tinymlaas_image *image = inference->image, *former = slots_image(agent, former_slot(inference));
-    uint8_t *outputs = copy + tinymlaas_module_pack(image, false, 0, 0);
+    uint8_t *outputs = copy + copied_input_bytes(inference);
+    const uint8_t *inputs = frame_of(inference) != 0 ? frame_of(inference) : copy;
     struct tinymlaas_retained_comparison sums;
     uint32_t count;
 
@@ -292,7 +308,7 @@ APART static int32_t finish_comparison(struct tinymlaas_inference *inference, ui
     } else if (status != 0) {
         sums.comparison.failed++;
     } else {
-        tinymlaas_module_compare(&sums.comparison, copy, former, outputs, image, inference->arena);
+        tinymlaas_module_compare(&sums.comparison, inputs, former, outputs, image, inference->arena);
     }
     sums.version = image->version;
     sums.check = check_of_comparison(&sums);

@@ -40,10 +40,29 @@ int32_t tinymlaas_weights_run(const struct tinymlaas_code *code, const struct ti
 }
 #endif
 
-/* Fills a tensor with what the seed gives (`generate_self_test_inputs` in workers/build/image_self_test.py). */
-static uint32_t draw(const struct tinymlaas_tensor *tensor, uint8_t *arena, uint32_t word)
+#ifdef TINYMLAAS_CAMERA_FRAMES
+int32_t tinymlaas_run_on_frame(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena,
+                               const uint8_t *frame)
 {
-    uint8_t *to = arena + tensor->offset, *end = to + tensor->bytes;
+    enum { FRAME_POINTER_BYTES = 32 }; /* before the arena's own frame: zeros, or the address of another */
+    uint8_t *pointer;
+    int32_t status;
+
+    if (frame == 0) {
+        return tinymlaas_weights_run(code, image, arena);
+    }
+    pointer = arena + (tinymlaas_tensors(image)->offset - FRAME_POINTER_BYTES);
+    memcpy(pointer, &frame, sizeof frame);
+    status = tinymlaas_weights_run(code, image, arena);
+    memset(pointer, 0, sizeof frame);
+    return status;
+}
+#endif
+
+/* Fills a tensor with what the seed gives (`generate_self_test_inputs` in workers/build/image_self_test.py). */
+static uint32_t draw(const struct tinymlaas_tensor *tensor, uint8_t *to, uint32_t word)
+{
+    const uint8_t *end = to + tensor->bytes;
 
     for (; to < end; to += SIZES[tensor->type]) {
         uint64_t value;
@@ -156,8 +175,8 @@ static float tolerated_range(const struct tinymlaas_tensor *tensor, const uint8_
 
 /* First come the inferences on inputs from a seed, of which the last is checked. Then, after another setup, come those
  * of the sequence, which are all checked. */
-enum tinymlaas_test_result tinymlaas_selftest_step(const struct tinymlaas_code *code, const struct tinymlaas_image *image,
-                                                   uint8_t *arena, struct tinymlaas_test_progress *progress)
+static enum tinymlaas_test_result run_test_step(const struct tinymlaas_code *code, const struct tinymlaas_image *image,
+                                                uint8_t *arena, struct tinymlaas_test_progress *progress, uint8_t *frame)
 {
     const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image), *outputs = tensor + image->inputs;
     const uint8_t *table = (const uint8_t *)image + image->selftest; /* seed, tolerance, outputs */
@@ -177,15 +196,17 @@ enum tinymlaas_test_result tinymlaas_selftest_step(const struct tinymlaas_code *
         return TINYMLAAS_TEST_FAILED;
     }
     for (at = done < seeded ? table + 8 : progress->next; tensor < outputs; tensor++) {
+        uint8_t *input = frame != 0 ? frame : arena + tensor->offset;
+
         if (done < seeded) {
-            progress->seed = draw(tensor, arena, progress->seed);
+            progress->seed = draw(tensor, input, progress->seed);
         } else {
-            memcpy(arena + tensor->offset, at, tensor->bytes);
+            memcpy(input, at, tensor->bytes);
             at += tensor->bytes;
         }
     }
     tinymlaas_show_progress();
-    if (tinymlaas_weights_run(code, image, arena) != 0) {
+    if (tinymlaas_run_on_frame(code, image, arena, frame) != 0) {
         return TINYMLAAS_TEST_FAILED;
     }
     tinymlaas_show_progress();
@@ -208,6 +229,21 @@ enum tinymlaas_test_result tinymlaas_selftest_step(const struct tinymlaas_code *
     }
     return progress->next < end ? TINYMLAAS_TEST_UNFINISHED : TINYMLAAS_TEST_PASSED;
 }
+
+enum tinymlaas_test_result tinymlaas_selftest_step(const struct tinymlaas_code *code, const struct tinymlaas_image *image,
+                                                   uint8_t *arena, struct tinymlaas_test_progress *progress)
+{
+    return run_test_step(code, image, arena, progress, 0);
+}
+
+#ifdef TINYMLAAS_CAMERA_FRAMES
+enum tinymlaas_test_result tinymlaas_test_on_frame(const struct tinymlaas_code *code, const struct tinymlaas_image *image,
+                                                   uint8_t *arena, struct tinymlaas_test_progress *progress,
+                                                   uint8_t *frame)
+{
+    return run_test_step(code, image, arena, progress, frame);
+}
+#endif
 
 #ifndef TINYMLAAS_WEIGHTS_ONLY
 static
@@ -295,14 +331,17 @@ static bool are_below(const struct tinymlaas_tensor *tensor, uint32_t count, con
     return true;
 }
 
-static bool is_clipped(const struct tinymlaas_tensor *tensor, const uint8_t *arena)
+#ifndef TINYMLAAS_CAMERA_FRAMES
+static
+#endif
+bool tinymlaas_is_clipped(const struct tinymlaas_tensor *tensor, const uint8_t *elements)
 {
     uint32_t type = tensor->type & 7, size = SIZES[type], clipped = 0;
     int32_t most = type == TINYMLAAS_INT8 ? INT8_MAX : type == TINYMLAAS_UINT8 ? UINT8_MAX : INT16_MAX;
     int32_t least = type == TINYMLAAS_UINT8 ? 0 : -most - 1;
 
     for (uint32_t at = 0; type >= TINYMLAAS_INT8 && type <= TINYMLAAS_INT16 && at < tensor->bytes; at += size) {
-        int32_t value = element(type, arena + tensor->offset + at);
+        int32_t value = element(type, elements + at);
         clipped += (value == least || value == most) && value != tensor->zero_point;
     }
     return clipped > tensor->bytes / size / 16;
@@ -312,7 +351,8 @@ bool tinymlaas_module_saturated(const struct tinymlaas_image *image, const uint8
 {
     const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image), *end = tensor + image->inputs;
 
-    while (tensor < end && are_below(tensor, 1, arena, INFINITE_BITS) && !is_clipped(tensor, arena)) {
+    while (tensor < end && are_below(tensor, 1, arena, INFINITE_BITS) &&
+           !tinymlaas_is_clipped(tensor, arena + tensor->offset)) {
         tensor++;
     }
     return tensor < end;

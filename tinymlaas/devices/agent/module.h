@@ -51,6 +51,12 @@ static inline bool tinymlaas_is_stateless(const struct tinymlaas_image *image)
     return (image->reserved & 0x100) != 0;
 }
 
+/* Whether the only input is a camera's frame that ends the arena, and that the module can also read elsewhere. */
+static inline bool tinymlaas_takes_frame(const struct tinymlaas_image *image)
+{
+    return (image->reserved & 0x400) != 0;
+}
+
 enum tinymlaas_type {
     TINYMLAAS_FLOAT32,
     TINYMLAAS_INT8,
@@ -123,6 +129,11 @@ struct tinymlaas_counters {
 /* Whether an input has a float that is not finite, or more than a sixteenth of its quantised values at a limit of
  * their type that is not the zero point. */
 bool tinymlaas_module_saturated(const struct tinymlaas_image *image, const uint8_t *arena);
+
+#ifdef TINYMLAAS_CAMERA_FRAMES
+/* The same for one quantised tensor, whose `elements` need not lie in an arena. */
+bool tinymlaas_is_clipped(const struct tinymlaas_tensor *tensor, const uint8_t *elements);
+#endif
 
 /* Whether an input has a float that no sensor gives: one that is not finite, or of at least 2^50. */
 bool tinymlaas_module_has_bad_input(const struct tinymlaas_image *image, const uint8_t *arena);

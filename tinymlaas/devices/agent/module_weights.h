@@ -93,6 +93,18 @@ enum tinymlaas_test_result { TINYMLAAS_TEST_UNFINISHED, TINYMLAAS_TEST_PASSED, T
 enum tinymlaas_test_result tinymlaas_selftest_step(const struct tinymlaas_code *code, const struct tinymlaas_image *image,
                                                    uint8_t *arena, struct tinymlaas_test_progress *progress);
 
+#ifdef TINYMLAAS_CAMERA_FRAMES
+/* A run and a step of the self-test, with input 0 in `frame` unless that is null. The test overwrites the frame. */
+int32_t tinymlaas_run_on_frame(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena,
+                               const uint8_t *frame);
+enum tinymlaas_test_result tinymlaas_test_on_frame(const struct tinymlaas_code *code, const struct tinymlaas_image *image,
+                                                   uint8_t *arena, struct tinymlaas_test_progress *progress,
+                                                   uint8_t *frame);
+#else
+#define tinymlaas_run_on_frame(code, image, arena, frame) tinymlaas_weights_run(code, image, arena)
+#define tinymlaas_test_on_frame(code, image, arena, progress, frame) tinymlaas_selftest_step(code, image, arena, progress)
+#endif
+
 #ifdef TINYMLAAS_WEIGHTS_ONLY
 /* Like tinymlaas_module_setup, _run and _selftest, for weights that belong to `code`. Their test may take several
  * inferences. If `code` is null, the image's own code runs. */

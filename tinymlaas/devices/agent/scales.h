@@ -52,7 +52,7 @@ static inline bool tinymlaas_quantise(struct tinymlaas_inference *inference, uin
     if (size == 0) {
         return false;
     }
-    to = inference->arena + tensor->offset + first * size;
+    to = (uint8_t *)tinymlaas_input(inference, index) + first * size;
     if (tensor->type == TINYMLAAS_FLOAT32) {
         memcpy(to, values, count * size);
         return true;

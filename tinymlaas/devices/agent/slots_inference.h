@@ -30,6 +30,7 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
 {
     struct tinymlaas_agent *agent = inference->agent;
     uint8_t slot;
+    bool fits;
 
 #ifdef TINYMLAAS_ALLOCATED_ARENA
     if (inference->arena == 0) {
@@ -58,11 +59,12 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     if (inference->version != inference->image->version) {
         discard_state(inference);
     }
-    if (inference->version == 0 || inference->needs_setup) {
+    fits = needed_arena(inference, inference->image) <= inference->arena_bytes;
+    if (inference->version == 0 || inference->needs_setup || !fits) {
         inference->version = 0;
         inference->state_was_reset = true;
         inference->has_former = inference->has_bad_reading = inference->needs_setup = false;
-        if (inference->image->arena_bytes > inference->arena_bytes || !test_active_module(inference) ||
+        if (!fits || !test_active_module(inference) ||
             setup_module(agent, inference->image, inference->arena) != 0) {
             tinymlaas_end(inference);
             return false;
@@ -70,6 +72,33 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
         inference->version = inference->image->version;
     }
     return true;
+}
+
+#ifdef TINYMLAAS_CAMERA_FRAMES
+bool tinymlaas_begin_frame(struct tinymlaas_inference *inference, void *frame, uint32_t frame_bytes)
+{
+    inference->frame = frame;
+    inference->frame_bytes = frame_bytes;
+    inference->has_spoiled_frame = false;
+    if (frame != 0 && tinymlaas_begin(inference)) {
+        if (!inference->has_spoiled_frame) {
+            return true;
+        }
+        tinymlaas_end(inference);
+    }
+    inference->frame = 0;
+    return false;
+}
+#endif
+
+static bool has_saturated_input(const struct tinymlaas_inference *inference)
+{
+#ifdef TINYMLAAS_CAMERA_FRAMES
+    if (inference->frame != 0) {
+        return tinymlaas_is_clipped(tinymlaas_tensors(inference->image), inference->frame);
+    }
+#endif
+    return tinymlaas_module_saturated(inference->image, inference->arena);
 }
 
 APART static uint32_t microseconds(const struct tinymlaas_port *port)
@@ -81,14 +110,14 @@ int32_t tinymlaas_run(struct tinymlaas_inference *inference)
 {
     struct tinymlaas_agent *agent = inference->agent;
     struct tinymlaas_counters *counters = &agent->counters;
-    bool saturated = tinymlaas_module_saturated(inference->image, inference->arena); /* the run overwrites inputs */
+    bool saturated = has_saturated_input(inference); /* the run overwrites inputs */
     bool is_bad = !tinymlaas_is_stateless(inference->image) &&
                   tinymlaas_module_has_bad_input(inference->image, inference->arena);
     bool compares = hold_former(inference), counts = false, is_refused, is_excused;
     uint32_t began = microseconds(agent->port);
     uint8_t *copy = compares ? run_former(inference, &counts) : 0;
     uint32_t own_began = compares ? microseconds(agent->port) : began;
-    int32_t status = run_module(agent, inference->image, inference->arena), answer;
+    int32_t status = run_module(inference, inference->image, inference->arena), answer;
     uint32_t own = microseconds(agent->port) - own_began, took, found = 0, eighths = 0;
 
     /* A module that refuses a reading keeps its state. One that takes it may fail only some inferences later: that
@@ -149,6 +178,9 @@ void tinymlaas_end(struct tinymlaas_inference *inference)
     }
     inference->state_was_reset &= inference->is_idle;
     inference->image = 0;
+#ifdef TINYMLAAS_CAMERA_FRAMES
+    inference->frame = 0;
+#endif
     retain_state(agent);
 }
 

@@ -7,6 +7,7 @@
 
 #include "counters.h"
 #include "slots_lock.h"
+#include "slots_run.h"
 #include "slots_sleep.h"
 
 /* Each begin adds one to `recent_calls`, and each second takes one away. */
@@ -28,7 +29,7 @@ static uint32_t find_test_offset(const struct tinymlaas_inference *inference, co
     const struct tinymlaas_agent *agent = inference->agent;
     uint32_t offset;
 
-    if (agent->active == SLOT_NONE || tinymlaas_is_stateless(image) ||
+    if (agent->active == SLOT_NONE || tinymlaas_is_stateless(image) || frame_of(inference) != 0 ||
         (agent->comparing && agent->port->answers_with_former)) {
         return 0;
     }
@@ -50,6 +51,14 @@ APART static uint32_t digest_arena(const struct tinymlaas_image *image, const ui
     return tinymlaas_digest(digest_words(FIRST_DIGEST, arena, whole), arena + whole, image->arena_bytes - whole);
 }
 
+static enum tinymlaas_test_result step_test(struct tinymlaas_inference *inference, const struct tinymlaas_image *image,
+                                            uint32_t offset, struct tinymlaas_test_progress *progress)
+{
+    spoil_frame(inference);
+    return tinymlaas_test_on_frame(slots_code(inference->agent->port), image, inference->arena + offset, progress,
+                                   frame_of(inference));
+}
+
 /* Returns the verdict, which is UNTESTED while inferences remain. */
 static uint8_t continue_test(struct tinymlaas_inference *inference, bool may_spread)
 {
@@ -59,8 +68,8 @@ static uint8_t continue_test(struct tinymlaas_inference *inference, bool may_spr
     uint32_t offset = find_test_offset(inference, image);
     enum tinymlaas_test_result result;
 
-    if (image->arena_bytes > inference->arena_bytes) {
-        return FAILED;
+    if (needed_arena(inference, image) > inference->arena_bytes) {
+        return lacks_frame(inference, image) ? UNTESTED : FAILED;
     }
     if (offset == 0) {
         test->has_reset_state = inference->version != 0 && !tinymlaas_is_stateless(image);
@@ -73,7 +82,7 @@ static uint8_t continue_test(struct tinymlaas_inference *inference, bool may_spr
     may_spread = may_spread && agent->recent_calls >= FREQUENT_CALLS && test->seconds <= MAX_TEST_SECONDS;
     inference->has_former = false;
     do {
-        result = tinymlaas_selftest_step(slots_code(agent->port), image, inference->arena + offset, &test->progress);
+        result = step_test(inference, image, offset, &test->progress);
     } while (result == TINYMLAAS_TEST_UNFINISHED && !may_spread);
     if (result != TINYMLAAS_TEST_UNFINISHED) {
         agent->idle_calls = 0;
@@ -98,7 +107,7 @@ static bool test_active_module(struct tinymlaas_inference *inference)
     }
     progress.inferences = 0;
     while (result == TINYMLAAS_TEST_UNFINISHED && agent->decision != TINYMLAAS_FAILED_SELFTEST) {
-        result = tinymlaas_selftest_step(slots_code(agent->port), inference->image, inference->arena, &progress);
+        result = step_test(inference, inference->image, 0, &progress);
     }
     lock(agent);
     if (inference->slot == agent->active) {

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Protocol
 
 from tinymlaas.contract.client_errors import UnknownRollout
@@ -59,6 +60,14 @@ def measure_room(new: Image, former_arena_bytes: int) -> int:
         return max(new.arena_bytes, former_arena_bytes) + copied
     step = max(new.arena_alignment, 1)
     return -(-new.arena_bytes // step) * step + former_arena_bytes + copied
+
+
+def measure_room_without_frame(weights: Image) -> int:
+    """Return the arena bytes in which two images of `weights` are compared on a driver's frame."""
+    frame = image.decode_tensors(weights)[0]
+    return (
+        measure_room(replace(weights, arena_bytes=frame.offset), frame.offset) - frame.spec.nbytes
+    )
 
 
 def warn_of_uncompared_devices(

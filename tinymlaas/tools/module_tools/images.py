@@ -60,7 +60,12 @@ def describe_image(made: Image, archive: Archive, known: OutputTask | None) -> I
     if known is not None:
         made = image_meaning.with_meaning(made, known.meaning, known.task)
     keeps_state = may_keep_state(archive) or archive.manifest.is_streaming
-    return replace(made, stateless=not keeps_state, short_hop=bool(warn_of_short_hop(archive)))
+    return replace(
+        made,
+        stateless=not keeps_state,
+        short_hop=bool(warn_of_short_hop(archive)),
+        takes_frame=image.can_take_frame(archive.manifest),
+    )
 
 
 def warn_of_short_hop(archive: Archive) -> tuple[str, ...]:
@@ -193,7 +198,7 @@ def sign_and_write(
         bytes=len(data),
         digest=sha256(data),
         unsigned_digest=sha256(
-            image.encode(replace(made, task=0, stateless=False, short_hop=False))
+            image.encode(replace(made, task=0, stateless=False, short_hop=False, takes_frame=False))
         ),
         machine=ran.machine,
         instructions=ran.instructions,
