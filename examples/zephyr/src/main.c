@@ -18,17 +18,21 @@ TINYMLAAS_INFERENCE_DEFINE(inference);
 static void infer(void)
 {
     const float reading = 0.25f; /* in the place of a sensor */
+    static struct tinymlaas_bridge bridge; /* one for each axis */
     float score;
+    int32_t status;
     uint32_t count = 0;
 
     if (!tinymlaas_begin(&inference)) {
         return; /* there is no model yet */
     }
     /* This sample takes a model of any size. Your firmware knows the size, and passes all values in one call. */
-    while (tinymlaas_quantise_readings(&inference, count, &reading, 1)) {
+    while ((status = tinymlaas_feed_readings(&inference, &bridge, 1, count, &reading, 1)) == 0) {
         count++;
     }
-    if (tinymlaas_run(&inference) == 0 && tinymlaas_dequantise(&inference, 0, 0, &score, 1)) {
+    if (status == TINYMLAAS_SENSOR_DEAD) {
+        LOG_ERR("the sensor is dead");
+    } else if (tinymlaas_run(&inference) == 0 && tinymlaas_dequantise(&inference, 0, 0, &score, 1)) {
         LOG_INF("model %u: %u inputs, first output %.6f", inference.version, count, (double)score);
     }
     tinymlaas_end(&inference);

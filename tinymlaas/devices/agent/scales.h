@@ -8,6 +8,8 @@
 
 #include <string.h>
 
+#include "tinymlaas_bridge.h"
+
 /* Returns the bit of a tensor, counted from the first input, in `scaled` of the agent. The last bit has all others. */
 static inline uint32_t tinymlaas_scaled_bit(uint32_t tensor)
 {
@@ -109,6 +111,34 @@ static inline bool tinymlaas_quantise_readings(struct tinymlaas_inference *infer
         (void)tinymlaas_quantise(inference, 0, first + i, &counts, 1);
     }
     return true;
+}
+
+/* Like tinymlaas_quantise_readings, but bridges a failed reading; `bridge` has an element for each of the `axes`.
+ * Returns 0, -1 if the input cannot take the values, or TINYMLAAS_SENSOR_DEAD. Do not run the module then: its state
+ * begins anew at the next tinymlaas_begin. */
+static inline int32_t tinymlaas_feed_readings(struct tinymlaas_inference *inference, struct tinymlaas_bridge *bridge,
+                                              uint32_t axes, uint32_t first, const float *values, uint32_t count)
+{
+    int32_t status = 0;
+
+    if (axes == 0) {
+        return -1;
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        float value = values[i];
+
+        if (tinymlaas_bridge_reading(&bridge[(first + i) % axes], &value, 1) != 0) {
+            status = TINYMLAAS_SENSOR_DEAD;
+        }
+        if (!tinymlaas_quantise_readings(inference, first + i, &value, 1)) {
+            return -1;
+        }
+    }
+    if (status != 0) {
+        inference->needs_setup |= !inference->state_was_reset;
+        inference->agent->has_run = true; /* or tinymlaas_end would count a good inference */
+    }
+    return status;
 }
 
 /* Reads `count` elements of output `index` as real numbers, from its element `first` on. Returns false, and reads

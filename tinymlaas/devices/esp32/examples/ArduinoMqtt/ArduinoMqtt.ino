@@ -42,12 +42,17 @@ void setup() {
 // Gives the model noise, where your sketch has its sensor, and prints the first output.
 void loop() {
   if (tinymlaas_begin(&inference)) {
+    static struct tinymlaas_bridge bridge; // one for each axis
+    int32_t status;
     float value;
     uint32_t i = 0;
     do {
       value = random(256) / 255.0f;
-    } while (tinymlaas_quantise_readings(&inference, i++, &value, 1));
-    if (tinymlaas_run(&inference) == 0 && tinymlaas_dequantise(&inference, 0, 0, &value, 1)) {
+      status = tinymlaas_feed_readings(&inference, &bridge, 1, i++, &value, 1);
+    } while (status == 0);
+    if (status == TINYMLAAS_SENSOR_DEAD) {
+      Serial.printf("the sensor is dead\n");
+    } else if (tinymlaas_run(&inference) == 0 && tinymlaas_dequantise(&inference, 0, 0, &value, 1)) {
       Serial.printf("weights %u: %.3f\n", (unsigned)inference.image->version, value);
     }
     tinymlaas_end(&inference);

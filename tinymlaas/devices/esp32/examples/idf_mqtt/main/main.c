@@ -18,6 +18,8 @@ TINYMLAAS_INFERENCE_DEFINE(inference);
 /* Gives the model noise, where your firmware has its sensor, and logs the largest output. */
 static void classify(void)
 {
+    static struct tinymlaas_bridge bridge; /* one for each axis */
+    int32_t status;
     float value, top = 0.0f;
     uint32_t best = 0, i = 0;
 
@@ -26,8 +28,11 @@ static void classify(void)
     }
     do {
         value = (float)(esp_random() % 256) / 255.0f;
-    } while (tinymlaas_quantise_readings(&inference, i++, &value, 1));
-    if (tinymlaas_run(&inference) == 0) {
+        status = tinymlaas_feed_readings(&inference, &bridge, 1, i++, &value, 1);
+    } while (status == 0);
+    if (status == TINYMLAAS_SENSOR_DEAD) {
+        ESP_LOGE("example", "the sensor is dead");
+    } else if (tinymlaas_run(&inference) == 0) {
         for (i = 0; tinymlaas_dequantise(&inference, 0, i, &value, 1); i++) {
             if (i == 0 || value > top) {
                 best = i;
