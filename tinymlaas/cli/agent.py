@@ -63,6 +63,13 @@ def agent(
             metavar="8M", help="With --esp32: the flash size, if it differs from the board's."
         ),
     ] = None,
+    bin_safe: Annotated[
+        bool,
+        typer.Option(
+            "--bin-safe",
+            help="For a new STM32F4 or F7: put the journal where no .bin file covers it.",
+        ),
+    ] = False,
 ) -> None:
     """Write the C sources that let firmware install modules over the air."""
     if esp32:
@@ -88,11 +95,17 @@ def agent(
     trusted, root_key, version = keys_for_firmware(key or (), root, remarks)
     output.notices(remarks)
     written = export_agent_sources(
-        folder, board, trusted, root=root_key, keys_version=version, module=archive
+        folder,
+        board,
+        trusted,
+        root=root_key,
+        keys_version=version,
+        module=archive,
+        bin_safe=bin_safe,
     )
     for path in written:
         output.line(f"{folder / path}")
-    output.notices(flash_layout_notes(board))
+    output.notices(flash_layout_notes(board, bin_safe=bin_safe))
     if archive is None:
         output.notices(warn_of_code_images(board))
     output.line(f"fill in {folder / 'port.c'} for your board")

@@ -69,11 +69,13 @@ def export_agent_sources(
     root: PublicKey | None = None,
     keys_version: int = 0,
     module: Archive | None = None,
+    bin_safe: bool = False,
 ) -> list[str]:
     """Write agent, port and build file into the new `folder`; return the paths of the files.
 
     With a `root` key, devices accept key lists that it has signed and whose version is higher than
     `keys_version`. With an updatable `module`, which is written too, they take only its weights.
+    `bin_safe` puts the journal behind the firmware.
 
     Raises:
         UsageError: the agent cannot run on the board, the module is not updatable or is for
@@ -87,11 +89,11 @@ def export_agent_sources(
     files["object.xml"] = (AGENT / "object.xml").read_bytes()
     for name in ("CMakeLists.txt", "check_flash.cmake"):
         files[name] = (AGENT / "port" / name).read_bytes()
-    files[_REGIONS_FILE] = _write_regions(_find_firmware_room(board)).encode()
+    files[_REGIONS_FILE] = _write_regions(_find_firmware_room(board, bin_safe)).encode()
     files["keys.h"] = trusted_keys_header(trusted, root, keys_version).encode()
     port = Template((AGENT / "port" / "port.c.in").read_text(encoding="utf-8"))
     facts |= _WITH_CODE if module else _WITHOUT_CODE
-    files["port.c"] = port.substitute(facts, **_flash_template_values(board)).encode()
+    files["port.c"] = port.substitute(facts, **_flash_template_values(board, bin_safe)).encode()
     write_to_new_folder(files, folder)
     return sorted(files)
 
@@ -104,14 +106,14 @@ def agent_sources(macros: Sequence[str] = ()) -> dict[str, bytes]:
     return files
 
 
-def flash_layout_notes(board: str | None) -> list[str]:
+def flash_layout_notes(board: str | None, *, bin_safe: bool = False) -> list[str]:
     """Return notes on a board's flash layout for the developer who completes the agent's port."""
     if not board:
         return []
     device = catalog.get(board)
     if device.flash is None:
         return [f"the profile of {device.name} has no [flash] table: set the sizes in port.c"]
-    layout = flash_layout.layout_for_board(device)
+    layout = flash_layout.layout_for_board(device, bin_safe=bin_safe)
     lines = [
         f"slots of {layout.slot_bytes:,} bytes at {layout.slots:#x} and the journal at "
         f"{layout.journal:#x}, written {layout.write_bytes} bytes at a time: keep other code out "
@@ -125,21 +127,31 @@ def flash_layout_notes(board: str | None) -> list[str]:
             f"the second slot is at {second:#x}, and ends before the board's boot loader at "
             f"{second + layout.slot_bytes:#x}"
         )
-    *vectors, code = _find_firmware_room(board)
+    *vectors, code = _find_firmware_room(board, bin_safe)
     room = f"{_REGIONS_FILE} leaves the firmware {len(code):,} bytes at {code.start:#x}"
     if vectors:
         room += f", and {len(vectors[0]):,} before the journal for its vector table"
     lines.append(f"{room}: include it in your linker script")
+    if vectors:
+        lines.append(
+            "a .bin file of this firmware overwrites the journal: flash HEX files, or for new "
+            "devices add --bin-safe"
+        )
+    if layout.has_partial_page:
+        lines.append(
+            "the journal's second page is the start of a larger sector: `erase` in port.c must "
+            "erase that whole sector"
+        )
     if device.flash.ecc:
         lines.append("this flash has ECC: fill in `readable` in port.c too")
     return lines
 
 
-def _find_firmware_room(board: str | None) -> list[range]:
+def _find_firmware_room(board: str | None, bin_safe: bool) -> list[range]:
     device = catalog.get(board) if board else None
     if device is None or device.flash is None:
         return flash_layout.find_firmware_room(flash_layout.EXAMPLE, flash_layout.EXAMPLE_ORIGIN)
-    layout = flash_layout.layout_for_board(device)
+    layout = flash_layout.layout_for_board(device, bin_safe=bin_safe)
     origin = next(each.origin for each in device.memory if each.kind is MemoryKind.FLASH)
     return flash_layout.find_firmware_room(layout, origin)
 
@@ -154,10 +166,14 @@ def _write_regions(room: Sequence[range]) -> str:
     return _REGIONS.format(regions=regions) + alias
 
 
-def _flash_template_values(board: str | None) -> dict[str, object]:
+def _flash_template_values(board: str | None, bin_safe: bool) -> dict[str, object]:
     device = catalog.get(board) if board else None
     geometry = device and device.flash
-    layout = flash_layout.layout_for_board(device) if device and geometry else flash_layout.EXAMPLE
+    layout = (
+        flash_layout.layout_for_board(device, bin_safe=bin_safe)
+        if device and geometry
+        else flash_layout.EXAMPLE
+    )
     numbers = {name: f"{number:#x}u" for name, number in asdict(layout).items()}
     distance = numbers["former_slot_bytes"] if layout.former_slot_bytes else "SLOT_BYTES"
     return {**numbers, "slot_distance": distance, "ecc": int(bool(geometry and geometry.ecc))}

@@ -28,6 +28,12 @@ class Layout:
     write_bytes: int
     former_slot_bytes: int = 0
 
+    @property
+    def has_partial_page(self) -> bool:
+        """Whether the journal's second page is only the start of the last page before the slots."""
+        second = self.journal + self.page_bytes
+        return self.page_bytes < self.erase_bytes == self.slots - second
+
 
 EXAMPLE = Layout(0x0808_0000, 0x2_0000, 0x1000, 0x080C_0000, 0x1000, 8)
 EXAMPLE_ORIGIN = 0x0800_0000
@@ -42,10 +48,11 @@ _LAID_OUT_OVER_BOOT_LOADER = {
 }
 
 
-def layout_for_board(device: DeviceProfile) -> Layout:
+def layout_for_board(device: DeviceProfile, *, bin_safe: bool = False) -> Layout:
     """Return a layout whose slots are the upper half of the flash, or one page each.
 
     The journal lies below them or, where the first pages are smaller, in the last two equal ones.
+    With `bin_safe` it always lies behind the firmware, whose .bin file then cannot cover it.
 
     Raises:
         UsageError: the flash cannot hold them, or is written in too large units.
@@ -69,9 +76,14 @@ def layout_for_board(device: DeviceProfile) -> Layout:
     slots = end - 2 * slot
     journal_page = max(page, _MIN_JOURNAL_PAGE_BYTES)
     journal, lowest = slots - 2 * journal_page, max(starts[-1], page)
-    for index in range(1, len(small) - 1):  # the first page has the firmware's vectors
-        if small[index] == small[index + 1]:
-            journal, journal_page, lowest = starts[index], small[index], 0
+    if not bin_safe:
+        for index in range(1, len(small) - 1):  # the first page has the firmware's vectors
+            if small[index] == small[index + 1]:
+                journal, journal_page, lowest = starts[index], small[index], 0
+    elif len(small) > 1 and slots - page == starts[-1]:
+        # One large page is left. The journal has the page before it, and as much of that one.
+        journal = lowest = starts[-2]
+        journal_page = small[-1]
     if journal < lowest or slots < starts[-1]:
         raise UsageError(
             f"the flash of {device.name} has too few pages for a firmware, two slots and a journal"
@@ -88,5 +100,7 @@ def find_firmware_room(layout: Layout, origin: int) -> list[range]:
     There are two if the journal lies in small pages near the start, as on an STM32F4.
     """
     before = range(origin, min(layout.journal, layout.slots))
+    if layout.has_partial_page:
+        return [before]
     behind = range(max(origin, layout.journal + 2 * layout.page_bytes), layout.slots)
     return [each for each in (before, behind) if each] or [before]

@@ -31,6 +31,7 @@ from tinymlaas.contract.fleets.rollout_status import Command, RolloutList, Rollo
 from tinymlaas.contract.requests.options import SAMPLE_LIMITS, Options
 from tinymlaas.contract.results.report import Objective
 from tinymlaas.devices.management import firmware_file, fleet_keys
+from tinymlaas.devices.management.covered_journal import warn_of_covered_journal
 from tinymlaas.devices.management.fleet import (
     next_image_version,
     select_rollout_devices,
@@ -224,7 +225,11 @@ class HttpFleet:
         fields |= {} if version is None else {"firmware_version": version}
         fields |= {"firmware_as_is": "true"} if as_is else {}
         file = firmware_file.prepare(file, self.remarks, as_is=as_is)  # here, for its remarks
-        return self._post_rollout(multipart(fields, [("firmware", name, file)]))
+        order = self._post_rollout(multipart(fields, [("firmware", name, file)]))
+        kinds = order.firmware.hardware if order.firmware else ()
+        boards = [kind.rpartition(" ")[2] for kind in kinds]  # see `DeviceFacts.hardware`
+        self.remarks.extend(warn_of_covered_journal(file, boards))
+        return order
 
     def report(self, report: bytes) -> ReportAnswer:
         """Hand in a device's report, and return what it is to do; see `Fleet.report`."""

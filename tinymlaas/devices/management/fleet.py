@@ -41,6 +41,7 @@ from tinymlaas.contract.patterns import ROLLOUT
 from tinymlaas.contract.requests.options import SAMPLE_LIMITS
 from tinymlaas.contract.results.report import Objective
 from tinymlaas.devices.management import firmware_file, fleet_history, fleet_keys, fleet_reports
+from tinymlaas.devices.management.covered_journal import warn_of_covered_journal
 from tinymlaas.devices.management.fleet_devices import Devices
 from tinymlaas.devices.management.fleet_room import warn_of_uncompared_devices
 from tinymlaas.devices.management.rollout_images import (
@@ -197,12 +198,14 @@ class Fleet(Devices):
         file = firmware_file.prepare(file, self.remarks, as_is=as_is)
         plan, own = plan or RolloutPlan(), firmware_file.version_of(file)
         kinds, former = set[str](), set[str]()
+        boards = set[str]()
         for device in self._devices_matching_plan(plan):
             found = device.registration
             if device.facts.firmware or device.facts.hardware or device.online:
                 former.add(device.facts.firmware)
                 if found is None or FIRMWARE_OBJECT in found.objects:
                     kinds.add(device.facts.hardware)
+                    boards.add(device.facts.board)
         if not kinds:
             which = f" with {' '.join(plan.to)}" if plan.to else ""
             raise UsageError(f"no device{which} has registered LwM2M's object 5, for firmware")
@@ -211,6 +214,7 @@ class Fleet(Devices):
                 f"the devices are of {len(kinds):,} kinds ({'; '.join(sorted(kinds)[:_SHOWN])}): "
                 "choose those that the firmware is for with --to, as in 'model=NAME'"
             )
+        self.remarks.extend(warn_of_covered_journal(file, boards))
         firmware = RolloutFirmware(
             digest=sha256(file),
             bytes=len(file),
