@@ -297,10 +297,10 @@ struct tinymlaas_agent {
     uint8_t location_bytes, uri_bytes;
     uint8_t firmware_state, firmware_result, firmware_source;
     bool firmware_touched; /* since the start; until then the firmware says how its last update went */
+    bool is_untested;      /* nothing shows that the module on trial has passed its self-test */
     bool is_writing;       /* flash may differ from what this state says; see slots_sleep.h */
     bool has_written_slot; /* since the last start */
     bool is_read_only;     /* see TINYMLAAS_OVERLAP */
-    bool is_untested;      /* nothing shows that the module on trial has passed its self-test */
     bool has_tombstone[2]; /* see slots_recovery.h */
 
     struct tinymlaas_exchange exchange;
@@ -320,10 +320,10 @@ struct tinymlaas_agent {
     const struct tinymlaas_key_list *key_list; /* in force, or none */
     uint32_t registered_at, pause, lifetime, told_lifetime, notified;
     struct tinymlaas_transfer package, firmware; /* a delta has fewer bytes than `received` */
-    uint32_t fetched;                            /* of what a URI names */
     uint32_t scaled;                             /* the tensors that the firmware converts: see scales.h */
     struct tinymlaas_counters counters;
     uint32_t timed, timed_microseconds, comparing_microseconds, checked_at;
+    uint32_t fetched; /* of what a URI names */
     uint32_t last_request, last_response; /* digests of id and token: what comes again is answered alike */
     union {
         uint64_t aligned;

@@ -88,7 +88,7 @@ APART static void counters_begin(struct tinymlaas_agent *agent, const struct tin
 }
 
 /* After a start, goes on from the retained copy if that is whole and about this module. */
-static void counters_resume(struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
+APART static void counters_resume(struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
 {
     const struct tinymlaas_retained *copy = agent->port->retained;
 

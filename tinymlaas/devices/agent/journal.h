@@ -85,6 +85,13 @@ APART static const uint8_t *journal_page(const struct tinymlaas_agent *agent)
     return agent->latest_record < second ? agent->port->journal : second;
 }
 
+APART static void check_unused_journal(struct tinymlaas_agent *agent)
+{
+    if (agent->sequence == 0 && has_foreign_bytes(agent)) {
+        agent->is_read_only = true;
+    }
+}
+
 /* Appends a record, in the other page if this one is full or fails. The page of the latest record is never erased,
  * so what is cut short by a reset is as if it had not begun.
  *
@@ -97,7 +104,8 @@ static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
     const uint8_t *last = page + port->page_bytes - sizeof *record; /* where a record still fits */
     _Alignas(8) uint8_t buffer[TINYMLAAS_WRITE_BYTES];
 
-    if (!begin_writing(agent) || (agent->sequence == 0 && !claim_journal(agent, buffer))) {
+    check_unused_journal(agent); /* again, since the firmware may have written there after the start */
+    if (!begin_writing(agent)) {
         return false;
     }
     record->sequence = ++agent->sequence;
@@ -105,10 +113,13 @@ static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     record->linked_check = linked_check_of(record);
 #endif
-    memcpy(buffer, record, sizeof *record);
     while (at <= last && !is_blank(port, at)) {
         at += place_bytes(port);
     }
+    if (agent->sequence == 1 && at <= last) {
+        at = write_claim(port, at, buffer);
+    }
+    memcpy(buffer, record, sizeof *record);
     if (at > last || (list != 0 && list != page) || !program(port, at, buffer, sizeof *record)) {
         at = page = page == port->journal ? page + port->page_bytes : port->journal;
         if (!erase_flash(port, page, port->page_bytes)) {

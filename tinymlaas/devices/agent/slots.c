@@ -112,7 +112,8 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
     } else {
         rebuild_record(agent, &latest);
     }
-    agent->is_read_only = overlaps_firmware(port) || (agent->sequence == 0 && has_foreign_bytes(agent));
+    agent->is_read_only = overlaps_firmware(port);
+    check_unused_journal(agent);
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     is_new_firmware = latest.linked.weights != slots_linked_id(port).weights;
     /* Weights for other code are found by their own code id, and may come again for this code. */
@@ -162,10 +163,13 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
     if (agent->trial) { /* a test has ended with a reset, or never begun */
         agent->tries = (uint8_t)(latest.tries + (crashed || port->crashed == 0));
         if (agent->tries > MOST_TRIES) { /* at once: the active module may crash before any tick */
+            if (crashed && latest.subject > agent->floor) { /* as after a crash on trial, it must not come again */
+                agent->floor = latest.subject;
+            }
             agent->verdict = FAILED;
             slots_tick(agent);
-        } else if (agent->tries != latest.tries && !save(agent)) {
-            (void)blame(agent, TINYMLAAS_FLASH_ERROR, latest.subject);
+        } else if (agent->tries != latest.tries) {
+            (void)save_or_blame(agent, latest.subject);
         }
     } else if (agent->active != SLOT_NONE && !keeps_record) {
         count_reset(agent, crashed, is_new_firmware);
@@ -220,8 +224,7 @@ void slots_tick(struct tinymlaas_agent *agent)
             agent->test.has_verified_active &= !is_check_due(agent, now);
             activate(agent);
         } else if (verdict == FAILED) {
-            (void)blame(agent, TINYMLAAS_FAILED_SELFTEST, slots_image(agent, agent->receiving)->version);
-            (void)save(agent);
+            blame_and_save(agent, TINYMLAAS_FAILED_SELFTEST, slots_image(agent, agent->receiving)->version);
         }
     } else if (is_check_due(agent, now)) {
         agent->checked_at = now;
@@ -252,7 +255,7 @@ uint32_t slots_report(const struct tinymlaas_agent *agent, struct slots_report *
     report->result = agent->result;
     report->floor = agent->floor;
     report->scaled = slots_scaled(agent);
-    report->keys_version = trusted(agent).version;
+    report->keys_version = keys_version(agent);
     lock(agent);
     report->counters = agent->counters;
     report->comparison = agent->comparison;

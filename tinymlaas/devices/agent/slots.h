@@ -39,6 +39,9 @@ bool slots_open(struct tinymlaas_agent *agent, uint8_t source);
 /* Like slots_open, but keeps what has come of an unfinished image, in case its rest follows. */
 bool slots_reopen(struct tinymlaas_agent *agent, uint8_t source);
 
+/* Whether a package is unfinished and may go on: it is on its way, or was when the link or the power was lost. */
+bool slots_unfinished(const struct tinymlaas_agent *agent);
+
 /* Counts bytes that have come of a package. */
 void slots_count(struct tinymlaas_transfer *transfer, const uint8_t *data, uint32_t bytes);
 

@@ -106,8 +106,7 @@ static bool admit(struct tinymlaas_agent *agent)
 
     agent->fault = 0;
     if (slots_code(agent->port) != 0 && wrong == FOR_OTHER_CODE) {
-        (void)blame(agent, TINYMLAAS_OTHER_CODE, image->version);
-        (void)save(agent);
+        blame_and_save(agent, TINYMLAAS_OTHER_CODE, image->version);
         return false;
     }
     if (wrong == 0 && image->version <= agent->floor &&

@@ -45,7 +45,7 @@ static uint32_t place_bytes(const struct tinymlaas_port *port)
 }
 
 /* What cannot be read counts as used: it may be a write that was cut short. */
-static bool is_erased(const struct tinymlaas_port *port, const uint8_t *at, uint32_t bytes)
+APART static bool is_erased(const struct tinymlaas_port *port, const uint8_t *at, uint32_t bytes)
 {
     bool erased = is_readable(port, at, bytes);
 

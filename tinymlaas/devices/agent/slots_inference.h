@@ -30,7 +30,6 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
 {
     struct tinymlaas_agent *agent = inference->agent;
     uint8_t slot;
-    bool fits;
 
 #ifdef TINYMLAAS_ALLOCATED_ARENA
     if (inference->arena == 0) {
@@ -59,12 +58,18 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     if (inference->version != inference->image->version) {
         discard_state(inference);
     }
-    fits = needed_arena(inference, inference->image) <= inference->arena_bytes;
-    if (inference->version == 0 || inference->needs_setup || !fits) {
+#ifdef TINYMLAAS_CAMERA_FRAMES /* what the arena must hold may differ from call to call */
+    if (needed_arena(inference, inference->image) > inference->arena_bytes) {
+        agent->has_run = true; /* or tinymlaas_end would count a good inference */
+        tinymlaas_end(inference);
+        return false;
+    }
+#endif
+    if (inference->version == 0 || inference->needs_setup) {
         inference->version = 0;
         inference->state_was_reset = true;
         inference->has_former = inference->has_bad_reading = inference->needs_setup = false;
-        if (!fits || !test_active_module(inference) ||
+        if (needed_arena(inference, inference->image) > inference->arena_bytes || !test_active_module(inference) ||
             setup_module(agent, inference->image, inference->arena) != 0) {
             tinymlaas_end(inference);
             return false;

@@ -60,7 +60,7 @@ static uint32_t restore_key_list(struct tinymlaas_agent *agent)
         const struct tinymlaas_key_list *copy = end_of_slot(port, turn & 1);
 
         while (is_place_for_copy(port, turn & 1, --copy)) {
-            if (has_valid_count(copy) && copy->version > trusted(agent).version && is_authorised(agent, copy)) {
+            if (has_valid_count(copy) && copy->version > keys_version(agent) && is_authorised(agent, copy)) {
                 agent->key_list = copy;
             }
         }

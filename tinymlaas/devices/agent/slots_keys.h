@@ -85,7 +85,7 @@ uint8_t slots_trust(struct tinymlaas_agent *agent, uint32_t offset, const uint8_
     if (offset + bytes != sizeof *list || !has_valid_count(list)) {
         return UNSUPPORTED_TYPE;
     }
-    if (list->version <= trusted(agent).version) {
+    if (list->version <= keys_version(agent)) {
         return OLDER_VERSION;
     }
     return !is_authorised(agent, list) ? INTEGRITY_FAILURE : adopt_key_list(agent, list) ? 0 : INSTALLATION_FAILURE;

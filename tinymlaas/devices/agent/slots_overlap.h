@@ -8,7 +8,7 @@
 
 /* A partition table gives the agent its flash, or the content cannot be judged. */
 #define has_foreign_bytes(agent) false
-#define claim_journal(agent, buffer) true
+#define write_claim(port, at, buffer) (at)
 
 #else
 
@@ -60,24 +60,15 @@ static bool has_foreign_bytes(const struct tinymlaas_agent *agent)
     return false;
 }
 
-/* Call it before the first record is written. Returns false if the journal is not the agent's. */
-static bool claim_journal(struct tinymlaas_agent *agent, uint8_t buffer[TINYMLAAS_WRITE_BYTES])
+/* Writes the claim to a blank place, and returns the next place. */
+static const uint8_t *write_claim(const struct tinymlaas_port *port, const uint8_t *at,
+                                  uint8_t buffer[TINYMLAAS_WRITE_BYTES])
 {
-    const struct tinymlaas_port *port = agent->port;
     const uint32_t claim = CLAIM;
 
-    if (has_foreign_bytes(agent)) { /* the firmware may have written them since the start */
-        agent->is_read_only = true;
-        return false;
-    }
-    for (const uint8_t *at = port->journal; at < port->journal + port->page_bytes; at += place_bytes(port)) {
-        if (is_blank(port, at)) {
-            memcpy(buffer, &claim, sizeof claim);
-            (void)program(port, at, buffer, sizeof claim);
-            break;
-        }
-    }
-    return true;
+    memcpy(buffer, &claim, sizeof claim);
+    (void)program(port, at, buffer, sizeof claim);
+    return at + place_bytes(port);
 }
 
 #endif

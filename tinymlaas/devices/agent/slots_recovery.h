@@ -37,7 +37,7 @@ APART static void write_tombstone(struct tinymlaas_agent *agent, uint8_t slot)
 
     memset(buffer.bytes, 0, HEADER_BYTES); /* with small pages, fewer bytes would leave a part of the header */
     buffer.tombstone.floor = agent->floor;
-    buffer.tombstone.keys_version = trusted(agent).version;
+    buffer.tombstone.keys_version = keys_version(agent);
     buffer.tombstone.check = check_of_tombstone(&buffer.tombstone);
     (void)write_to_slot(agent, slot, 0, buffer.bytes, HEADER_BYTES);
 }
@@ -83,7 +83,7 @@ APART static void rebuild_record(struct tinymlaas_agent *agent, struct record *r
         } else if (is_readable(agent->port, tombstone, sizeof *tombstone) &&
                    tombstone->check == check_of_tombstone(tombstone)) {
             floor = tombstone->floor;
-            if (floor > owners_newest && tombstone->keys_version < trusted(agent).version) {
+            if (floor > owners_newest && tombstone->keys_version < keys_version(agent)) {
                 floor = owners_newest;
             }
         }

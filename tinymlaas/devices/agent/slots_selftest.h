@@ -38,7 +38,7 @@ static uint32_t find_test_offset(const struct tinymlaas_inference *inference, co
 }
 
 /* Has an inference set its module up again, because of an update. */
-static void discard_state(struct tinymlaas_inference *inference)
+APART static void discard_state(struct tinymlaas_inference *inference)
 {
     tinymlaas_resets_by_updates += inference->version != 0;
     inference->version = 0;

@@ -7,6 +7,11 @@
 #include "slots_lock.h"
 #include "slots_verify.h"
 
+APART bool slots_unfinished(const struct tinymlaas_agent *agent)
+{
+    return agent->state == DOWNLOAD_STARTED || (agent->state == INITIAL && agent->result == CONNECTION_LOST);
+}
+
 /* Writes down how things stand. */
 static bool save(struct tinymlaas_agent *agent)
 {
@@ -69,6 +74,18 @@ APART static bool blame(struct tinymlaas_agent *agent, uint8_t fault, uint32_t v
     agent->trial = 0;
     agent->changed = true;
     return false;
+}
+
+APART static void blame_and_save(struct tinymlaas_agent *agent, uint8_t fault, uint32_t version)
+{
+    (void)blame(agent, fault, version);
+    (void)save(agent);
+}
+
+/* Gives up the module `version`, and returns false, if no record can be written. */
+APART static bool save_or_blame(struct tinymlaas_agent *agent, uint32_t version)
+{
+    return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, version);
 }
 
 uint8_t slots_fault(const struct tinymlaas_agent *agent, uint32_t *version)

@@ -37,7 +37,7 @@ bool slots_install(struct tinymlaas_agent *agent, bool changing)
     }
     agent->state = INSTALLED;
     agent->result = SUCCESSFULLY_INSTALLED;
-    return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, image->version);
+    return save_or_blame(agent, image->version);
 }
 
 bool slots_stop(struct tinymlaas_agent *agent)
@@ -45,7 +45,7 @@ bool slots_stop(struct tinymlaas_agent *agent)
     use(agent, SLOT_NONE, false);
     agent->former = agent->fault = 0;
     agent->wanted = slots_code(agent->port) != 0 ? TINYMLAAS_LINKED : 0;
-    return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, 0);
+    return save_or_blame(agent, 0);
 }
 
 bool slots_try(struct tinymlaas_agent *agent, uint8_t slot)
@@ -65,8 +65,8 @@ bool slots_try(struct tinymlaas_agent *agent, uint8_t slot)
                                       agent->port->compared_inferences != TINYMLAAS_NO_COMPARISON &&
                                       holds(agent, agent->active, agent->counters.version);
     agent->trial = 1;
-    if (!save(agent)) {
-        return blame(agent, TINYMLAAS_FLASH_ERROR, slots_image(agent, slot)->version);
+    if (!save_or_blame(agent, slots_image(agent, slot)->version)) {
+        return false;
     }
     agent->verdict = UNTESTED;
     return true;
@@ -79,7 +79,7 @@ static bool is_check_due(const struct tinymlaas_agent *agent, uint32_t now)
 }
 
 /* Makes the module that has passed its test the active one: in the journal first, or a reset would undo it. */
-APART static void activate(struct tinymlaas_agent *agent)
+static void activate(struct tinymlaas_agent *agent)
 {
     uint32_t version = slots_image(agent, agent->receiving)->version;
     bool returning = version == agent->former, on_trial = !returning || (agent->flags & FORMER_ON_TRIAL) != 0;
@@ -96,8 +96,7 @@ APART static void activate(struct tinymlaas_agent *agent)
     };
 
     if (!journal_write_own(agent, &next)) {
-        (void)blame(agent, TINYMLAAS_FLASH_ERROR, version);
-        (void)save(agent); /* or the next start would activate what was just reported as failed */
+        blame_and_save(agent, TINYMLAAS_FLASH_ERROR, version); /* or the next start would activate it */
         return;
     }
     use(agent, agent->receiving, on_trial);

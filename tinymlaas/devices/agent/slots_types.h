@@ -91,12 +91,6 @@ static inline uint8_t slots_phase(const struct tinymlaas_agent *agent)
     return agent->trial ? 1 : (agent->flags & ON_TRIAL) != 0 ? 2 : 0;
 }
 
-/* Whether a package is unfinished and may go on: it is on its way, or was when the link or the power was lost. */
-static inline bool slots_unfinished(const struct tinymlaas_agent *agent)
-{
-    return agent->state == DOWNLOAD_STARTED || (agent->state == INITIAL && agent->result == CONNECTION_LOST);
-}
-
 /* Returns a bit for each tensor whose scale may change in an update (tinymlaas_scaled_bit). */
 static inline uint32_t slots_scaled(const struct tinymlaas_agent *agent)
 {

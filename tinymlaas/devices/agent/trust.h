@@ -20,6 +20,11 @@ static struct tinymlaas_keys trusted(const struct tinymlaas_agent *agent)
     return agent->port->keys;
 }
 
+APART static uint32_t keys_version(const struct tinymlaas_agent *agent)
+{
+    return agent->key_list != 0 ? agent->key_list->version : agent->port->keys.version;
+}
+
 /* A list takes the start of a journal page, and a record must fit behind it. */
 static bool takes_key_lists(const struct tinymlaas_port *port)
 {
