@@ -1,10 +1,7 @@
-"""A device meets bad readings, good and bad updates, and power cuts, all in one long run."""
+"""A device meets bad readings, good and bad updates, new firmware and power cuts, in long runs."""
 
 from __future__ import annotations
 
-import ctypes
-import subprocess
-from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -12,6 +9,9 @@ import pytest
 
 import tinymlaas
 from benchmarks.small_streams import write_classifier
+from tests.integration.devices.lives.device import Action, Device, build_firmware, list_chips
+from tests.integration.devices.lives.life import BrokenProperty, Life
+from tests.integration.devices.lives.product import Product, with_wrong_last_answer
 from tests.unit.devices.bench import SIGNER
 from tests.unit.devices.images import signed
 from tinymlaas.client.fleet_images import ImageMaker
@@ -19,7 +19,7 @@ from tinymlaas.client.new_weights import make_weights
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.devices.export import export_agent_sources
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.module.image import HEADER_BYTES, Image, decode
+from tinymlaas.module.image import Image, decode
 from tinymlaas.module.record import read_record
 from tinymlaas.tools.module_tools.images import warn_of_short_hop
 
@@ -36,32 +36,66 @@ def compile_module(folder: Path, kind: str, board: str = "host", **options) -> A
     return read_archive(module.path.read_bytes())
 
 
-def build_device(folder: Path, module: Archive) -> ctypes.CDLL:
-    export_agent_sources(folder, None, [SIGNER.public_key], module=module)
-    sources = [f"{name}.c" for name in ("module", "slots", "updater", "p256", "sha256")]
-    sources += [*folder.glob("updatable/*.c"), Path(__file__).parent / "firmware/long_run.c"]
-    command = ["gcc", "-O1", "-shared", "-fPIC", "-DTINYMLAAS_WITHOUT_LWM2M", "-I.", "-Iupdatable"]
-    subprocess.run([*command, *sources, "-lm", "-o", "device.so"], cwd=folder, check=True)
-    return ctypes.CDLL(str(folder / "device.so"))
+def infer(device: Device, reading: np.ndarray) -> tuple[int, np.ndarray]:
+    """Return the version that has answered or else the error, and the scores."""
+    status = device.act(Action.TURN, reading.tobytes())
+    device.act(Action.TICK)
+    return status or device.shared.answering_version, np.float32(device.shared.scores[:3])
 
 
-def infer(device: ctypes.CDLL, reading: np.ndarray) -> tuple[int, np.ndarray]:
-    scores = np.zeros(3, np.float32)
-    return device.infer(reading.ctypes, reading.size, scores.ctypes), scores
-
-
-def run_undisturbed(device: ctypes.CDLL, weights: Image, readings: np.ndarray) -> list[np.ndarray]:
+def run_undisturbed(device: Device, weights: Image, readings: np.ndarray) -> list[np.ndarray]:
     """Return the scores for readings that repeat, once the start is forgotten."""
-    device.power_on(True)
-    file = signed(weights, SIGNER, 2)
-    assert device.install(file, len(file), 0) == 0
+    device.flash.fill(0xFF)
+    device.start()
+    assert device.install(signed(weights, SIGNER, 2)) == 0
     return [infer(device, each)[1] for each in (*readings, *readings)][len(readings) :]
 
 
-def with_wrong_last_answer(weights: Image) -> Image:
-    end = weights.selftest - HEADER_BYTES - 8
-    wrong = np.float32(1e6).tobytes()
-    return replace(weights, content=weights.content[: end - 4] + wrong + weights.content[end:])
+@pytest.fixture(scope="module")
+def product(tmp_path_factory: pytest.TempPathFactory) -> Product:
+    folder = tmp_path_factory.mktemp("product")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TINYMLAAS_STORE", str(folder / "store"))
+        patch.setenv("TINYMLAAS_KEYS", str(folder / "keys"))
+        return Product(folder)
+
+
+@pytest.mark.parametrize("lives", [20, pytest.param(300, marks=pytest.mark.slow)])
+def test_device_comes_through_its_life(product: Product, lives: int, tmp_path: Path) -> None:
+    firmware = product.build(tmp_path / "agent")
+    for seed in range(lives):
+        Life(product, firmware, seed).live()
+
+
+# A file, its code, what replaces that, and the property that is then broken.
+_FAULTS = {
+    "no tombstone": ("slots_recovery.h", "write_tombstone(agent, slot);", "", "has returned"),
+    "no trial": (
+        "slots.c",
+        "agent->active, true)",
+        "agent->active, false)",
+        "hanging|returned|another",
+    ),
+    "no key copies": (
+        "slots_recovery.h",
+        "restore_key_list(agent)",
+        "UINT32_MAX",
+        "revoked|returned",
+    ),
+    "no restart": ("slots_selftest.h", "+= inference->version != 0", "= 0", "reports an event"),
+    "one page": ("slots_overlap.h", "second + port->page_bytes", "second", "not the agent's"),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", _FAULTS)
+def test_lives_find_a_fault_that_is_put_back(product: Product, fault: str, tmp_path: Path) -> None:
+    name, right, wrong, broken = _FAULTS[fault]
+    product.export(agent := tmp_path / "agent")
+    (agent / name).write_text((agent / name).read_text().replace(right, wrong))
+    firmware = build_firmware(agent)
+    with pytest.raises(BrokenProperty, match=broken):
+        [Life(product, firmware, seed).live() for seed in range(300)]
 
 
 @pytest.mark.parametrize(
@@ -73,7 +107,10 @@ def with_wrong_last_answer(weights: Image) -> Image:
 )
 def test_good_updates_stay_and_answers_recover(kind: str, rounds: int, tmp_path: Path) -> None:
     module = compile_module(tmp_path, kind, updatable=True, int8_weights=kind == "LSTM")
-    device = build_device(tmp_path / "agent", module)
+    export_agent_sources(tmp_path / "agent", None, [SIGNER.public_key], module=module)
+    firmware = build_firmware(tmp_path / "agent")
+    # The trial is long enough to meet several bad readings.
+    device = Device(firmware, list_chips()["rpi-pico"], trial_inferences=500)
     random = np.random.default_rng(rounds)
     clean = np.float32(random.normal(0, 0.3, (ROUND, module.manifest.inputs[0].spec.size)))
     weights = []
@@ -94,17 +131,20 @@ def test_good_updates_stay_and_answers_recover(kind: str, rounds: int, tmp_path:
             new = with_wrong_last_answer(new)
         file = signed(new, SIGNER, version)
         cut = int(random.integers(1, 20)) if random.random() < 0.3 else 0
-        assert device.install(file, len(file), cut) == 0
+        device.shared.operations_left = cut
+        device.act(Action.WRITE, file)
+        device.shared.operations_left = 0
+        assert device.install(file) == 0
         calm = 0 if cut else calm
         reset_at = random.integers(300) if random.random() < 0.5 else None
         for at, reading in enumerate(clean.copy()):
             if at == reset_at:
-                device.power_on(False)
+                device.start()
             if is_bad := random.random() < 0.01:
                 reading[random.integers(reading.size) :] = random.choice(BAD)
             result, scores = infer(device, reading)
             calm = 0 if is_bad or at == reset_at or result != running else calm + 1
-            assert device.count_errors() == 0
+            assert device.shared.errors == 0
             if not (is_bad and result == NOT_FINITE):
                 assert result in (running, max(answers_of))
                 running = result

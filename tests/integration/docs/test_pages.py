@@ -188,10 +188,15 @@ def test_the_agent_goes_into_a_firmware_as_the_page_says() -> None:
     page = read_page("docs/device-agent.md")
     with guardian.scratch_folder("test-pages") as folder:
         assert run(page, newcomer(folder), environment_of(folder), SECONDS) == []
-        classify, sleep = blocks(page, "c")
+        classify, turn, sleep = blocks(page, "c")
+        stream = (
+            "enum { AXES = 3, NET_HOP = 4 };\nint detector, hit, net_detect(int *, const void *);\n"
+            "void report_dead_sensor(void), net_detector_init(int *, ...);\n"
+            f"void turn(struct tinymlaas_inference inference, float *readings) {{\n{turn}}}\n"
+        )
         chip = "int reset_cause(void);\n#define END_OF_DEEP_SLEEP 1\n"
         port = "struct tinymlaas_port port = {.woke = woke, .retained_state = &retained_state};\n"
-        (folder / "classify.c").write_text(classify + chip + sleep + port)
+        (folder / "classify.c").write_text(classify + stream + chip + sleep + port)
         strict = ["-std=c11", "-Wall", "-Wextra", "-pedantic", "-Werror", "-mcpu=cortex-m4"]
         command = ["arm-none-eabi-gcc", *strict, "-mthumb", "-Iagent", "-c", "classify.c"]
         subprocess.run(command, cwd=folder, check=True, timeout=60)

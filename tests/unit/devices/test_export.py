@@ -7,6 +7,7 @@ import itertools
 import re
 import subprocess
 import xml.etree.ElementTree as ET
+from importlib import resources
 from pathlib import Path
 
 import pytest
@@ -36,7 +37,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path / "agent"
 
 
-@pytest.mark.parametrize(("flags", "limit"), [((), 23_750), ((WEIGHTS,), 24_775)])
+@pytest.mark.parametrize(("flags", "limit"), [((), 25_228), ((WEIGHTS,), 26_265)])
 def test_agent_sources_compile_for_cortex_m4_and_are_small(
     folder: Path, flags: tuple[str], limit: int
 ) -> None:
@@ -62,7 +63,7 @@ def test_agent_sources_compile_for_cortex_m4_and_are_small(
     assert sum(sizes.values()) < limit, sizes  # with its own SHA-256 and P-256
 
 
-@pytest.mark.parametrize(("flags", "limit"), [((), 13_900), ((WEIGHTS,), 15_025)])
+@pytest.mark.parametrize(("flags", "limit"), [((), 15_350), ((WEIGHTS,), 16_500)])
 def test_agent_without_lwm2m_is_small(folder: Path, flags: tuple[str], limit: int) -> None:
     names = ("updater", "slots", "module")
     command = ["arm-none-eabi-gcc", "-std=c11", *M4, *WARNINGS, "-Os", "-DTINYMLAAS_WITHOUT_LWM2M"]
@@ -269,3 +270,9 @@ def test_slots_keep_their_released_addresses_and_end_before_the_boot_loader(
     printed = subprocess.check_output(folder / "a.out", text=True)
     assert printed == f"0x7e000 0x80000 0xc0000 {end:#x} 0x40000"
     assert f"boot loader at {end:#x}" in flash_layout_notes(board)[2]
+
+
+def test_agent_and_modules_have_the_same_bridge(folder: Path) -> None:
+    """Their include guard is the same, so firmware gets whichever it includes first."""
+    shared = resources.files("tinymlaas.module") / "tinymlaas_bridge.h"
+    assert (folder / shared.name).read_bytes() == shared.read_bytes()

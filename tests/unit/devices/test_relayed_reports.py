@@ -12,7 +12,7 @@ import pytest
 from tests.support.http_api import Http
 from tests.unit.devices import images
 from tests.unit.devices.test_agent_keys import listing
-from tests.unit.devices.updater_device import KEY, OK, ROOT, SIGNER, UpdaterDevice
+from tests.unit.devices.updater_device import KEY, OK, ROOT, SIGNER, SLOT_BYTES, UpdaterDevice
 from tests.unit.web.api.test_requests import ACME, served
 from tinymlaas.contract.errors import Rejection, VerificationError
 from tinymlaas.contract.fleets.device_report import Action, LastReport, ReportAnswer, decode_report
@@ -211,3 +211,11 @@ def test_http_call_answers_with_keys_image_and_way_back(
     order(Action.BACK)
     assert (report()["action"], device.call("return"), report()["action"]) == ("back", OK, "none")
     http("GET", f"/v1/device-images/{'0' * 64}", 404)
+
+
+def test_overlap_in_a_devices_flash_is_listed(gateway: Gateway, updater: ctypes.CDLL) -> None:
+    device = UpdaterDevice(updater)
+    device.flip_bit(0, 2 * SLOT_BYTES + 100)  # in the journal, which has no record yet
+    gateway.fleet.report(device.write_report())
+    gateway.serve()
+    assert gateway.fleet.device("pump").facts.flash_overlap
