@@ -78,7 +78,7 @@ static void journal_read(struct tinymlaas_agent *agent, struct record *latest)
 }
 
 /* Returns the page of the latest record. */
-APART static const uint8_t *journal_page(const struct tinymlaas_agent *agent)
+static const uint8_t *journal_page(const struct tinymlaas_agent *agent)
 {
     const uint8_t *second = agent->port->journal + agent->port->page_bytes;
 

@@ -43,7 +43,7 @@ static void copy_key_list(const struct tinymlaas_port *port, uint32_t slot, cons
 static void move_key_copies(const struct tinymlaas_port *port, uint32_t slot)
 {
     for (const struct tinymlaas_key_list *copy = end_of_slot(port, slot); is_place_for_copy(port, slot, --copy);) {
-        if (has_valid_count(copy) && copy->check == 0) {
+        if (has_valid_count(copy)) {
             copy_key_list(port, slot ^ 1, copy);
         }
     }

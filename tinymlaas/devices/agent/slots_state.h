@@ -76,7 +76,7 @@ APART static bool blame(struct tinymlaas_agent *agent, uint8_t fault, uint32_t v
     return false;
 }
 
-APART static void blame_and_save(struct tinymlaas_agent *agent, uint8_t fault, uint32_t version)
+static void blame_and_save(struct tinymlaas_agent *agent, uint8_t fault, uint32_t version)
 {
     (void)blame(agent, fault, version);
     (void)save(agent);
