@@ -118,6 +118,9 @@ static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
     }
     if (agent->sequence == 1 && at <= last) {
         at = write_claim(port, at, buffer);
+        if (at == 0) {
+            return false;
+        }
     }
     memcpy(buffer, record, sizeof *record);
     if (at > last || (list != 0 && list != page) || !program(port, at, buffer, sizeof *record)) {

@@ -82,10 +82,18 @@ static const uint8_t *program_key_list(const struct tinymlaas_port *port, const 
     return at;
 }
 
+static inline bool has_magic(const struct tinymlaas_image *image)
+{
+    uint32_t word;
+
+    memcpy(&word, image->magic, sizeof word);
+    return word == 0x494c4d54u; /* "TMLI" */
+}
+
 /* Whether a slot begins like an image. Nothing is verified. */
 APART static bool has_header(const struct tinymlaas_port *port, const struct tinymlaas_image *image)
 {
-    return is_readable(port, image, sizeof *image) && memcmp(image->magic, "TMLI", 4) == 0;
+    return is_readable(port, image, sizeof *image) && has_magic(image);
 }
 
 /* Whether there is room for firmware between the journal and the slots. Its .bin file then covers the journal. */

@@ -16,17 +16,17 @@ static const struct tinymlaas_key_list *end_of_slot(const struct tinymlaas_port 
 APART static bool is_place_for_copy(const struct tinymlaas_port *port, uint32_t slot, const void *at)
 {
     const struct tinymlaas_image *image = (const void *)port->slots[slot];
-    const uint32_t offset = (uint32_t)((const uint8_t *)at - port->slots[slot]);
+    const ptrdiff_t offset = (const uint8_t *)at - port->slots[slot];
 
     if (TINYMLAAS_WRITE_BYTES > TINYMLAAS_KEY_LIST_BYTES && port->write_bytes > TINYMLAAS_KEY_LIST_BYTES) {
         return false;
     }
-    return is_journal_exposed(port) && offset >= TINYMLAAS_KEY_LIST_BYTES && offset < port->slot_bytes &&
-           is_readable(port, at, TINYMLAAS_KEY_LIST_BYTES) && (!has_header(port, image) || offset >= image->bytes);
+    return is_journal_exposed(port) && offset >= TINYMLAAS_KEY_LIST_BYTES &&
+           is_readable(port, at, TINYMLAAS_KEY_LIST_BYTES) && (!has_header(port, image) || (uint32_t)offset >= image->bytes);
 }
 
 /* Adds a list to a slot's copies, unless it is among them or there is no room. */
-static void copy_key_list(const struct tinymlaas_port *port, uint32_t slot, const struct tinymlaas_key_list *list)
+APART static void copy_key_list(const struct tinymlaas_port *port, uint32_t slot, const struct tinymlaas_key_list *list)
 {
     const struct tinymlaas_key_list *copy = end_of_slot(port, slot);
     _Alignas(8) uint8_t buffer[TINYMLAAS_WRITE_BYTES];

@@ -33,8 +33,8 @@ static bool adopt_key_list(struct tinymlaas_agent *agent, struct tinymlaas_key_l
     uint32_t floor = agent->floor;
     uint32_t newest;
 
-    if (agent->sequence == 0) { /* or a list that is cut short might pass for foreign data */
-        (void)save(agent);
+    if (agent->sequence == 0 && !save(agent)) { /* without a record, a cut list might pass for foreign data */
+        return false;
     }
     if (begin_writing(agent)) {
         copy_key_list(agent->port, 0, list);

@@ -60,15 +60,14 @@ static bool has_foreign_bytes(const struct tinymlaas_agent *agent)
     return false;
 }
 
-/* Writes the claim to a blank place, and returns the next place. */
+/* Writes the claim to a blank place. Returns the next place, or null after a failure. */
 static const uint8_t *write_claim(const struct tinymlaas_port *port, const uint8_t *at,
                                   uint8_t buffer[TINYMLAAS_WRITE_BYTES])
 {
     const uint32_t claim = CLAIM;
 
     memcpy(buffer, &claim, sizeof claim);
-    (void)program(port, at, buffer, sizeof claim);
-    return at + place_bytes(port);
+    return program(port, at, buffer, sizeof claim) ? at + place_bytes(port) : 0;
 }
 
 #endif

@@ -23,7 +23,7 @@ static bool is_supported(const struct tinymlaas_port *port, const struct tinymla
     const uint8_t *head = (const uint8_t *)image + sizeof image->signature;
 
     if (slots_code(port) != 0) {
-        return memcmp(head, "TMLI", 4) == 0 && image->header_bytes == HEADER_BYTES;
+        return has_magic(image) && image->header_bytes == HEADER_BYTES;
     }
     return memcmp(head, "TMLI\1\0\360", 8) == 0 && strncmp(image->core, port->core, sizeof image->core) == 0 &&
            image->fpu <= port->fpu && image->mve <= port->mve && image->dsp <= port->dsp &&

@@ -210,6 +210,7 @@ def test_faults_on_trial_restart_the_device_until_the_former_model_is_back(
     first = images.signed(net, SIGNER, 1)
     (tmp_path / "flash").write_bytes((b"\xff" * SLOTS + first).ljust(device.FLASH_BYTES, b"\xff"))
     firmware = start()
+    assert firmware.ask("execute", "26241/21")[0] == 0  # confirms the factory's image
     push(firmware, images.signed(net, SIGNER, 2))
     activate(firmware)
     firmware.ask("infer", data=bytes(4))  # which runs the self-test
