@@ -331,9 +331,16 @@ class FarmStore:
         return found
 
     def store_pool_description(self, description: PoolDescription) -> None:
-        """Store a worker pool's description, replacing an outdated one."""
+        """Store a worker pool's description, replacing an outdated one.
+
+        The write is conditional, so that an attempt which arrives late undoes no newer one.
+        """
         key = keys.pool_description(description.pool)
-        self._store.overwrite(key, description.model_dump_json().encode())
+        data = description.model_dump_json().encode()
+        if self._store.put_if_absent(key, data):
+            return
+        if not self._store.replace(key, self._store.get(key), data):
+            raise StoreError(f"{key.path} changed while it was replaced")
 
     def read_race_records(self, core: str) -> Sequence[RaceRecord]:
         """Return how candidates ranked in past jobs on this kind of core; empty on a StoreError."""

@@ -13,6 +13,7 @@ from tests.unit.scheduler.world import SERVICE, request
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.pool_messages import PoolDescription
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
@@ -62,6 +63,17 @@ def test_failure_is_replaced_without_a_write_that_could_undo_a_later_one() -> No
     for name, arguments, _ in list(store.method_calls):  # the server carries each out again, late
         getattr(store, name)(*arguments)
         assert library.read_job_record("a", "1") == third
+
+
+def test_late_write_does_not_bring_back_a_former_description() -> None:
+    store = Mock(wraps=MemoryStore())
+    library = FarmStore(store)
+    versions = [PoolDescription(pool="prepare", service=digit * 64) for digit in "123"]
+    for description in versions:
+        library.store_pool_description(description)
+    for name, arguments, _ in list(store.method_calls):
+        getattr(store, name)(*arguments)
+        assert library.read_pools(["prepare"]) == versions[-1:]
 
 
 def test_first_stored_job_result_is_not_replaced() -> None:
