@@ -57,6 +57,7 @@ class Reconnector(ABC):
         self._thread = threading.Thread(target=self._run, name=f"broker-{name}", daemon=True)
         self._ending = threading.Event()
         self._ready = threading.Event()
+        self._ready_at = 0.0
         self._guard = threading.Lock()
         self._connection: Any = None
         self._channel: Any = None
@@ -76,6 +77,11 @@ class Reconnector(ABC):
     def is_ready(self) -> bool:
         """Whether the RabbitMQ connection is open and its channel is fully set up."""
         return self._ready.is_set()
+
+    @property
+    def ready_seconds(self) -> float:
+        """For how long the RabbitMQ connection has been ready; 0 if it is not."""
+        return time.monotonic() - self._ready_at if self.is_ready else 0.0
 
     def await_ready(self, seconds: float) -> bool:
         """Wait up to `seconds` for the RabbitMQ connection to be ready, and return whether
@@ -216,6 +222,7 @@ class Reconnector(ABC):
             if step is not None:
                 step(channel, run_next_step)
                 return
+            self._ready_at = time.monotonic()
             self._on_ready()
             self._ready.set()
             self._logged_at = -_LOG_AGAIN_SECONDS

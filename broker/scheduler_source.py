@@ -89,6 +89,11 @@ class SchedulerSource:
         return self._control.is_ready
 
     @property
+    def lock_seconds(self) -> float:
+        """For how long this scheduler has been the active one; 0 on a standby."""
+        return self._control.ready_seconds
+
+    @property
     def is_ready(self) -> bool:
         """Whether this scheduler is the active one and consumes all queues."""
         return self._control.is_ready and self._requests.is_ready

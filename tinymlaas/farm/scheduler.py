@@ -82,6 +82,7 @@ from tinymlaas.workers.compilers import registry
 _LOOK_SECONDS = 0.5
 _PROBE_SECONDS = 5.0
 _STALE_SECONDS = 30.0
+_TAKEOVER_SECONDS = 5.0  # from getting the lock until requests are read
 _KEYRING_SECONDS = 1.0
 _NO_KEYRING_SECONDS = 120.0  # a farm that is coming up writes it once all pools have their keys
 _YOUNG_OBJECTS = 20_000
@@ -359,8 +360,8 @@ class _Scheduler:
         return store_health.wrap_store(services.store, self._metrics.record_store_request)
 
     def _list_needed_links(self) -> list[Reconnector]:
-        of_active = self._source.links.values() if self._source.has_lock else ()
-        return [self._publisher, *of_active]
+        is_active = self._source.lock_seconds > _TAKEOVER_SECONDS
+        return [self._publisher, *(self._source.links.values() if is_active else ())]
 
     def _open_store(
         self, environment: Environment, policy: Policy, names: Names, store: ObjectStore
