@@ -126,6 +126,7 @@ SHORT_INTEGRATION_TESTS: dict[str, tuple[str, ...]] = {
 # Folders of tests/unit and tests/integration, or of tests.
 AREAS = {
     "farm": "broker farm scheduler workers/tasks",
+    "cluster": "cluster",
     "storage": "contract observability signing storage system webhooks",
     "codegen": "compiler graph",
     "commands": "checks cli reports tools",

@@ -24,6 +24,7 @@ jobs:
           - SHARD=lint
           - SHARD=rabbitmq4
           - AREA=farm
+          - AREA=cluster
           - AREA=storage
           - AREA=codegen
           - AREA=commands

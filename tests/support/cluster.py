@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import secrets
 import signal
+import socket
 import subprocess
+from functools import partial
 from pathlib import Path
 from typing import Self
 
@@ -16,7 +18,8 @@ from tinymlaas.farm.services.process import NotReady, ServerProcess
 _NODES = 3
 _READY_SECONDS = 240.0
 USER = "tinymlaas"
-_ERLANG = "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none"
+_NO_SPINNING = "+sbwt none +sbwtdcpu none +sbwtdio none"
+_ERLANG = f"-kernel inet_dist_use_interface {{127,0,0,1}} {_NO_SPINNING} +stbt u +P 262144"
 _CONFIGURATION = """\
 default_user = {user}
 default_pass = {secret}
@@ -63,11 +66,15 @@ class Cluster:
     def __enter__(self) -> Self:
         try:
             self._mapper.start()
-            # One after the other: a node whose attempts to join run out starts a cluster of its
+            # The first one alone: a node whose attempts to join run out starts a cluster of its
             # own, which three that boot at once on a busy machine risk.
-            for number, node in enumerate(self._nodes):
-                node.start()
-                self._await_ready(number, members=number + 1)
+            for numbers in ((0,), (1, 2)):
+                for number in numbers:
+                    self.boot(number)
+                for number in numbers:
+                    check = partial(self._check_listening, number)
+                    self._nodes[number].await_ready(check, _READY_SECONDS)
+            self._await_ready(0, members=_NODES)
         except BaseException:
             self.__exit__()
             raise
@@ -81,6 +88,36 @@ class Cluster:
         """The AMQP URL by which clients reach a node, or what forwards to one, at `port`."""
         scheme = "amqps" if self._authority else "amqp"
         return f"{scheme}://{USER}:{self._secret}@127.0.0.1:{port}/%2F"
+
+    @property
+    def urls(self) -> list[str]:
+        """The URL of each node."""
+        return [self.url(port) for port in self.ports]
+
+    def set_isolated(self, number: int, is_isolated: bool) -> None:
+        """Cut a node off from the others but not from its clients, or undo that.
+
+        It expects a wrong Erlang cookie of them meanwhile, so no firewall is needed.
+        """
+        others = [_name(each) for each in range(_NODES) if each != number]
+        cookie = "wrong" if is_isolated else "erlang:get_cookie()"
+        verb = "erlang:disconnect_node" if is_isolated else "net_kernel:connect_node"
+        steps = f"{{erlang:set_cookie(Other, {cookie}), {verb}(Other)}}"
+        self.control(number, "eval", f"[{steps} || Other <- {others}].")
+
+    def set_alarm(self, number: int, has_alarm: bool) -> None:
+        """Raise or clear a node's memory alarm."""
+        limit = "1MB" if has_alarm else "512MB"
+        self.control(number, "set_vm_memory_high_watermark", "absolute", limit)
+
+    def boot(self, number: int) -> None:
+        """Start a node without waiting: it may need another one first."""
+        self._nodes[number].start()
+
+    def is_listening(self, number: int) -> bool:
+        """Return whether a node's port for clients is open."""
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", self.ports[number])) == 0
 
     def kill(self, number: int) -> None:
         """Kill a node (SIGKILL), as the loss of its machine would."""
@@ -128,7 +165,12 @@ class Cluster:
             check=True,
         ).stdout
 
+    def _check_listening(self, number: int) -> None:
+        if not self.is_listening(number):
+            raise NotReady("it does not listen yet")
+
     def _probe(self, number: int, members: int) -> None:
+        self._check_listening(number)  # far cheaper than rabbitmqctl
         try:
             running = self.control(number, "cluster_status", "--formatter", "json")
         except subprocess.CalledProcessError as error:
@@ -144,7 +186,7 @@ class Cluster:
         else:
             identity, plugins = self._identities[number], "rabbitmq_auth_mechanism_ssl"
             text += _TLS.format(port=port, authority=self._authority, identity=identity)
-        for each in range(number + 1):  # it would wait for nodes that have not started
+        for each in sorted({0, number}):  # it would wait for nodes that have not started
             text += f"cluster_formation.classic_config.nodes.{each + 1} = {_name(each)}\n"
         (self._folder / f"{number}.conf").write_text(text)
         (self._folder / f"{number}.plugins").write_text(f"[{plugins}].\n")
@@ -169,6 +211,7 @@ class Cluster:
             "RABBITMQ_CONF_ENV_FILE": str(folder / "no-such-file"),
             "RABBITMQ_ADVANCED_CONFIG_FILE": str(folder / "no-such-file"),
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": _ERLANG,
+            "RABBITMQ_CTL_ERL_ARGS": _NO_SPINNING,
             "ERL_CRASH_DUMP_BYTES": "0",
         }
 

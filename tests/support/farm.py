@@ -163,7 +163,8 @@ def farm(
     folder.mkdir(parents=True, exist_ok=True)
     wanted = [*dict.fromkeys([*pools, PREPARE_POOL])]
     names = Names(prefix if prefix is not None else f"t{secrets.token_hex(4)}.")
-    environment = _environment(folder, names, wanted, compilers) | variables
+    amqp_url = variables.get("TINYMLAAS_AMQP_URL")
+    environment = _environment(folder, names, wanted, compilers, amqp_url) | variables
     with _bucket(environment, keep_bucket) as store, _queues(environment, names, wanted):
         started = RunningFarm(environment, folder, names, store)
         try:
@@ -181,7 +182,11 @@ def farm(
 
 
 def _environment(
-    folder: Path, names: Names, pools: Sequence[str], compilers: Sequence[Path]
+    folder: Path,
+    names: Names,
+    pools: Sequence[str],
+    compilers: Sequence[Path],
+    amqp_url: str | None = None,
 ) -> dict[str, str]:
     kept = {key: os.environ[key] for key in ("PATH", "TMPDIR") if key in os.environ}
     return {
@@ -191,7 +196,7 @@ def _environment(
         "HOME": str(folder),
         "PYTHONPATH": str(ROOT),
         "XDG_CACHE_HOME": os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache"),
-        "TINYMLAAS_AMQP_URL": running.amqp_url(),
+        "TINYMLAAS_AMQP_URL": amqp_url or running.amqp_url(),
         "TINYMLAAS_S3_BUCKET": f"farm-{secrets.token_hex(8)}",
         "TINYMLAAS_QUEUE_PREFIX": names.prefix,
         "TINYMLAAS_KEYS": str(folder / "keys"),

@@ -16,11 +16,11 @@ CUTS = ("resets", "silence")
 
 
 class Relay:
-    """Leads from `url` to the server at `server_url`, or to it and `others` in turn."""
+    """Leads from `url` to `server_url`. Each connection takes the next of `servers`."""
 
-    def __init__(self, server_url: str, *others: str) -> None:
+    def __init__(self, server_url: str) -> None:
         parts = urlsplit(server_url)
-        self.servers: Iterator[str] = itertools.cycle([server_url, *others])
+        self.servers: Iterator[str] = itertools.repeat(server_url)
         self._server = socket.create_server(("127.0.0.1", 0))
         login = "".join(parts.netloc.rpartition("@")[:2])
         port = self._server.getsockname()[1]
@@ -63,18 +63,21 @@ class Relay:
         behind = urlsplit(next(self.servers))
         address = (behind.hostname, behind.port or 0)
         with contextlib.suppress(OSError), client, socket.create_connection(address) as server:
-            other = {client: server, server: client}
-            for each in other:
+            for each in (client, server):
                 each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while other and self._cut != "resets":
-                source = select.select(list(other), [], [])[0][0]
-                data = source.recv(1 << 16)
-                if self._is_silent[client]:
-                    if not data:  # the other side does not hear of that either
-                        del other[source]
-                elif data:
-                    time.sleep(len(data) / self.bytes_per_second)
-                    other[source].sendall(data)
-                else:
-                    break
+            self._relay(client, server)
         del self._is_silent[client]
+
+    def _relay(self, client: socket.socket, server: socket.socket) -> None:
+        other = {client: server, server: client}
+        while other and self._cut != "resets":
+            source = select.select(list(other), [], [])[0][0]
+            data = source.recv(1 << 16)
+            if self._is_silent[client]:
+                if not data:  # the other side does not hear of that either
+                    del other[source]
+            elif data:
+                time.sleep(len(data) / self.bytes_per_second)
+                other[source].sendall(data)
+            else:
+                break

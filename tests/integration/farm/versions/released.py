@@ -16,6 +16,7 @@ from tinymlaas.system import guardian
 RELEASED = "0f2ca88"
 BEFORE_FINISHERS = "40783872"
 BEFORE_SIGNED_POOLS = "7bc8a6be4"
+BEFORE_MAJORITY_PROBES = "c4f589d8c"
 _FOLDERS = ("broker", "deploy", "scheduler", "storage", "tinymlaas", "workers")
 
 

@@ -20,8 +20,14 @@ import pytest
 
 from benchmarks.farm_figures.load import metric_total
 from tests.integration.farm.jobs.desk import Desk
-from tests.integration.farm.versions.released import BEFORE_FINISHERS, BEFORE_SIGNED_POOLS, released
+from tests.integration.farm.versions.released import (
+    BEFORE_FINISHERS,
+    BEFORE_MAJORITY_PROBES,
+    BEFORE_SIGNED_POOLS,
+    released,
+)
 from tests.support.farm import FarmProcess, RunningFarm, farm, stop
+from tests.support.relay import Relay
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
 from tests.unit.project.project import ROOT
@@ -225,3 +231,31 @@ def test_sleeping_pools_are_woken_until_they_have_signed_their_descriptions(tmp_
             assert (desk.end(job).state, len(stub.begun())) == ("done", builds)
         for scheduler in (ROOT, old):
             assert desk.end(submit_to_sleeping_farm(scheduler)).state == "done"
+
+
+@pytest.mark.slow
+def test_schedulers_of_two_versions_take_over_when_the_other_loses_the_store(
+    tmp_path: Path,
+) -> None:
+    stub = install(tmp_path / "stub")
+    with (
+        released(BEFORE_MAJORITY_PROBES) as old,
+        farm(
+            tmp_path / "farm", ["stub"], compilers=[stub.folder], schedulers=0, workers=0
+        ) as running,
+        contextlib.ExitStack() as stack,
+    ):
+        relays = []
+        for sources, pool in ((ROOT, "prepare"), (old, "stub")):
+            relay = stack.enter_context(Relay(running.environment["TINYMLAAS_S3_ENDPOINT"]))
+            relays.append(relay)
+            running.scheduler(PYTHONPATH=str(sources), TINYMLAAS_S3_ENDPOINT=relay.url)
+            running.worker(pool, PYTHONPATH=str(sources))
+            running.await_ready()
+        stack.callback(stop, running.processes())
+        desk = stack.enter_context(contextlib.closing(Desk(running)))
+        for number, relay in enumerate(relays):
+            relay.cut("resets")
+            assert desk.end(desk.submit(stub.order("a", f"m{number}"))).state == "done"
+            relay.mend()
+            running.schedulers[number].await_page("/readyz", "standby")

@@ -1,11 +1,14 @@
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.support.cluster import Cluster
 from tests.unit.project.project import ROOT
+from tinymlaas.system import guardian
 
 
 @pytest.fixture(scope="session")
@@ -23,3 +26,10 @@ def install_rabbitmq(series: str) -> Path:
         pytest.skip(found.stderr.strip())
     assert found.returncode == 0, found.stderr
     return Path(found.stdout.strip())
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(rabbitmq42: Path) -> Iterator[Cluster]:
+    """Three nodes, which each test has to leave in order."""
+    with guardian.scratch_folder("cluster") as folder, Cluster(rabbitmq42, folder) as running:
+        yield running
