@@ -151,7 +151,11 @@ class WorkerProcess(ABC):
 
     def _find_hindrance(self) -> str | None:
         if not self._process_health.may_take_work:
-            return "the store does not answer"
+            return (
+                "the store does not answer"
+                if self._store_health.describe_outage()
+                else "the store refuses this worker"
+            )
         return self._reason_to_pause()
 
     def _report_store(self, has_store: bool) -> None:
