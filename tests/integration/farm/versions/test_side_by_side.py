@@ -254,6 +254,7 @@ def test_schedulers_of_two_versions_take_over_when_the_other_loses_the_store(
             running.await_ready()
         stack.callback(stop, running.processes())
         desk = stack.enter_context(contextlib.closing(Desk(running)))
+        desk.end(desk.submit(stub.order("a", "first")))  # a finisher does all for a new model
         for number, relay in enumerate(relays):
             relay.cut("resets")
             assert desk.end(desk.submit(stub.order("a", f"m{number}"))).state == "done"
