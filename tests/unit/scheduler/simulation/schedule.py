@@ -122,6 +122,8 @@ def make_schedule(seed: int, kinds: Collection[Kind] = tuple(Kind)) -> Schedule:
     faults.sort(key=lambda fault: fault.at)
     if rng.random() < 0.25:
         jobs = tuple(_make_failing(rng, job, number) for number, job in enumerate(jobs))
+    if rng.random() < 0.25 and set(kinds) == set(Kind):
+        faults.insert(0, _make_lasting_condition(rng))
     return Schedule(seed, processes, jobs, tuple(faults), frozenset(healthy))
 
 
@@ -155,6 +157,14 @@ def _make_jobs(rng: random.Random) -> tuple[Job, ...]:
             job = replace(job, resend_at=round(job.at + _draw_seconds(rng, 1, 60), 2))
         jobs.append(job)
     return tuple(sorted(jobs, key=lambda job: job.at))
+
+
+def _make_lasting_condition(rng: random.Random) -> Fault:
+    """Return what a whole farm may have to live with, beside its other faults."""
+    links = {Kind.SLOW: "store", Kind.LATE_WRITE: "store", Kind.REPEAT: "publisher", Kind.SLEEP: ""}
+    kind = rng.choice(list(links))
+    delay = _draw_seconds(rng, 0.5, 14) if links[kind] else 0.0
+    return Fault(at=0.0, seconds=300.0, kind=kind, target=EVERYBODY, link=links[kind], delay=delay)
 
 
 def _make_failing(rng: random.Random, job: Job, number: int) -> Job:
