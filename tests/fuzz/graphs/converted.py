@@ -30,7 +30,7 @@ class ConvertedGraph(Graph):
 
     def reference(self):
         if not self.by_tflm:
-            lacking = self.operators & {"SUM", "TILE"}  # as in `TfliteGraph`
+            lacking = self.operators & {"ELU", "SUM", "TILE"}  # no usable reference kernel
             kernels = "BUILTIN_WITHOUT_DEFAULT_DELEGATES" if lacking else "BUILTIN_REF"
             return open_litert(self.model, kernels)
         oracle = Oracle(self.model)
