@@ -22,7 +22,7 @@ FRAME(large, 5000)
 CASES = "".join(f"case {n}: y[0] = small(y[0] * {n + 2}) >> {n}; break;" for n in range(9))
 # Each takes little stack for the input 1, and much for 9.
 RARE_PATHS = {
-    "C library": body("*y = 9 * sinf(powf(100, *x));", "#include <math.h>"),
+    "C library": body("*y = 9 * sinf(powf(10, *x + 0.3f));", "#include <math.h>"),
     "large frame": body("*y = *x == 9 ? large(*x) : small(*x);", FRAMES),
     "tail call": body("return *x == 9 ? large(*x) : small(*x);", FRAMES),
     "switch": body(f"switch (*x) {{ {CASES} case 9: *y = large(*y); }}", FRAMES),
