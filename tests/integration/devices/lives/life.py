@@ -81,6 +81,7 @@ class Life:
         self.device.flash[page + offset :][:size] = list(self.random.randbytes(size))
         before = self.device.flash.copy()
         self.start_often()
+        self.allowed.add(2)  # if it runs, the fault is the write that is checked below
         self.device.install(self.product.sign_image(2))
         self.settle()
         require((self.device.flash == before).all(), "flash that is not the agent's was changed")
