@@ -80,6 +80,7 @@ def _imported(name: str) -> Any:
 class _Reader:
     released: Part
     found: Part = dataclasses.field(default_factory=dict)
+    read_classes: set[tuple[str, bool]] = dataclasses.field(default_factory=set)
 
     def thing(self, name: str, value: Any) -> None:
         self.found[name] = {}
@@ -99,15 +100,19 @@ class _Reader:
         if by_name:
             self.found[owner]["types"] = list(by_name)
         for name, kind in by_name.items():
-            if f"class {name}" not in self.found:
-                self._class(f"class {name}", kind)
+            self._class(f"class {name}", kind)
         for kind in classes:  # a later release may have listed a renamed type under its new name
-            if (own := f"class {kind.__name__}") in self.released and own not in self.found:
+            if (own := f"class {kind.__name__}") in self.released:
                 self._class(own, kind)
 
     def _class(self, name: str, kind: Any) -> None:
-        self.found[name] = {}
-        if issubclass(kind, enum.Enum):
+        # An enumeration may share its name with another class, as their entries do not overlap.
+        is_enum = issubclass(kind, enum.Enum)
+        if (name, is_enum) in self.read_classes:
+            return
+        self.read_classes.add((name, is_enum))
+        self.found.setdefault(name, {})
+        if is_enum:
             self.found[name]["accepts"] = sorted(f"{each.name}={each.value}" for each in kind)
             return
         if issubclass(kind, BaseException):
