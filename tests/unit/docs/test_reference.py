@@ -39,6 +39,7 @@ C_MACROS = {
         "ALLOCATED_ARENA",
         "CODE_ARENA_BYTES",
         "ENCRYPTED_FLASH",
+        "CAMERA_FRAMES",
         "WEIGHTS_ONLY",
         "WITHOUT_LWM2M",
     )
