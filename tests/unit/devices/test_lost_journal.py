@@ -17,6 +17,7 @@ from tinymlaas.devices.flash_layout import find_firmware_room, layout_for_board
 from tinymlaas.devices.management.covered_journal import warn_of_covered_journal
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.module.image import Image
+from tinymlaas.signing.keys import LocalSigner, PublicKey
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
@@ -68,6 +69,17 @@ def test_images_that_are_found_do_not_answer_before_their_self_test(
         assert device.infer() == 0
         device.after(1)
         assert device.standing()[2:] == (FAILED_SELFTEST, version)
+
+
+def test_factory_image_survives_a_firmware_with_another_key(device: Device, net: Image) -> None:
+    own_key = device.key
+    device.key = LocalSigner.generate().public_key
+    start_with(device, {0: images.signed(net, SIGNER, 2)})
+    assert device.infer() == 0
+    device.after(1)
+    device.key = own_key
+    device.start()
+    assert device.run() == 2
 
 
 @pytest.mark.parametrize("offset", [0, 100, PAGE_BYTES, 2 * PAGE_BYTES - 8])

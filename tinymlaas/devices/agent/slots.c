@@ -81,7 +81,8 @@ static bool drop_downloads(const struct tinymlaas_agent *agent, struct record *l
 }
 #endif
 
-/* Goes on from a record that was rebuilt, and writes it unless the device has nothing to remember. */
+/* Goes on from a record that was rebuilt. Without a module or key list it is not written: the slots still tell the
+ * floor, and a later firmware may run an image that this one cannot. */
 static void begin_journal(struct tinymlaas_agent *agent, bool crashed)
 {
     use(agent, agent->active, true);
@@ -90,7 +91,7 @@ static void begin_journal(struct tinymlaas_agent *agent, bool crashed)
         agent->state = INSTALLED;
         agent->result = SUCCESSFULLY_INSTALLED;
     }
-    if ((agent->floor != 0 || agent->key_list != 0) && !save(agent)) {
+    if ((agent->active != SLOT_NONE || agent->key_list != 0) && !save(agent)) {
         agent->key_list = 0; /* it lies in the buffer for packages */
         if (crashed && agent->flags != 0) { /* crashes that cannot be counted would never end */
             agent->former = 0;

@@ -45,7 +45,8 @@ APART static void write_tombstone(struct tinymlaas_agent *agent, uint8_t slot)
 static void erase_dropped_images(struct tinymlaas_agent *agent)
 {
     /* A firmware that is reverted must find the module that this one does not run. */
-    if (slots_unfinished(agent) || agent->wanted != agent->counters.version || agent->fault == TINYMLAAS_SUPERSEDED) {
+    if (agent->sequence == 0 || slots_unfinished(agent) || agent->wanted != agent->counters.version ||
+        agent->fault == TINYMLAAS_SUPERSEDED) {
         return;
     }
     for (uint8_t slot = 0; slot < 2; slot++) {
