@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from datetime import datetime
-from functools import partial
 from itertools import islice
 
 from pydantic_core import to_json
@@ -264,10 +263,12 @@ class JobFinisher:
 
     def repeat_stored_end(self, job: FarmJob, record: JobEnded) -> None:
         """Publish the `record` that a job had before. Its client may know it, and try again."""
-        self.save_and_publish_end(job, record)
+        self.save_and_publish_end(job, record, is_repeated=True)
         job.saved = True
 
-    def save_and_publish_end(self, job: FarmJob, event: JobEnded, log: bytes | None = None) -> None:
+    def save_and_publish_end(
+        self, job: FarmJob, event: JobEnded, log: bytes | None = None, *, is_repeated: bool = False
+    ) -> None:
         """Have `event` stored and published as the end of `job`."""
         stage = job.state
         if stage is not JobState.QUEUED:
@@ -287,7 +288,11 @@ class JobFinisher:
             if each.status is CandidateStatus.FAILED:
                 self._meter.candidate_failed(each.compiler)
         self._finished_jobs.add_unpublished(job.key, event, self._clock.utc())
-        outdated = partial(retries_failure, job)
+
+        def outdated(stored: JobEnded) -> bool:
+            # Any other record than the one that is repeated belongs to a later try.
+            return not is_repeated and retries_failure(job, stored)
+
         self._effects.append(
             SaveFinalRecord(
                 job.key, event, job.replies, log, outdated, job.received, job.correlation_id

@@ -291,6 +291,26 @@ def test_a_retry_that_comes_while_the_old_failure_is_repeated_runs() -> None:
     assert world.records["a", "1"].data.state is JobState.DONE
 
 
+def test_a_repeated_failure_does_not_replace_the_record_of_its_retry() -> None:
+    world = World()
+    fail_without_acknowledgement(world)
+    carry_out = world._do
+    delayed: list[SaveFinalRecord] = []
+
+    def delay_first_record(effect: Effect) -> None:
+        if isinstance(effect, SaveFinalRecord) and not delayed:
+            delayed.append(effect)
+        else:
+            carry_out(effect)
+
+    world._do = delay_first_record  # type: ignore[method-assign]
+    world.settle()
+    failed(world, sent(2))
+    newer = world.records["a", "1"]
+    assert newer != delayed[0].event
+    assert not delayed[0].outdated(newer)
+
+
 @pytest.mark.parametrize(("cancelled", "state"), [(1, JobState.DONE), (3, JobState.CANCELLED)])
 @pytest.mark.parametrize(
     "order", ["after the retry", "after the old request", "before a redelivered retry"]
