@@ -43,7 +43,10 @@ def sync_folder(folder: Path) -> None:
     """Flush the folder's entries to the disk. Windows cannot open a folder for that."""
     if sys.platform == "win32":
         return
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    except FileNotFoundError:  # somebody has already deleted the new file, and its empty folder
+        return
     try:
         os.fsync(descriptor)
     finally:

@@ -214,6 +214,21 @@ def test_no_empty_folders_are_left(tmp_path: Path) -> None:
     assert store.get(second) == b"{}"
 
 
+def test_an_object_that_is_deleted_at_once_is_not_written_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = DirectoryStore(tmp_path / "store")
+    link = os.link
+
+    def link_and_delete(source: Path, target: Path) -> None:
+        link(source, target)
+        assert store.delete(OUTCOME)
+
+    monkeypatch.setattr(os, "link", link_and_delete)
+    assert store.put_if_absent(OUTCOME, b"{}")
+    assert not store.path(OUTCOME).exists()
+
+
 def test_writers_and_sweepers_do_not_hinder_one_another(tmp_path: Path) -> None:
     store = DirectoryStore(tmp_path / "store")
     key = keys.job_result("a", "1")
