@@ -6,7 +6,7 @@ from pathlib import Path
 import pika
 import pytest
 
-from tests.integration.farm.cluster.conftest import install_rabbitmq
+from tests.integration.cluster.conftest import install_rabbitmq
 from tests.support.shipped_broker import ShippedBroker
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.declaration import declare

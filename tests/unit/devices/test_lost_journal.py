@@ -17,7 +17,7 @@ from tinymlaas.devices.flash_layout import find_firmware_room, layout_for_board
 from tinymlaas.devices.management.covered_journal import warn_of_covered_journal
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.module.image import Image
-from tinymlaas.signing.keys import LocalSigner, PublicKey
+from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog

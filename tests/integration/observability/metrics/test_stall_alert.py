@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.integration.farm.cluster.conftest import install_rabbitmq
+from tests.integration.cluster.conftest import install_rabbitmq
 from tests.integration.farm.jobs.desk import Desk
 from tests.integration.observability.metrics.conftest import await_scrapes, list_targets
 from tests.integration.observability.metrics.faster import write
