@@ -149,8 +149,15 @@ def test_thorough_run_takes_its_measurements_from_the_first_five_samples(run, mo
     five = [16, 24, 32, 40, 48]
     plain = run(module, M4F, five, layers=())
     thorough = run(module, M4F, [*five, 900], layers=(), thorough=True)
-    assert replace(thorough, outputs=(), costs=thorough.costs[:5]) == replace(plain, outputs=())
+    of_five = replace(thorough, outputs=(), costs=thorough.costs[:5], stack=plain.stack)
+    assert of_five == replace(plain, outputs=())
     assert len(thorough.outputs) == len(thorough.costs) == 6
+
+
+def test_thorough_run_reports_the_deepest_stack_of_all_samples(run):
+    """The stated stack must cover the inputs behind the golden ones too."""
+    thorough = run(STACK, M4F, [16, 24, 32, 40, 48, 900], layers=(), thorough=True)
+    assert thorough.stack_bytes < 900 <= thorough.stack.deepest
 
 
 def test_state_persists_across_sample_batches_on_avr(cache):
