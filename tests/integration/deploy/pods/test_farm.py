@@ -6,19 +6,22 @@ among them; reached through its Services, within its NetworkPolicies and by its 
 from __future__ import annotations
 
 import json
+import re
 import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
 from tests.integration.deploy.pods.farm import Farm, secrets
-from tests.integration.deploy.pods.manifests import Cluster, Object, chosen, loaded
+from tests.integration.deploy.pods.manifests import Cluster
 from tests.integration.deploy.pods.pods import RunningPod
+from tests.integration.deploy.pods.scrapes import is_selected, list_endpoints, scrape
+from tests.unit.observability.metrics.shipped import panels, rules
 from tests.unit.project.project import ROOT
 from tinymlaas import Client
+from tinymlaas.broker.server_version import read_version
 from tinymlaas.client import Job
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.tools import modules
@@ -28,6 +31,8 @@ SECONDS = 300.0
 DIGITS = ROOT / "examples" / "digits" / "digits.onnx"
 # Mounts that a runtime makes itself, where a container may write as well.
 OF_THE_RUNTIME = ("/dev", "/proc", "/sys")
+# Not the names of our recording rules, such as farm:rabbitmq_requests:max.
+BROKER_SELECTOR = r"(?<![\w:])rabbitmq_\w+(?:\{[^}]*\})?"
 
 
 @pytest.fixture
@@ -80,25 +85,34 @@ def test_every_kubernetes_probe_is_answered(farm: Farm) -> None:
 
 
 def test_metrics_are_where_the_pod_monitor_looks(farm: Farm) -> None:
-    component = ROOT / "deploy" / "k8s" / "components" / "prometheus-operator"
-    files = [each for path in component.rglob("*.yaml") for each in loaded(path)]
-    monitors = [each["spec"] for each in files if each["kind"] == "PodMonitor"]
-    seen = set()
-    for each in farm.pods.values():
-        for end in endpoints(monitors, each):
-            seen.add(each.name)
-            status, text = each.page(each.main.port(end["port"]), end.get("path", "/metrics"))
-            assert status == 200
-            assert list(text_string_to_metric_families(text))
-            assert "tinymlaas_" in text
-    ours = {each.name for each in farm.pods.values() if each.pod.owner["kind"] == "Deployment"}
-    assert seen == ours
+    ours = {name for name, each in farm.pods.items() if each.pod.owner["kind"] == "Deployment"}
+    endpoints = {name: list_endpoints(each) for name, each in farm.pods.items()}
+    assert {name for name in endpoints if endpoints[name]} == ours | {"rabbitmq"}
+    for name in ours:
+        for endpoint in endpoints[name]:
+            series = scrape(farm.pods[name], endpoint)
+            assert any(each["__name__"].startswith("tinymlaas_") for each in series), name
 
 
-def endpoints(monitors: list[Object], running: RunningPod) -> list[Object]:
-    """Return where the monitors look for metrics of a pod."""
-    ours = [each for each in monitors if chosen(each["selector"], running.pod.labels)]
-    return [end for each in ours for end in each["podMetricsEndpoints"]]
+def test_the_pod_monitor_finds_each_broker_metric_that_is_queried(
+    farm: Farm, client: Client
+) -> None:
+    submit(client, "through_pods").result(SECONDS)  # RabbitMQ has no counter before the first ack
+    queries = [rule["expr"] for rule in rules()]
+    queries += [expr for panel in panels() for expr in panel.exprs]
+    missing = set(re.findall(BROKER_SELECTOR, " ".join(queries)))
+    assert len(missing) >= 8
+    if read_version(farm.variables("tenant-acme")["TINYMLAAS_AMQP_URL"]) < (3, 13):
+        # Debian's server stands in for the image here. test_stall_alert.py gets this from 4.2.
+        missing.remove('rabbitmq_unreachable_cluster_peers_count{job="tinymlaas-rabbitmq"}')
+    broker = farm.pods["rabbitmq"]
+    endpoints = list_endpoints(broker)
+    deadline = time.monotonic() + SECONDS
+    while missing:
+        assert time.monotonic() < deadline, missing
+        time.sleep(1)  # RabbitMQ renews its statistics only every few seconds
+        series = [each for endpoint in endpoints for each in scrape(broker, endpoint)]
+        missing -= {x for x in missing if any(is_selected(each, x) for each in series)}
 
 
 def test_pods_write_only_to_volumes(farm: Farm) -> None:
