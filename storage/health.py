@@ -12,6 +12,7 @@ not count as peers. After a slow answer, the next probe may take twice as long.
 
 A process that the store refuses asks its peers too, since its clock or its credentials may be at
 fault. But it takes work until it is cut off: that is how jobs learn that they need the operator.
+One folder may be refused to everybody, so a peer probes all its folders before it first answers.
 """
 
 from __future__ import annotations
@@ -37,6 +38,8 @@ _SLOW_SECONDS = 600.0  # after which a process with slow answers asks its peers 
 
 ProbeEnded = Callable[[str | None], None]
 """Takes a probe's `failure_kind`."""
+StartProbe = Callable[[ProbeEnded, bool], None]
+"""Starts a probe. The flag says whether it also tries each folder that the process must write."""
 
 
 class StoreHealth(StoreOutageDetector):
@@ -47,7 +50,7 @@ class StoreHealth(StoreOutageDetector):
 
     def __init__(
         self,
-        start_probe: Callable[[ProbeEnded], None] = lambda _: None,
+        start_probe: StartProbe = lambda *_: None,
         report: Callable[[bool], None] = lambda _: None,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -67,6 +70,7 @@ class StoreHealth(StoreOutageDetector):
         self._probed_at = -math.inf
         self._reported_at = -math.inf
         self._answered_at = -math.inf
+        self._folders_passed_at = -math.inf
         self._slow_since = math.inf
         self._first_asked_at = -math.inf
         self._last_asked_at = -math.inf
@@ -173,13 +177,17 @@ class StoreHealth(StoreOutageDetector):
         if self._probed_at - self._slow_since >= _SLOW_SECONDS:
             self._slow_since = math.inf
             self._probe_seconds = _PROBE_SECONDS
-        on_end = partial(self._on_probe_ended, self._probed_at, self._is_asked)
+        is_new_question = self._is_asked and self._folders_passed_at < self._first_asked_at
+        with_folders = self.was_refused or is_new_question
+        on_end = partial(self._on_probe_ended, self._probed_at, self._is_asked, with_folders)
         self._is_probing = True
         self._has_doubt = False
         self._is_asked = False
-        self._start_probe(on_end)
+        self._start_probe(on_end, with_folders)
 
-    def _on_probe_ended(self, began: float, was_asked: bool, fault: str | None) -> None:
+    def _on_probe_ended(
+        self, began: float, was_asked: bool, with_folders: bool, fault: str | None
+    ) -> None:
         with self._lock:
             if began != self._probed_at:  # a later probe has replaced it
                 return
@@ -196,5 +204,7 @@ class StoreHealth(StoreOutageDetector):
                 self._probe_seconds = min(max(2 * took, _PROBE_SECONDS), _MAX_PROBE_SECONDS)
                 self._slow_since = min(self._slow_since, began) if self._is_slow else math.inf
                 self._last_peer_at = -math.inf
+            if with_folders and fault is None:
+                self._folders_passed_at = began
             if was_asked and is_prompt and fault is None:
                 self._report(True)

@@ -48,8 +48,8 @@ def monitor_health(
         else:
             on_end(None)
 
-    def start_probe(on_end: ProbeEnded) -> None:
-        folders = list_job_folders(rights) if health.store.was_refused else []
+    def start_probe(on_end: ProbeEnded, with_folders: bool) -> None:
+        folders = list_job_folders(rights) if with_folders else []
         run = partial(probe, folders, on_end)
         try:
             threading.Thread(target=run, name="store-probe", daemon=True).start()
@@ -72,10 +72,12 @@ def monitor_health(
 
 def _probe_store(store: S3Store, folders: Sequence[str]) -> None:
     """Raise StoreError unless a record gets through, and `folders` can be used."""
-    check_record_passes(store.client, store.bucket, store.prefix)
     probes = [AccessProbe(store.client, store.bucket, store.prefix, [each]) for each in folders]
-    with ThreadPoolExecutor() as threads:  # one after the other would look like a slow store
-        list(threads.map(AccessProbe.check, probes))
+    # One after the other would look like a slow store.
+    with ThreadPoolExecutor(max(1, len(probes))) as threads:
+        checks = threads.map(AccessProbe.check, probes)
+        check_record_passes(store.client, store.bucket, store.prefix)
+        list(checks)
 
 
 def _read_links(links: Sequence[Reconnector]) -> BrokerState:

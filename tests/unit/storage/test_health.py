@@ -14,6 +14,7 @@ LINKS = {
     "silence": (40.0, "unavailable"),
     "no token": (1.0, "credentials"),
     "denied": (0.5, "refused"),
+    "one folder denied": (0.5, "refused"),
 }
 BROKEN = ("resets", "silence", "no token")
 
@@ -23,11 +24,14 @@ class Process:
         self.group = group
         self.link = link
         self.probes: list[tuple[float, str | None, ProbeEnded]] = []
+        self.folder_probes = 0
         self.was_cut_off = False
         self.health = StoreHealth(self._start_probe, group.reports.append, lambda: group.now)
 
-    def _start_probe(self, on_end: ProbeEnded) -> None:
-        seconds, fault = LINKS[self.link]
+    def _start_probe(self, on_end: ProbeEnded, with_folders: bool) -> None:
+        is_unaffected = self.link == "one folder denied" and not with_folders
+        seconds, fault = LINKS["good" if is_unaffected else self.link]
+        self.folder_probes += with_folders
         self.probes.append((self.group.now + seconds, fault, on_end))
 
     def tick(self) -> None:
@@ -155,6 +159,21 @@ def test_a_refused_request_counts_only_if_the_probe_is_refused_too(link: str) ->
     refused.health.on_request_ended("write", "refused")
     group.run(10)
     assert refused.was_cut_off == refused.health.was_refused == (link == "denied")
+
+
+@pytest.mark.parametrize("peer", ["good", "one folder denied"])
+def test_a_refused_folder_moves_work_only_to_a_peer_that_may_write_it(peer: str) -> None:
+    group = Group("one folder denied", peer)
+    group.first.health.on_request_ended("write", "refused")
+    group.run(60)
+    assert [each.was_cut_off for each in group.processes] == [peer == "good", False]
+
+
+def test_a_peer_probes_its_folders_once_however_long_it_is_asked() -> None:
+    group = Group("silence", "good")
+    group.run(300)
+    assert group.first.health.is_cut_off
+    assert group.processes[1].folder_probes == 1
 
 
 def test_answers_to_small_requests_do_not_hide_that_large_ones_hang() -> None:
