@@ -131,7 +131,10 @@ class RequestIntake:
             self.release(known.key, known.end.data.state)  # its client has heard of the failure
             self._admit(delivery, job, files, has_read_record=has_read_record)
         else:
+            is_cancelled = self._cancellations.pop_if_meant_for(job, known)
             known.merge_redelivery(job)
+            if is_cancelled:
+                self._end_as_cancelled(known)
 
     def _refuse_request(self, delivery: Delivery, reasons: tuple[str, ...]) -> None:
         self._shared.meter.count_invalid_request()
@@ -237,7 +240,7 @@ class RequestIntake:
     ) -> None:
         """Cancel a job, unless its stored `record` shows that another try is meant."""
         job = self._shared.jobs.get(key)
-        if job is None or (record is not None and not retries_failure(job, record)):
+        if job is None or _has_failed(job) or (record and not retries_failure(job, record)):
             _, refused = self._rejected_as_busy.get(key, ((), None))
             self._cancellations.add(key, self._shared.clock.seconds(), sent, refused)
             self._emit(Ack(token))
@@ -246,9 +249,12 @@ class RequestIntake:
             self._emit(Ack(token))
             return
         job.tokens = (*job.tokens, token)
+        self._end_as_cancelled(job)
+
+    def _end_as_cancelled(self, job: FarmJob) -> None:
         job.cancel_requested = True  # a job that is ending may yet turn out to need a repair
         if job.phase is not Phase.ENDING:
-            with self._shared.current.mark_in_progress(key):
+            with self._shared.current.mark_in_progress(job.key):
                 self._shared.ending.end_with_state(job, JobState.CANCELLED, (Code.CANCELLED(),))
 
     def find_busy_reasons(self, key: JobKey) -> tuple[str, ...]:
@@ -262,6 +268,11 @@ class RequestIntake:
 
     def _emit(self, effect: Effect) -> None:
         self._shared.effects.append(effect)
+
+
+def _has_failed(job: FarmJob) -> bool:
+    """Return whether the job's failure is stored, so that a retry may be on its way."""
+    return job.saved and job.end is not None and job.end.data.state.repeatable
 
 
 def _may_mean_another_try(job: FarmJob, sent: float) -> bool:

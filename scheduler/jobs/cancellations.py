@@ -51,6 +51,19 @@ class PendingCancellations:
         """Forget a job's cancellation, and return whether there was one."""
         return self._pending.pop(key, None) is not None
 
+    def pop_if_meant_for(self, job: FarmJob, known: FarmJob) -> bool:
+        """Return whether a cancellation has overtaken `job`, a retry that joins the `known` job.
+
+        It is forgotten if so, and also if the retry is known to be later.
+        """
+        found = self._pending.get(job.key)
+        if found is None:
+            return False
+        is_meant = found.is_meant_for(job, " ".join(known.sendings))
+        if is_meant or job.was_sent_after(found.sent):
+            del self._pending[job.key]
+        return is_meant
+
     def drop_if_after_refusal(self, job: FarmJob) -> None:
         """Forget a cancellation that came after a refusal, unless it is known to be meant for the
         new try `job`.

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from datetime import timedelta
+from unittest.mock import patch
 
 import pytest
 
@@ -13,7 +15,7 @@ from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded, J
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.effects import Effect, ReplyBusy, SaveFinalRecord
+from tinymlaas.scheduler.effects import Effect, ReadOrderFacts, ReplyBusy, SaveFinalRecord
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.storage import keys
 
@@ -336,6 +338,56 @@ def test_a_cancellations_time_decides_whenever_it_arrives(
         world.core.on_compile_request(world.unacked[99])
     world.run()
     assert world.records["a", "1"].data.state is state
+
+
+def hold_back(world: World, kind: type[Effect]) -> Callable[[], None]:
+    """Delay the effects of one kind, and return the call that carries them out."""
+    carry_out = world._do
+    held: list[Effect] = []
+
+    def release() -> None:
+        del world._do
+        for effect in held:
+            carry_out(effect)
+
+    def hold(effect: Effect) -> None:
+        if isinstance(effect, kind):
+            held.append(effect)
+        else:
+            carry_out(effect)
+
+    world._do = hold  # type: ignore[method-assign]
+    return release
+
+
+@pytest.mark.parametrize(("cancelled", "state"), [(1, JobState.DONE), (3, JobState.CANCELLED)])
+def test_a_cancellation_may_overtake_a_retry_that_joins_the_old_request(
+    cancelled: int, state: JobState
+) -> None:
+    world = World()
+    fail_without_acknowledgement(world)
+    release = hold_back(world, ReadOrderFacts)
+    cancel(world, cancelled)
+    world.settle()
+    world.submit(sent(2))
+    release()
+    world.run()
+    assert world.records["a", "1"].data.state is state
+    assert not world.unacked
+
+
+@CANCELLATIONS
+def test_a_cancellation_may_overtake_a_retry_while_the_failure_is_published(
+    cancelled: int | None, tried: int, state: JobState
+) -> None:
+    world = World()
+    with patch.object(world.core, "on_finished"):  # the broker has not confirmed the event yet
+        failed(world, sent(0))
+    cancel(world, cancelled)
+    world.submit(sent(tried))
+    world.run()
+    assert [event.data.state for event in world.events] == [JobState.FAILED, state]
+    assert not world.unacked
 
 
 def test_a_first_try_is_cancelled_by_a_client_whose_clock_is_behind() -> None:
