@@ -7,7 +7,7 @@ import math
 from typing import TYPE_CHECKING, Any
 
 from tests.unit.scheduler.simulation.compilers import CRASH
-from tests.unit.scheduler.simulation.rabbitmq import NAMES
+from tests.unit.scheduler.simulation.rabbitmq import NAMES, Connection
 from tests.unit.scheduler.simulation.schedule import Job
 from tests.unit.scheduler.world import request
 from tinymlaas.broker.publisher import Message
@@ -30,6 +30,10 @@ class Client:
         self._world = world
         self._sendings = 0
         self._may_be_cancelled = False
+        self._request = b""
+        self._cancellation = b""
+        self._cancelled_through: Connection | None = None
+        self._overtaken_through: list[Connection] = []
         self._last_state = ""
         self._releases: set[str] = set()
         steps = (
@@ -66,7 +70,12 @@ class Client:
         self.sent_at = self._world.now
         self._may_be_cancelled = False
         self._releases = self._world.list_releases()
-        self._send()
+        if self.ends and job.retry_delay:
+            self._world.at(self._world.now + 0.01, self._cancel)
+            self.sent_at += job.retry_delay
+            self._world.at(self.sent_at, self._send)
+        else:
+            self._send()
 
     def _resend(self) -> None:
         """Try a failed job again. Repeat any other, as a client does that has got no confirm."""
@@ -83,12 +92,28 @@ class Client:
         self._may_be_cancelled = True
         name = JobName(tenant=self.job.tenant, job_id=self.job.job_id)
         event = CancelRequested(id="cancel", source="test", time=self._world.utc(), data=name)
-        self._publish("cancel", event.to_json())
+        self._cancellation = event.to_json()
+        self._publish("cancel", self._cancellation)
 
     def _publish(self, verb: str, body: bytes) -> None:
         self._world.note(f"client: {verb} {self.job.job_id} ({self.job.model})")
         key = f"{verb}.{self.job.tenant}"
         self._world.broker.publish(Message(NAMES.requests, key, body, reply_to="reply.client"))
+
+    def on_delivery(self, connection: Connection, body: bytes) -> None:
+        """Note whether the cancellation of a retry reaches a scheduler before the retry does."""
+        if not self.job.retry_delay:
+            return
+        if body == self._cancellation:
+            self._cancelled_through = connection
+        elif body == self._request and self._cancelled_through is not None:
+            self._overtaken_through += [self._cancelled_through, connection]
+
+    @property
+    def _must_be_cancelled(self) -> bool:
+        """A scheduler keeps such a cancellation only in memory, so a takeover may lose it."""
+        connections = self._overtaken_through
+        return bool(connections) and all(x.is_open and x.is_served for x in connections)
 
     def on_end(self, event: dict[str, Any]) -> bool:
         """Check a final event, and return whether it is news."""
@@ -104,6 +129,8 @@ class Client:
         self.is_waiting = False
         assert len(self.ends) <= self._sendings, f"{name} has more results than sendings"
         assert self._is_justified(end), f"{name} is {end['state']} without cause: {end['reasons']}"
+        is_cancelled = end["state"] == "cancelled"
+        assert is_cancelled or not self._must_be_cancelled, f"{name} has lost its cancellation"
         self.check_stored_result()
         return True
 

@@ -11,7 +11,7 @@ from tests.unit.scheduler.simulation.clients import Client
 from tests.unit.scheduler.simulation.links import Consumer
 from tests.unit.scheduler.simulation.processes import FarmProcess, SchedulerProcess, WorkerProcess
 from tests.unit.scheduler.simulation.properties import Properties
-from tests.unit.scheduler.simulation.rabbitmq import NAMES, Broker
+from tests.unit.scheduler.simulation.rabbitmq import NAMES, Broker, Connection
 from tests.unit.scheduler.simulation.schedule import (
     EVERYBODY,
     POOLS,
@@ -126,6 +126,11 @@ class FaultyWorld(World):
     def find_client(self, model: str) -> Client:
         return next(each for each in self.clients if each.job.model == model)
 
+    def on_delivery(self, connection: Connection, message: Message) -> None:
+        if message.exchange == NAMES.requests:
+            for client in self.clients:
+                client.on_delivery(connection, message.body)
+
     def _on_event(self, message: Message) -> None:
         _, job_id, state = message.key.split(".")
         if state not in ("queued", "planning", "compiling"):
@@ -224,6 +229,6 @@ def _is_mild(fault: Fault) -> bool:
 
 
 def _describe(fault: Fault) -> str:
-    place = f"{fault.target} {fault.link}".strip()
+    place = f"{fault.target} {fault.link} {fault.folder}".strip()
     delay = f" by {fault.delay} s" if fault.delay else ""
     return f"{place}: {fault.kind}{delay}, from {fault.at} s for {fault.seconds} s"

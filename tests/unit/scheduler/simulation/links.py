@@ -285,6 +285,7 @@ class Consumer(Link):
             self._held += 1
             if wanted.exchange is None:
                 self._health.on_work_done()
+            self._world.on_delivery(connection, message)
             token = AckToken(queue, self.epoch, tag)
             self._deliver(
                 Delivery(token, message.body, message.reply_to, message.key, earlier=earlier)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from tests.unit.scheduler.simulation.compilers import SimulatedCompiler
@@ -25,10 +25,12 @@ from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolTask
 from tinymlaas.farm.health import BrokerState, ProcessHealth
 from tinymlaas.farm.outbox import BrokerOutbox
 from tinymlaas.farm.scheduler import message_kinds_by_queue
+from tinymlaas.farm.self_checks import list_job_folders
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.ports import Unreachable
 from tinymlaas.scheduler.runtime.service import Ports, Service
 from tinymlaas.scheduler.runtime.store import FarmStore
+from tinymlaas.storage import rights
 from tinymlaas.storage.health import ProbeEnded, StoreHealth
 from tinymlaas.storage.observed import failure_kind
 from tinymlaas.workers.tasks.pool_worker import WorkerIdentity
@@ -37,6 +39,11 @@ if TYPE_CHECKING:
     from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
 
 _HEARTBEAT_SECONDS = 5.0
+_RIGHTS = {
+    "scheduler": rights.scheduler_rights(),
+    "prepare": rights.for_prepare_pool(),
+    "cc": rights.worker_rights("cc"),
+}
 _make_broker_state = cache(BrokerState)  # there are few values, and thousands of ticks
 
 
@@ -75,8 +82,10 @@ class FarmProcess(Process):
             self._run()
         self.kill()
 
-    def _start_probe(self, on_end: ProbeEnded) -> None:
-        self.spawn(lambda: on_end(failure_kind(capture(self.store.probe).exception())))
+    def _start_probe(self, on_end: ProbeEnded, with_folders: bool) -> None:
+        folders = list_job_folders(_RIGHTS[self.role]) if with_folders else []
+        probe = partial(self.store.probe, folders)
+        self.spawn(lambda: on_end(failure_kind(capture(probe).exception())))
 
     def _read_broker(self) -> BrokerState:
         links = self.list_needed_links()

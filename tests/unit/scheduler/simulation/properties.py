@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from tests.unit.scheduler.simulation.rabbitmq import NAMES
-from tests.unit.scheduler.simulation.schedule import POOLS, Kind
+from tests.unit.scheduler.simulation.schedule import EVERYBODY, POOLS, Kind
 from tinymlaas.contract.job.pool_messages import TaskEnd
 
 if TYPE_CHECKING:
@@ -98,6 +98,7 @@ class Properties:
         running = [each for each in self._world.list_running() if not each.is_frozen]
         self._check_flow(running)
         self._check_steadiness(running)
+        self._check_handovers(running)
         complaints = dict(self._find_unnoticed_faults(running))
         if self._is_scheduler_undisturbed():
             complaints.update(self._find_wasted_builds(running))
@@ -128,6 +129,14 @@ class Properties:
                 self._pauses[name] += 1
                 assert self._pauses[name] <= _MAX_PAUSES, f"{name} pauses again and again"
         self._paused = set(paused)
+
+    def _check_handovers(self, running: list[FarmProcess]) -> None:
+        """Nobody hands its work over for a fault of the store that all have had from the start."""
+        world = self._world
+        begun = [f for f in world.schedule.faults if f.link == "store" and f.at <= world.now]
+        if all(f.target == EVERYBODY and not f.delay and f in world.faults for f in begun):
+            for each in running:
+                assert not each.health.store.is_cut_off, f"{each.name} steps back in vain"
 
     def _is_scheduler_undisturbed(self) -> bool:
         world = self._world

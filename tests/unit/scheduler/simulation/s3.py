@@ -6,11 +6,12 @@ S3 carries out a request that has reached it, whether or not its client still wa
 from __future__ import annotations
 
 import itertools
+from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
 from tests.unit.scheduler.simulation.schedule import Kind
-from tests.unit.scheduler.simulation.threads import Call, Process, Queue, capture, sleep
+from tests.unit.scheduler.simulation.threads import Call, Process, Queue, capture, sleep, start_call
 from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.storage import s3_probe
 from tinymlaas.storage.attempts import StoreAttempts
@@ -33,23 +34,31 @@ class StoreClient:
         for name in (*_READS, *_WRITES):
             setattr(self, name, partial(self._call, name))
 
-    def probe(self) -> None:
-        """Make the requests of `s3_probe.check_record_passes`."""
-        self._request(lambda: None, s3_probe._RECORD_BYTES, is_write=True)
-        self._request(lambda: None, 0, is_write=False)
+    def probe(self, folders: Sequence[str]) -> None:
+        """Make the requests of `health_monitor`'s probe."""
+        started = [start_call(partial(self._write_and_read, each, 0)) for each in folders]
+        self._write_and_read(".probe/", s3_probe._RECORD_BYTES)
+        for each in started:
+            each.get().result()
+
+    def _write_and_read(self, folder: str, size: int) -> None:
+        self._request(lambda: None, size, written=folder)
+        self._request(lambda: None, 0, written=None)
 
     def _call(self, name: str, *arguments: Any) -> Any:
         size = len(arguments[-1]) if isinstance(arguments[-1], bytes) else 0
         operation = partial(getattr(self._world.store, name), *arguments)
-        return self._request(operation, size, is_write=name in _WRITES)
+        return self._request(
+            operation, size, written=arguments[0].path if name in _WRITES else None
+        )
 
-    def _request(self, operation: Call, size: int, *, is_write: bool) -> Any:
+    def _request(self, operation: Call, size: int, *, written: str | None) -> Any:
         world = self._world
         is_only_slow = True
         for attempt in itertools.count(1):
             began = world.now
             is_only_slow &= world.has_only_slow_store(self._process.slot)
-            answers = self._send(operation, size, is_write=is_write)
+            answers = self._send(operation, size, written=written)
             if answers.wait(self.attempts.answer_seconds(attempt)) and (answer := answers.get()):
                 self.unanswered_since = None
                 self.attempts.on_answer(world.now - began)
@@ -63,7 +72,7 @@ class StoreClient:
             world.fail(f"{self._process.name} gives up a store that answers")
         raise StoreUnavailable("the store does not answer")
 
-    def _send(self, operation: Call, size: int, *, is_write: bool) -> Queue:
+    def _send(self, operation: Call, size: int, *, written: str | None) -> Queue:
         """Return a queue that gets the answer, None for a reset connection, or nothing."""
         world = self._world
         faults = world.find_link_faults(self._process.slot, "store")
@@ -72,15 +81,22 @@ class StoreClient:
         if Kind.SILENT in faults or Kind.NO_REQUESTS in faults or is_too_large:
             return answers
 
+        is_refused = any(
+            each.kind is Kind.REFUSE
+            and each.link == "store"
+            and (written or "").startswith(each.folder)
+            for each in world.find_faults(self._process.slot)
+        )
+
         def carry_out() -> None:
-            answer = capture(_refuse if Kind.REFUSE in faults else operation)
+            answer = capture(_refuse if is_refused else operation)
             if Kind.RESET in faults:
                 answers.put(None)
             elif Kind.NO_ANSWERS not in faults:
                 world.at(world.now + faults.get(Kind.SLOW, 0.0), partial(answers.put, answer))
 
         delay = world.rng.uniform(0.005, 0.08)
-        if is_write and world.rng.random() < 0.5:
+        if written and world.rng.random() < 0.5:
             delay += faults.get(Kind.LATE_WRITE, 0.0)
         world.at(world.now + delay, carry_out)
         return answers

@@ -19,6 +19,11 @@ POOLS = ("prepare", "cc")
 TENANTS = ("a", "b", "c")
 SCHEDULER_LINKS = ("publisher", "control", "requests", "peers")
 WORKER_LINKS = ("publisher", "tasks", "kills")
+_WRITTEN_FOLDERS = {
+    "scheduler": ("jobs/", "tenants/"),
+    "prepare": ("models/",),
+    "cc": ("modules/", "actions/"),
+}
 
 
 class Kind(StrEnum):
@@ -50,7 +55,8 @@ class Kind(StrEnum):
 class Job:
     """A request whose build takes `seconds`. Jobs with the same `model` share that build.
 
-    With `fails_once`, the compiler crashes until the client has heard of the failure.
+    With `fails_once`, the compiler crashes until the client has heard of the failure. With
+    `retry_delay`, the client cancels its retry at once, and the retry arrives that much later.
     """
 
     at: float
@@ -61,6 +67,7 @@ class Job:
     cancel_at: float | None = None
     resend_at: float | None = None
     fails_once: bool = False
+    retry_delay: float = 0.0
 
 
 @dataclass(frozen=True)
@@ -68,6 +75,7 @@ class Fault:
     """A fault of `target`: a process, a pool, a node or `EVERYBODY`.
 
     `link` is "store", "broker" for all connections to it, the name of one of those, or empty.
+    A store's refusal with a `folder` is only of writes to that folder.
     """
 
     at: float
@@ -76,6 +84,7 @@ class Fault:
     target: str
     link: str = ""
     delay: float = 0.0
+    folder: str = ""
 
 
 @dataclass(frozen=True)
@@ -124,6 +133,9 @@ def make_schedule(seed: int, kinds: Collection[Kind] = tuple(Kind)) -> Schedule:
         jobs = tuple(_make_failing(rng, job, number) for number, job in enumerate(jobs))
     if rng.random() < 0.25 and set(kinds) == set(Kind):
         faults.insert(0, _make_lasting_condition(rng))
+    faults = [_narrow_refusal(rng, fault) for fault in faults]
+    if rng.random() < 0.3:
+        jobs = tuple(_cancel_retry(rng, job) for job in jobs)
     return Schedule(seed, processes, jobs, tuple(faults), frozenset(healthy))
 
 
@@ -170,6 +182,21 @@ def _make_lasting_condition(rng: random.Random) -> Fault:
 def _make_failing(rng: random.Random, job: Job, number: int) -> Job:
     resend_at = round(job.at + _draw_seconds(rng, 1, 60), 2)
     return replace(job, model=f"m{number}", fails_once=True, resend_at=resend_at)
+
+
+def _cancel_retry(rng: random.Random, job: Job) -> Job:
+    """Requests and cancellations have different queues, so either may arrive first."""
+    if not job.fails_once or rng.random() < 0.3:
+        return job
+    return replace(job, cancel_at=None, retry_delay=_draw_seconds(rng, 0.05, 10))
+
+
+def _narrow_refusal(rng: random.Random, fault: Fault) -> Fault:
+    """Make half of the store's refusals those of one folder, as by a wrong policy."""
+    if fault.kind is not Kind.REFUSE or fault.link != "store" or rng.random() < 0.5:
+        return fault
+    roles = _WRITTEN_FOLDERS if fault.target == EVERYBODY else [role_of(fault.target)]
+    return replace(fault, folder=rng.choice([x for role in roles for x in _WRITTEN_FOLDERS[role]]))
 
 
 def _make_fault(

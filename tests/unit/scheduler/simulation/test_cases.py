@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
-from tests.unit.scheduler.simulation.schedule import Fault, Job, Kind, Schedule
+from tests.unit.scheduler.simulation.schedule import EVERYBODY, Fault, Job, Kind, Schedule
 
 LONG_JOB = Job(at=2, tenant="a", job_id="long", model="m0", seconds=60)
 # Whichever worker has the task, the other gets a copy.
@@ -33,3 +35,17 @@ def test_a_pool_is_woken_for_a_task_that_died_without_a_message() -> None:
     dies = Fault(at=41, seconds=1, kind=Kind.KILL, target="cc")
     world = play([LONG_JOB], [*CONNECTIONS_CLOSE, sleeps, dies])
     assert world.meter.counts["lost"] == 1
+
+
+def test_a_folder_that_is_refused_to_all_causes_no_takeover() -> None:
+    refusal = Fault(at=1, seconds=40, kind=Kind.REFUSE, target=EVERYBODY, link="store")
+    world = play([replace(LONG_JOB, seconds=1)], [replace(refusal, folder="jobs/")])
+    assert sum("gets the lock" in line for line in world.trace) == 1
+
+
+def test_a_cancellation_overtakes_a_retry_before_the_failure_is_confirmed() -> None:
+    job = replace(LONG_JOB, seconds=1, fails_once=True, resend_at=3, retry_delay=0.5)
+    slow = Fault(at=3, seconds=30, kind=Kind.SLOW, target="scheduler-0", link="publisher", delay=4)
+    world = play([job], [slow])
+    states = [end["data"]["state"] for end in world.clients[0].ends.values()]
+    assert states == ["failed", "cancelled"]
