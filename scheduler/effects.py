@@ -57,8 +57,8 @@ class ReplyBusy:
 
 
 @dataclass(frozen=True, slots=True)
-class ReadBeforeRefusing:
-    """Before refusing a request as "farm busy" or as cancelled, read its job's record.
+class ReadJobRecord:
+    """Read a job's record, before a request is refused or a doubtful cancellation is applied.
 
     The tenant's usage is read too, unless it is known. Then `Core.reconsider_request` is called.
     Until then the request takes `size` bytes of memory.
@@ -215,7 +215,7 @@ Effect = (
     | DeadLetter
     | Refuse
     | ReplyBusy
-    | ReadBeforeRefusing
+    | ReadJobRecord
     | StoreFiles
     | ReadOrderFacts
     | ReadOutcomes

@@ -15,7 +15,7 @@ from tinymlaas.scheduler.effects import (
     DeadLetter,
     Effect,
     JobKey,
-    ReadBeforeRefusing,
+    ReadJobRecord,
     Refuse,
     ReplyBusy,
     StoreFiles,
@@ -179,7 +179,7 @@ class RequestIntake:
     def _read_record(self, delivery: Delivery, job: FarmJob, files: tuple[bytes, ...]) -> None:
         """Put a request aside until `reconsider_request` is called with its job's record."""
         self._awaiting_record[delivery.token] = delivery, job, files
-        self._emit(ReadBeforeRefusing(delivery.token, job.key, 2 * len(delivery.body)))
+        self._emit(ReadJobRecord(delivery.token, job.key, 2 * len(delivery.body)))
 
     def _admit(
         self, delivery: Delivery, job: FarmJob, files: tuple[bytes, ...], *, has_read_record: bool
@@ -231,7 +231,7 @@ class RequestIntake:
         time = sent.timestamp() if sent else None
         if job is not None and time is not None and _may_mean_another_try(job, time):
             self._doubtful_cancellations[token] = key, time
-            self._emit(ReadBeforeRefusing(token, key, 0))
+            self._emit(ReadJobRecord(token, key, 0))
         else:
             self._apply_cancellation(key, token, time, None)
 

@@ -25,7 +25,7 @@ from tinymlaas.scheduler.dispatch.messages import (
     WAKE_ACTION,
     heartbeat_request_message,
     kill_message,
-    make_call_id,
+    make_wake_call_id,
     task_message,
     wake_message,
 )
@@ -181,7 +181,7 @@ class Actions:
                 if worker.kill_sent or digest in self._actions:
                     continue
                 if is_copy := self._copies.has_ended(worker.task):
-                    self._copies.count(pool, worker)
+                    self._copies.count_second_copy(pool, worker)
                 if is_copy or now - worker.since > _UNWANTED_SECONDS or all_planned():
                     worker.kill_sent = True
                     self._kill_task(pool.name, worker.task, digest)
@@ -276,7 +276,7 @@ class Actions:
         pool.workers.mark_task_finished(end.worker, digest)
         self._copies.on_task_end(end)
         if digest == WAKE_ACTION:
-            self._on_call_taken(pool, end.task_id, now)
+            self._on_wake_call_taken(pool, end.task_id, now)
         action = self._find_action_in_pool(end.pool, digest)
         if action is None:
             return None
@@ -297,10 +297,10 @@ class Actions:
             return action
         return None
 
-    def _on_call_taken(self, pool: Pool, task_id: str, now: float) -> None:
+    def _on_wake_call_taken(self, pool: Pool, task_id: str, now: float) -> None:
         pool.wake_calls.on_taken(now)
         for action in self.sent_to(pool):
-            if make_call_id(action.task_id) == task_id:
+            if make_wake_call_id(action.task_id) == task_id:
                 action.is_overtaken = True
                 action.seen_at = now  # its worker's heartbeat may still be on its way
 

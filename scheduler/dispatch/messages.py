@@ -53,7 +53,7 @@ def task_message(
     return event.to_json()
 
 
-def make_call_id(cause: str) -> str:
+def make_wake_call_id(cause: str) -> str:
     """Return the task id of the `wake_message` that is sent for `cause`."""
     return sha256(f"wake {cause}".encode())[:32]
 
@@ -64,7 +64,7 @@ def wake_message(pool: str, cause: str) -> bytes:
     No worker has its version, so those of any release return it untried.
     """
     task = PoolTask(
-        task_id=make_call_id(cause),
+        task_id=make_wake_call_id(cause),
         action=WAKE_ACTION,
         pool=pool,
         service="wake-up call",

@@ -41,7 +41,7 @@ class TaskCopies:
         """Return whether `worker` has ended the task that it reports. Ends have their own queue."""
         return worker in self._ended_by.get(task_id or "", ())
 
-    def count(self, pool: Pool, worker: LiveWorker) -> None:
+    def count_second_copy(self, pool: Pool, worker: LiveWorker) -> None:
         """Count the task of `worker` as a second copy, once."""
         if not worker.is_doubling:
             worker.is_doubling = True
@@ -63,7 +63,7 @@ class TaskCopies:
             action.adopt(kept, now)
         for name, worker in workers.items():
             if name != heard:
-                self.count(pool, worker)
+                self.count_second_copy(pool, worker)
                 action.begun.pop(name, None)
                 task_id = make_copy_id(kept, name) if worker.task == kept else worker.task
                 self._effects.append(KillTask(pool.name, kill_message(task_id, action.item.digest)))

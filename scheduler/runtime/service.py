@@ -105,7 +105,7 @@ class Service:
         self._taken = self._reading = 0
         self._upload_bytes = 0
         self._unstored_pools: dict[str, PoolDescription] = {}
-        self._pending_refusals: deque[do.ReadBeforeRefusing] = deque()
+        self._pending_refusals: deque[do.ReadJobRecord] = deque()
         self._record_was_read = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
         self._model_is_new = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
         intake = MessageDispatcher(core, name)
@@ -255,7 +255,7 @@ class Service:
                 ports.source.ack(token)
             case do.DeadLetter(token, reason):
                 ports.source.dead_letter(token, reason)
-            case do.Refuse() | do.ReplyBusy() | do.ReadBeforeRefusing():
+            case do.Refuse() | do.ReplyBusy() | do.ReadJobRecord():
                 self._perform_refusal(effect)
             case do.StoreFiles():
                 self._store_request_files(effect)
@@ -301,14 +301,14 @@ class Service:
             case do.SaveFinalRecord():
                 self._records.save_and_publish(effect)
 
-    def _perform_refusal(self, effect: do.Refuse | do.ReplyBusy | do.ReadBeforeRefusing) -> None:
+    def _perform_refusal(self, effect: do.Refuse | do.ReplyBusy | do.ReadJobRecord) -> None:
         match effect:
             case do.Refuse():
                 confirmed = self._calls.make_callback(self._after_refusal, effect)
                 self._ports.events.reply(effect.reply, effect.event.to_json(), confirmed)
             case do.ReplyBusy():
                 self._reject_as_busy(effect)
-            case do.ReadBeforeRefusing():
+            case do.ReadJobRecord():
                 self.budget.add(effect.size)
                 self._pending_refusals.append(effect)
                 self._check_next_refusal()

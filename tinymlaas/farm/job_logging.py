@@ -115,7 +115,8 @@ class JobLoggerAndTracer:
 
     def on_task_sent(self, action: Action) -> TraceContexts | None:
         """Log that a task was sent to its pool, and return the trace contexts of its jobs."""
-        item, first = action.item, next(iter(action.waiters.values()))
+        item = action.item
+        first = next(iter(action.waiters.values()))
         names = {"action": item.digest, "task_id": action.task_id, "pool": item.pool}
         jobs = len(action.waiters)
         _log.info("task sent", **names, waiting_jobs=jobs, **_job_log_fields(first))

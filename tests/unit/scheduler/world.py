@@ -237,7 +237,7 @@ class World:
             case do.ReplyBusy(token, reply, event, _):
                 self.replies.append((reply.queue if reply else "topic", event))
                 self.unacked.pop(token.tag)
-            case do.ReadBeforeRefusing(token, key, _):
+            case do.ReadJobRecord(token, key, _):
                 core.reconsider_request(token, self.records.get(key))
             case do.StoreFiles(key, files):
                 self.files |= {(key[0], hash(data)) for data in files}
