@@ -8,7 +8,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.numerics import WORST, value_range
+from tinymlaas.models.float_limits import HUGE, has_huge_values
+from tinymlaas.models.numerics import FLOAT32_TOLERANCE, WORST, value_range
 
 _TYPICAL = 75  # percent of the samples, those with the smallest outputs
 _FLOOR = 0.01
@@ -49,16 +50,21 @@ def sample_errors(
     An integer output, and any of a model that rounds to steps, has one range for all samples. A
     float has that of the sample itself, or that of the typical samples if it is wider. Saturated
     floats have no range, so there are floors: a hundredth of the sample's magnitude, and a
-    hundredth of the whole range or of 1, whichever is less.
+    hundredth of the whole range or of 1, whichever is less. Huge floats that agree are not part of
+    any range, since they would excuse all other elements.
     """
+    pairs = [*map(_hide_huge_values, expected, actual)]
+    expected = [one for one, _ in pairs]
+    actual = [other for _, other in pairs]
+    known = [_hide_huge_values(each, each)[0] for each in known]
     scales = [
         _sample_scales(one, value_range([one, others]), whole=stepped or one.dtype.kind != "f")
         for one, others in zip(expected, known, strict=True)
     ]
     absolute = of_numbers = max_differences(expected, actual)
     if (absolute >= WORST).any():
-        pairs = zip(map(_flatten_rows, expected), map(_flatten_rows, actual), strict=True)
-        of_numbers = max_differences(expected, [np.where(np.isfinite(b), b, a) for a, b in pairs])
+        rows = zip(map(_flatten_rows, expected), map(_flatten_rows, actual), strict=True)
+        of_numbers = max_differences(expected, [np.where(np.isfinite(b), b, a) for a, b in rows])
     return Errors(absolute, np.stack(scales, axis=1), of_numbers)
 
 
@@ -107,6 +113,15 @@ def pick_nearer(
     for number, each in enumerate(found):
         each[better[:, number]] = exact[number][better[:, number]]
     return found
+
+
+def _hide_huge_values(expected: Array, actual: Array) -> tuple[Array, Array]:
+    """Return both with infinity wherever they have nearly the same huge float."""
+    if expected.shape != actual.shape or not has_huge_values(expected):
+        return expected, actual
+    is_close = np.isclose(actual.astype(np.float64), expected, rtol=FLOAT32_TOLERANCE)
+    hidden = is_close & (np.abs(expected) >= HUGE)
+    return np.where(hidden, np.inf, expected), np.where(hidden, np.inf, actual)
 
 
 def _sample_scales(values: Array, everything: float, *, whole: bool) -> Array:

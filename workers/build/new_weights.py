@@ -58,6 +58,7 @@ from tinymlaas.workers.build.reference_outputs import (
     make_reference,
 )
 from tinymlaas.workers.build.sample_check import compare_on_samples
+from tinymlaas.workers.build.undefined_answers import lacks_clamps
 from tinymlaas.workers.build.updatable_code import describe_code
 from tinymlaas.workers.build.weights_cost import NewWeightsRun, check_cost
 from tinymlaas.workers.compilers.interface import Compiler
@@ -159,7 +160,11 @@ def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleR
             "columns": input_columns.read_embedded(model),
             "readings": find_readings(job.task.summary, model, job.sensor),
             "updatable": describe_code(
-                code.code_id, job, model, has_test_sequence=code.has_test_sequence
+                code.code_id,
+                job,
+                model,
+                has_test_sequence=code.has_test_sequence,
+                saturates=code.saturates,
             ),
         }
     )
@@ -281,8 +286,18 @@ def _verify(
         ran = replace(ran, stack_bytes=ran.stack.deepest)
     described = tools.compilers.get(job.compiler).describe()
     exact = promises_exactness(described, summary, job.task.kernels)
-    classes = read_record(module).classes
-    judge = Verifier(job, files, prober, exact, cache, ran.machine, say, classes)
+    record = read_record(module)
+    judge = Verifier(
+        job,
+        files,
+        prober,
+        exact,
+        cache,
+        ran.machine,
+        say,
+        record.classes,
+        without_clamps=lacks_clamps(record, summary),
+    )
     try:
         verdict = judge.verify_generated_inputs(reference, ran.outputs)
         judge.verify_arenas(reference, view, ran.arenas)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import numpy as np
 
-from tinymlaas.contract.compiler_names import TFLM, TFLM_ARM, WEIGHTS_BLOCK
+from tinymlaas.contract.compiler_names import TFLM, TFLM_ARM
 from tinymlaas.contract.errors import Failure, MachineFault, Rejection, TinymlaasError
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
@@ -125,11 +125,12 @@ class ComparisonResult:
     layers_on_host: bool = False
 
     def with_left_out(self, defined: DefinedAnswers) -> ComparisonResult:
-        """Return the result with the inputs that were not compared, and the remark on them."""
+        """Return the result with the inputs that were not compared, and the remarks on them."""
         return replace(
             self,
+            numerics=_with_differences(self.numerics, defined),
             inconclusive=self.inconclusive + defined.left_out,
-            remarks=(*self.remarks, defined.remark),
+            remarks=(*self.remarks, *defined.remarks),
         )
 
 
@@ -139,7 +140,7 @@ class Verifier:
 
     Without the `compiler`, no layers can be compared. `say` reports progress. `classes` are the
     names of the model's classes, if it has any. A difference is inconclusive if the input has the
-    singularity `excused`, or a worse one.
+    singularity `excused`, or a worse one. For `without_clamps`, see `lacks_clamps`.
     """
 
     job: CandidateJob
@@ -151,6 +152,7 @@ class Verifier:
     say: Callable[[str], None]
     classes: tuple[str, ...] = ()
     excused: Singularity = Singularity.OVERFLOW
+    without_clamps: bool = False
 
     @property
     def _summary(self) -> ModelSummary:
@@ -196,6 +198,7 @@ class Verifier:
         found = {"export": export, "outputs_only": by_outputs, "rms_error": rms_error}
         coverage = self._build_coverage(whole, further.with_left_out(defined))
         coverage = coverage.model_copy(update=found)
+        numerics = _with_differences(numerics, defined)
         return Verdict(name + BY_OUTPUTS * by_outputs, numerics, golden, coverage, layers)
 
     def _prepare_reruns(
@@ -255,11 +258,13 @@ class Verifier:
         """Leave out the inputs without a defined answer; fail a module that does not saturate."""
         if self.exact and reference.facts.exact:
             return DefinedAnswers(reference, outputs)
-        # The code of a released updatable module does not saturate, and must still take weights.
-        updatable = self.job.task.options.get(WEIGHTS_BLOCK) == "on"
-        excused = Singularity.SATURATED if updatable else self.excused
         defined = keep_defined_answers(
-            self.files, reference, outputs, excused=excused, generated=generated
+            self.files,
+            reference,
+            outputs,
+            excused=self.excused,
+            generated=generated,
+            without_clamps=self.without_clamps,
         )
         if generated and defined.unsaturated:
             raise OutputMismatch(
@@ -634,6 +639,11 @@ def recheck_with_second(verdict: Verdict, reference: Reference, outputs: Outputs
     numerics = _with_achievable_tolerance(expected[: own.samples], outputs[: own.samples], total)
     name = _name_with_export(name, coverage.export or NOT_CHECKED)
     return Verdict(name, numerics, golden, coverage.weighed())
+
+
+def _with_differences(numerics: Numerics, defined: DefinedAnswers) -> Numerics:
+    """Return `numerics` that are not bit-exact if differing inputs were left out."""
+    return numerics.model_copy(update={"bit_exact": False}) if defined.left_out else numerics
 
 
 def _name_with_export(reference: str, export: ExportCheck) -> str:

@@ -46,6 +46,7 @@ from tinymlaas.workers.build.reference_outputs import (
     reference_for_user_samples,
 )
 from tinymlaas.workers.build.sample_selection import count_user_samples, select_samples
+from tinymlaas.workers.build.undefined_answers import lacks_clamps
 from tinymlaas.workers.build.weak_checks import flat_outputs, list_winning_classes
 
 _READ_BYTES, _MAX_SAMPLES_READ = 64 << 20, 50_000
@@ -123,7 +124,16 @@ def compare_on_samples(
         runners=tools.compilers.get,
     )
     exact = promises_exactness(compiler.describe(), model.summary, job.task.kernels)
-    judge = Verifier(job, model, compiler if shows_layers else None, exact, cache, ran.machine, say)
+    judge = Verifier(
+        job,
+        model,
+        compiler if shows_layers else None,
+        exact,
+        cache,
+        ran.machine,
+        say,
+        without_clamps=lacks_clamps(read_record(archive), model.summary),
+    )
     golden = decode_golden(archive.members)
     try:
         found = judge.verify_user_data(reference, ran.outputs, golden)

@@ -8,7 +8,7 @@ from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.front_ends.features import FrontEnd
 from tinymlaas.contract.job.jobs import CandidateJob
-from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.module_record import UpdatableCode
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models import class_names
@@ -45,12 +45,18 @@ def split_off_weights(
     members = {member: output.files[path] for member, path in paths.items()}
     extras = tuple(path for path in compiled.extras if path not in paths.values())
     rest = Output(compiled.model_copy(update={"extras": extras}), output.files)
-    code = describe_code(code_id, job, model, has_test_sequence=compiled.stateful)
+    code = describe_code(
+        code_id,
+        job,
+        model,
+        has_test_sequence=compiled.stateful,
+        saturates=job.task.format is ModelFormat.TFLITE,
+    )
     return rest, UpdatableParts(code, members)
 
 
 def describe_code(
-    code_id: str, job: CandidateJob, model: bytes, *, has_test_sequence: bool
+    code_id: str, job: CandidateJob, model: bytes, *, has_test_sequence: bool, saturates: bool
 ) -> UpdatableCode:
     """Return the part of an updatable module's record that later weights are checked against."""
     summary, decision = job.task.summary, class_names.read_decision(model)
@@ -64,6 +70,7 @@ def describe_code(
         decision_threshold=decision.threshold if decision else None,
         has_floats=_has_floats(summary),
         has_test_sequence=has_test_sequence,
+        saturates=saturates,
     )
 
 

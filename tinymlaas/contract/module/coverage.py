@@ -47,7 +47,8 @@ class Coverage(Model):
     """How thoroughly a module was verified: on which inputs, and against which references.
 
     `inputs` counts the generated inputs, `samples` the user's own. For `inconclusive` of them the
-    module differs by more than its tolerance, but rounding moves the reference just as far.
+    module differs by more than its tolerance, but rounding moves the reference just as far, or the
+    model computes NaN or infinity; a remark then says so.
     `references` ran the model; the module is held to the first, which ran the user's file itself if
     `as_given`. `unvaried` names outputs that were the same for all inputs. `exhaustive` says that
     every leaf of the model's trees and every row of its tables was reached. A check is `weak` if
@@ -144,7 +145,10 @@ class Coverage(Model):
         if self.unseen_classes:
             return self._describe_unseen_classes()[0]
         if 2 * self.inconclusive > total:
-            return f"rounding alone changes the outputs for {self.inconclusive} of {total:,} inputs"
+            return (
+                f"rounding or an overflow decides the outputs for {self.inconclusive:,} of "
+                f"{total:,} inputs"
+            )
         if not self.exhaustive and not self.samples:
             return f"{total:,} inputs do not reach all leaves of the trees or rows of the tables"
         return ""

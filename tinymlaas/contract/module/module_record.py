@@ -72,6 +72,8 @@ class UpdatableCode(Model):
     - `has_floats`: the code uses floating point, which C compilers round differently.
     - `has_test_sequence`: its weights images hold a test sequence. False for older modules, whose
       devices may lack room for one.
+    - `saturates`: its floats stop at the largest one, as TFLite's do. False for ONNX models, and
+      for older modules.
     """
 
     code_id: Sha256
@@ -83,6 +85,7 @@ class UpdatableCode(Model):
     decision_threshold: float | None = omittable(None)
     has_floats: bool = omittable(False)
     has_test_sequence: bool = omittable(False)
+    saturates: bool = omittable(False)
 
 
 class TimeLimit(Model):

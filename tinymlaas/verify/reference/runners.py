@@ -52,12 +52,16 @@ Compute = Callable[[Sequence[Array]], list[Array]]
 
 @dataclass(frozen=True)
 class ModelFiles:
-    """A model's normalised `static` file, and the user's original if it differs and is stored."""
+    """A model's normalised `static` file, and the user's original if it differs and is stored.
+
+    Unless it `saturates`, a TFLite model overflows to infinity in float64, and so does its state.
+    """
 
     summary: ModelSummary
     static: bytes
     source: bytes | None = None
     signature: str | None = None
+    saturates: bool = True
 
     @property
     def quantised(self) -> bool:
@@ -77,6 +81,7 @@ class RuntimeFactory:
         self._stream, self._front_end = files.summary.stream, files.summary.front_end
         self._onnx = files.summary.format is ModelFormat.ONNX
         self._model = files.static
+        self._saturates = files.saturates
         self.as_given = files.source is None
         self.remark = ""
         """Says why no exact reference judges an integer model, once `open_second` has failed."""
@@ -139,7 +144,8 @@ class RuntimeFactory:
             UnsupportedModel: it lacks an operator.
         """
         # Of a TFLite file it reads the declared shapes, which only the static form has.
-        load = partial(_load_in_float64, self._model if self._onnx else self._static, self._summary)
+        data = self._model if self._onnx else self._static
+        load = partial(_load_in_float64, data, self._summary, saturates=self._saturates)
         return self._wrap_model(_NumPyReference(FLOAT64, load, self._summary, _MAX_FLOAT64_CALLS))
 
     def _wrap_model(self, model: Reference) -> Reference:
@@ -148,7 +154,7 @@ class RuntimeFactory:
                 model,
                 self._stream,
                 variables=self._summary.stateful,
-                limit=find_state_limit(self._summary),
+                limit=find_state_limit(self._summary) if self._saturates else np.inf,
             )
         return model if self._front_end is None else FrontEndReference(model, self._front_end)
 
@@ -279,7 +285,7 @@ def _open_onnx_evaluator(data: bytes, summary: ModelSummary) -> Reference:
     return _NumPyReference(name, load, summary, _MAX_CALLS)
 
 
-def _load_in_float64(data: bytes, summary: ModelSummary) -> Compute:
+def _load_in_float64(data: bytes, summary: ModelSummary, *, saturates: bool) -> Compute:
     if summary.format is ModelFormat.ONNX:
         from tinymlaas.verify.reference.float64 import onnx_model
 
@@ -287,5 +293,5 @@ def _load_in_float64(data: bytes, summary: ModelSummary) -> Compute:
     else:
         from tinymlaas.verify.reference.float64 import tflite_model
 
-        compute = tflite_model.Interpreter(data).run
+        compute = tflite_model.Interpreter(data, saturates=saturates).run
     return lambda inputs: compute([*map(widen, inputs)])

@@ -12,13 +12,14 @@ from tests.support.retrained_models import WIDTH, stretching
 from tests.unit.compiler.operators.running import Oracle
 from tests.unit.compiler.stream.running import Module
 from tinymlaas.compiler import pipeline
+from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.graph import from_tflite
 from tinymlaas.graph.saturation import SATURATES, mark_saturating_operators
 from tinymlaas.models.summary import inspect
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.workers.build.output_verification import OutputMismatch, Verdict, Verifier
-from tinymlaas.workers.build.reference_outputs import make_reference
+from tinymlaas.workers.build.reference_outputs import make_reference, reference_for_user_samples
 from tinymlaas.workers.build.stream_inspection import add_stream_summary
 
 SHAPE = (1, 2, 2, 8)
@@ -103,16 +104,36 @@ def test_state_recovers_from_a_division_by_zero(tmp_path):
         np.testing.assert_array_equal(reference.run(x)[0], answer)
 
 
-def verify(model: bytes, folder, *, gain: float = 1.0) -> Verdict:
-    """Verify the module of a `model`, whose outputs are multiplied by `gain`."""
+def make_verifier(files: ModelFiles, folder, *, without_clamps: bool = False) -> Verifier:
+    job = make_native_job(files, {WEIGHTS_BLOCK: "on"})  # which must excuse nothing by itself
+    return Verifier(job, files, None, False, folder, "host", print, without_clamps=without_clamps)
+
+
+def verify(model: bytes, folder, fault=lambda _, y: y, *, without_clamps: bool = False) -> Verdict:
+    """Verify the module of a `model`, whose answer y to the input x becomes ``fault(x, y)``."""
     found = inspect(model, "model")
     files = ModelFiles(found.summary, found.model)
     module = Module(model, folder)
-    verifier = Verifier(make_native_job(files, {}), files, None, False, folder, "host", print)
+    verifier = make_verifier(files, folder, without_clamps=without_clamps)
     with without_sandbox():
         reference = make_reference(files)
-        outputs = [[gain * module.run(each)[0]] for each in reference.samples]
+        outputs = [[fault(each[0], module.run(each)[0])] for each in reference.samples]
         return verifier.verify_generated_inputs(reference, outputs)
+
+
+@pytest.fixture
+def no_clamps(monkeypatch):
+    """Compile as earlier releases did."""
+    monkeypatch.setattr(pipeline, "mark_saturating_operators", lambda *_, **__: None)
+
+
+def answer_one_if_saturated(_, y):
+    return np.where(np.abs(y) > 1e38, 1, y)
+
+
+def pool_after_gain_control(n, x):
+    scaled = binary(n, "Div", x, reduce(n, "REDUCE_MAX", n("ABS", x)))
+    return n("TANH", n("MAX_POOL_2D", scaled, **POOL))
 
 
 def test_contrast_stretch_is_verified_on_flat_inputs(tmp_path):
@@ -122,10 +143,45 @@ def test_contrast_stretch_is_verified_on_flat_inputs(tmp_path):
 
 
 @pytest.mark.parametrize("kind", ["stretch", "decibels"])
-def test_module_without_clamps_fails(kind, tmp_path, monkeypatch):
-    monkeypatch.setattr(pipeline, "mark_saturating_operators", lambda *_, **__: None)
+def test_module_without_clamps_fails(kind, tmp_path, no_clamps):
     with pytest.raises(OutputMismatch, match="NaN or infinity on host"):
         verify(stretching(1) if kind == "stretch" else make_model(MODELS[kind]), tmp_path)
+
+
+def test_released_code_may_only_give_what_the_model_gives_without_clamps(tmp_path, no_clamps):
+    verdict = verify(stretching(1), tmp_path, without_clamps=True)
+    (remark,) = verdict.coverage.remarks
+    assert remark.startswith(f"{verdict.coverage.inconclusive} of {verdict.coverage.inputs} test")
+    assert "were not compared: for them the code of an earlier release" in remark
+    assert not verdict.numerics.bit_exact
+
+    with pytest.raises(OutputMismatch):
+        verify(
+            make_model(MODELS["reciprocal"]), tmp_path, answer_one_if_saturated, without_clamps=True
+        )
+
+
+def test_wrong_numbers_for_saturated_inputs_fail(tmp_path):
+    with pytest.raises(OutputMismatch):
+        verify(make_model(MODELS["reciprocal"]), tmp_path, answer_one_if_saturated)
+
+
+def test_largest_float_in_an_answer_does_not_excuse_its_other_elements(tmp_path):
+    model = make_model(MODELS["mask"])
+    assert not verify(model, tmp_path).coverage.inconclusive
+    with pytest.raises(OutputMismatch):
+        verify(model, tmp_path, lambda _, y: y + 1)
+
+
+def test_overflow_on_every_input_excuses_nothing(tmp_path):
+    def mean_of_quotients(n, x):
+        mean = reduce(n, "MEAN", MODELS["zero constant"](n, x))
+        return binary(n, "Add", x, n("TANH", mean))
+
+    model = make_model(mean_of_quotients)
+    assert not verify(model, tmp_path).coverage.inconclusive
+    with pytest.raises(OutputMismatch):
+        verify(model, tmp_path, lambda x, y: y + np.float32(x.flat[0] < x.flat[1]))
 
 
 def test_largest_float_is_not_stored_for_the_self_test(tmp_path):
@@ -133,18 +189,29 @@ def test_largest_float_is_not_stored_for_the_self_test(tmp_path):
 
 
 def test_nan_that_the_reference_drops_is_inconclusive_and_noted(tmp_path):
-    def pool_after_gain_control(n, x):
-        scaled = binary(n, "Div", x, reduce(n, "REDUCE_MAX", n("ABS", x)))
-        return n("TANH", n("MAX_POOL_2D", scaled, **POOL))
-
     model = make_model(pool_after_gain_control)
     verdict = verify(model, tmp_path)
     assert verdict.coverage.inconclusive
     assert "the module answers with NaN" in " ".join(verdict.coverage.remarks)
     assert np.isfinite(verdict.golden.outputs[0]).all()
-    for gain in (1.01, np.nan):
+    for fault in (lambda _, y: 1.01 * y, lambda _, y: np.nan * y):
         with pytest.raises(OutputMismatch):
-            verify(model, tmp_path, gain=gain)
+            verify(model, tmp_path, fault)
+
+
+def test_samples_that_are_all_answered_with_nan_do_not_count_as_agreement(tmp_path):
+    found = inspect(make_model(pool_after_gain_control), "model")
+    files = ModelFiles(found.summary, found.model)
+    silence = [np.zeros(SHAPE, "f4")]
+    outputs = [Module(found.model, tmp_path).run(silence)]
+    with without_sandbox():
+        reference = reference_for_user_samples(files, [silence])
+        result = make_verifier(files, tmp_path).verify_user_data(
+            reference, outputs, reference.golden
+        )
+    assert result.inconclusive == 1
+    assert not result.numerics.bit_exact
+    assert "1 of 1 samples were not compared" in " ".join(result.remarks)
 
 
 @pytest.mark.slow

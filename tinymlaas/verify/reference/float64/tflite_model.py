@@ -40,12 +40,15 @@ class _Node:
 class Interpreter:
     """Runs a static TFLite model in float64 with NumPy, as a high-precision reference."""
 
-    def __init__(self, data: bytes) -> None:
+    def __init__(self, data: bytes, *, saturates: bool = True) -> None:
         """Parse the TFLite model in `data`, and widen its float constants to float64.
+
+        If it `saturates`, operators stop at the largest float32 where TFLM's do.
 
         Raises:
             UnsupportedModel: it has an operator that is not written here, or quantised tensors.
         """
+        self._saturating = _SATURATING if saturates else set()
         self._graph = graph = read_tflite(data).graphs[0]
         if unknown := {each.name for each in graph.operators} - _OPERATORS.keys():
             raise UnsupportedModel(f"the float64 reference does not implement {min(unknown)}")
@@ -72,7 +75,7 @@ class Interpreter:
             results = _OPERATORS[operator.name](_Node(options, shapes[0]), *operands)
             if fused := getattr(options, "fusedActivationFunction", 0):
                 results = np.clip(results, *_FUSED[fused])
-            if operator.name in _SATURATING and results.dtype.kind == "f":
+            if operator.name in self._saturating and results.dtype.kind == "f":
                 results = np.clip(results, -FLOAT_MAX, FLOAT_MAX)
             several = results if isinstance(results, list) else [results]
             for number, shape, result in zip(operator.outputs, shapes, several, strict=True):
