@@ -1,4 +1,4 @@
-"""With samples, int8 weights suit loud and quiet inputs in each kind of layer."""
+"""int8 weights suit loud and quiet inputs in each kind of layer, and samples improve them."""
 
 from __future__ import annotations
 
@@ -112,6 +112,42 @@ def test_factors_cut_the_error_of_a_layer_on_a_spectrum(kind, tmp_path):
         first.model, "m", M4, Switches(updatable=True), fmt=found.format, summary=first.summary
     )
     assert encode_model(stored_layout(built), later.model, found.format, later.summary)
+
+
+@pytest.mark.parametrize("kind", LAYERS)
+def test_samples_cut_the_error_further_in_each_kind_of_layer(kind):
+    found = inspect(model := LAYERS[kind](), "model")
+    shape = found.summary.inputs[0].shape
+    axis = shape.index(48)
+    mixing = np.random.default_rng(2).normal(size=(130, *np.delete(shape, axis), 4))
+    correlated = np.moveaxis(mixing @ draw_spectra(4, 48) / 2, -1, axis + 1).astype("f4")
+    calibration = [[x] for x in correlated[:100]]
+    test = [[x] for x in correlated[100:]]
+    expected = np.array([*map(open_reference(model, found.format).run, test)])
+
+    def measure_error(samples) -> float:
+        runtime = round_weights(*read_float_model(model, "model", {}), samples).open_runtime()
+        return np.std([*map(runtime.run, test)] - expected)
+
+    assert measure_error(calibration) < 0.7 * measure_error(())
+
+
+def test_samples_give_factors_for_a_loudness_that_the_weights_leave_in_doubt():
+    loudness = LOUDNESS**0.15
+    rows = (EVEN / loudness).astype("f4")
+    x = np.random.default_rng(1).normal(size=(60, 48)) * loudness
+    for samples, count in ((x[:0], 0), (x, 1)):
+        fitted = FittedWeights()
+        fitted.add(rows, samples)
+        assert len(fitted.factors) == count
+
+
+def test_updatable_module_that_needs_no_factors_has_room_for_later_ones():
+    models = (onnx_layer((1, 48), "MatMul", "x", weights.T) for weights in (EVEN, W))
+    first, later = (round_weights(*read_float_model(x, "m", {}), updatable=True) for x in models)
+    format = first.summary.format
+    built = build(first.model, "m", M4, Switches(updatable=True), fmt=format, summary=first.summary)
+    assert encode_model(stored_layout(built), later.model, format, later.summary)
 
 
 def test_correlated_inputs_of_one_loudness_get_better_rounding_and_no_factors():
