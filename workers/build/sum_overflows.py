@@ -59,7 +59,10 @@ def _warn_of_divisions(found: InspectedModel) -> list[str]:
     from tinymlaas.graph import from_tflite
     from tinymlaas.graph.divisions import find_faulty_divisions
 
-    faulty = find_faulty_divisions(from_tflite.read(found.model))
+    try:
+        faulty = find_faulty_divisions(from_tflite.read(found.model))
+    except Rejection:  # the compilers say why
+        return []
     return [Code.DIVISION_FAULT(layer=str(each)) for each in faulty[:1]]
 
 
