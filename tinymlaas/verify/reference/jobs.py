@@ -33,6 +33,7 @@ from tinymlaas.verify.reference.rounding_tolerance import measure_rounding_error
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.verify.reference.search import NEVER, InputSearch
 from tinymlaas.verify.reference.sequences import SequenceSearch, find_telling_start
+from tinymlaas.verify.reference.singularities import needs_non_negative_inputs
 from tinymlaas.verify.reference.streams import split_into_hops
 from tinymlaas.verify.reference.tflite_hints import tflite_hints
 from tinymlaas.verify.sample_errors import Errors, sample_errors
@@ -107,7 +108,8 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
         samples = golden_inputs(summary, budget.GOLDEN_SAMPLES)
         return _ReferenceRunner(files, None, samples[0], effort, sequence=True).run_checked(samples)
     hints = find_input_hints(files)
-    drawing = InputGenerator(summary, hints)
+    non_negative = effort is Effort.BOTH and needs_non_negative_inputs(files)
+    drawing = InputGenerator(summary, hints, non_negative=non_negative)
     usual, _ = drawing.generate_golden_inputs(budget.GOLDEN_SAMPLES)
     examiner = _ReferenceRunner(files, drawing, usual[0], effort, sequence=True)
     if effort is Effort.PLAIN:
@@ -146,7 +148,8 @@ def _signal_test_vectors(files: ModelFiles, front_end: FrontEnd, effort: Effort)
 def _stream_test_vectors(files: ModelFiles, stream: Stream, effort: Effort) -> GoldenVectors:
     """Join informative test windows into a recording for a stream, with expected outputs."""
     whole = replace(files, summary=files.summary.unstreamed())
-    drawing = InputGenerator(whole.summary, find_input_hints(whole))
+    non_negative = effort is Effort.BOTH and needs_non_negative_inputs(whole)
+    drawing = InputGenerator(whole.summary, find_input_hints(whole), non_negative=non_negative)
     windows, _ = drawing.generate_golden_inputs(1)
     if effort is not Effort.PLAIN and not stream.state:  # extremes would stay in a state
         examiner = _ReferenceRunner(whole, drawing, windows[0], effort, sequence=True)
@@ -156,7 +159,7 @@ def _stream_test_vectors(files: ModelFiles, stream: Stream, effort: Effort) -> G
     more = (drawing.to_sample(drawing.generate_typical_input()) for _ in count())
     hops = split_into_hops(chain(windows, more), stream)
     samples = list(islice(hops, budget.GOLDEN_SAMPLES + budget.extra_count(files.summary)))
-    own = InputGenerator(files.summary, find_input_hints(files))
+    own = InputGenerator(files.summary, find_input_hints(files), non_negative=non_negative)
     examiner = _ReferenceRunner(files, own, samples[0], effort, sequence=True)
     watch = examiner.choose_watch(samples[0]).only_logits() if stream.state else Watch()
     if watch.logits is not None:  # a detector's state averages independent inputs away

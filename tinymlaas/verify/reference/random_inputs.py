@@ -43,13 +43,17 @@ _COUNTS = (DType.INT32, DType.INT64)
 class InputGenerator:
     """Generates random test inputs for one model, deterministically from its digest."""
 
-    def __init__(self, summary: ModelSummary, hints: Hints) -> None:
-        """Work out each input element's valid range from its type and the model's `hints`."""
+    def __init__(self, summary: ModelSummary, hints: Hints, *, non_negative: bool = False) -> None:
+        """Work out each input element's valid range from its type and the model's `hints`.
+
+        With `non_negative`, the floats of all samples lose their signs.
+        """
         # NumPy promises that this generator's numbers never change.
         self.random = np.random.RandomState(list(bytes.fromhex(summary.digest)))
         self._summary, self._hints = summary, hints
         self._ends = np.cumsum([spec.size for spec in summary.inputs])[:-1]
         self._whole = hints.index | self._expand([s.dtype not in _FLOATS for s in summary.inputs])
+        self._unsigned = ~self._whole & non_negative
         limits = [_dtype_range(spec) for spec in summary.inputs]
         self._least, self._most = (self._expand(side) for side in zip(*limits, strict=True))
         self._places = np.concatenate([np.zeros(0, int), *(each for each, _ in hints.thresholds)])
@@ -89,15 +93,19 @@ class InputGenerator:
 
     def to_sample(self, point: Array) -> Sample:
         """Round, clip and reshape a flat vector of reals into valid input tensors for the model."""
-        whole = np.where(self._whole, np.round(point), point)
-        return self._split_into_tensors(np.clip(whole, self._least, self._most))
+        return self._split_into_tensors(self._make_valid(point))
 
     def to_samples(self, points: Array) -> list[Sample]:
         """Return `to_sample` of each row of `points`."""
-        valid = np.clip(np.where(self._whole, np.round(points), points), self._least, self._most)
+        valid = self._make_valid(points)
         parts = zip(np.split(valid, self._ends, axis=1), self._summary.inputs, strict=True)
         tensors = [x.astype(spec.dtype.value).reshape(len(x), *spec.shape) for x, spec in parts]
         return [[each[number, ...] for each in tensors] for number in range(len(points))]
+
+    def _make_valid(self, points: Array) -> Array:
+        valid = np.where(self._whole, np.round(points), points)
+        np.abs(valid, out=valid, where=self._unsigned)
+        return np.asarray(np.clip(valid, self._least, self._most))
 
     def clip(self, points: Array) -> Array:
         """Limit points to what the model can tell apart, so that a search does not drift off."""

@@ -8,10 +8,12 @@ from typing import NamedTuple
 
 import numpy as np
 
+from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.float_limits import has_huge_values
+from tinymlaas.models.float_limits import has_huge_values, has_singular_operators
 from tinymlaas.models.reference import list_places
+from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.models.tflite.model import read_tflite
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 
@@ -57,6 +59,26 @@ def find_singularities(files: ModelFiles, samples: Sequence[Sequence[Array]]) ->
         nan = {name for name, x in tensors.items() if x.dtype.kind == "f" and np.isnan(x).any()}
         found.append(int(max((_rate(each, huge, nan) for each in operators), default=0)))
     return found
+
+
+def needs_non_negative_inputs(files: ModelFiles) -> bool:
+    """Return whether negative inputs give a NaN that the reference hides, and others do not.
+
+    So it is with ``maximum(log(x), -3)`` of a spectrum. A search for test inputs avoids NaN only
+    where the outputs show it.
+    """
+    if not has_singular_operators(files.summary):
+        return False
+    signed = golden_inputs(files.summary, 1)[0]
+    magnitudes = [np.asarray(np.abs(x)) if x.dtype.kind == "f" else x for x in signed]
+    try:
+        if find_singularities(files, [signed]) != [Singularity.UNDEFINED]:
+            return False
+        outputs = RuntimeFactory(files, signed).open_standard().run(signed)
+        is_hidden = all(np.isfinite(each).all() for each in outputs)
+        return is_hidden and find_singularities(files, [magnitudes]) != [Singularity.UNDEFINED]
+    except (Rejection, ValueError):  # for example a sequence of tensors
+        return False
 
 
 def _rate(operator: _Operator, huge: set[object], nan: set[object]) -> Singularity:

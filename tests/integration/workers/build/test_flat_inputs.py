@@ -184,6 +184,13 @@ def test_overflow_on_every_input_excuses_nothing(tmp_path):
         verify(model, tmp_path, lambda x, y: y + np.float32(x.flat[0] < x.flat[1]))
 
 
+def test_model_of_a_spectrum_is_verified_on_inputs_that_have_a_logarithm(tmp_path):
+    model = make_model(lambda n, x: n("TANH", n("MAX_POOL_2D", n("LOG", x), **POOL)))
+    verdict = verify(model, tmp_path)
+    assert not verdict.coverage.inconclusive
+    assert verdict.golden.inputs[0].min() == 0
+
+
 def test_largest_float_is_not_stored_for_the_self_test(tmp_path):
     assert np.abs(verify(make_model(MODELS["decibels"]), tmp_path).golden.outputs[0]).max() < 1e3
 
