@@ -11,16 +11,21 @@ from tests.fuzz.graphs.test_graph_regressions import tflite
 from tests.support.retrained_models import WIDTH, stretching
 from tests.unit.compiler.operators.running import Oracle
 from tests.unit.compiler.stream.running import Module
+from tinymlaas.client.new_weights import make_weights
 from tinymlaas.compiler import pipeline
 from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.graph import from_tflite
 from tinymlaas.graph.saturation import SATURATES, mark_saturating_operators
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.record import read_record
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.workers.build.output_verification import OutputMismatch, Verdict, Verifier
 from tinymlaas.workers.build.reference_outputs import make_reference, reference_for_user_samples
 from tinymlaas.workers.build.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.undefined_answers import lacks_clamps
 
 SHAPE = (1, 2, 2, 8)
 NOT_FINITE = -1000
@@ -233,3 +238,15 @@ def test_compiled_module_answers_flat_samples_as_tflm_does(board, compiler, tmp_
     module = tinymlaas.compile(path, board, tmp_path, compiler=compiler, first=True, data=rows)
     wanted = [Oracle(stretching(1)).run([row[None]], 1)[0][0] for row in rows]
     np.testing.assert_allclose(np.reshape(module.predict(rows), (3, 3)), wanted, atol=1e-5)
+
+
+@pytest.mark.slow
+def test_new_updatable_module_gets_no_allowance_for_missing_clamps(tmp_path, monkeypatch):
+    monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path / "store"))
+    path = tmp_path / "net.tflite"
+    path.write_bytes(stretching(1))
+    module = tinymlaas.compile(path, "rpi-pico", tmp_path, first=True, updatable=True)
+    path.write_bytes(stretching(2))
+    made = make_weights(path, read_archive(module.path.read_bytes()), Options())
+    assert "not compared" not in " ".join(made.notes)
+    assert not lacks_clamps(read_record(made.module), inspect(stretching(2), "model").summary)
