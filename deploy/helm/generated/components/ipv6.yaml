@@ -32,6 +32,11 @@ patches:
           - ip: 127.0.0.1
             hostnames:
             - rabbitmq-0
+          containers:
+          - name: rabbitmq
+            env:
+            - name: RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS
+              value: -rabbitmq_prometheus tcp_config [{ip,"::"},{port,15692}]
 - target:
     kind: RabbitmqCluster
   patch:

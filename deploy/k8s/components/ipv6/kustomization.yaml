@@ -20,7 +20,7 @@ patches:
               - name: devices
                 env:
                   - {name: TINYMLAAS_DEVICES_HOST, value: "::"}
-  # Erlang looks for its own node by IPv4.
+  # Erlang looks for its own node by IPv4, and RabbitMQ would serve its metrics only there.
   - target: {kind: StatefulSet, name: rabbitmq}
     patch: |-
       apiVersion: apps/v1
@@ -30,6 +30,11 @@ patches:
         template:
           spec:
             hostAliases: [{ip: 127.0.0.1, hostnames: [rabbitmq-0]}]
+            containers:
+              - name: rabbitmq
+                env:
+                  - name: RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS
+                    value: '-rabbitmq_prometheus tcp_config [{ip,"::"},{port,15692}]'
   # The settings for Erlang are those of the Cluster Operator's example `ipv6`.
   - target: {kind: RabbitmqCluster}
     patch: |-

@@ -10,6 +10,7 @@ import pytest
 
 from tests.integration.deploy.pods.farm import TENANT, opened
 from tests.integration.deploy.pods.network import Network
+from tests.integration.deploy.pods.scrapes import list_endpoints, scrape
 from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 from tinymlaas.contract.job.client_messages import JobState
@@ -58,3 +59,9 @@ def test_job_completes_on_ipv6_only_pods_with_an_arbitrary_user(tmp_path):
         request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
             assert json.load(answer)["status"] == "done"
+        scraped = set()
+        for name, running in farm.pods.items():
+            for endpoint in list_endpoints(running):
+                assert scrape(running, endpoint), (name, endpoint["path"])
+                scraped.add(name)
+        assert scraped == PODS - {"seaweedfs"}
