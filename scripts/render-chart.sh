@@ -22,6 +22,9 @@ render_examples() {
   done
 }
 
+case ${1:-} in
+  -*) fail "usage: render-chart.sh [COMMIT | CHART_FOLDER | CHART.tgz]" ;;
+esac
 command -v helm >/dev/null || fail "helm is not installed"
 render_examples "$CHART" "$OUT"
 if [ $# = 0 ]; then
