@@ -28,14 +28,14 @@ VALUES = {
 }
 
 
-def patch_of(target: str, patch: dict | str) -> dict:
+def make_patch(target: str, patch: dict | str) -> dict:
     kind, name = target.split("/")
     content = yaml.safe_load(patch) if isinstance(patch, str) else patch
     return {"target": {"kind": kind, "name": name}, "patch": content}
 
 
-def pod_patch(target: str, spec: str) -> dict:
-    return patch_of(target, {"spec": {"template": {"spec": yaml.safe_load(spec)}}})
+def make_pod_patch(target: str, spec: str) -> dict:
+    return make_patch(target, {"spec": {"template": {"spec": yaml.safe_load(spec)}}})
 
 
 def without_noise(value):
@@ -46,13 +46,13 @@ def without_noise(value):
     return {k: v for k, v in kept.items() if v or k not in ("annotations", "labels")}
 
 
-def by_helm(patches: list[dict], **values) -> dict:
+def render_with_helm(patches: list[dict], **values) -> dict:
     given = json.dumps(VALUES | values | {"patches": patches})
     text = output("helm", "template", "farm", CHART, "--skip-tests", "-f", "-", given=given)
     return {title(x): without_noise(x) for x in yaml.load_all(text, yaml.CSafeLoader) if x}
 
 
-def by_kustomize(objects: dict, patches: list[dict], folder) -> dict:
+def patch_with_kustomize(objects: dict, patches: list[dict], folder) -> dict:
     entries = []
     for each in patches:
         old = objects["{kind}/{name}".format(**each["target"])]
@@ -78,7 +78,7 @@ def assert_same(ours: dict, theirs: dict) -> None:
 
 @pytest.fixture(scope="module")
 def unpatched() -> dict:
-    return by_helm([])
+    return render_with_helm([])
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("PATCH_SEEDS", "3"))))
@@ -88,32 +88,34 @@ def test_generated_patches_merge_as_with_kustomize(unpatched, seed, tmp_path):
     expected = unpatched
     patches = []
     for _ in range(2):  # the second round meets the lists that the first has added
-        more = [patch_of(name, patch_map(expected[name], rng)) for name in targets]
-        expected = by_kustomize(expected, more, tmp_path)
+        more = [make_patch(name, patch_map(expected[name], rng)) for name in targets]
+        expected = patch_with_kustomize(expected, more, tmp_path)
         patches += more
     assert sum(expected[name] != unpatched[name] for name in targets) > len(targets) / 2
-    assert_same(by_helm(patches), expected)
+    assert_same(render_with_helm(patches), expected)
 
 
 def test_usual_patches_merge_as_with_kustomize(unpatched, tmp_path):
     patches = [
-        patch_of("Service/scheduler", "spec: {ports: [{port: 9100, nodePort: 30100}]}"),
-        patch_of("Service/rabbitmq", "spec: {ports: [{port: 15672, $patch: delete}]}"),
-        patch_of("Service/seaweedfs", "spec: {ports: [{port: 80, name: web}]}"),
-        patch_of("Service/devices-acme", "spec: {ports: [{port: 5684, protocol: TCP, name: t}]}"),
-        patch_of("PodDisruptionBudget/scheduler", "$patch: delete"),
-        patch_of("ConfigMap/farm", "{metadata: {name: any, namespace: other}, data: {A: b}}"),
-        patch_of("ServiceAccount/scheduler", "secrets: [{name: a}]"),
-        patch_of("ServiceAccount/scheduler", "secrets: [{name: b}]"),
-        pod_patch(SCHEDULER, "imagePullSecrets: [{name: two}]"),
-        pod_patch(WORKER, "imagePullSecrets: [{name: two}, {$patch: replace}]"),
-        pod_patch(WORKER, "volumes: []"),
+        make_patch("Service/scheduler", "spec: {ports: [{port: 9100, nodePort: 30100}]}"),
+        make_patch("Service/rabbitmq", "spec: {ports: [{port: 15672, $patch: delete}]}"),
+        make_patch("Service/seaweedfs", "spec: {ports: [{port: 80, name: web}]}"),
+        make_patch("Service/devices-acme", "spec: {ports: [{port: 5684, protocol: TCP, name: t}]}"),
+        make_patch("PodDisruptionBudget/scheduler", "$patch: delete"),
+        make_patch("ConfigMap/farm", "{metadata: {name: any, namespace: other}, data: {A: b}}"),
+        make_patch("ServiceAccount/scheduler", "secrets: [{name: a}]"),
+        make_patch("ServiceAccount/scheduler", "secrets: [{name: b}]"),
+        make_pod_patch(SCHEDULER, "imagePullSecrets: [{name: two}]"),
+        make_pod_patch(WORKER, "imagePullSecrets: [{name: two}, {$patch: replace}]"),
+        make_pod_patch(WORKER, "volumes: []"),
     ]
-    assert_same(by_helm(patches), by_kustomize(unpatched, patches, tmp_path))
+    assert_same(render_with_helm(patches), patch_with_kustomize(unpatched, patches, tmp_path))
 
 
 def test_a_port_with_a_name_matches_by_its_name():
-    made = by_helm([patch_of("Service/scheduler", "spec: {ports: [{name: http, port: 80}]}")])
+    made = render_with_helm(
+        [make_patch("Service/scheduler", "spec: {ports: [{name: http, port: 80}]}")]
+    )
     (port,) = made["Service/scheduler"]["spec"]["ports"]
     assert port == {"name": "http", "port": 80, "targetPort": "http"}
 
@@ -123,14 +125,14 @@ def test_a_patch_keeps_the_orders_that_a_pod_depends_on():
     initContainers: [{name: signer, imagePullPolicy: Always}]
     containers: [{name: worker, env: [{name: COPY, value: $(TINYMLAAS_JOB_MEMORY)}]}]
     """
-    worker = by_helm([pod_patch(WORKER, spec)])[WORKER]
+    worker = render_with_helm([make_pod_patch(WORKER, spec)])[WORKER]
     assert [each["name"] for each in pod(worker)["initContainers"]] == ["key", "signer"]
     assert container(worker)["env"][-1]["name"] == "COPY"
 
 
 def test_containers_of_a_custom_resource_merge_by_name():
-    inner = pod_patch(WORKER, "containers: [{name: rabbitmq, tty: true}]")["patch"]
-    patch = patch_of("RabbitmqCluster/rabbitmq", {"spec": {"override": {"statefulSet": inner}}})
-    made = by_helm([patch], components={"rabbitmq": False, "rabbitmq-operator": True})
+    inner = make_pod_patch(WORKER, "containers: [{name: rabbitmq, tty: true}]")["patch"]
+    patch = make_patch("RabbitmqCluster/rabbitmq", {"spec": {"override": {"statefulSet": inner}}})
+    made = render_with_helm([patch], components={"rabbitmq": False, "rabbitmq-operator": True})
     server = container(made["RabbitmqCluster/rabbitmq"]["spec"]["override"]["statefulSet"])
     assert set(server) == {"name", "securityContext", "tty"}

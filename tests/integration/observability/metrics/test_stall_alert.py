@@ -35,6 +35,8 @@ PANEL_METRICS = ("rabbitmq", "tinymlaas_tasks_lost", "tinymlaas_tasks_doubled")
 
 @dataclass(frozen=True)
 class Site:
+    """A farm, its broker, and the Prometheus that watches both."""
+
     desk: Desk
     stub: Stub
     relay: NamedRelay  # between the schedulers and RabbitMQ
@@ -43,15 +45,15 @@ class Site:
     def submit(self, name: str, **options: str) -> str:
         return self.desk.submit(self.stub.order("acme", name, **options), job=name)
 
-    def value(self, expr: str) -> float:
+    def query_sum(self, expr: str) -> float:
         return sum(sum(each.values) for each in self.prometheus.now(expr, time.time()))
 
-    def stalls(self) -> set[str]:
+    def list_stalls(self) -> set[str]:
         time.sleep(0.5)
         return {each.labels["waiting"] for each in self.prometheus.now(STALLED, time.time())}
 
     @contextlib.contextmanager
-    def no_page(self) -> Iterator[None]:
+    def assert_no_page(self) -> Iterator[None]:
         begin = time.time()
         yield
         critical = 'ALERTS{alertstate="firing", severity="critical"}'
@@ -90,14 +92,14 @@ def test_an_idle_farm_pages_nobody_even_if_a_tenant_imitates_its_queue(site: Sit
         channel = connection.channel()
         channel.queue_declare("tenant.acme.compile.requests", durable=True)
         channel.basic_publish("", "tenant.acme.compile.requests", b"unread")
-    with site.no_page():
+    with site.assert_no_page():
         time.sleep(FIVE_MINUTES)
 
 
 def test_a_farm_under_load_pages_nobody_and_fills_the_brokers_panels(site: Site) -> None:
     begin = time.time()
     jobs = [site.submit(f"load{number}", milliseconds="500") for number in range(3)]
-    with site.no_page():
+    with site.assert_no_page():
         while time.time() < begin + FIVE_MINUTES:
             site.desk.end(jobs[-3])
             jobs.append(site.submit(f"load{len(jobs)}", milliseconds="500"))
@@ -112,11 +114,11 @@ def test_a_farm_under_load_pages_nobody_and_fills_the_brokers_panels(site: Site)
 
 
 def test_a_long_task_pages_nobody_even_if_its_request_was_sent_twice(site: Site) -> None:
-    with site.no_page():
+    with site.assert_no_page():
         for _ in range(2):
             site.submit("long", milliseconds="600000")
         time.sleep(FIVE_MINUTES)
-    assert site.value("farm:rabbitmq_requests:max") == 2
+    assert site.query_sum("farm:rabbitmq_requests:max") == 2
     site.desk.cancel("acme", "long")
     site.desk.end("long")
 
@@ -125,7 +127,7 @@ def test_a_pool_that_takes_five_minutes_to_wake_pages_nobody(site: Site) -> None
     (worker,) = site.desk.farm.workers[site.stub.name]
     worker.terminate()
     worker.await_end(60)
-    with site.no_page():
+    with site.assert_no_page():
         job = site.submit("waking")
         time.sleep(FIVE_MINUTES)
     worker.start()
@@ -136,13 +138,13 @@ def test_a_pool_that_takes_five_minutes_to_wake_pages_nobody(site: Site) -> None
 def test_broken_request_connections_page_until_they_work_again(site: Site, fault: str) -> None:
     site.desk.end(site.submit(f"before_{fault}"))
     time.sleep(FIVE_MINUTES / 5)  # its request is acknowledged after the result
-    site.desk.until(lambda: site.value("farm:rabbitmq_requests:max") == 0)
+    site.desk.until(lambda: site.query_sum("farm:rabbitmq_requests:max") == 0)
     with site.relay.broken("scheduler requests", fault):
         begin = time.monotonic()
         job = site.submit(fault)
-        site.desk.until(lambda: "requests" in site.stalls(), 300)
+        site.desk.until(lambda: "requests" in site.list_stalls(), 300)
         print(f"{fault}: paged after {time.monotonic() - begin:.0f} s at speed {SPEED}")
         assert job not in site.desk.ends
-        assert site.value("farm:rabbitmq_requests:unread") == 1
+        assert site.query_sum("farm:rabbitmq_requests:unread") == 1
     assert site.desk.end(job).state == "done"
-    site.desk.until(lambda: not site.stalls())
+    site.desk.until(lambda: not site.list_stalls())
