@@ -20,6 +20,7 @@ BOOT_TEXT = (
     "load:0x3fff0018,len:4",
     "entry 0x400806b4",
 )
+WARNING = ("Warning", "low battery", "hold still", "retry", "check wires", "sorry", "again", "bye")
 IDF_LINE = "\x1b[0;32mI ({}) boot: Loaded app from partition\x1b[0m"
 
 
@@ -114,6 +115,19 @@ def print_boot_text(case: Case, name: str, random: Random) -> bool:
     return True
 
 
+def print_message(case: Case, name: str, random: Random) -> bool:
+    """Print a line of text with as many parts as a reading has, before a take or within it."""
+    if not (lines := _get_lines(case, name)):
+        return False
+    parts = random.choice((WARNING, BOOT_TEXT[4].split(",")))[: len(case.layout.columns)]
+    first = next(at for at, line in enumerate(lines) if line.take)
+    is_on_top = random.random() < 0.5 and case.layout.style != "headings"
+    at = 0 if is_on_top else first + random.randint(1, 40)
+    lines.insert(at, Line(case.layout.separator.join(parts)))
+    case.named.append(name)
+    return True
+
+
 def reset_board(case: Case, name: str, random: Random) -> bool:
     lines = _get_lines(case, name)
     starts = [at for at, line in enumerate(lines) if line.take and not line.index][1:]
@@ -145,6 +159,7 @@ OF_ONE_FILE: tuple[Mishap, ...] = (
     leave_empty,
     damage_line,
     print_boot_text,
+    print_message,
     reset_board,
     garble_file,
 )

@@ -8,7 +8,7 @@ import pytest
 from tests.fuzz.data_sets.layouts import encode_wav
 from tests.fuzz.data_sets.mishaps import BOOT_TEXT
 from tests.unit.samples.readers.files import spec
-from tests.unit.samples.readers.logs import noise, read, to_lines, write
+from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.samples.readers import ModelTensors, load
@@ -50,6 +50,51 @@ def test_the_headings_nearest_to_the_numbers_count(start):
 def test_headings_may_follow_the_output_from_before_a_reset():
     readings, _ = read_for_model(*LINES[:3], *BOOT_TEXT, "z,y,x", *LINES[3:])
     np.testing.assert_array_equal(readings, X[:, ::-1])
+
+
+@pytest.mark.parametrize(
+    ("at", "message"),
+    [
+        (0, "clk_drv:0x00,q_drv:0x00,d_drv:0x00"),
+        (0, "Sensor found, hold still, calibrating..."),
+        (0, "Warning: no card, logging, to serial"),
+        (5, "Warning, low battery, recharge"),
+        (5, "one,two,three"),
+    ],
+)
+def test_a_message_does_not_become_the_headings(at, message, tmp_path):
+    data = read(write(tmp_path / "log.csv", *LINES[:at], message, *LINES[at:]))
+    assert data.axes == ()
+    (recording,) = data.recordings
+    np.testing.assert_array_equal(recording.readings, X)
+    assert any("left out line" in each and f"line {at + 1}" in each for each in data.notes)
+
+
+def test_boot_text_does_not_become_the_heading_of_a_single_column(tmp_path):
+    data = read(write(tmp_path / "log.csv", *BOOT_TEXT, "Sensor found!", *to_lines(X[:, 0])))
+    assert data.axes == ()
+    np.testing.assert_array_equal(data.recordings[0].readings, X[:, :1])
+
+
+def test_words_above_one_log_are_a_message_if_the_others_have_no_headings(tmp_path):
+    write(tmp_path / "up.csv", "Hello, sensor found, go", *LINES)
+    write(tmp_path / "down.csv", *to_lines(noise(1, 90)))
+    data = read(tmp_path)
+    assert (data.axes, sorted(list_lengths(data))) == ((), [90, 100])
+
+
+@pytest.mark.parametrize(
+    "start", [["setpoint,error,output"], ["imu:1,emg:2,ecg:3"], ["# rig 2", "ch:1,ch:2,ch:3"]]
+)
+def test_unusual_headings_are_no_message(start, tmp_path):
+    assert read(write(tmp_path / "log.csv", *start, *LINES)).axes == tuple(start[-1].split(","))
+
+
+def test_unusual_headings_may_come_late_if_other_logs_have_them(tmp_path):
+    write(tmp_path / "up.csv", "thumb,ring,little", *to_lines(noise(1)))
+    write(tmp_path / "down.csv", "thumb,ring,little", *to_lines(noise(2)))
+    write(tmp_path / "left.csv", *LINES[:3], "thumb,ring,little", *LINES[3:])
+    assert read(tmp_path).classes == ("down", "left", "up")
 
 
 def test_a_capture_may_begin_within_a_number():

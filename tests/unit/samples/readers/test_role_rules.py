@@ -7,6 +7,9 @@ import pytest
 
 from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.job.training import Training
+from tinymlaas.samples.readers.training_sets.given_recordings import read_for_training
+from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 from tinymlaas.samples.readers.training_sets.whole_data_set import has_named_groups
 from tinymlaas.training.packing import pack_data_set, unpack_data_set
 
@@ -51,6 +54,15 @@ def test_a_column_that_tells_when_or_where_is_no_input(make_column, odd, tmp_pat
 )
 def test_a_sensor_stays_an_input(heading, make_column, tmp_path):
     assert read(write_logs(tmp_path, make_column, heading)).axes == (heading, "u", "v")
+
+
+def test_one_odd_log_of_a_regression_makes_no_clock_an_input(tmp_path):
+    for take in range(8):
+        clock = noise(9, axes=1) if take == 7 else 9000 * take + TIMES
+        lines = to_lines(clock, noise(take, axes=2), np.full(100, take / 4))
+        write(tmp_path / f"{take}.csv", "host,u,v,load", *lines)
+    data = read_for_training(tmp_path, None, ReadOptions(), Training(regression="load"))
+    assert data.axes == ("u", "v")
 
 
 @pytest.mark.parametrize("option", ["columns", "kept_columns"])

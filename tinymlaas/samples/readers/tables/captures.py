@@ -16,7 +16,7 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.naming import name_list
 from tinymlaas.samples.readers.tables.number_notation import is_number
-from tinymlaas.samples.readers.tables.table_dialect import EMPTY, Dialect, is_boot_text
+from tinymlaas.samples.readers.tables.table_dialect import EMPTY, Dialect, is_message
 from tinymlaas.samples.readers.tables.table_text import HEAD_LINES, NOISE, NotATable
 
 ROWS_PER_DAMAGED_LINE = 20
@@ -88,11 +88,20 @@ def find_broken_lines(body: Sequence[str], form: Dialect) -> Damage:
             damage.restarts.append(number)
         elif is_whole and not has_numbers and _has_moved_heading(cells, form.columns):
             raise NotATable(f"line {number} has the headings in another order: split the file")
-        elif not has_numbers and _WORD.search(line) and (not is_whole or is_boot_text(cells)):
+        elif (
+            not has_numbers
+            and _WORD.search(line)
+            and not (is_whole and _is_failed_reading(cells, form))
+        ):
             damage.messages.append(number)
         elif not form.used[-1] < len(cells) <= form.width:
             damage.lost[number] = math.ceil(len(cells) / form.width)
     return damage
+
+
+def _is_failed_reading(cells: Sequence[str], form: Dialect) -> bool:
+    """Return whether a whole row of text is a failed reading, as ``ovf,ovf,ovf`` is."""
+    return len({cells[at] for at in form.used}) == 1 and not is_message(cells)
 
 
 def _has_moved_heading(cells: Sequence[str], names: Sequence[str]) -> bool:

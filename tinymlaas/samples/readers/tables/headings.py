@@ -152,6 +152,15 @@ def find_window_axes(headings: Sequence[str]) -> list[list[int]]:
     return [*axes.values()] if len(set(map(len, axes.values()))) == 1 else []
 
 
+def has_usual_headings(cells: Sequence[str]) -> bool:
+    """Return whether a line names a time, labels, groups, x, y and z, or numbered channels."""
+    if any(is_time(cell) or may_be_label(cell) for cell in cells):
+        return True
+    if find_group_heading(cells) is not None or find_xyz_columns(cells):
+        return True
+    return any(len(axis) > 1 for axis in find_window_axes(cells))
+
+
 def is_numbered(heading: str) -> bool:
     """Return whether a column heading is numbered, as in a table with one clip per row."""
     return any(letter.isdigit() for letter in _BRACKETS.sub("", heading[:_MAX_HEADING_CHARS]))

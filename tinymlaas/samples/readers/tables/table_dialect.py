@@ -13,6 +13,7 @@ from tinymlaas.samples.readers.naming import LABELS, is_label
 from tinymlaas.samples.readers.tables.column_roles import TextRoles, find_text_roles
 from tinymlaas.samples.readers.tables.headings import (
     find_group_heading,
+    has_usual_headings,
     is_time,
     may_be_label,
 )
@@ -53,6 +54,11 @@ EMPTY = " \t;,|\"'"
 # A cell between spaces: quoted, or with the unit that follows a heading, as in time (ms).
 _SPACED_CELL = re.compile(r'"[^"]*"|\S+(?: [(\[][^\s)\]]*[)\]])?')
 _REGISTER = re.compile(r"\b0x[0-9a-f]|[a-z]:\d", re.IGNORECASE)
+# What no heading has: the end of a sentence, a log's level, a register's value, a time of day.
+_MESSAGE_SIGN = re.compile(
+    r"^[^#]*!$|\w\.\.\.$|^\W?(warn|warning|error|info)[:\]] |[a-z]:0x| \d\d:\d\d:\d\d$",
+    re.IGNORECASE,
+)
 _MAX_BOOT_LINES = 1000
 _USUAL_HEADER_LINES = 5
 
@@ -170,7 +176,7 @@ def detect_dialect(
     widths = Counter(len(row) for _, row in every[boot:])
     width = max(widths, key=lambda each: (widths[each], each))
     if log:
-        every = [(i, [] if i and is_boot_text(row) else row) for i, row in every]
+        every = [(i, [] if is_message(row, is_first=not i) else row) for i, row in every]
     if width > 1 and not any(row[-1] for _, row in every if len(row) == width):
         every = [(i, row[: width - 1]) for i, row in every]  # each line ends with a separator
         width -= 1
@@ -185,7 +191,9 @@ def detect_dialect(
     if log and heads[1:]:
         heads = _find_nearest_headings(above, width)
     if log and not heads:  # opening a port resets the board, after the rest of its last output
-        heads = [row for _, row in rows if width > 1 and _may_be_headings(row)][:1]
+        heads = [row for _, row in rows if width > 1 and _are_late_headings(row, named)][:1]
+    if named.layout and not named.layout[0]:  # the data set's other logs have no headings
+        heads = [row for row in heads if has_usual_headings(row)]
     if len(headings) == width:
         heads = [list(headings)]
     if above and not heads and _has_row_names(above[-1][1], rows, lines[begin]):
@@ -194,17 +202,23 @@ def detect_dialect(
     fullest = max(heads, key=lambda row: sum(map(bool, row)), default=[])
     names = tuple(next((row for row in heads if _has_label_heading(row)), fullest))
     remarks = (f"lines {above[0][0]} to {above[-1][0]} were read as a header",) if above[1:] else ()
-    if log and len(above) == 1 and tuple(above[0][1]) != names[-len(above[0][1]) :]:
+    if log and len(above) == 1 and not (names and tuple(above[0][1]) in (names, names[1:])):
         remarks = (f"left out line {above[0][0]}, which is no whole row",)
     form = Dialect(form.separator, begin, width, names, remarks)
     return _with_column_kinds(form, [row for _, row in rows], named)
 
 
-def is_boot_text(cells: Sequence[str]) -> bool:
-    """Return whether a line is like the ESP32's ``clk_drv:0x00,q_drv:0x00``, and so no headings."""
-    if any(map(is_number, cells)):
+def is_message(cells: Sequence[str], *, is_first: bool = False) -> bool:
+    """Return whether a log's line is text such as ``Ready, go!`` or boot text, and no headings.
+
+    A file's first line gets the benefit of the doubt if it is like ``imu:1,emg:2``.
+    """
+    if any(map(is_number, cells)) or has_usual_headings(cells):
         return False
-    return 2 * sum(_REGISTER.search(cell) is not None for cell in cells) >= len(cells)
+    if any(map(_MESSAGE_SIGN.search, cells)):
+        return True
+    registers = sum(_REGISTER.search(cell) is not None for cell in cells)
+    return not is_first and 2 * registers >= len(cells)
 
 
 def _count_boot_lines(lines: Sequence[str]) -> int:
@@ -227,9 +241,13 @@ def _find_nearest_headings(above: Sequence[Row], width: int) -> list[list[str]]:
     return [list(block) for length, block in blocks if length == width][-1]
 
 
-def _may_be_headings(cells: Sequence[str]) -> bool:
-    are_words = all(cell[:1].isalpha() and not is_number(cell) for cell in cells)
-    return are_words and len(set(cells)) == len(cells)
+def _are_late_headings(cells: Sequence[str], named: ColumnSelection) -> bool:
+    """Return whether a line among readings has headings. Unknown words there are a message."""
+    if not all(cell[:1].isalpha() and not is_number(cell) for cell in cells):
+        return False
+    expected = named.columns or named.known_headings
+    is_expected = bool(expected) and set(expected) <= set(cells)
+    return len(set(cells)) == len(cells) and (is_expected or has_usual_headings(cells))
 
 
 def _has_row_names(header: Sequence[str], rows: Sequence[Row], first_line: str) -> bool:

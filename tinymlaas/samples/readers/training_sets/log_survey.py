@@ -87,7 +87,8 @@ def survey_logs(
     has_words = has_samples and first.words is not None
     if has_words and found.label is not None and first.columns[found.label].casefold() == "y":
         found = replace(found, data=sorted([*found.data, found.label]), label=None)
-    rules = judge_columns(_sort_by_class(logs, found), found, has_samples=has_samples)
+    classes = [tables] if signal.label_is_value else _sort_by_class(logs, found)
+    rules = judge_columns(classes, found, has_samples=has_samples)
     notes = list[str]()
     is_chosen_here = not signal.columns
     data, reason = _choose_inputs(first, found, rules, signal, kept, name)
@@ -142,15 +143,18 @@ def _peek_usual_logs(
         layouts[table.columns, table.places].append(
             _PeekedLog(number, file.name, str(file.label), table)
         )
-    usual = max(
-        layouts.values(),
-        key=lambda own: (len(own), sum(x.table.values.size for x in own)),
-        default=[],
-    )
+    usual = max(layouts.values(), key=_rank_layout, default=[])
     usual.sort(key=lambda each: -len(each.table.values))
     bare = replace(guessing, width=None)
     taken = [replace(x, table=take_role_columns(x.table, None, bare, x.name)) for x in usual]
     return [each for each in taken if each.table.places == taken[0].table.places]
+
+
+def _rank_layout(logs: Sequence[_PeekedLog]) -> tuple[int, bool, int]:
+    """Prefer the layout of most logs. In a tie, unusual headings may be only a message."""
+    names = logs[0].table.columns
+    is_certain = not names or headings.has_usual_headings(names)
+    return len(logs), is_certain, sum(each.table.values.size for each in logs)
 
 
 def _sort_by_class(logs: Sequence[_PeekedLog], found: ColumnRoles) -> list[list[Table]]:
