@@ -149,7 +149,10 @@ def strip_value_names(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
     Returns the lines and the names; or the same lines and no names if most have another form.
     """
     filled = [line for line in lines if line.strip(EMPTY)]
-    sample = [_split_pairs(x) for x in filled[:: max(len(filled) // HEAD_LINES, 1)]]
+    spread = filled[:: max(len(filled) // HEAD_LINES, 1)]
+    if not any(":" in line or "=" in line for line in spread):
+        return lines, ()
+    sample = [_split_pairs(line) for line in spread]
     forms = Counter((names, rest) for names, rest, values in sample if any(map(is_number, values)))
     if not forms or 2 * max(forms.values()) <= _count_numeric(sample):
         return lines, ()

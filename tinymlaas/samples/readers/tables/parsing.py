@@ -396,7 +396,8 @@ def _parse(body: Sequence[str], form: Dialect, rows: int | None) -> Array:
 
 
 def _lines(body: Sequence[str], form: Dialect) -> Iterator[str]:
-    return (line for line in body if not form.is_skipped_line(line))
+    # Most lines are no comments, and a call for each would take a quarter of the time.
+    return (x for x in body if x.strip(EMPTY) and not ("#" in x and form.is_skipped_line(x)))
 
 
 def _line_numbers(body: Sequence[str], form: Dialect, rows: int) -> Array:

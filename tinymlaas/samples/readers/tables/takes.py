@@ -146,6 +146,8 @@ def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
     `starts` are the rows that follow an empty line, and `rows` is the log's length. The result is
     empty if their spacing is irregular.
     """
+    if not starts:
+        return []
     lengths = np.diff([0, *starts, rows])
     usual = int(np.bincount(lengths, lengths).argmax())
     is_stray = lengths[:-1] + lengths[1:] == usual
