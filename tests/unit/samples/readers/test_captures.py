@@ -97,6 +97,14 @@ def test_unusual_headings_may_come_late_if_other_logs_have_them(tmp_path):
     assert read(tmp_path).classes == ("down", "left", "up")
 
 
+@pytest.mark.parametrize("divider", ["", "Motion detected"])
+def test_a_warning_within_a_take_does_not_divide_it(divider, tmp_path):
+    lengths = [68, 64, 60, 63, 66, 62, 65]
+    lines = [x for at, rows in enumerate(lengths) for x in (*to_lines(noise(at, rows)), divider)]
+    lines.insert(4, "Low battery")
+    assert list_lengths(read(write(tmp_path / "log.csv", "x,y,z", *lines))) == lengths
+
+
 def test_a_capture_may_begin_within_a_number():
     lines = [",".join(f"{value:.3f}" for value in row) for row in X]
     np.testing.assert_array_equal(read_for_model("125,1.000,2.000", *lines)[0], X)

@@ -88,11 +88,7 @@ def find_broken_lines(body: Sequence[str], form: Dialect) -> Damage:
             damage.restarts.append(number)
         elif is_whole and not has_numbers and _has_moved_heading(cells, form.columns):
             raise NotATable(f"line {number} has the headings in another order: split the file")
-        elif (
-            not has_numbers
-            and _WORD.search(line)
-            and not (is_whole and _is_failed_reading(cells, form))
-        ):
+        elif not has_numbers and _WORD.search(line) and not _is_failed_reading(cells, form):
             damage.messages.append(number)
         elif not form.used[-1] < len(cells) <= form.width:
             damage.lost[number] = math.ceil(len(cells) / form.width)
@@ -100,7 +96,9 @@ def find_broken_lines(body: Sequence[str], form: Dialect) -> Damage:
 
 
 def _is_failed_reading(cells: Sequence[str], form: Dialect) -> bool:
-    """Return whether a whole row of text is a failed reading, as ``ovf,ovf,ovf`` is."""
+    """Return whether a row of text stands for a reading, as ``ovf,ovf,ovf`` does."""
+    if len(cells) != form.width:
+        return False
     return len({cells[at] for at in form.used}) == 1 and not is_message(cells)
 
 

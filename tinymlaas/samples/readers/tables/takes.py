@@ -8,7 +8,8 @@ Other loggers number their takes in a column, or only their clock shows them.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -58,16 +59,27 @@ def number_takes(
     else:
         messages = set(damage.messages)
         slots = damage.number_readings(row_lines)
-        starts = []
+        texts = dict[int, set[str]]()
         for at in (np.flatnonzero(np.diff(row_lines) > 1) + 1).tolist():
             between = range(row_lines[at - 1] + 1, row_lines[at])
             if breaks := [x for x in between if x in messages or not lines[x - 1].strip(EMPTY)]:
                 lost = sum(damage.lost.get(x, 0) for x in between if x > breaks[0])
-                starts.append(int(slots[at]) - lost)
+                texts[int(slots[at]) - lost] = {re.sub(r"[\W\d]", "", lines[x - 1]) for x in breaks}
+        starts = _drop_lone_messages(texts)
         starts = _keep_regular_starts(starts, len(row_lines) + sum(damage.lost.values()))
         takes = np.searchsorted(starts, slots, "right")
     takes = takes + np.searchsorted(damage.restarts, row_lines)
     return takes if len(takes) and takes[0] != takes[-1] else None
+
+
+def _drop_lone_messages(texts: Mapping[int, set[str]]) -> list[int]:
+    """Return the rows that follow `texts`; if most of these recur, only the rows that follow such.
+
+    A logger prints the same words before each take, but a warning at any time.
+    """
+    counts = Counter(text for own in texts.values() for text in own)
+    usual = [row for row, own in texts.items() if any(counts[text] > 1 for text in own)]
+    return usual if 2 * len(usual) > len(texts) else list(texts)
 
 
 def divide_by_columns(table: Table, found: ColumnRoles, rate: float | None) -> Table:
