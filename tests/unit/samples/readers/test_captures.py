@@ -136,6 +136,14 @@ def test_a_table_of_samples_loses_no_row():
         load_for_window("\n".join([*LINES[:50], "1,2", *LINES[50:]]).encode(), 3)
 
 
+def test_a_short_line_is_left_out_although_only_text_seems_to_be_missing(tmp_path):
+    lines = to_lines(X, ["walk"] * 100)
+    lines[40] = "1.0,2.0,3.0"
+    data = read(write(tmp_path / "log.csv", "x,y,z,label", *lines))
+    np.testing.assert_array_equal(data.recordings[0].readings, np.delete(X, 40, axis=0))
+    assert "log.csv: left out damaged lines: line 42" in data.notes
+
+
 def test_a_cut_label_is_no_class(tmp_path):
     labels = ["walk"] * 30 + ["wa"] + ["walk"] * 19 + ["run"] * 50
     data = read(write(tmp_path / "log.csv", "x,y,z,label", *to_lines(X, labels)))

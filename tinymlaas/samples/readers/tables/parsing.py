@@ -201,15 +201,28 @@ def _find_damage(
 def _find_odd_rows(
     table: Table, body: Sequence[str], form: Dialect, signal: ColumnSelection, *, gaps: bool
 ) -> list[int]:
-    """Return the rows that could be parsed, but have a cut label, a cut number or NaN."""
+    """Return the rows that could be parsed, but lack a cell, or have a cut one or NaN."""
     odd = [0] if _begins_within_number(body, form) else []
+    odd += _find_short_rows(body, form, len(table.values))
     if table.words is not None and table.words.dtype.kind == "U":
         odd += captures.find_cut_labels(table.words)
     if not gaps and (is_missing := ~np.isfinite(table.values)).any():
         unused = list_unused_columns(form.columns, form.used, signal)
         unused += [at for at, name in enumerate(form.columns) if is_time(name)]
         odd += np.flatnonzero(is_missing[:, ~np.isin(form.used, unused)].any(axis=1)).tolist()
-    return odd
+    return sorted(set(odd))
+
+
+def _find_short_rows(body: Sequence[str], form: Dialect, rows: int) -> list[int]:
+    """Return the rows that lack a cell, if they are few; some logs omit empty last cells.
+
+    NumPy accepts them if the last columns hold text, although their numbers may have moved.
+    """
+    if form.used[-1] == form.width - 1:
+        return []
+    lines = itertools.islice(_lines(body, form), rows)
+    short = [at for at, line in enumerate(lines) if len(form.split(line)) < form.width]
+    return short if len(short) * captures.ROWS_PER_DAMAGED_LINE <= rows else []
 
 
 def _begins_within_number(body: Sequence[str], form: Dialect) -> bool:
