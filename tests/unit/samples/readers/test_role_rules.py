@@ -119,3 +119,8 @@ def test_a_gap_is_named_by_its_row_in_the_file(tmp_path):
     lines = to_lines(ROWS // 25, (ROWS + (ROWS >= 60)) * 20, noise(0))
     notes = read(write(tmp_path / "log.csv", "take,time_ms,x,y,z", *lines)).notes
     assert any("first after row 60" in each for each in notes)
+
+
+def test_jitter_does_not_resample_an_aborted_take(tmp_path):
+    write(tmp_path / "1.csv", "time_ms,x,y,z", *to_lines([0, 11, 22], noise(0, 3)))
+    assert list_lengths(read(tmp_path, rate=100)) == [3]

@@ -31,6 +31,7 @@ from tinymlaas.samples.readers.tables.time_stamps import (
     note_unchecked_rate,
 )
 
+_MIN_DRIFT_READINGS = 0.5  # over a whole take; less is the jitter of a few stamps
 _MAX_RATIO = 100  # between two rates; beyond it a unit is wrong
 _MAX_VALUES = 1 << 26  # after resampling
 
@@ -196,6 +197,8 @@ def order_and_resample(
             )
         values, rows = values[::-1], rows[::-1]
     if seen.rate is None or rate is None:
+        return values, rows, remarks
+    if abs(rate / seen.rate - 1) * len(rows) < _MIN_DRIFT_READINGS:
         return values, rows, remarks
     if table.slots is not None:  # with jitter, a damaged line may not show as a gap
         fastest = seen.rate * np.ptp(table.slots) / (len(rows) - 1)
