@@ -19,6 +19,8 @@ _MIN_RUN_READINGS = 8
 _MAX_RUN_READINGS = 256
 _MAX_REPEATS = 3  # of a run within a recording
 _MAX_RUNS = 1 << 21  # of more, only those with certain hashes are kept: the same in every copy
+_MIN_GRID_STEPS = 4  # equal differences between a signal's values, which show its resolution
+_MIN_COARSE_FACTOR = 3
 _CHUNK_READINGS = 1 << 16
 _BASE = 0x9E3779B97F4A7C15  # odd, so it has an inverse modulo 2**64
 
@@ -62,7 +64,9 @@ class _RunHasher:
         self._inverses = np.full(size, pow(_BASE, -1, 1 << 64), np.uint64).cumprod()
 
     def hash_signal(self, signal: Array) -> Runs:
-        chunks = [self._hash_chunk(signal, at) for at in range(0, len(signal), _CHUNK_READINGS)]
+        resolution = _adapt_resolution(self._resolution, signal)
+        firsts = range(0, len(signal), _CHUNK_READINGS)
+        chunks = [self._hash_chunk(signal, first, resolution) for first in firsts]
         hashes = np.concatenate([each.ids for each in chunks])
         starts = np.concatenate([each.starts for each in chunks])
         ends = np.concatenate([each.ends for each in chunks])
@@ -72,10 +76,10 @@ class _RunHasher:
             ends = np.minimum(ends + 4 * self._stride, len(signal))
         return Runs(hashes[kept], starts[kept], ends[kept])
 
-    def _hash_chunk(self, signal: Array, first: int) -> Runs:
+    def _hash_chunk(self, signal: Array, first: int, resolution: Array) -> Runs:
         readings = signal[first : first + _CHUNK_READINGS + _MAX_RUN_READINGS].astype(np.float32)
         # A value carries about as many bits as it takes to write its distance from a straight line.
-        bends = np.abs(np.diff(readings, 2, axis=0)) / self._resolution
+        bends = np.abs(np.diff(readings, 2, axis=0)) / resolution
         bits = np.frexp(np.fmin(bends + 0.5, (1 << _MAX_VALUE_BITS) - 1))[1].sum(axis=1)
         totals = np.concatenate([[0], bits.cumsum()])
         starts = np.arange(min(len(bits), _CHUNK_READINGS))
@@ -99,6 +103,22 @@ def _measure_resolution(signals: Sequence[Array]) -> Array:
         smallest.append(steps.min(axis=0, where=steps > 0, initial=np.inf))
     moving = (axis[np.isfinite(axis)] for axis in np.transpose(smallest))
     return np.array([np.quantile(axis, 0.1) if len(axis) else np.inf for axis in moving])
+
+
+def _adapt_resolution(usual: Array, signal: Array) -> Array:
+    """Raise the `usual` resolution for a coarse `signal`, such as 8-bit sound among 16-bit sounds.
+
+    The flicker of its last bit would otherwise count as lively. The factor is a power of two, so
+    that a copy gets the same one.
+    """
+    steps = np.diff(np.sort(signal[:_CHUNK_READINGS].astype(np.float32), axis=0), axis=0)
+    smallest = steps.min(axis=0, where=steps > 0, initial=np.inf)
+    on_grid = np.count_nonzero((steps > 0) & (steps < 1.5 * smallest), axis=0)
+    is_coarse = on_grid >= np.maximum(np.count_nonzero(steps, axis=0) / 2, _MIN_GRID_STEPS)
+    is_coarse &= smallest > _MIN_COARSE_FACTOR * usual
+    resolution = usual.copy()
+    resolution[is_coarse] *= 2 ** np.rint(np.log2(smallest[is_coarse] / usual[is_coarse]))
+    return resolution
 
 
 def _is_periodic(hashes: Array, starts: Array) -> Array:
