@@ -124,3 +124,9 @@ def test_a_gap_is_named_by_its_row_in_the_file(tmp_path):
 def test_jitter_does_not_resample_an_aborted_take(tmp_path):
     write(tmp_path / "1.csv", "time_ms,x,y,z", *to_lines([0, 11, 22], noise(0, 3)))
     assert list_lengths(read(tmp_path, rate=100)) == [3]
+
+
+def test_the_rounded_steps_of_a_clock_are_no_input(tmp_path):
+    steps = np.random.default_rng(0).uniform(9, 12, 100)
+    lines = to_lines(steps.cumsum(), steps // 1, noise(0))
+    assert read(write(tmp_path / "1.csv", "time_ms,delta,x,y,z", *lines)).axes == ("x", "y", "z")

@@ -62,6 +62,8 @@ def follows_steps(values: Array, stamps: Array) -> bool:
     steps = steps[steps > 0]
     if len(steps) < 3 or not np.ptp(own):
         return False
+    if is_whole(own) and np.median(steps) > 2 and (np.abs(own - steps) <= 1).all():
+        return True  # the steps were rounded
     is_odd = ~np.isclose(steps, np.median(steps), rtol=0.01, atol=0)
     return bool(is_odd.any()) and any(
         np.median(each) > 0
