@@ -27,17 +27,17 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import (
     is_for_testing,
 )
 
-_NOBODY = -1
+_NO_OWNER = -1
 _MIN_SHARED_READINGS = 16  # a sensor's buffer may repeat a few at the start of the next take
-_NEARLY_ALL = 0.9
-_MOST = 0.6
-_SAME_TAKE = 0.2  # of the readings; less may be a chime with which every take begins
+_MIN_SHUFFLED_SHARE = 0.9
+_MAJORITY_SHARE = 0.6
+_MIN_SAME_TAKE_SHARE = 0.2  # of the readings; less may be a chime with which every take begins
 _MAX_CHANCE_HITS = 0.3
 _MAX_SHUFFLED_ROWS = 1 << 24
 
 
 @dataclass
-class _Sifted:
+class _UniqueReadings:
     """What is `kept` of the recordings, the files of the `copies`, and what these repeat."""
 
     kept: list[Recording] = field(default_factory=list)
@@ -58,35 +58,35 @@ def remove_copies(data: DataSet) -> DataSet:
     if max(len(each.readings) for each in data.recordings) == 1:  # the rows of a table
         return data
     runs = find_runs([_get_original(each) for each in data.recordings])
-    sifted = _sift(data, runs, across_splits=False)
+    unique = _cut_out_repeats(data, runs, across_splits=False)
     notes = list[str]()
     if len({is_for_testing(each.split) for each in data.recordings}) > 1:
-        strict = _sift(data, runs, across_splits=True)
+        strict = _cut_out_repeats(data, runs, across_splits=True)
         files = name_list(sorted(strict.copies_of_test))
         left = _count_training_readings(strict.kept)
-        if any(2 * left[x] < count for x, count in _count_training_readings(sifted.kept).items()):
+        if any(2 * left[x] < count for x, count in _count_training_readings(unique.kept).items()):
             data = replace(data, test_overlap="kept")
             notes.append(Code.TEST_OVERLAPS_TRAINING(files=files))
         elif strict.copies_of_test:
             data = replace(data, test_overlap="removed")
             notes.append(Code.TEST_COPIES_LEFT_OUT(files=files))
-            sifted = strict
-    _drop_shuffled_files(sifted)
-    if sifted.copies:
-        copies = name_list(sorted(sifted.copies))
-        originals = name_list(sorted(sifted.originals))
+            unique = strict
+    _drop_shuffled_files(unique)
+    if unique.copies:
+        copies = name_list(sorted(unique.copies))
+        originals = name_list(sorted(unique.originals))
         notes.append(Code.COPIES_LEFT_OUT(copies=copies, originals=originals))
     if not notes:
         return data
     cleaned = replace(
-        _with_recordings(data, sifted.kept),
+        _with_recordings(data, unique.kept),
         groups_are_takes=not has_named_groups(data),
         notes=(*notes, *data.notes),
     )
     if len(cleaned.classes) < 2 <= len(data.classes):
         raise UsageError(
             f"the classes {name_list(data.classes)} have the same readings, as in "
-            f"{min(sifted.copies)}: give only one folder of copies, or name the real classes with "
+            f"{min(unique.copies)}: give only one folder of copies, or name the real classes with "
             "--file-pattern"
         )
     return cleaned
@@ -110,47 +110,51 @@ def _count_training_readings(recordings: Sequence[Recording]) -> Counter[int]:
     return counts
 
 
-def _sift(data: DataSet, runs: Sequence[Runs], *, across_splits: bool) -> _Sifted:
+def _cut_out_repeats(
+    data: DataSet, runs: Sequence[Runs], *, across_splits: bool
+) -> _UniqueReadings:
     """Give each run to the first recording that has it, and cut it out of the later ones."""
     recordings = list(data.recordings)
     counts = np.bincount(np.concatenate([each.ids for each in runs]))
     if counts.max(initial=0) < 2:
-        return _Sifted(recordings)
+        return _UniqueReadings(recordings)
     has_groups = has_named_groups(data)
     series = _number_series(recordings, runs, has_groups=has_groups)
     is_test = np.array([is_for_testing(each.split) for each in recordings])
     usual_length = np.median([len(_get_original(each)) for each in recordings])
-    owners = np.full((2, len(counts)), _NOBODY)  # for training and for the test
+    owners = np.full((2, len(counts)), _NO_OWNER)  # for training and for the test
     parts = [[each] for each in recordings]
-    sifted = _Sifted()
-    for at in _rank(recordings, runs, len(counts)):
+    unique = _UniqueReadings()
+    for at in _rank_owners(recordings, runs, len(counts)):
         recording = recordings[at]
         own = runs[at]
         owner = owners[int(is_test[at] or across_splits)]
         earlier = owner[own.ids]
-        is_seen = (earlier != _NOBODY) & (series[earlier] != series[at])
+        is_seen = (earlier != _NO_OWNER) & (series[earlier] != series[at])
         is_shared = _mark_readings(own, is_seen, len(_get_original(recording)))
-        if is_shared.sum() < min(_MIN_SHARED_READINGS, _MOST * len(is_shared)):
+        if is_shared.sum() < min(_MIN_SHARED_READINGS, _MAJORITY_SHARE * len(is_shared)):
             owner[own.ids[~is_seen]] = at
             continue
         partners = np.unique(earlier[is_seen])
         if is_test[partners].any() and not is_test[at]:
-            sifted.copies_of_test.add(recording.file)
+            unique.copies_of_test.add(recording.file)
         else:
-            sifted.copies.add(recording.file)
-            sifted.originals.update(recordings[each].file for each in partners)
-            if not has_groups and len(partners) == 1 and is_shared.mean() >= _SAME_TAKE:
+            unique.copies.add(recording.file)
+            unique.originals.update(recordings[each].file for each in partners)
+            if not has_groups and len(partners) == 1 and is_shared.mean() >= _MIN_SAME_TAKE_SHARE:
                 recordings[at] = replace(recording, group=recordings[partners[0]].group)
         parts[at] = []
         for first, end in [] if recording.is_window else find_stretches(is_shared, len(is_shared)):
             inside = own.ids[slice(*own.starts.searchsorted([first, end]))]
             # What is left around a trimmed copy is no take of its own.
-            is_large = len(inside) > _MOST * len(own.ids) or end - first >= 2 * usual_length
+            is_large = (
+                len(inside) > _MAJORITY_SHARE * len(own.ids) or end - first >= 2 * usual_length
+            )
             if len(inside) and is_large and not is_shared[first]:
                 owner[inside] = at
                 parts[at].append(_cut(recordings[at], first, end))
-    sifted.kept = [each for own_parts in parts for each in own_parts]
-    return sifted
+    unique.kept = [each for own_parts in parts for each in own_parts]
+    return unique
 
 
 def _mark_readings(runs: Runs, chosen: Array, length: int) -> Array:
@@ -196,7 +200,9 @@ def _number_series(
     return series
 
 
-def _rank(recordings: Sequence[Recording], runs: Sequence[Runs], run_count: int) -> list[int]:
+def _rank_owners(
+    recordings: Sequence[Recording], runs: Sequence[Runs], run_count: int
+) -> list[int]:
     """Order the recordings by who should keep a shared run: a raw file before its trimmed copy.
 
     A file that combines others comes after these, as it has lost their names and their borders.
@@ -210,16 +216,16 @@ def _rank(recordings: Sequence[Recording], runs: Sequence[Runs], run_count: int)
         classes[each.file] |= _list_classes(each)
     files = sorted(sizes, key=lambda file: (sizes[file], file))
     files_of_class = Counter(classes.values())
-    smallest_holder = np.full(run_count, _NOBODY)
+    smallest_holder = np.full(run_count, _NO_OWNER)
     combined = set()
     for number, file in enumerate(files):
         own_ids = np.concatenate(ids[file])
         holders = smallest_holder[own_ids]
-        is_held = holders != _NOBODY
+        is_held = holders != _NO_OWNER
         smallest_holder[own_ids[~is_held]] = number
         sources = [classes[files[at]] for at in np.unique(holders[is_held])]
-        is_whole_class = len(sources) > max(_MOST * files_of_class[classes[file]], 1)
-        if len(set(sources)) > 1 or (is_whole_class and is_held.mean() > _MOST):
+        is_whole_class = len(sources) > max(_MAJORITY_SHARE * files_of_class[classes[file]], 1)
+        if len(set(sources)) > 1 or (is_whole_class and is_held.mean() > _MAJORITY_SHARE):
             combined.add(file)
 
     def rank(at: int) -> tuple[bool, bool, bool, int, int, str, int]:
@@ -237,25 +243,27 @@ def _rank(recordings: Sequence[Recording], runs: Sequence[Runs], run_count: int)
     return sorted(range(len(recordings)), key=rank)
 
 
-def _drop_shuffled_files(sifted: _Sifted) -> None:
+def _drop_shuffled_files(unique: _UniqueReadings) -> None:
     """Drop each file for training whose single rows are those of other files, in another order."""
     files = defaultdict[str, list[Recording]](list)
-    for each in sifted.kept:
+    for each in unique.kept:
         if not is_for_testing(each.split):
             files[each.file].append(each)
-    row_count = sum(len(each.readings) for each in sifted.kept)
-    if len(files) < 2 or sifted.kept[0].readings.shape[1] < 2 or row_count > _MAX_SHUFFLED_ROWS:
+    row_count = sum(len(each.readings) for each in unique.kept)
+    if len(files) < 2 or unique.kept[0].readings.shape[1] < 2 or row_count > _MAX_SHUFFLED_ROWS:
         return
     hashes = {file: np.unique(hash_rows(_join(own))) for file, own in files.items()}
     known, counts = np.unique(np.concatenate([*hashes.values()]), return_counts=True)
 
     def is_repeated(file: str) -> bool:
         is_elsewhere = counts[known.searchsorted(hashes[file])] > 1
-        is_varied = len(is_elsewhere) > _MOST * sum(len(_get_original(x)) for x in files[file])
+        is_varied = len(is_elsewhere) > _MAJORITY_SHARE * sum(
+            len(_get_original(x)) for x in files[file]
+        )
         return (
             is_varied
             and len(is_elsewhere) >= _MIN_SHARED_READINGS
-            and is_elsewhere.mean() > _NEARLY_ALL
+            and is_elsewhere.mean() > _MIN_SHUFFLED_SHARE
         )
 
     dropped = set()
@@ -273,11 +281,11 @@ def _drop_shuffled_files(sifted: _Sifted) -> None:
     is_copied = np.zeros(len(known), bool)
     for file in dropped:
         is_copied[known.searchsorted(hashes.pop(file))] = True
-    sifted.copies |= dropped
-    sifted.originals.update(
+    unique.copies |= dropped
+    unique.originals.update(
         x for x, own in hashes.items() if is_copied[known.searchsorted(own)].any()
     )
-    sifted.kept = [x for x in sifted.kept if x.file not in dropped or is_for_testing(x.split)]
+    unique.kept = [x for x in unique.kept if x.file not in dropped or is_for_testing(x.split)]
 
 
 def _join(recordings: Sequence[Recording]) -> Array:

@@ -30,7 +30,7 @@ from tinymlaas.samples.readers.tables.logs import find_log_rate
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table
 from tinymlaas.samples.readers.training_sets.role_rules import (
     COUNTED_TAKES,
-    MARK,
+    SELDOM_CHANGING,
     Rule,
     judge_columns,
 )
@@ -207,8 +207,8 @@ def _settle_labels(
     is_settled = signal.width and first.columns and not signal.guesses_labels  # as for a model
     if first.words is not None or found.label is not None or is_settled:
         return signal
-    marks = [at for at in spare if rules[at] in (MARK, COUNTED_TAKES)]
-    marks = [at for at in marks if rules[at] is MARK or is_stepwise(first.values[:, at])]
+    marks = [at for at in spare if rules[at] in (SELDOM_CHANGING, COUNTED_TAKES)]
+    marks = [at for at in marks if rules[at] is SELDOM_CHANGING or is_stepwise(first.values[:, at])]
     # Where paths give the classes, a flag that changes in a few logs is no rival to them.
     few = 0 if signal.guesses_labels else len(logs) // 4
     changing = [at for at in marks if sum(np.ptp(x.table.values[:, at]) > 0 for x in logs) > few]

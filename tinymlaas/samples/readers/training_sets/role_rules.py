@@ -24,7 +24,7 @@ from tinymlaas.samples.readers.tables.takes import find_numbered_starts
 from tinymlaas.samples.readers.tables.time_stamps import is_unix_time
 
 _MIN_ROWS = 16  # fewer show a pattern only if many logs agree
-_MINORITY = 0.4  # of a class's logs
+_MAX_ODD_SHARE = 0.4  # of a class's logs
 
 
 @dataclass(frozen=True)
@@ -56,7 +56,7 @@ class Column:
         """Return the same for a `test` that needs other columns too."""
         for own in self.classes:
             failures = (table for table in own if not test(table))
-            if any(islice(failures, int(_MINORITY * len(own)), None)):
+            if any(islice(failures, int(_MAX_ODD_SHARE * len(own)), None)):
                 return False
         return bool(self.classes)
 
@@ -107,7 +107,7 @@ def _counts_takes(column: Column) -> bool:
     return column.holds_where_it_changes(lambda x: len(find_numbered_starts(x, column.heading)))
 
 
-def _ticks(column: Column) -> bool:
+def _counts_steadily(column: Column) -> bool:
     return column.holds_where_it_changes(
         lambda x: is_whole(x) and (patterns.is_ticking(x) or patterns.is_ticking(-x))
     )
@@ -127,7 +127,7 @@ def _follows_clock(column: Column) -> bool:
     return column.holds_for_tables(follows)
 
 
-def _marks_files(column: Column) -> bool:
+def _is_constant_in_each_file(column: Column) -> bool:
     levels = {float(each[0]) for each in column.values}
     return len(levels) > 1 and column.holds(lambda x: not np.ptp(x))
 
@@ -152,7 +152,7 @@ _RISE = "only rise, as times do"
 COUNTED_TAKES = Rule(
     "take", "count up from take to take", _counts_takes, for_samples=False, may_be_sensor=True
 )
-MARK = Rule(
+SELDOM_CHANGING = Rule(
     "unused",
     "seldom change",
     lambda x: x.holds(patterns.is_stepwise),
@@ -168,13 +168,17 @@ RULES = (
     Rule("time", "hold time stamps", _is_clock),
     Rule("take", "number the takes", _numbers_takes, for_samples=False),
     COUNTED_TAKES,
-    MARK,
+    SELDOM_CHANGING,
     Rule("time", "number the rows", _numbers_samples, for_logs=False),
-    Rule("time", _RISE, _ticks, for_samples=False),
+    Rule("time", _RISE, _counts_steadily, for_samples=False),
     Rule("time", _RISE, _rises, for_samples=False, may_be_sensor=True),
     Rule("time", "follow the steps of the clock", _follows_clock, for_samples=False),
     Rule(
-        "unused", "are constant in each file", _marks_files, for_samples=False, may_be_sensor=True
+        "unused",
+        "are constant in each file",
+        _is_constant_in_each_file,
+        for_samples=False,
+        may_be_sensor=True,
     ),
     READING,
 )
