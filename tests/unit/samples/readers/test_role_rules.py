@@ -130,3 +130,17 @@ def test_the_rounded_steps_of_a_clock_are_no_input(tmp_path):
     steps = np.random.default_rng(0).uniform(9, 12, 100)
     lines = to_lines(steps.cumsum(), steps // 1, noise(0))
     assert read(write(tmp_path / "1.csv", "time_ms,delta,x,y,z", *lines)).axes == ("x", "y", "z")
+
+
+@pytest.mark.parametrize(("people", "pattern"), [(8, None), (8, "{label}/{group}-*"), (3, None)])
+def test_a_name_with_one_short_take_is_no_person_unless_the_user_says_so(people, pattern, tmp_path):
+    for at in range(8):
+        write(tmp_path / f"{'ab'[at // 4]}/user_{at % people}-{at}.csv", *to_lines(noise(at)))
+    data = read(tmp_path, file_pattern=pattern)
+    assert has_named_groups(data) == (people == 3 or pattern is not None)
+
+
+def test_folders_that_recur_in_a_few_sessions_may_be_the_classes(tmp_path):
+    for at, name in enumerate(("1/a", "1/b", "2/a", "2/c", "2/d")):
+        write(tmp_path / name / "0.csv", *to_lines(noise(at)))
+    assert any("give --file-pattern '{group}/{label}/*'" in each for each in read(tmp_path).notes)

@@ -119,7 +119,7 @@ def label_files(
     second = {file: find_subfolder(folder / first[file], file) or "" for file in files}
     if not all(second.values()) or len(set(second.values())) < 2:
         return FileLabels(files, first, _find_people(files))
-    return _choose_level(files, first, second, classes or (), notes)
+    return _choose_level(files, first, second, classes or (), notes, are_long=are_long)
 
 
 def reconsider_folders(
@@ -183,6 +183,8 @@ def _choose_level(
     second: dict[Path, str],
     classes: Sequence[str],
     notes: list[str],
+    *,
+    are_long: bool,
 ) -> FileLabels:
     """Label files by one of two levels of folders; the other level may give their groups.
 
@@ -198,7 +200,9 @@ def _choose_level(
     if are_people[1]:
         return FileLabels(files, first, second)
     pairs = {(first[file], second[file]) for file in files}
-    if not known and (len(outer) == 1 or len(pairs) >= 2 * len(inner)):
+    # Only training doubts more readily: a job packs this note, and its bytes must not change.
+    are_repeated = len(pairs) > len(inner) if are_long else len(pairs) >= 2 * len(inner)
+    if not known and (len(outer) == 1 or are_repeated):
         notes.append(
             path_text(
                 f"the outer folders, such as {first[files[0]]}, are the classes; if the inner ones "

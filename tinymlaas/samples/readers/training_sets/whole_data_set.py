@@ -248,10 +248,14 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
             *reader.notes[-1:],
         )
     found = number_classes_and_groups(recordings)
+    are_takes = _are_takes(found, reader.group_column, reader.rate)
+    if reader.has_stated_groups and not (reader.group_column or options.file_pattern):
+        # A script may number its files user_1, user_2 and so on.
+        are_takes = len(found.groups) == len(recordings) and _are_short(recordings, reader.rate)
     found = replace(
         found,
         has_stated_groups=reader.has_stated_groups,
-        groups_are_takes=_are_takes(found, reader.group_column, reader.rate),
+        groups_are_takes=are_takes,
         columns=reader.columns,
     )
     notes = [*notes, *reader.notes, *found.notes]
@@ -276,9 +280,13 @@ def _are_takes(data: DataSet, heading: str, rate: float | None) -> bool:
     if any(x.is_window or (x.labels is not None and np.ptp(x.labels)) for x in recordings):
         return False
     is_single = len({(x.group, x.file, class_of(x)) for x in recordings}) == len(recordings)
-    seconds = np.median([len(x.readings) for x in recordings]) / (rate or _USUAL_RATE)
     are_numbers = all(map(is_number, data.groups))
-    return is_single and are_numbers and bool(seconds <= _MAX_TAKE_SECONDS)
+    return is_single and are_numbers and _are_short(recordings, rate)
+
+
+def _are_short(recordings: Sequence[Recording], rate: float | None) -> bool:
+    seconds = np.median([len(each.readings) for each in recordings]) / (rate or _USUAL_RATE)
+    return bool(seconds <= _MAX_TAKE_SECONDS)
 
 
 def open_splits(
