@@ -327,6 +327,39 @@ def test_reverted_firmware_finds_its_weights_again(device: Device, between: Code
     assert (device.factor(), device.standing()) == (7, (2, 0, 0))
 
 
+@pytest.mark.parametrize("updates", [1, 2])
+@pytest.mark.parametrize("is_lost_again", [False, True])
+def test_weights_for_other_code_survive_a_lost_journal(
+    device: Device, updates: int, is_lost_again: bool
+) -> None:
+    newest = 1 + updates
+    for version in range(2, newest + 1):
+        device.update(weights(version, 5 + version))
+    device.erase_journal()
+    device.flash_firmware(OTHER)
+    for _ in range(2):
+        assert device.factor() == OTHER.linked_factor
+        assert device.standing() == (LINKED_VERSION, OTHER_CODE, newest)
+        device.restart()
+    if is_lost_again:
+        device.erase_journal()
+    device.flash_firmware(NET)
+    assert (device.factor(), device.standing()) == (5 + newest, (newest, 0, 0))
+
+
+def test_first_report_after_a_lost_journal_keeps_the_floor(device: Device, net: Image) -> None:
+    file = images.signed(net, SIGNER, 5)
+    device.erase_journal()
+    device.flash_firmware(None)
+    device.update(file, data=bytes([4, 5, 6, 0]))
+    assert device.standing() == (0, ERRORS, 5)
+    device.erase_journal()
+    device.restart()
+    device.report()
+    device.restart()
+    assert device.write(0, file, last=True) == NOT_NEWER
+
+
 def test_firmware_may_change_between_images_of_code_and_of_weights(
     device: Device, net: Image
 ) -> None:

@@ -90,6 +90,11 @@ void erase_chip(struct device *device, bool encrypts)
     device->port.write_bytes = 16;
 }
 
+void erase_journal(struct device *device)
+{
+    erase_until_cut(device, device->port.journal, 2 * PAGE);
+}
+
 void fill_arena(struct device *device, uint32_t start, uint32_t end)
 {
     memset(device->arena + start, 0x5a, end - start);

@@ -41,6 +41,9 @@ class Device(UpdaterDevice):
         other._library.read_flash(other._device, flash)
         self._library.load_flash(self._device, flash)
 
+    def erase_journal(self) -> None:
+        self._library.erase_journal(self._device)
+
     def fill_arena(self, start: int, end: int) -> None:
         self._library.fill_arena(self._device, start, end)
 

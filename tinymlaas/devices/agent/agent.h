@@ -298,6 +298,9 @@ struct tinymlaas_agent {
     uint8_t firmware_state, firmware_result, firmware_source;
     bool firmware_touched; /* since the start; until then the firmware says how its last update went */
     bool is_untested;      /* nothing shows that the module on trial has passed its self-test */
+    bool is_found;         /* that module was found without a journal, and the port has no `crashed` */
+    bool is_held_back;     /* it must not run until the firmware's request is recorded; see slots_trial.h */
+    bool was_requested;    /* tinymlaas_begin has been called since the start */
     bool is_writing;       /* flash may differ from what this state says; see slots_sleep.h */
     bool has_written_slot; /* since the last start */
     bool is_read_only;     /* see TINYMLAAS_OVERLAP */

@@ -30,6 +30,7 @@ struct record {
 
 enum { COMPARED = UINT8_MAX };
 enum { UNFINISHED = 5 }; /* a state beside those of object 9, which earlier agents take for the initial one */
+enum { FOUND_BIT = 0x80 }; /* of a state: the agent's `is_found`. Earlier agents take it for the initial one too */
 
 _Static_assert(offsetof(struct record, check) + sizeof(uint32_t) == RECORD_BYTES, "no compiler pads a record");
 _Static_assert(TINYMLAAS_WRITE_BYTES >= 256 && (TINYMLAAS_WRITE_BYTES & (TINYMLAAS_WRITE_BYTES - 1)) == 0,

@@ -81,25 +81,6 @@ static bool drop_downloads(const struct tinymlaas_agent *agent, struct record *l
 }
 #endif
 
-/* Goes on from a record that was rebuilt. Without a module or key list it is not written: the slots still tell the
- * floor, and a later firmware may run an image that this one cannot. */
-static void begin_journal(struct tinymlaas_agent *agent, bool crashed)
-{
-    use(agent, agent->active, true);
-    if (agent->active < SLOT_LINKED) {
-        agent->flags |= FORMER_ON_TRIAL;
-        agent->state = INSTALLED;
-        agent->result = SUCCESSFULLY_INSTALLED;
-    }
-    if ((agent->active != SLOT_NONE || agent->key_list != 0) && !save(agent)) {
-        agent->key_list = 0; /* it lies in the buffer for packages */
-        if (crashed && agent->flags != 0) { /* crashes that cannot be counted would never end */
-            agent->former = 0;
-            end_trial(agent, TINYMLAAS_CRASHED);
-        }
-    }
-}
-
 /* Finds out from the journal how things stand. */
 APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
 {
@@ -108,13 +89,15 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
     bool is_new_firmware = false, keeps_record = false;
 
     journal_read(agent, &latest);
+    agent->is_read_only = overlaps_firmware(port);
     if (agent->sequence != 0) {
         trust_start(agent);
     } else {
-        rebuild_record(agent, &latest);
+        begin_journal(agent, &latest);
+        keeps_record = !crashed;
     }
-    agent->is_read_only = overlaps_firmware(port);
-    check_unused_journal(agent);
+    agent->is_found = (latest.state & FOUND_BIT) != 0 && port->crashed == 0;
+    latest.state &= FOUND_BIT - 1;
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     is_new_firmware = latest.linked.weights != slots_linked_id(port).weights;
     /* Weights for other code are found by their own code id, and may come again for this code. */
@@ -135,10 +118,6 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
     agent->wanted = latest.wanted != 0 || agent->active == SLOT_NONE ? latest.wanted : latest.floor;
     agent->result = agent->fault != 0 ? latest.result : RESULT_INITIAL;
     agent->checked_at = read_clock(agent);
-    if (agent->sequence == 0) {
-        begin_journal(agent, crashed);
-        return;
-    }
     slots_check(agent);
     if (agent->active != SLOT_NONE && agent->active != latest.active) {
         return; /* the former module has taken over */

@@ -122,9 +122,6 @@ static bool admit(struct tinymlaas_agent *agent)
     if (needs_more_stack(agent->port, image)) {
         return blame(agent, TINYMLAAS_TOO_MUCH_STACK, image->version);
     }
-    if (agent->former != 0) {
-        agent->flags &= ON_TRIAL | IDLE_ON_TRIAL;
-    }
     agent->former = has_replaced_linked(agent) ? TINYMLAAS_LINKED : 0; /* no package overwrites those */
     stop_comparing(agent, TINYMLAAS_OBSTACLE_UPDATE);
     return prepare_to_erase(agent, agent->receiving) || blame(agent, TINYMLAAS_FLASH_ERROR, image->version);

@@ -96,10 +96,13 @@ APART static bool has_header(const struct tinymlaas_port *port, const struct tin
     return is_readable(port, image, sizeof *image) && has_magic(image);
 }
 
-/* Whether there is room for firmware between the journal and the slots. Its .bin file then covers the journal. */
+/* Whether there is room for firmware between the journal and the slots. Its .bin file then covers the journal.
+ * The journal's second page may be only the start of a larger one, whose rest is no such room. */
 static bool is_journal_exposed(const struct tinymlaas_port *port)
 {
-    return (uintptr_t)port->journal + 2 * port->page_bytes < (uintptr_t)port->slots[0];
+    const intptr_t distance = (intptr_t)((uintptr_t)port->slots[0] - (uintptr_t)port->journal - port->page_bytes);
+
+    return distance > (intptr_t)port->page_bytes && distance != (intptr_t)port->erase_bytes;
 }
 
 #endif

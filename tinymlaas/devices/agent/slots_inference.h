@@ -23,7 +23,7 @@ static uint8_t choose_slot(const struct tinymlaas_agent *agent)
         (agent->tries > 1 || (agent->test.has_reset_state && !agent->port->answers_with_former))) {
         return agent->receiving;
     }
-    return agent->active;
+    return agent->is_held_back ? SLOT_NONE : agent->active;
 }
 
 bool tinymlaas_begin(struct tinymlaas_inference *inference)
@@ -43,6 +43,7 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     inference->is_idle = true;
     lock(agent);
     agent->recent_calls++;
+    agent->was_requested = true;
     slot = choose_slot(agent);
     if (slot != SLOT_NONE) {
         agent->holders[slot]++;
@@ -169,6 +170,7 @@ void tinymlaas_end(struct tinymlaas_inference *inference)
 
     lock(agent);
     agent->holders[inference->slot]--;
+    agent->has_succeeded |= agent->is_found; /* it does not hang; a production line may have no sensor for it */
     /* Firmware that knows nothing of trials may call the module itself, and would stay on trial for ever. */
     if (!agent->has_run && agent->port->trial_inferences == 0 && agent->counters.version == inference->version) {
         succeed(agent);

@@ -61,8 +61,9 @@ static void erase_dropped_images(struct tinymlaas_agent *agent)
 }
 
 /* Makes a first record from what the slots hold. The factory's image looks like one that an earlier agent has rolled
- * back, so the newest image is put on trial, with the other one as its former module. */
-APART static void rebuild_record(struct tinymlaas_agent *agent, struct record *record)
+ * back, so the newest image is put on trial, with the other one as its former module. An image that only another
+ * firmware can run is named too, as the lost record would have named it. */
+static void rebuild_record(struct tinymlaas_agent *agent, struct record *record)
 {
     const uint32_t owners_newest = restore_key_list(agent);
 
@@ -71,13 +72,15 @@ APART static void rebuild_record(struct tinymlaas_agent *agent, struct record *r
         const struct tombstone *tombstone = (const void *)image;
         uint32_t floor = 0;
 
-        if (examined(agent, slot) == 0) {
+        if (examined(agent, slot) != TINYMLAAS_DAMAGED) {
             floor = record->former = image->version;
             if (floor > record->wanted) {
                 record->former = record->wanted;
                 record->wanted = floor;
                 record->active = slot;
-                record->marks = slot;
+                record->marks = slot | ON_TRIAL | FORMER_ON_TRIAL | IDLE_ON_TRIAL;
+                record->state = INSTALLED | FOUND_BIT;
+                record->result = SUCCESSFULLY_INSTALLED;
             }
         } else if (has_header(agent->port, image)) { /* it may be unfinished, and come again */
             floor = signer_of(agent, image) != 0 && image->version != 0 ? image->version - 1 : 0;
@@ -89,6 +92,22 @@ APART static void rebuild_record(struct tinymlaas_agent *agent, struct record *r
             }
         }
         record->floor = floor > record->floor ? floor : record->floor;
+    }
+    record->successes = record->active == SLOT_NONE ? COMPARED : 0;
+}
+
+/* Rebuilds a record and writes it, unless there is neither a module nor a key list: the slots then still tell the
+ * floor, and a later firmware may trust an image that this one does not. */
+APART static void begin_journal(struct tinymlaas_agent *agent, struct record *record)
+{
+    rebuild_record(agent, record);
+    check_unused_journal(agent);
+    if (record->active == SLOT_NONE && slots_code(agent->port) == 0 && agent->key_list == 0) {
+        return;
+    }
+    agent->changed = true;
+    if (!journal_write_own(agent, record)) {
+        agent->key_list = 0; /* it lies in the buffer for packages */
     }
 }
 

@@ -40,13 +40,14 @@ static bool save(struct tinymlaas_agent *agent)
         record.state = UNFINISHED;
         record.subject = agent->received - agent->received % TINYMLAAS_WRITE_BYTES;
     }
+    record.state |= agent->is_found ? FOUND_BIT : 0;
     return journal_write_own(agent, &record);
 }
 
 #ifdef TINYMLAAS_WITHOUT_LWM2M
 void slots_raise_sequence(struct tinymlaas_agent *agent)
 {
-    struct record latest = {.active = SLOT_NONE};
+    struct record latest = {.floor = agent->floor, .active = SLOT_NONE}; /* if there is no record yet */
 
     agent->sequence = 0;
     journal_read(agent, &latest);
@@ -114,10 +115,12 @@ static void use(struct tinymlaas_agent *agent, uint8_t slot, bool on_trial)
     agent->comparing = false;
     agent->successes = 0;
     agent->has_succeeded = false;
+    agent->is_held_back = false;
     agent->decision = agent->trial ? agent->test.decision : 0;
     agent->active = slot;
     agent->flags = on_trial && slot != SLOT_NONE ? ON_TRIAL | IDLE_ON_TRIAL : 0;
     agent->is_untested = agent->flags != 0 && !agent->trial;
+    agent->is_found &= agent->is_untested; /* the former module of one that was found was found too */
     unlock(agent);
     agent->changed = true;
 }
@@ -140,6 +143,9 @@ void slots_check(struct tinymlaas_agent *agent)
         fall_back(agent);
         agent->fault = fault == TINYMLAAS_DAMAGED ? 0 : fault;
         agent->fault_version = agent->wanted;
+        if (agent->flags != 0) { /* but the crashes of a former module on trial must be counted */
+            (void)save(agent);
+        }
     }
 }
 

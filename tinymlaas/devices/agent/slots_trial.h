@@ -8,6 +8,13 @@
 
 enum { MOST_STRIKES = 3, USUAL_INFERENCES = 10 };
 
+/* An image that is found without a journal may be the factory's, on a device that is often switched on before it
+ * infers, or it may hang. Without `crashed` the two leave the same records, since only the agent's thread writes flash.
+ * So at every third start without an inference the image is held back, until a tick has recorded that the firmware
+ * asks for it. That record is the last strike of a round. Without it, or once the firmware is back from the image, the
+ * count begins anew. A reset after two whole rounds ends the trial. */
+enum { STRIKES_A_ROUND = 3, MAX_STRIKES_IF_FOUND = 2 * STRIKES_A_ROUND + 1 };
+
 /* Whether a tensor that the firmware reads or writes as bytes would stand for other numbers than in `running`. */
 static bool has_other_scales(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image,
                              const struct tinymlaas_image *running)
@@ -116,6 +123,8 @@ static void end_trial(struct tinymlaas_agent *agent, uint8_t decision)
     if (decision == CONFIRMED) {
         agent->flags &= FORMER_ON_TRIAL;
         agent->is_untested = false;
+        agent->is_found = false;
+        agent->is_held_back = false;
         agent->changed = true;
         if (agent->port->crashed == 0) { /* they were only suspected, and the server would take the module back */
             agent->counters.crashes = 0;
@@ -140,19 +149,26 @@ static void follow_trial(struct tinymlaas_agent *agent)
     }
     if (decision != 0) {
         end_trial(agent, decision);
+    } else if (agent->is_held_back && agent->was_requested) {
+        agent->counters.crashes++;
+        (void)save(agent);
+        agent->is_held_back = false;
     } else if (agent->has_succeeded && (agent->flags & IDLE_ON_TRIAL) != 0) { /* one record for each start */
+        if (agent->is_found) {
+            agent->counters.crashes = 0;
+        }
         agent->flags &= ON_TRIAL | FORMER_ON_TRIAL;
         (void)save(agent);
     }
 }
 
-/* For a port without `crashed`. An image that was found alone, beside a journal that no firmware covers, is the
- * factory's: a production line switches a device on many times before it infers. */
+/* For a port without `crashed`. An image that was found alone, beside a journal that no firmware covers, can only be
+ * the factory's. */
 static bool suspects_crash(const struct tinymlaas_agent *agent)
 {
-    bool was_found_alone = (agent->flags & FORMER_ON_TRIAL) != 0 && agent->former == 0;
+    bool is_from_factory = agent->is_found && agent->former == 0 && !is_journal_exposed(agent->port);
 
-    return (agent->flags & IDLE_ON_TRIAL) != 0 && (!was_found_alone || is_journal_exposed(agent->port));
+    return (agent->flags & IDLE_ON_TRIAL) != 0 && !is_from_factory;
 }
 
 /* Counts the reset that the active module has just been through. `must_save`: even if nothing is counted. */
@@ -161,12 +177,22 @@ static void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_s
     struct tinymlaas_counters *counters = &agent->counters;
     bool on_trial = (agent->flags & ON_TRIAL) != 0, knows = agent->port->crashed != 0;
     bool strike = (knows ? crashed : suspects_crash(agent)) && counters->crashes < UINT8_MAX;
+    uint8_t max_strikes = MOST_STRIKES;
 
     if (!on_trial && !strike && !must_save && counters->resets == UINT8_MAX) {
         return; /* which bounds the wear of a device that resets whenever it wakes */
     }
     counters->resets = (uint8_t)(counters->resets + (counters->resets < UINT8_MAX));
     counters->crashes = (uint8_t)(counters->crashes + strike);
+    if (agent->is_found) {
+        const uint32_t in_round = counters->crashes % STRIKES_A_ROUND;
+
+        if (in_round == 0) { /* nobody has asked for it */
+            counters->crashes = 0;
+        }
+        agent->is_held_back = in_round == STRIKES_A_ROUND - 1;
+        max_strikes = MAX_STRIKES_IF_FOUND;
+    }
     agent->successes = strike ? 0 : agent->successes;
     agent->flags |= on_trial ? IDLE_ON_TRIAL : 0;
     /* The former module may be what crashes. One suspected crash is usual: a device sleeps after the activation. */
@@ -174,7 +200,7 @@ static void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_s
         stop_comparing(agent, TINYMLAAS_OBSTACLE_CRASH);
     }
     /* Crashes that cannot be counted would never end. */
-    if ((on_trial && counters->crashes >= MOST_STRIKES) || (!save(agent) && on_trial && strike)) {
+    if ((on_trial && counters->crashes >= max_strikes) || (!save(agent) && on_trial && strike)) {
         end_trial(agent, knows ? TINYMLAAS_CRASHED : TINYMLAAS_RESETS);
     }
 }
