@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import cache
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 import pytest
 
 import tinymlaas
 from benchmarks.small_streams import write_classifier
-from tests.integration.devices.lives.device import Action, Device, build_firmware, list_chips
-from tests.integration.devices.lives.life import BrokenProperty, Life
+from tests.integration.devices.lives.device import HANG, Action, Device, build_firmware, list_chips
+from tests.integration.devices.lives.life import LINKED, NO_MODULE, BrokenProperty, Life
 from tests.integration.devices.lives.product import Product, with_wrong_last_answer
 from tests.unit.devices.bench import SIGNER
 from tests.unit.devices.images import signed
@@ -52,49 +55,118 @@ def run_undisturbed(device: Device, weights: Image, readings: np.ndarray) -> lis
 
 
 @pytest.fixture(scope="module")
-def product(tmp_path_factory: pytest.TempPathFactory) -> Product:
-    folder = tmp_path_factory.mktemp("product")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("TINYMLAAS_STORE", str(folder / "store"))
-        patch.setenv("TINYMLAAS_KEYS", str(folder / "keys"))
-        return Product(folder)
+def products(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Product]:
+    """Gives the product whose images are "weights" or "code"."""
+
+    @cache
+    def make(kind: str) -> Product:
+        folder = tmp_path_factory.mktemp(kind)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("TINYMLAAS_STORE", str(folder / "store"))
+            patch.setenv("TINYMLAAS_KEYS", str(folder / "keys"))
+            return Product(folder, updatable=kind == "weights")
+
+    return make
 
 
-@pytest.mark.parametrize("lives", [20, pytest.param(300, marks=pytest.mark.slow)])
-def test_device_comes_through_its_life(product: Product, lives: int, tmp_path: Path) -> None:
-    firmware = product.build(tmp_path / "agent")
+@pytest.mark.parametrize(
+    ("kind", "lives"),
+    [
+        ("weights", 20),
+        ("code", 10),
+        pytest.param("weights", 300, marks=pytest.mark.slow),
+        pytest.param("code", 150, marks=pytest.mark.slow),
+    ],
+)
+def test_device_comes_through_its_life(
+    products: Callable[[str], Product], kind: str, lives: int
+) -> None:
+    product = products(kind)
     for seed in range(lives):
-        Life(product, firmware, seed).live()
+        Life(product, product.firmware, seed).live()
 
 
-# A file, its code, what replaces that, and the property that is then broken.
+@pytest.mark.parametrize(
+    ("board", "hangs"),
+    [
+        ("blackpill-f401ce", False),
+        ("blackpill-f401ce", True),
+        ("blackpill-f401ce --bin-safe", False),
+        ("nucleo-f746zg", False),
+        ("nucleo-f746zg", True),
+    ],
+)
+def test_port_without_crashed_keeps_a_found_image_unless_it_hangs(
+    products: Callable[[str], Product], board: str, hangs: bool
+) -> None:
+    chip = list_chips()[board]
+    product = products("weights")
+    image = product.sign_image(2)
+    is_bin_safe = "--bin-safe" in board
+    for idle_starts in range(1, 8):
+        device = Device(product.firmware, chip, hanging_version=2 * hangs)
+        device.flash[chip.layout.slots :][: len(image)] = list(image)
+        for _ in range(idle_starts):
+            device.start()
+        versions = [infer(device, np.float32([1013]))[0] for _ in range(20)]
+        # Every third start holds it back, if a firmware can have covered the journal.
+        assert (versions[0] == NO_MODULE) == (idle_starts % 3 == 0 and not is_bin_safe)
+        if hangs:
+            assert versions.count(HANG) <= 5
+            assert versions[-10:] == [LINKED] * 10
+        else:
+            assert versions[1:] == [2] * 19
+
+
+class Fault(NamedTuple):
+    """A change of the agent's `file`, and a pattern for the property that is then `broken`."""
+
+    file: str
+    right: str
+    wrong: str
+    broken: str
+
+
 _FAULTS = {
-    "no tombstone": ("slots_recovery.h", "write_tombstone(agent, slot);", "", "has returned"),
-    "no trial": (
-        "slots.c",
-        "agent->active, true)",
-        "agent->active, false)",
+    "no tombstone": Fault("slots_recovery.h", "write_tombstone(agent, slot);", "", "has returned"),
+    "no trial": Fault(
+        "slots_recovery.h",
+        "ON_TRIAL | FORMER_ON_TRIAL | IDLE_ON_TRIAL",
+        "0",
         "hanging|returned|another",
     ),
-    "no key copies": (
-        "slots_recovery.h",
-        "restore_key_list(agent)",
-        "UINT32_MAX",
-        "revoked|returned",
+    "no key copies": Fault(
+        "slots_recovery.h", "restore_key_list(agent)", "UINT32_MAX", "revoked|returned"
     ),
-    "no restart": ("slots_selftest.h", "+= inference->version != 0", "= 0", "reports an event"),
-    "one page": ("slots_overlap.h", "second + port->page_bytes", "second", "not the agent's"),
+    "no restart": Fault(
+        "slots_selftest.h", "+= inference->version != 0", "= 0", "reports an event"
+    ),
+    "one page": Fault("slots_overlap.h", "second + port->page_bytes", "second", "not the agent's"),
+    "idle starts count as crashes": Fault(
+        "slots_recovery.h", "INSTALLED | FOUND_BIT", "INSTALLED", "another module runs|has returned"
+    ),
+    "found image is never given up": Fault(
+        "slots_trial.h", "agent->counters.crashes++;", "", "keeps hanging"
+    ),
+    "weights for other code are erased": Fault(
+        "slots_recovery.h", "!= TINYMLAAS_DAMAGED", "== 0", "has cost the module|has returned"
+    ),
 }
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", _FAULTS)
-def test_lives_find_a_fault_that_is_put_back(product: Product, fault: str, tmp_path: Path) -> None:
-    name, right, wrong, broken = _FAULTS[fault]
+@pytest.mark.parametrize("name", _FAULTS)
+def test_lives_find_a_fault_that_is_put_back(
+    products: Callable[[str], Product], name: str, tmp_path: Path
+) -> None:
+    fault = _FAULTS[name]
+    product = products("weights")
     product.export(agent := tmp_path / "agent")
-    (agent / name).write_text((agent / name).read_text().replace(right, wrong))
+    source = (agent / fault.file).read_text()
+    assert fault.right in source
+    (agent / fault.file).write_text(source.replace(fault.right, fault.wrong))
     firmware = build_firmware(agent)
-    with pytest.raises(BrokenProperty, match=broken):
+    with pytest.raises(BrokenProperty, match=fault.broken):
         [Life(product, firmware, seed).live() for seed in range(300)]
 
 

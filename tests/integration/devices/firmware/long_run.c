@@ -1,15 +1,20 @@
-/* A device with an updatable stream, as a shared library for lives/device.py. Its flash is strict about its rules. */
+/* A device with a stream, as a shared library for lives/device.py. Its flash is strict about its rules. */
 #include <setjmp.h>
 #include <stdlib.h>
 
 #include "firmware_crypto.h"
 #include "keys.h"
-#include "tinymlaas_code.h"
 #include "updater.h"
 
 static struct tinymlaas_inference inference;
 
+#ifdef TINYMLAAS_WEIGHTS_ONLY
+#include "tinymlaas_code.h"
 #define NET_WEIGHTS inference.image
+#define ARENA_BYTES TINYMLAAS_CODE_ARENA_BYTES
+#else
+#define ARENA_BYTES (3 * NET_ARENA_BYTES + 256) /* for two modules, and a copy of the inputs and outputs */
+#endif
 #include "net.h"
 
 #ifndef NET_MOST_SMOOTHED /* the module has no detector */
@@ -26,16 +31,15 @@ enum { NO_MODULE = -2, POWER_CUT = -3, HANG = -4 };
 struct {
     uint8_t *flash, *torn;
     uint32_t slot_0, slot_1, slot_bytes, erase_bytes, journal, page_bytes, write_bytes;
-    uint32_t has_ecc, has_small_arena, knows_crashes, follows_resets, bridges, trial_inferences;
+    uint32_t has_ecc, has_small_arena, knows_crashes, follows_resets, bridges, trial_inferences, is_other_firmware;
     uint32_t seconds, operations_left, noise, hanging_version, rejected_version;
     uint32_t broken_rules, events, runs, answering_version, version, is_settled, fault, errors;
     float scores[4];
 } shared;
 
-static _Alignas(64) uint8_t arena[TINYMLAAS_CODE_ARENA_BYTES];
+static _Alignas(64) uint8_t arena[ARENA_BYTES];
 static struct tinymlaas_agent agent;
 static struct tinymlaas_port port;
-static struct tinymlaas_code code;
 static struct tinymlaas_retained_state retained;
 static struct tinymlaas_bridge bridge;
 static net_detector detector;
@@ -127,11 +131,38 @@ static uint32_t seconds(void *context)
     return shared.seconds;
 }
 
+#ifdef TINYMLAAS_WEIGHTS_ONLY
 static int32_t count_run(uint8_t *at, const uint8_t *constants)
 {
     shared.runs++;
     return TINYMLAAS_CODE.run(at, constants);
 }
+
+/* The other firmware has another code id. */
+static void describe_module(void)
+{
+    static _Alignas(16) uint8_t other[4096];
+    static struct tinymlaas_code code;
+
+    code = TINYMLAAS_CODE;
+    code.run = count_run;
+    if (shared.is_other_firmware) {
+        memcpy(other, code.linked, code.linked->bytes);
+        other[0] ^= 1;                   /* in the linked id */
+        other[sizeof *code.linked] ^= 1; /* in the code id */
+        code.linked = (const void *)other;
+    }
+    port.code = &code;
+    port.arena_bytes = shared.has_small_arena ? TINYMLAAS_CODE_MIN_ARENA_BYTES : sizeof arena;
+}
+#else
+/* The other firmware is written for other tensors. */
+static void describe_module(void)
+{
+    port.interface = shared.is_other_firmware ? "int8[7]->int8[7]" : 0;
+    port.arena_bytes = shared.has_small_arena ? NET_ARENA_BYTES : sizeof arena;
+}
+#endif
 
 static void start_detector(void)
 {
@@ -140,8 +171,6 @@ static void start_detector(void)
 
 static void start(uint32_t cause)
 {
-    code = TINYMLAAS_CODE;
-    code.run = count_run;
     port = (struct tinymlaas_port){
         .slots = {shared.flash + shared.slot_0, shared.flash + shared.slot_1},
         .slot_bytes = shared.slot_bytes,
@@ -155,9 +184,8 @@ static void start(uint32_t cause)
         .hash = tinymlaas_hash,
         .keys = TINYMLAAS_KEYS,
         .verify_with = verify,
-        .code = &code,
         .core = "host",
-        .arena_bytes = shared.has_small_arena ? TINYMLAAS_CODE_MIN_ARENA_BYTES : sizeof arena,
+        .fpu = 2,
         .reads_scales = true,
         .trial_inferences = shared.trial_inferences,
         .crashed = shared.knows_crashes ? crashed : 0,
@@ -165,6 +193,7 @@ static void start(uint32_t cause)
         .woke = woke,
         .retained_state = &retained,
     };
+    describe_module();
     reset_cause = cause;
     judged_version = 0;
     memset(arena, 0xff, sizeof arena);

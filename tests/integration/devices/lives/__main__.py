@@ -23,11 +23,12 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as folder:
         os.environ["TINYMLAAS_STORE"] = f"{folder}/store"
         os.environ["TINYMLAAS_KEYS"] = f"{folder}/keys"
-        product = Product(Path(folder))
-        firmware = product.build(Path(folder, "agent"))
+        with_weights = Product(Path(tempfile.mkdtemp(dir=folder)), updatable=True)
+        with_code = Product(Path(tempfile.mkdtemp(dir=folder)), updatable=False)
         for seed in range(arguments.seed, arguments.seed + arguments.lives):
+            product = with_weights if seed % 3 else with_code
             try:
-                Life(product, firmware, seed).live()
+                Life(product, product.firmware, seed).live()
             except BrokenProperty as broken:
                 failures[str(broken)] += 1
                 print(*broken.__notes__, f"FAILED: {broken}\n", sep="\n", flush=True)

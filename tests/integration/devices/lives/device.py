@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import mmap
 import subprocess
 from dataclasses import dataclass, replace
 from enum import IntEnum
@@ -20,7 +21,10 @@ POWER_CUT = -3
 HANG = -4
 
 _LAYOUT = "slot_0 slot_1 slot_bytes erase_bytes journal page_bytes write_bytes"
-_FIRMWARE = "has_ecc has_small_arena knows_crashes follows_resets bridges trial_inferences"
+_FIRMWARE = (
+    "has_ecc has_small_arena knows_crashes follows_resets bridges trial_inferences "
+    "is_other_firmware"
+)
 _WORLD = "seconds operations_left noise hanging_version rejected_version"
 _OBSERVED = "broken_rules events runs answering_version version is_settled fault errors"
 
@@ -32,10 +36,11 @@ class Shared(ctypes.Structure):
         torn: For each byte of `flash`, whether ECC makes it unreadable.
         follows_resets: The firmware reads `state_was_reset`; otherwise it starts its detector once.
         bridges: It uses `tinymlaas_feed_readings`.
+        is_other_firmware: It can run none of the product's images.
         operations_left: The power is cut in the erase or write that brings this to 0.
         noise: The seed for the bits that such a cut leaves.
         broken_rules: Counts writes that are misaligned, on used flash, or outside the agent's.
-        runs: Inferences in the last turn.
+        runs: Inferences in the last turn; only those of weights are counted.
     """
 
     _fields_ = (
@@ -75,7 +80,7 @@ def list_chips() -> dict[str, Chip]:
 
 
 def build_firmware(agent: Path) -> ctypes.CDLL:
-    """Compile the folder that ``tinymlaas agent --for`` has written."""
+    """Compile the folder that ``tinymlaas agent`` has written, and that has the module's header."""
     sources = [f"{name}.c" for name in ("module", "slots", "updater", "p256", "sha256")]
     sources += [*agent.glob("updatable/*.c"), Path(__file__).parents[1] / "firmware/long_run.c"]
     command = ["gcc", "-O1", "-shared", "-fPIC", "-DTINYMLAAS_WITHOUT_LWM2M", "-I.", "-Iupdatable"]
@@ -91,7 +96,10 @@ class Device:
         second_slot = layout.slots + (layout.former_slot_bytes or layout.slot_bytes)
         self._firmware = firmware
         self.power_cuts = 0
-        self.flash = np.full(second_slot + layout.slot_bytes, 0xFF, np.uint8)
+        access = mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC  # for images of code
+        memory = mmap.mmap(-1, second_slot + layout.slot_bytes, mmap.MAP_PRIVATE, access)
+        self.flash = np.frombuffer(memory, np.uint8)
+        self.flash.fill(0xFF)
         self._torn = np.zeros(self.flash.size, np.uint8)
         self.shared = Shared.in_dll(firmware, "shared")
         ctypes.pointer(self.shared)[0] = Shared(

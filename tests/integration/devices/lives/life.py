@@ -14,9 +14,12 @@ from tests.integration.devices.lives.device import POWER_CUT, Action, Cause, Dev
 from tests.integration.devices.lives.product import KEY_COUNT, WINDOW, Product
 
 EVENTS = 30
+NONE = 0
 LINKED = 1
 PRESSURE = 1013.0
+NO_MODULE = -2
 SENSOR_DEAD = -1001
+OUT_OF_TURN = 2
 OVERLAP = 13
 MAX_SETTLING_TURNS = 1000
 MAX_HANGS = 8  # in a self-test and a trial, both of which a lost journal repeats
@@ -44,18 +47,23 @@ class Life:
         choices = ("has_small_arena", "knows_crashes", "follows_resets")
         settings = {name: self.random.randrange(2) for name in choices}
         self.chip = chips[board]
+        self.has_gap = len(self.chip.firmware_room) > 1
         self.device = Device(firmware, self.chip, bridges=1, seconds=1, noise=seed, **settings)
         self.shared = self.device.shared
         self.hop_ms = self.random.choice((40, 2000))
-        self.history = [f"seed {seed}: {board}, {settings}, a reading each {self.hop_ms} ms"]
+        kind = "weights" if product.updatable else "code"
+        self.history = [
+            f"seed {seed}: {kind} on {board}, {settings}, a reading each {self.hop_ms} ms"
+        ]
         self.milliseconds = 1000
         self.hangs = 0
         self.most_runs = 0
-        self.running = LINKED
+        self.fallback = LINKED if product.updatable else NONE  # what runs without an image
+        self.running = self.fallback
         self.newest = LINKED  # of all versions that were signed
-        self.floor = LINKED  # the newest version that was on trial
-        self.floor_in_slots = LINKED  # lower if a power cut may have prevented a tombstone
-        self.allowed = {LINKED}  # the versions that may answer
+        self.floor = self.fallback  # the newest version that was on trial
+        self.floor_in_slots = self.fallback  # lower if a power cut may have prevented a tombstone
+        self.allowed = {self.fallback}  # the versions that may answer
         self.key_of: dict[int, int] = {}  # of good versions that were never withdrawn
         self.trusted = range(1)
 
@@ -88,13 +96,12 @@ class Life:
         require(self.shared.fault == OVERLAP, "an overlap is not reported")
 
     def live_with_updates(self) -> None:
-        layout = self.chip.layout
-        has_gap = layout.journal + 2 * layout.page_bytes < layout.slots
         weights = {
             self.send_good_image: 5,
             self.send_bad_image: 5,
             self.send_forbidden_image: 4,
             self.replace_firmware: 4,
+            self.revert_other_firmware: 1,
             self.change_keys: 2,
             self.roll_back: 1,
             self.sleep: 1,
@@ -102,10 +109,17 @@ class Life:
             self.jolt: 1,
             self.start_often: 0.1,
         }
-        if self.random.random() < 0.3 and (self.shared.knows_crashes or not has_gap):
+        first_image = self.random.choice((None, None, None, "factory", "factory", "rolled back"))
+        if first_image == "factory":
             self.write_factory_image()
-        self.start_with_weak_supply()
+        if first_image == "rolled back" and self.has_gap:
+            self.write_rolled_back_image()
+            self.start_with_weak_supply()
+        else:
+            self.start_without_journal()
         self.settle()
+        require(self.shared.version == self.running, "another module runs than should")
+        self.allowed = {self.running}
         for event in self.random.choices(list(weights), list(weights.values()), k=EVENTS):
             cut = self.random.choice((0, 0, self.random.randint(1, 6), self.random.randint(1, 24)))
             self.history.append(f"{event.__name__}, power cut in operation {cut or None}")
@@ -135,11 +149,12 @@ class Life:
         return status
 
     def settle(self) -> None:
-        """Rest until a confirmed module has answered for longer than a tick and a window."""
+        """Rest until no trial is open, and then for longer than a tick and a window."""
         calm = 0
         for _ in range(MAX_SETTLING_TURNS):
             cuts = self.device.power_cuts
-            is_calm = self.turn() == 0 and self.shared.is_settled and cuts == self.device.power_cuts
+            is_usual = self.turn() == (0 if self.shared.version else NO_MODULE)
+            is_calm = is_usual and self.shared.is_settled and cuts == self.device.power_cuts
             calm = calm + 1 if is_calm else 0
             require(not self.shared.events, "a device at rest reports an event")
             if calm > 1000 // self.hop_ms + 2 * WINDOW:
@@ -151,18 +166,29 @@ class Life:
         self.running = self.newest = self.floor = self.floor_in_slots = 2
         self.allowed = {self.running}
         self.key_of[self.running] = 0
-        image = self.product.sign_image(self.running)
+        self.write_first_slot(self.product.sign_image(self.running))
+
+    def write_rolled_back_image(self) -> None:
+        """Leave what an earlier agent leaves, which looks like the factory's image."""
+        self.history.append("an image that hangs, and that an earlier agent has rolled back")
+        self.newest = self.shared.hanging_version = 2
+        self.allowed.add(self.newest)
+        self.write_first_slot(self.product.sign_image(self.newest))
+
+    def write_first_slot(self, image: bytes) -> None:
         self.device.flash[self.chip.layout.slots :][: len(image)] = list(image)
 
-    def write_firmware(self) -> None:
+    def write_firmware(self) -> bool:
+        """Return whether the file has covered the journal."""
         room = self.chip.firmware_room
         gap = self.random.choice((None, 0x00, 0xFF))
         self.history.append("  as HEX" if gap is None else f"  as .bin, filled with {gap:#x}")
         if gap is not None:
             self.device.flash[: room[-1].stop] = gap
-            self.floor = self.floor_in_slots if len(room) > 1 else self.floor
+            self.floor = self.floor_in_slots if self.has_gap else self.floor
         for part in room:
             self.device.flash[part.start : part.stop] = 0x5A
+        return gap is not None and self.has_gap
 
     def start_with_weak_supply(self) -> None:
         planned = self.shared.operations_left
@@ -174,12 +200,42 @@ class Life:
         self.shared.operations_left = planned
         self.device.start()
 
-    def replace_firmware(self) -> None:
-        self.write_firmware()
-        if self.shared.knows_crashes:  # another port must take such resets for crashes
-            self.start_with_weak_supply()
-        else:
+    def start_without_journal(self) -> None:
+        """Switch on and off as a production line does: often, and seldom long enough to infer."""
+        self.start_with_weak_supply()
+        for _ in range(self.random.choice((0, 0, self.random.randrange(16)))):
+            work = self.random.choice(("nothing", "nothing", "a report", "a dead sensor"))
+            self.history.append(f"  a start after {work}")
+            if work == "a dead sensor":  # the first turn may find the module held back
+                self.turn(math.nan)
+                self.device.act(Action.TICK)
+                self.turn(math.nan)
+            if work == "a report":
+                self.device.act(Action.REPORT)
+            if work != "nothing":
+                self.device.act(Action.TICK)
             self.device.start()
+
+    def replace_firmware(self) -> None:
+        if self.write_firmware():
+            self.start_without_journal()
+        elif self.shared.knows_crashes or self.shared.is_settled:
+            self.start_with_weak_supply()
+        else:  # during an update, such a port must take these resets for crashes
+            self.device.start()
+
+    def revert_other_firmware(self) -> None:
+        """Run a firmware that has no use for the images, and then the product's again."""
+        self.write_firmware()
+        self.shared.is_other_firmware = True
+        self.device.start()
+        self.device.act(Action.REPORT)
+        self.device.act(Action.TICK)
+        require(self.shared.version == self.fallback, "a firmware runs an image for another")
+        self.shared.is_other_firmware = False
+        self.replace_firmware()
+        self.settle()
+        require(self.shared.version == self.running, "another firmware has cost the module")
 
     def start_often(self) -> None:
         """Start until both pages of the journal have been erased, or 2,500 times."""
@@ -240,7 +296,7 @@ class Life:
             self.floor = self.floor_in_slots = self.newest
 
     def send_forbidden_image(self) -> None:
-        for version in (self.floor, self.random.randint(LINKED, self.floor)):
+        for version in (self.floor, self.random.randint(self.fallback, self.floor)):
             image = self.product.sign_image(version, self.trusted[-1])
             require(self.device.install(image), "a rejected or older version is accepted")
         for key in range(self.trusted.start):
@@ -262,13 +318,16 @@ class Life:
             self.expect_former_module()
 
     def roll_back(self) -> None:
+        result = self.device.act(Action.RETURN)
+        while result == POWER_CUT and self.shared.version == self.running:
+            result = self.device.act(Action.RETURN)
+        if result == OUT_OF_TURN and not self.product.updatable:  # it has no former module
+            return
         self.key_of.pop(self.running, None)
-        while self.device.act(Action.RETURN) == POWER_CUT and self.shared.version == self.running:
-            pass
         self.expect_former_module()
 
     def expect_former_module(self) -> None:
-        candidates = {LINKED, max(self.key_of, default=LINKED)}
+        candidates = {self.fallback, max(self.key_of, default=self.fallback)}
         self.allowed |= candidates
         self.settle()
         require(self.shared.version in candidates, "a withdrawn module stays")
@@ -276,6 +335,8 @@ class Life:
         self.key_of = {each: key for each, key in self.key_of.items() if each <= self.running}
 
     def fail_sensor(self) -> None:
+        if self.running == NONE:
+            return
         self.shared.operations_left = 0
         bad = self.random.choice((math.nan, math.inf, -math.inf))
         require(self.turn(bad) == 0, "one bad reading costs an answer")
@@ -283,6 +344,8 @@ class Life:
             require(self.turn(bad) == SENSOR_DEAD, "a dead sensor is not reported")
 
     def jolt(self) -> None:
+        if self.running == NONE:
+            return
         self.turn(PRESSURE + 50)
         require(self.shared.events == 1, "a real event is missed")
         self.shared.events = 0
