@@ -155,9 +155,7 @@ def verdict(case: Case) -> Verdict:
             )
             return Verdict(REFUSED if named else UNEXPLAINED, "; ".join(error.reasons))
         except Exception as error:
-            place = traceback.extract_tb(error.__traceback__)[-1]
-            where = f"{Path(place.filename).name}:{place.lineno}"
-            return Verdict(CRASHED, f"{type(error).__name__} in {where}: {str(error)[:300]}")
+            return Verdict(CRASHED, _describe_crash(error))
     if case.int8_weights:
         found = unlike_units.find_loss(graph, got)
         return Verdict(RIGHT if not found else WARNED if warned else WRONG, found, ways)
@@ -200,9 +198,17 @@ def verify_by_product(case: Case) -> str:
         except Rejection:
             return LEFT_OUT
         inside = module.compiled.visible and reference.inner.places
-        return Check(job, files, module).find_fault(reference) or (
-            PASSED_INSIDE if inside else PASSED
-        )
+        try:
+            fault = Check(job, files, module).find_fault(reference)
+        except Exception as error:
+            fault = _describe_crash(error)
+        return fault or (PASSED_INSIDE if inside else PASSED)
+
+
+def _describe_crash(error: Exception) -> str:
+    place = traceback.extract_tb(error.__traceback__)[-1]
+    where = f"{Path(place.filename).name}:{place.lineno}"
+    return f"{type(error).__name__} in {where}: {str(error)[:300]}"
 
 
 def _compiled(case: Case, model: bytes, folder: Path) -> tuple[CompileTask, Compiled]:
