@@ -108,11 +108,13 @@ def list_places(data: bytes, format: ModelFormat) -> list[Place]:
     """Return the places of all tensors with data that a static, checked model computes."""
     if format is ModelFormat.TFLITE:
         graph = read_tflite(data).graphs[0]
+        read = {*graph.outputs, *(index for each in graph.operators for index in each.inputs)}
         return [
             (layer, output)
             for layer, operator in enumerate(graph.operators)
             for output, index in enumerate(operator.outputs)
             if graph.tensors[index].type != "RESOURCE"
+            and (index in read or not operator.subgraphs)  # LiteRT skips a loop's unread results
         ]
     import onnx
 

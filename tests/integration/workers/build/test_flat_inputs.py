@@ -9,6 +9,7 @@ import tinymlaas
 from benchmarks.planted_faults import make_native_job, without_sandbox
 from tests.fuzz.graphs.test_graph_regressions import tflite
 from tests.support.retrained_models import WIDTH, stretching
+from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.operators.running import Oracle
 from tests.unit.compiler.stream.running import Module
 from tinymlaas.client.new_weights import make_weights
@@ -16,12 +17,14 @@ from tinymlaas.compiler import pipeline
 from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.graph import from_tflite
+from tinymlaas.graph import from_tflite, to_tflite
+from tinymlaas.graph.from_onnx.reading import translate
 from tinymlaas.graph.saturation import SATURATES, mark_saturating_operators
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
+from tinymlaas.verify.reference.singularities import Singularity, find_singularities
 from tinymlaas.workers.build.output_verification import OutputMismatch, Verdict, Verifier
 from tinymlaas.workers.build.reference_outputs import make_reference, reference_for_user_samples
 from tinymlaas.workers.build.stream_inspection import add_stream_summary
@@ -209,6 +212,17 @@ def test_nan_that_the_reference_drops_is_inconclusive_and_noted(tmp_path):
     for fault in (lambda _, y: 1.01 * y, lambda _, y: np.nan * y):
         with pytest.raises(OutputMismatch):
             verify(model, tmp_path, fault)
+
+
+def test_nan_is_found_in_a_model_whose_loop_has_unread_results():
+    n = Net(3, 1, 4)
+    x = n("Div", "x", n("Abs", "x"))
+    lstm = n.model(n("LSTM", x, n.weights(1, 8, 4), n.weights(1, 8, 2), hidden_size=2))
+    found = inspect(to_tflite.write(translate(lstm)), "model")
+    assert "WHILE" in {use.name for use in found.summary.operators}
+    samples = [[np.full((3, 1, 4), level, "f4")] for level in (1, 0)]
+    levels = find_singularities(ModelFiles(found.summary, found.model), samples)
+    assert levels == [Singularity.NONE, Singularity.UNDEFINED]
 
 
 def test_samples_that_are_all_answered_with_nan_do_not_count_as_agreement(tmp_path):
