@@ -16,7 +16,7 @@ from tinymlaas.broker.publisher import Confirmed, Message
 from tinymlaas.contract.job.delivery import AckToken, Delivery
 
 _LOCK_RENEWAL_SECONDS = 10.0
-_make_traffic = cache(Traffic)  # there are few values, and thousands of ticks
+make_traffic = cache(Traffic)  # there are few values, and thousands of ticks
 
 
 class Link:
@@ -112,6 +112,12 @@ class Link:
         elif verdict is Verdict.RECONNECT:
             self.connection.close()
 
+    def block_during_alarm(self, connection: Connection) -> None:
+        if self._broker.has_alarm:
+            connection.is_blocked = True
+            connection.up.is_unread = True
+            connection.notices.send(partial(setattr, self, "alarm", "RabbitMQ's alarm"))
+
     def _on_lost(self) -> None:
         self._world.note(f"{self._process.name} loses {self.name} at {self.connection.node}")
         self.is_ready = False
@@ -159,14 +165,8 @@ class Publisher(Link):
             return
         self._on_the_way[message.id] = message
         connection = self.connection
-        connection.up.send(partial(self._block_during_alarm, connection))
+        connection.up.send(partial(self.block_during_alarm, connection))
         connection.up.send(partial(self._arrive, connection, message))
-
-    def _block_during_alarm(self, connection: Connection) -> None:
-        if self._broker.has_alarm:
-            connection.is_blocked = True
-            connection.up.is_unread = True
-            connection.notices.send(partial(setattr, self, "alarm", "RabbitMQ's alarm"))
 
     def _arrive(self, connection: Connection, message: Message) -> None:
         self._broker.publish(message)
@@ -185,7 +185,7 @@ class Publisher(Link):
 
     def _describe_traffic(self) -> Traffic:
         awaits_confirm = any(each.is_for_quorum for each in self._on_the_way.values())
-        return _make_traffic(is_blocked=self.alarm is not None, awaits_confirm=awaits_confirm)
+        return make_traffic(is_blocked=self.alarm is not None, awaits_confirm=awaits_confirm)
 
 
 class Consumer(Link):
@@ -294,4 +294,4 @@ class Consumer(Link):
         self._broker.subscribe(queue, Subscriber(connection, wanted.prefetch, receive))
 
     def _describe_traffic(self) -> Traffic:
-        return _make_traffic(is_holding_task=self.name == "tasks" and self._held > 0)
+        return make_traffic(is_holding_task=self.name == "tasks" and self._held > 0)

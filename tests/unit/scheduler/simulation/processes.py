@@ -7,6 +7,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from tests.unit.scheduler.simulation.compilers import SimulatedCompiler
+from tests.unit.scheduler.simulation.finishers import SimulatedFinisherQueue
 from tests.unit.scheduler.simulation.links import Consumer, Link, Publisher
 from tests.unit.scheduler.simulation.rabbitmq import NAMES
 from tests.unit.scheduler.simulation.s3 import StoreClient
@@ -28,6 +29,7 @@ from tinymlaas.farm.scheduler import message_kinds_by_queue
 from tinymlaas.farm.self_checks import list_job_folders
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.ports import Unreachable
+from tinymlaas.scheduler.runtime.finisher import StoreWriter
 from tinymlaas.scheduler.runtime.service import Ports, Service
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.storage import rights
@@ -108,7 +110,9 @@ class FarmProcess(Process):
 
 
 class SchedulerProcess(FarmProcess):
-    """A scheduler, active or standby. It does its finishers' work itself."""
+    """A scheduler, active or standby. `finished_work` counts what it has done for another."""
+
+    finished_work = 0
 
     def _run(self) -> None:
         world = self.world
@@ -116,7 +120,13 @@ class SchedulerProcess(FarmProcess):
         self._peers = SchedulerPeers("", NAMES, self.publisher, self.name)
         self._peers.start(self.health.store.on_peer_report)
         self.core = Core(world.policy, world, board, POOLS, self.release, world.meter)
-        store = FarmStore(self.health.store.wrap_store(self.store, lambda *_: None), world.seconds)
+        watched = self.health.store.wrap_store(self.store, lambda *_: None)
+        self._writer = StoreWriter(watched)
+        finishers = SimulatedFinisherQueue(self._finish, lambda: not self.source.has_lock)
+        if world.schedule.has_finishers:
+            finishers.open()
+        finish = partial(self._writer.delegate_or_perform, finishers.delegate)
+        store = FarmStore(watched, world.seconds, finish=finish)
         ports = Ports(
             source=self.source,
             roles=message_kinds_by_queue(NAMES),
@@ -133,9 +143,15 @@ class SchedulerProcess(FarmProcess):
         self.repeat(_HEARTBEAT_SECONDS, self.sender.probe_for_alarm)
         while not loop.wait(1.0):
             self.source.set_suspended(not self.health.may_hold_lock)
+            finishers.set_suspended(not (self.health.may_take_work or self.source.has_lock))
             if self.is_stopping:
                 self._service.stop()
         loop.get().result()
+
+    def _finish(self, work: bytes) -> bytes:
+        receipt = self._writer.perform_encoded(work)
+        self.finished_work += 1
+        return receipt
 
     def _deactivate(self) -> None:
         self._service.deactivate()

@@ -93,6 +93,7 @@ class Schedule:
 
     If it names `healthy` processes and nodes, the faults of all others have infinite `seconds`:
     they stay until every job has ended, since faults that always heal would hide a stall.
+    With `has_finishers`, the standby scheduler takes the active one's writes to the store.
     """
 
     seed: int
@@ -100,6 +101,7 @@ class Schedule:
     jobs: tuple[Job, ...]
     faults: tuple[Fault, ...]
     healthy: frozenset[str] = frozenset()
+    has_finishers: bool = False
 
 
 def role_of(process: str) -> str:
@@ -136,7 +138,8 @@ def make_schedule(seed: int, kinds: Collection[Kind] = tuple(Kind)) -> Schedule:
     faults = [_narrow_refusal(rng, fault) for fault in faults]
     if rng.random() < 0.3:
         jobs = tuple(_cancel_retry(rng, job) for job in jobs)
-    return Schedule(seed, processes, jobs, tuple(faults), frozenset(healthy))
+    has_finishers = rng.random() < 0.5
+    return Schedule(seed, processes, jobs, tuple(faults), frozenset(healthy), has_finishers)
 
 
 def _draw_seconds(rng: random.Random, shortest: float, longest: float) -> float:

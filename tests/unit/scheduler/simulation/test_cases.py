@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 
 from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
@@ -15,9 +16,10 @@ CONNECTIONS_CLOSE = (
 )
 
 
-def play(jobs: list[Job], faults: list[Fault]) -> FaultyWorld:
+def play(jobs: list[Job], faults: list[Fault], *, has_finishers: bool = False) -> FaultyWorld:
     processes = ("scheduler-0", "scheduler-1", "prepare-0", "cc-0", "cc-1")
-    world = FaultyWorld(Schedule(0, processes, tuple(jobs), tuple(faults)))
+    schedule = Schedule(0, processes, tuple(jobs), tuple(faults), has_finishers=has_finishers)
+    world = FaultyWorld(schedule)
     world.play()
     return world
 
@@ -49,3 +51,10 @@ def test_a_cancellation_overtakes_a_retry_before_the_failure_is_confirmed() -> N
     world = play([job], [slow])
     states = [end["data"]["state"] for end in world.clients[0].ends.values()]
     assert states == ["failed", "cancelled"]
+
+
+def test_a_job_ends_beside_a_finisher_that_has_lost_the_store() -> None:
+    silence = Fault(at=6, seconds=math.inf, kind=Kind.SILENT, target="scheduler-1", link="store")
+    world = play([replace(LONG_JOB, seconds=10)], [silence], has_finishers=True)
+    (standby,) = (each for each in world.processes if each.slot == "scheduler-1")
+    assert standby.finished_work, "the standby never was a finisher"

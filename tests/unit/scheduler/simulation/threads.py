@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from functools import partial
-from types import SimpleNamespace
+from types import GenericAlias, SimpleNamespace
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
@@ -101,6 +101,8 @@ def sleep(seconds: float) -> None:
 class Queue:
     """A `queue.SimpleQueue` with one reader."""
 
+    __class_getitem__ = classmethod(GenericAlias)
+
     def __init__(self) -> None:
         self._items: deque[Any] = deque()
         self._wake: Call | None = None
@@ -157,13 +159,13 @@ class _Executor(contextlib.AbstractContextManager):
     """A `ThreadPoolExecutor` with a thread for each call: a schedule has few jobs."""
 
     def __init__(self, *_: object, **__: object) -> None:
-        pass
+        self._process = current_process()
 
     def __exit__(self, *_: object) -> None:
         pass
 
     def submit(self, call: Callable[..., object], *arguments: object) -> None:
-        current_process().spawn(partial(call, *arguments))
+        self._process.spawn(partial(call, *arguments))
 
     def map(self, call: Callable[..., Any], *columns: Iterable[Any]) -> list[Any]:
         started = [start_call(partial(call, *row)) for row in zip(*columns, strict=True)]
@@ -191,6 +193,10 @@ def replace_system(world: FaultyWorld, consumer: type) -> Iterator[None]:
     time = SimpleNamespace(monotonic=world.seconds, sleep=sleep)
     queues = SimpleNamespace(SimpleQueue=Queue, Empty=queue.Empty)
     replaced = {
+        "broker.finisher_queue.ThreadPoolExecutor": _Executor,
+        "broker.finisher_queue._log.exception": _raise_logged_error,
+        "broker.finisher_queue.queue": queues,
+        "broker.finisher_queue.time": time,
         "broker.scheduler_peers.Consumer": consumer,
         "broker.scheduler_peers.time": time,
         "broker.scheduler_source.Consumer": consumer,
