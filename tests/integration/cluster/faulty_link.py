@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import select
 import socket
 import threading
@@ -15,6 +16,7 @@ from tests.unit.scheduler.simulation.schedule import Fault, Kind
 
 _POLL_SECONDS = 0.2
 _PACKET_BYTES = 1400
+_REQUEST_LINE = re.compile(rb"(?:(?P<write>PUT|DELETE)|GET|HEAD) /[^/ ]*/?(?P<key>\S*) HTTP/")
 # The first of these bytes that a connection to RabbitMQ sends shows what it is for.
 _MARKERS = {
     b"scheduler requests": "requests",
@@ -57,6 +59,7 @@ class _Connection:
         self._link = link
         self._client = client
         self._name = "store" if link.service == "store" else None
+        self._written_key = ""  # by the latest request to the store
         self._earlier_resets = [each for each in link.faults if each.kind is Kind.RESET]
 
     def _find_faults(self) -> dict[Kind, float]:
@@ -64,7 +67,9 @@ class _Connection:
         return {
             each.kind: each.delay
             for each in self._link.faults
-            if each.link in (self._link.service, self._name) and each not in self._earlier_resets
+            if each.link in (self._link.service, self._name)
+            and each not in self._earlier_resets
+            and self._written_key.startswith(each.folder)
         }
 
     def pump(self, source: socket.socket, sink: socket.socket) -> None:
@@ -86,6 +91,8 @@ class _Connection:
                 open_sources = [source] if data else []
                 if is_request and self._name is None:
                     self._name = next((n for mark, n in _MARKERS.items() if mark in data), None)
+                if is_request and (request := _REQUEST_LINE.match(data)):
+                    self._written_key = request["key"].decode() if request["write"] else ""
                 held.append((time.monotonic() + self._find_delay(data, is_request), data))
             faults = self._find_faults()
             if Kind.RESET in faults or (Kind.REFUSE in faults and self._name != "store"):

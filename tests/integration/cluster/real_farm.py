@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from benchmarks.farm_figures.load import metric_total
 from tests.integration.cluster.faulty_link import FaultyLink
 from tests.support.cluster import Cluster
 from tests.support.farm import FarmProcess, RunningFarm, farm, stop
@@ -40,7 +41,7 @@ class DurableClient:
         self.ends: dict[str, list[dict[str, Any]]] = defaultdict(list)
         self._names = running.names
         queue = Queue(f"{self._names.prefix}ends", "test", {"x-queue-type": "quorum"})
-        states = ("done", "failed", "rejected", "cancelled")
+        states = ("done", "failed", "rejected", "cancelled", "quarantined")
         bindings = tuple(Binding(self._names.results, queue.name, f"#.{each}") for each in states)
         declare_all(running.amqp_url, Topology((), (queue,), bindings))
         self._publisher = Publisher(running.amqp_url, "test")
@@ -152,11 +153,24 @@ class RealFarm:
         self.set_faults(())
         self.until(lambda: all(map(self.cluster.is_listening, range(3))), "all nodes are back")
 
-    def until(self, is_true: Callable[[], object], what: str) -> None:
+    def until(
+        self, is_true: Callable[[], object], what: str, seconds: float = PATIENCE_SECONDS
+    ) -> None:
         """Wait for a condition, or fail with `what` it says and the state of all processes."""
-        if not eventually(is_true, PATIENCE_SECONDS, pause=0.3):
+        if not eventually(is_true, seconds, pause=0.3):
             states = {name: each.get("/readyz") for name, each in self.processes.items()}
             raise AssertionError(f"never true: {what}; {states}; logs in {self.running.folder}")
+
+    def list_busy_workers(self) -> list[str]:
+        """Return the compiling workers that say that they run a task."""
+        workers = (name for name in self.processes if role_of(name) == "cc")
+        return [
+            name for name in workers if self.processes[name].get("/readyz")[1].startswith("busy")
+        ]
+
+    def sum_metric(self, name: str, **labels: str) -> float:
+        """Return the sum of a metric over the schedulers."""
+        return sum(metric_total(each, name, **labels) for each in self.running.schedulers)
 
     def run_job(self, name: str) -> float:
         """Have a new module built, and return how many seconds that took."""

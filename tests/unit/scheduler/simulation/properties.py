@@ -23,7 +23,7 @@ _MAX_DOUBLED_SECONDS = 15  # three heartbeats
 _MAX_UNWANTED_SECONDS = 50
 _MAX_UNNOTICED_SECONDS = 45
 _MAX_LEFTOVER_SECONDS = 100
-_MAX_REQUESTS_IN_A_ROW = 12  # between two signs of progress; a slow link delays each
+MAX_REQUESTS_IN_A_ROW = 12  # between two signs of progress; a slow link delays each
 _MAX_TURNS_IN_A_ROW = 3
 _MAX_PAUSES = 3
 _WORK_QUEUES = (
@@ -118,7 +118,7 @@ class Properties:
             delay = max((f.delay for f in world.faults if f.kind is not Kind.REPEAT), default=0)
             if not delay:
                 self.longest_stall = max(self.longest_stall, self._stalled_seconds)
-            limit = MAX_STALL_SECONDS + _MAX_REQUESTS_IN_A_ROW * delay
+            limit = MAX_STALL_SECONDS + MAX_REQUESTS_IN_A_ROW * delay
             assert self._stalled_seconds <= limit, f"no job has moved for {self._stalled_seconds} s"
 
     def _check_steadiness(self, running: list[FarmProcess]) -> None:
