@@ -7,8 +7,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
+import pytest
 
 import tinymlaas
+from benchmarks import mlperf
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.devices.bench import SIGNER
 from tests.unit.devices.images import signed
@@ -20,6 +22,14 @@ from tinymlaas.module.image import HEADER_BYTES, encode_selftest_table
 
 CAMERA = 'kind = "image"\nformat = "rgb565-be"\nwidth = 320\nheight = 240\ndeviation = 255\n'
 PIXELS = 320 * 240
+VARIABLES = """
+#include "tinymlaas_code.h"
+#include "updater.h"
+uint8_t arena[TINYMLAAS_CODE_ARENA_BYTES_WITHOUT_FRAME];
+uint8_t frame[320 * 240 * 2];
+struct tinymlaas_agent agent;
+struct tinymlaas_inference inference;
+"""
 
 
 def write_model(path: Path, gain: float) -> Path:
@@ -67,3 +77,30 @@ def test_update_costs_one_frame_and_no_copy_of_it(tmp_path: Path) -> None:
     np.testing.assert_allclose(scores / versions, greens / 63, atol=1 / 255)
     assert compared.max() == 19
     assert int(ram) < 2 * PIXELS + 5000
+
+
+@pytest.mark.slow
+@pytest.mark.shared
+@pytest.mark.skipif(not mlperf.FOLDER.is_dir(), reason=mlperf.MISSING)
+def test_agent_with_vww_and_a_qvga_frame_takes_at_most_270_kb(tmp_path: Path) -> None:
+    (tmp_path / "camera.toml").write_text(CAMERA)
+    built = tinymlaas.compile(
+        mlperf.FOLDER / "vww_int8.tflite",
+        "nucleo-l4r5zi",
+        tmp_path,
+        features=tmp_path / "camera.toml",
+        compiler="native",
+        first=True,
+        updatable=True,
+    )
+    module = read_archive(built.path.read_bytes())
+    agent = tmp_path / "agent"
+    export_agent_sources(agent, "nucleo-l4r5zi", [SIGNER.public_key], module=module)
+    (agent / "variables.c").write_text(VARIABLES)
+    command = ["arm-none-eabi-gcc", "-mcpu=cortex-m4", "-I.", "-Iupdatable", "-c", "variables.c"]
+    subprocess.run(command, cwd=agent, check=True)
+    listed = subprocess.check_output(["arm-none-eabi-size", "variables.o"], cwd=agent, text=True)
+    variables = int(listed.splitlines()[1].split()[2])
+    ram = variables + built.report.stack_bytes
+    print(f"{ram:,} bytes of RAM")
+    assert 2 * PIXELS < ram <= 270_000
