@@ -103,12 +103,12 @@ def test_silence_rest_and_coarse_sensors_are_no_copies(make, axes):
 def test_the_silence_of_a_coarse_recorder_among_fine_ones_is_no_copy(tmp_path):
     random = np.random.default_rng(0)
     for at in range(12):
-        values = random.integers(-8, 8, 400) if at < 6 else random.integers(-999, 999, 400)
+        values = random.integers(-8, 8, 900) if at < 6 else random.integers(-999, 999, 900)
         if at < 6:
-            values[:300] = random.random(300) < 0.4
+            values[:800] = random.random(800) < 0.3
             values *= 256
         write(tmp_path / f"{at}.csv", "level", *to_lines(values))
     write(tmp_path / "0_copy.csv", *(tmp_path / "0.csv").read_text().split()[:-9])
     data = read(tmp_path)
-    assert list_lengths(data) == [400] * 12
+    assert list_lengths(data) == [900] * 12
     assert data.notes[0] == Code.COPIES_LEFT_OUT(copies="0_copy.csv", originals="0.csv")
