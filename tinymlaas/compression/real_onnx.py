@@ -8,6 +8,7 @@ from onnx import helper, numpy_helper
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 
 _PAIR = ("QuantizeLinear", "DequantizeLinear")
 _FUSING = ("Add", "BatchNormalization", "Conv", "Gemm", "MatMul")
@@ -26,8 +27,9 @@ def dequantise_onnx_model(data: bytes, name: str) -> bytes:
         if node.op_type == "Constant" and node.attribute[0].name == "value":
             known[node.output[0]] = numpy_helper.to_array(node.attribute[0].t)
     writers = {node.output[0]: node.op_type for node in graph.node if node.output}
-    nodes, ends = [], set[str]()
-    for node in graph.node:
+    now_float: set[str] = set()
+
+    def remove_pair(node: onnx.NodeProto, nodes: Builder) -> bool:
         paired = node.op_type in _PAIR and all(each in known for each in node.input[1:] if each)
         if not paired and any(each in node.op_type for each in ("Linear", "Integer")):
             raise UnsupportedModel(
@@ -35,25 +37,26 @@ def dequantise_onnx_model(data: bytes, name: str) -> bytes:
                 "that it was made from, or one in the QDQ format"
             )
         if not paired:
-            nodes.append(node)
-            continue
+            return False
         source, scale = node.input[0], known[node.input[1]]
         zero = known[node.input[2]] if any(node.input[2:]) else np.zeros((), np.uint8)
         if node.op_type == "DequantizeLinear" and source in known:
             real = _dequantise(known[source], scale, zero, node)
             graph.initializer.append(numpy_helper.from_array(real, node.output[0]))
-            continue
+            return True
         # Quantisers leave a ReLU out where the result's range does its work.
         cuts = writers.get(source) in _FUSING and (zero == np.iinfo(zero.dtype).min).all()
         nodes.append(helper.make_node("Relu" if cuts else "Identity", [source], node.output))
-        ends.update((source, node.output[0]))
+        now_float.update((source, node.output[0]))
+        return True
+
+    rewrite_nodes(graph, remove_pair)
     for each in (*graph.input, *graph.output):
-        if each.name in ends:
+        if each.name in now_float:
             each.type.tensor_type.elem_type = onnx.TensorProto.FLOAT
-    copies = [onnx.NodeProto.FromString(node.SerializeToString()) for node in nodes]
-    del graph.node[:], graph.value_info[:]
-    graph.node.extend(copies)
-    read = {each for node in copies for each in node.input} | {each.name for each in graph.input}
+    del graph.value_info[:]
+    read = {each for node in graph.node for each in node.input}
+    read |= {each.name for each in graph.input}
     for at in reversed(range(len(graph.initializer))):
         if graph.initializer[at].name not in read:
             del graph.initializer[at]

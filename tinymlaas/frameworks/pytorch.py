@@ -185,7 +185,7 @@ def _export_with_state(
     names = [each.name for each in proto.graph.input] + [*inputs]
     names += [each.name for each in proto.graph.output] + [*outputs]
     values = [each.name for each in (*exposed.graph.input, *exposed.graph.output)]
-    pytorch_names.rename_values(exposed.graph, dict(zip(values, names, strict=True)))
+    pytorch_names.give_names(exposed.graph, dict(zip(values, names, strict=True)))
     return exposed, len(state)
 
 

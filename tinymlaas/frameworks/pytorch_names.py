@@ -9,6 +9,7 @@ from dataclasses import astuple
 from typing import Any
 
 from tinymlaas.models.onnx.graph import iter_messages
+from tinymlaas.models.onnx.nodes import rename_in_graph
 
 
 def name_outputs(result: object) -> list[str]:
@@ -46,8 +47,11 @@ def name_inputs(module: Any, args: Sequence[Any]) -> list[str]:
     return names[: len(args)] if plain else []
 
 
-def rename_values(graph: Any, wanted: Mapping[str, str]) -> None:
-    """Rename values of a ``GraphProto``. An input keeps its name; any other value makes way."""
+def give_names(graph: Any, wanted: Mapping[str, str]) -> None:
+    """Give values of a ``GraphProto`` the `wanted` names, and keep all names unique.
+
+    Where two values want one name, an input keeps it; any other value makes way.
+    """
     messages = list(iter_messages(graph))
     nodes = [each for each in messages if each.DESCRIPTOR.name == "NodeProto"]
     named = [each for each in messages if each.DESCRIPTOR.name in ("ValueInfoProto", "TensorProto")]
@@ -60,12 +64,7 @@ def rename_values(graph: Any, wanted: Mapping[str, str]) -> None:
     for old in sorted(present.intersection(names.values()) - names.keys()):
         names[old] = _make_unique(old, taken | present)
         taken.add(names[old])
-    for each in named:
-        if each.name in names:
-            each.name = names[each.name]
-    for node in nodes:
-        node.input[:] = [names.get(name, name) for name in node.input]
-        node.output[:] = [names.get(name, name) for name in node.output]
+    rename_in_graph(graph, names)
 
 
 def _make_unique(name: str, taken: set[str]) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -12,7 +13,7 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.int8_weights import should_round
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at, operator_name
-from tinymlaas.models.onnx.nodes import Builder
+from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 from tinymlaas.models.tflite.appending import Appender
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import read_tflite
@@ -35,18 +36,19 @@ def _move_in_onnx(data: bytes) -> bytes:
     from tinymlaas.models.onnx.graph_walk import Rewriter
 
     with suppress(UnsupportedModel):  # a shape is unknown, so the products stay float
-        model, walk = parse_onnx(data), Rewriter(data, {})
+        model = parse_onnx(data)
+        walk = Rewriter(data, {})
         nodes = Builder(walk.opset, "tinymlaas_left_weights")
-        for node in model.graph.node:
-            if (rows := _find_left_weights(node, walk)) is None:
-                nodes.kept.append(node)
-            else:
-                _write_dense(node, rows, len(walk.shape(node.input[1])), nodes)
-        if len(nodes.kept) > len(model.graph.node):
-            del model.graph.node[:]
-            model.graph.node.extend(nodes.kept)
+        if rewrite_nodes(model.graph, partial(_replace_product, walk), nodes):
             return bytes(model.SerializeToString(deterministic=True))
     return data
+
+
+def _replace_product(walk: Rewriter, node: Node, nodes: Builder) -> bool:
+    rows = _find_left_weights(node, walk)
+    if rows is not None:
+        _write_dense(node, rows, len(walk.shape(node.input[1])), nodes)
+    return rows is not None
 
 
 def _find_left_weights(node: Node, walk: Rewriter) -> Array | None:

@@ -13,6 +13,7 @@ from typing import Any
 
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.int8_weights import NAME_PREFIX, PEAK_STEPS
+from tinymlaas.models.onnx.nodes import Builder, iter_graphs, rewrite_nodes
 from tinymlaas.models.tflite.appending import Appender
 from tinymlaas.models.tflite.editing import pack, unpack
 
@@ -30,7 +31,8 @@ def add_input_rounding(data: bytes, format: ModelFormat) -> bytes:
 
         model = parse_onnx(data)
         opset = max(each.version for each in model.opset_import if each.domain in ("", "ai.onnx"))
-        _edit_onnx_graph(model.graph, opset)
+        for graph in iter_graphs(model.graph):
+            rewrite_nodes(graph, _round_input, Builder(opset))
         return bytes(model.SerializeToString())
     tree = unpack(data)
     for graph in tree.subgraphs:
@@ -50,18 +52,13 @@ def add_input_rounding(data: bytes, format: ModelFormat) -> bytes:
     return pack(tree)
 
 
-def _edit_onnx_graph(graph: Any, opset: int) -> None:
-    nodes: list[Any] = []
-    for node in graph.node:
-        for each in node.attribute:
-            if each.HasField("g"):
-                _edit_onnx_graph(each.g, opset)
-        if len(node.input) > 1 and node.input[1].startswith(NAME_PREFIX):
-            nodes += _round_in_onnx(node, opset)
-            node.input[0] = nodes[-1].output[0]
-        nodes.append(node)
-    del graph.node[:]
-    graph.node.extend(nodes)
+def _round_input(node: Any, nodes: Builder) -> bool:
+    if len(node.input) < 2 or not node.input[1].startswith(NAME_PREFIX):
+        return False
+    rounding = list(_round_in_onnx(node, nodes.opset))
+    node.input[0] = rounding[-1].output[0]
+    nodes.append(*rounding, node)
+    return True
 
 
 def _round_in_onnx(layer: Any, opset: int) -> Iterator[Any]:

@@ -17,6 +17,7 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.progress import Progress
 from tinymlaas.models import class_names
 from tinymlaas.models.column_names import join_names
+from tinymlaas.models.onnx.nodes import rename_in_graph
 from tinymlaas.models.readings import encode_readings
 from tinymlaas.samples.readers.formats.python_objects import encode_npz
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
@@ -176,9 +177,7 @@ def _with_names(result: Result, data: DataSet) -> bytes:
         graph.doc_string = names
         if columns:
             (given,) = graph.graph.input
-            for node in graph.graph.node:
-                node.input[:] = [columns if each == given.name else each for each in node.input]
-            given.name = columns
+            rename_in_graph(graph.graph, {given.name: columns})
         return bytes(graph.SerializeToString(deterministic=True))
     from tinymlaas.models.tflite import editing
 

@@ -306,7 +306,7 @@ class Composer:
                     node.op_type, inputs, self._written[key], domain=node.domain
                 )
                 made.attribute.extend(node.attribute)
-                self.nodes.kept.append(made)
+                self.nodes.append(made)
             names.update(zip(node.output, self._written[key], strict=True))
         return [names[each.name] for each in graph.output]
 

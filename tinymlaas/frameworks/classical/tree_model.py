@@ -279,7 +279,7 @@ class TreeModel:
         node = helper.make_node(
             "TreeEnsembleRegressor", [x], [name], domain=ML_DOMAIN, **attributes
         )
-        nodes.kept.append(node)
+        nodes.append(node)
         return name
 
 

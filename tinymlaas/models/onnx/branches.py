@@ -12,8 +12,8 @@ from itertools import count
 from typing import Any
 
 from tinymlaas.models.onnx import sequences
-from tinymlaas.models.onnx.graph import iter_messages, remove_unused_nodes
-from tinymlaas.models.onnx.nodes import Builder
+from tinymlaas.models.onnx.graph import remove_unused_nodes
+from tinymlaas.models.onnx.nodes import Builder, rename_in_graph, rewrite_nodes
 from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS, default_opset
 from tinymlaas.models.onnx.shape_folding import fold_shapes
 
@@ -62,42 +62,25 @@ def _is_if_node(node: Any) -> bool:
 
 def _inline_constant_ifs(graph: Any, fresh: Callable[[], str]) -> bool:
     """Replace each If of `graph` that has a constant condition; return whether there was one."""
-    from onnx import helper, numpy_helper
+    from onnx import numpy_helper
 
-    constants, nodes, changed = {each.name: each for each in graph.initializer}, [], False
-    for node in graph.node:
+    constants = {each.name: each for each in graph.initializer}
+
+    def inline_branch(node: Any, nodes: Builder) -> bool:
         if not (_is_if_node(node) and node.input[0] in constants):
-            nodes.append(node)
-            continue
-        side = (
-            "then_branch"
-            if numpy_helper.to_array(constants[node.input[0]]).any()
-            else "else_branch"
-        )
+            return False
+        is_true = numpy_helper.to_array(constants[node.input[0]]).any()
+        side = "then_branch" if is_true else "else_branch"
         branch = next(each.g for each in node.attribute if each.name == side)
-        _rename_branch_values(branch, fresh)
+        # Another branch may use the same names.
+        own = [each.name for each in branch.initializer]
+        own += [name for inner in branch.node for name in inner.output if name]
+        rename_in_graph(branch, {name: fresh() for name in own})
         graph.initializer.extend(branch.initializer)
-        nodes += branch.node
-        for inner, name in zip(branch.output, node.output, strict=False):
+        nodes.append(*branch.node)
+        for result, name in zip(branch.output, node.output, strict=False):
             if name:
-                nodes.append(helper.make_node("Identity", [inner.name], [name]))
-        changed = True
-    if changed:
-        del graph.node[:]
-        graph.node.extend(nodes)
-    return changed
+                nodes.add("Identity", result.name, output=name)
+        return True
 
-
-def _rename_branch_values(branch: Any, fresh: Callable[[], str]) -> None:
-    """Give new names to the values of `branch`, since another branch may use the same ones."""
-    own = [each.name for each in branch.initializer]
-    own += [name for node in branch.node for name in node.output if name]
-    names = {name: fresh() for name in own}
-    for tensor in branch.initializer:
-        tensor.name = names[tensor.name]
-    for message in iter_messages(branch):
-        if message.DESCRIPTOR.name == "NodeProto":
-            for side in (message.input, message.output):
-                side[:] = [names.get(name, name) for name in side]
-        elif message.DESCRIPTOR.name == "ValueInfoProto":
-            message.name = names.get(message.name, message.name)
+    return rewrite_nodes(graph, inline_branch)

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.models.onnx.nodes import Builder
+from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS, default_opset
 
 _OPSETS = range(18, 21)
@@ -23,19 +23,16 @@ def replace_deprecated_nodes(model: Any) -> bool:
     opset = default_opset(model) or 0
     if opset not in _OPSETS:
         return False
-    nodes = Builder(opset, "tinymlaas_groups")
-    for node in model.graph.node:
-        groups = next((each.i for each in node.attribute if each.name == "num_groups"), 0)
-        named = node.op_type == "GroupNormalization" and node.domain in DEFAULT_DOMAINS
-        if not (named and groups > 0 and (len(node.input), len(node.output)) == (3, 1)):
-            nodes.kept.append(node)
-            continue
-        given = {each.name: each.f for each in node.attribute if each.name == "epsilon"}
-        rows = nodes.add("Reshape", node.input[0], nodes.constant([0, groups, -1], np.int64))
-        rows = nodes.add("InstanceNormalization", rows, *node.input[1:], **given)
-        nodes.add("Reshape", rows, nodes.add("Shape", node.input[0]), output=node.output[0])
-    changed = len(nodes.kept) > len(model.graph.node)
-    if changed:
-        del model.graph.node[:]
-        model.graph.node.extend(nodes.kept)
-    return changed
+    return rewrite_nodes(model.graph, _replace_group_norm, Builder(opset, "tinymlaas_groups"))
+
+
+def _replace_group_norm(node: Any, nodes: Builder) -> bool:
+    groups = next((each.i for each in node.attribute if each.name == "num_groups"), 0)
+    named = node.op_type == "GroupNormalization" and node.domain in DEFAULT_DOMAINS
+    if not (named and groups > 0 and (len(node.input), len(node.output)) == (3, 1)):
+        return False
+    epsilon = {each.name: each.f for each in node.attribute if each.name == "epsilon"}
+    rows = nodes.add("Reshape", node.input[0], nodes.constant([0, groups, -1], np.int64))
+    rows = nodes.add("InstanceNormalization", rows, *node.input[1:], **epsilon)
+    nodes.add("Reshape", rows, nodes.add("Shape", node.input[0]), output=node.output[0])
+    return True

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from tinymlaas.models.onnx.nodes import iter_graphs
+from tinymlaas.models.onnx.nodes import Builder, iter_graphs, rewrite_nodes
 
 # For each operator, the positions of the weights and of their zero point.
 _WEIGHTS = {
@@ -50,25 +50,28 @@ def _make_unsigned(graph: Any, types: dict[str, int], mark: int | str) -> None:
     from onnx import TensorProto
 
     moved: dict[str, str] = {}
-    nodes: list[Any] = []
-    for node in graph.node:
-        weights, zero_point = _WEIGHTS.get(node.op_type, (0, 0))
-        signed = weights and types.get(node.input[weights]) == TensorProto.INT8
+
+    def move_weights(node: Any, nodes: Builder) -> bool:
+        if node.op_type not in _WEIGHTS:
+            return False
+        weights, zero_point = _WEIGHTS[node.op_type]
+        is_signed = types.get(node.input[weights]) == TensorProto.INT8
         # The types of values of onnxruntime's own operators are unknown; their zero points have
         # one.
-        left = [types.get(name) for name in (*node.input[:1], *node.input[2:3]) if weights]
-        if signed and TensorProto.UINT8 in left:
-            node.input.extend([""] * (zero_point + 1 - len(node.input)))
-            for place in (weights, zero_point):
-                name = node.input[place]
-                if name not in moved:
-                    moved[name] = _MOVED.format(name or f"{node.output[0]}/zero", mark)
-                    nodes += _int8_to_uint8_nodes(name, moved[name])
-                node.input[place] = moved[name]
+        left = [types.get(name) for name in (*node.input[:1], *node.input[2:3])]
+        if not (is_signed and TensorProto.UINT8 in left):
+            return False
+        node.input.extend([""] * (zero_point + 1 - len(node.input)))
+        for place in (weights, zero_point):
+            name = node.input[place]
+            if name not in moved:
+                moved[name] = _MOVED.format(name or f"{node.output[0]}/zero", mark)
+                nodes.append(*_int8_to_uint8_nodes(name, moved[name]))
+            node.input[place] = moved[name]
         nodes.append(node)
-    if moved:
-        del graph.node[:]
-        graph.node.extend(nodes)
+        return True
+
+    rewrite_nodes(graph, move_weights)
 
 
 def _int8_to_uint8_nodes(name: str, result: str) -> list[Any]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
+
 # For each operator, the positions of its real inputs.
 _REAL = {"DFT": (0,), "STFT": (0, 2)}
 
@@ -35,22 +37,25 @@ def with_float64_transforms(data: bytes) -> bytes:
     if not any(name.encode() in data for name in _REAL):
         return data
     import onnx
-    from onnx import TensorProto, helper
 
-    model, nodes = onnx.load_from_string(data), list[Any]()
-    for node in model.graph.node:
-        if node.op_type not in _REAL or node.domain not in ("", "ai.onnx"):
-            nodes.append(node)
-            continue
-        signal, result = node.input[0], node.output[0]
-        for place in _REAL[node.op_type]:
-            if any(node.input[place : place + 1]):
-                wide = f"{result}/double{place}"
-                cast = helper.make_node("Cast", [node.input[place]], [wide], to=TensorProto.DOUBLE)
-                nodes.append(cast)
-                node.input[place] = wide
-        node.output[0] = f"{result}/double"
-        nodes += [node, helper.make_node("CastLike", [node.output[0], signal], [result])]
-    del model.graph.node[:]
-    model.graph.node.extend(nodes)
+    model = onnx.load_from_string(data)
+    rewrite_nodes(model.graph, _transform_in_float64)
     return bytes(model.SerializeToString())
+
+
+def _transform_in_float64(node: Any, nodes: Builder) -> bool:
+    from onnx import TensorProto
+
+    if node.op_type not in _REAL or node.domain not in ("", "ai.onnx"):
+        return False
+    signal = node.input[0]
+    result = node.output[0]
+    for place in _REAL[node.op_type]:
+        if any(node.input[place : place + 1]):
+            wide = f"{result}/double{place}"
+            nodes.add("Cast", node.input[place], output=wide, to=TensorProto.DOUBLE)
+            node.input[place] = wide
+    node.output[0] = f"{result}/double"
+    nodes.append(node)
+    nodes.add("CastLike", node.output[0], signal, output=result)
+    return True

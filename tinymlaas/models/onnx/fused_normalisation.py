@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.models.onnx.node_fields import input_at
-from tinymlaas.models.onnx.nodes import Builder, iter_graphs
+from tinymlaas.models.onnx.nodes import Builder, iter_graphs, rewrite_nodes
 from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS, default_opset
 
 _STANDARD_OPSET = 17
@@ -29,17 +29,11 @@ def replace_fused_normalisations(model: Any) -> bool:
     changed = False
     for number, graph in enumerate(iter_graphs(model.graph) if opset else ()):
         nodes = Builder(opset, f"tinymlaas_normalisation_{number}")
-        for node in graph.node:
-            if not _write(node, nodes):
-                nodes.kept.append(node)
-        if len(nodes.kept) > len(graph.node):
-            changed = True
-            del graph.node[:]
-            graph.node.extend(nodes.kept)
+        changed |= rewrite_nodes(graph, _replace_normalisation, nodes)
     return changed
 
 
-def _write(node: Any, nodes: Builder) -> bool:
+def _replace_normalisation(node: Any, nodes: Builder) -> bool:
     if len(node.input) < 2 or not node.output or any(node.output[1:3]):
         return False
     if (node.domain, node.op_type) == ("com.microsoft", "SkipLayerNormalization"):

@@ -214,7 +214,8 @@ class Rewriter:
             return False
         else:
             inputs = [self._arrays.get(name) for name in node.input]
-        results = evaluate(node, inputs, self.opsets)
+        # An element has at least one byte, so what has more of them is not even computed.
+        results = evaluate(node, inputs, self.opsets, max_elements=_FOLD_BYTES)
         if results is None or sum(r.nbytes for r in results) > _FOLD_BYTES:
             return False
         for name, value in zip(filter(None, node.output), results, strict=True):

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from tinymlaas.models.onnx.node_fields import input_at
-from tinymlaas.models.onnx.nodes import Builder, Writer, iter_graphs
+from tinymlaas.models.onnx.nodes import Builder, Writer, iter_graphs, rewrite_nodes
 from tinymlaas.models.onnx.runtime_operators import WRITERS
 
 _MAX_BIAS = 2**30
@@ -62,17 +62,17 @@ def avoid_bias_overflow(data: bytes) -> bytes:
     opset = next((x.version for x in model.opset_import if x.domain in ("", "ai.onnx")), 0)
     if not large or not opset:
         return data
+
+    def write_in_float(node: Any, nodes: Builder) -> bool:
+        position, write = _LAYERS.get(node.op_type, (0, None))
+        if write is None or input_at(node, position) not in large:
+            return False
+        attributes = {x.name: onnx.helper.get_attribute_value(x) for x in node.attribute}
+        return write(node, nodes, attributes)
+
     for number, graph in enumerate(iter_graphs(model.graph)):
         nodes = _AnyOpsetBuilder(opset, f"tinymlaas_large_bias_{number}")
-        for node in graph.node:
-            position, write = _LAYERS.get(node.op_type, (0, None))
-            if write and input_at(node, position) in large:
-                attributes = {x.name: onnx.helper.get_attribute_value(x) for x in node.attribute}
-                write(node, nodes, attributes)
-            else:
-                nodes.kept.append(node)
-        del graph.node[:]
-        graph.node.extend(nodes.kept)
+        rewrite_nodes(graph, write_in_float, nodes)
     return bytes(model.SerializeToString())
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import inf, prod
 from typing import Any
 
 import numpy as np
@@ -20,19 +21,27 @@ RANDOM = (
 )
 
 NOT_FOLDED = (*RANDOM, "DequantizeLinear")  # which makes constants four times larger
+_BROADCAST = frozenset(
+    (
+        *("Add", "And", "Div", "Equal", "Greater", "Less", "Max", "Min", "Mod", "Mul", "Or"),
+        *("Sub", "Where"),
+    )
+)
 
 
 def evaluate(
-    node: Node, inputs: Sequence[Array | None], opsets: Sequence[Any]
+    node: Node, inputs: Sequence[Array | None], opsets: Sequence[Any], *, max_elements: float = inf
 ) -> list[Array] | None:
     """Return the outputs of `node` on `inputs`, which are None where left out.
 
-    ONNX's reference implementation computes them. Return None if it fails.
+    ONNX's reference implementation computes them. Return None if it fails, or if an output has
+    more than `max_elements`.
     """
     import onnx
 
     if node.op_type == "Constant" and node.attribute[0].name == "value":
-        return [onnx.numpy_helper.to_array(node.attribute[0].t)]  # spares the import below
+        value = onnx.numpy_helper.to_array(node.attribute[0].t)  # spares the import below
+        return [value] if value.size <= max_elements else None
     from onnx.reference import ReferenceEvaluator
 
     feeds = {name: array for name, array in zip(node.input, inputs, strict=True) if name}
@@ -45,9 +54,34 @@ def evaluate(
     )
     model = onnx.helper.make_model(graph, opset_imports=opsets)
     try:
+        given = [each for each in inputs if each is not None]
+        if max_elements < inf and _expanded_size(node, given) > max_elements:
+            return None
         with np.errstate(all="ignore"):
             results = ReferenceEvaluator(model).run(None, feeds)
     except Exception:  # the device may still compute it
         return None
-    tensors = all(isinstance(each, np.ndarray | np.generic) for each in results)
-    return [np.asarray(each) for each in results] if tensors else None
+    if not all(isinstance(each, np.ndarray | np.generic) for each in results):
+        return None
+    arrays = [np.asarray(each) for each in results]
+    return arrays if all(each.size <= max_elements for each in arrays) else None
+
+
+def _expanded_size(node: Node, inputs: Sequence[Array]) -> int:
+    """Return the output size of an operator whose output may be larger than its inputs, else 0.
+
+    Check this before evaluating it: three numbers can request more than any memory.
+    """
+    match node.op_type:
+        case "ConstantOfShape":
+            return int(prod(inputs[0].tolist()))
+        case "Expand":
+            return prod(np.broadcast_shapes(inputs[0].shape, tuple(inputs[1].tolist())))
+        case "Tile":
+            return int(inputs[0].size * prod(inputs[1].tolist()))
+        case "Range":
+            start, limit, delta = (each.item() for each in inputs)
+            return max(0, int((limit - start) / delta))
+        case operator if operator in _BROADCAST:
+            return prod(np.broadcast_shapes(*(each.shape for each in inputs)))
+    return 0

@@ -14,7 +14,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph import remove_unused_nodes
 from tinymlaas.models.onnx.node_fields import attributes
-from tinymlaas.models.onnx.nodes import Builder
+from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 from tinymlaas.models.onnx.operator_sets import OPSET, default_opset, is_qonnx_quantiser
 
 _ROUNDING = {"ROUND": "Round", "HALF_EVEN": "Round", "FLOOR": "Floor", "CEIL": "Ceil"}
@@ -46,22 +46,23 @@ def rewrite_quantisers(model: Any) -> bool:
     if not any(map(is_qonnx_quantiser, graph.node)):
         return False
     constants = {each.name: numpy_helper.to_array(each) for each in graph.initializer}
-    nodes = Builder(default_opset(model) or OPSET, "tinymlaas_qonnx")
-    for node in graph.node:
+
+    def replace_quantiser(node: Any, nodes: Builder) -> bool:
         if node.op_type == "Constant" and "value" in attributes(node):
             constants[node.output[0]] = numpy_helper.to_array(attributes(node)["value"])
         elif node.op_type == "Identity" and node.input[0] in constants:
             constants[node.output[0]] = constants[node.input[0]]
         if not is_qonnx_quantiser(node):
-            nodes.kept.append(node)
-            continue
+            return False
         grid = _read_grid(node, constants)
         if node.input[0] in constants:
             _write_weights(constants[node.input[0]], grid, node.output[0], nodes)
         else:
             _write_activation(node.input[0], grid, node.output[0], nodes)
-    del graph.node[:]
-    graph.node.extend(nodes.kept)
+        return True
+
+    nodes = Builder(default_opset(model) or OPSET, "tinymlaas_qonnx")
+    rewrite_nodes(graph, replace_quantiser, nodes)
     remove_unused_nodes(graph)
     return True
 

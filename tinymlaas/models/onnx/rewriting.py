@@ -12,7 +12,7 @@ from tinymlaas.models.onnx import ml_operators as onnx_ml_operators
 from tinymlaas.models.onnx import runtime_operators as onnx_runtime_operators
 from tinymlaas.models.onnx import trees as onnx_trees
 from tinymlaas.models.onnx.graph import remove_unused_nodes
-from tinymlaas.models.onnx.nodes import Builder, Writer
+from tinymlaas.models.onnx.nodes import Builder, Writer, rewrite_nodes
 from tinymlaas.models.onnx.operator_sets import OPSET, default_opset
 from tinymlaas.models.onnx.tree_sums import join_trees
 
@@ -77,21 +77,19 @@ def rewrite_to_standard(model: Any) -> bool:
         InvalidModel: an operator's attributes are inconsistent.
         UnsupportedModel: an operator cannot be rewritten, and there is a better way; describes it.
     """
-    nodes, changed = Builder(default_opset(model) or OPSET), False
     constants = {each.name: each for each in model.graph.initializer}
     with suppress(*_MALFORMED):  # the trees say so themselves
         join_trees(model)
-    for node in model.graph.node:
-        scans = node.op_type == "Scan" and neighbours.vectorise_scan(node, nodes, constants)
-        if scans or (node.domain in _WRITERS and _rewrite_node(node, nodes)):
-            changed = True
-        else:
-            nodes.kept.append(node)
+
+    def replace(node: Any, nodes: Builder) -> bool:
+        if node.op_type == "Scan" and neighbours.vectorise_scan(node, nodes, constants):
+            return True
+        return node.domain in _WRITERS and _rewrite_node(node, nodes)
+
+    changed = rewrite_nodes(model.graph, replace, Builder(default_opset(model) or OPSET))
     if changed:
         if default_opset(model) is None:  # as of XGBoost's trees
             model.opset_import.add(domain="", version=OPSET)
-        del model.graph.node[:]
-        model.graph.node.extend(nodes.kept)
         remove_unused_nodes(model.graph)  # for example a class that nobody asks for
     return changed
 
@@ -100,7 +98,7 @@ def _rewrite_node(node: Any, nodes: Builder) -> bool:
     from onnx import helper
 
     attributes = {each.name: helper.get_attribute_value(each) for each in node.attribute}
-    write, before = _WRITERS[node.domain].get(node.op_type), len(nodes.kept)
+    write = _WRITERS[node.domain].get(node.op_type)
     try:
         if write is not None and write(node, nodes, attributes):
             return True
@@ -109,7 +107,6 @@ def _rewrite_node(node: Any, nodes: Builder) -> bool:
             f"{node.domain}.{node.op_type} {node.name!r} contradicts itself or lacks an attribute: "
             f"{first_line(error)}"
         ) from error
-    del nodes.kept[before:]  # remove what was written before this turned out
     for start, workaround in _WORKAROUNDS.items():
         if node.op_type.startswith(start):
             raise UnsupportedModel(f"{node.domain}.{node.op_type} is not supported: {workaround}")

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.models.onnx.node_fields import attributes, input_at, operator_name
-from tinymlaas.models.onnx.nodes import Builder
+from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 
 OPERATORS = frozenset(
     (
@@ -37,8 +37,8 @@ def unpack_sequences(graph: Any, shapes: Mapping[str, tuple[int, ...]], nodes: B
 
     constants = {each.name: each for each in graph.initializer}
     members: dict[str, list[str]] = {}
-    changed = False
-    for node in graph.node:
+
+    def unpack(node: Any, nodes: Builder) -> bool:
         name = operator_name(node)
         place = input_at(node, 2 if name == "SequenceInsert" else 1)
         is_rewritten = False
@@ -49,15 +49,12 @@ def unpack_sequences(graph: Any, shapes: Mapping[str, tuple[int, ...]], nodes: B
             elif node.input[0] in members and (number is None or number.size == 1):
                 position = None if number is None else int(number.item())
                 is_rewritten = _use(node, list(members[node.input[0]]), position, nodes)
-        if not is_rewritten:
-            nodes.kept.append(node)
-        changed |= is_rewritten
-        if (last := nodes.kept[-1]).op_type in ("SequenceConstruct", "SequenceEmpty"):
+        last = nodes.kept[-1] if is_rewritten else node
+        if last.op_type in ("SequenceConstruct", "SequenceEmpty"):
             members[last.output[0]] = list(last.input)
-    if changed:
-        del graph.node[:]
-        graph.node.extend(nodes.kept)
-    return changed
+        return is_rewritten
+
+    return rewrite_nodes(graph, unpack, nodes)
 
 
 def _split(node: Any, shape: tuple[int, ...], split: Any, nodes: Builder) -> bool:

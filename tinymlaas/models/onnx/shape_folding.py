@@ -12,6 +12,8 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.node_evaluation import evaluate
+from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 
 _MAX_ELEMENTS = 1024
 """Shapes are short: anything longer is data, and not worth computing."""
@@ -22,12 +24,6 @@ _FOLDED = frozenset(
         *("And", "Not", "Or"),
         *("Range", "ReduceMax", "ReduceMin", "ReduceProd", "ReduceSum", "Reshape", "Slice"),
         *("Split", "Squeeze", "Sub", "Tile", "Transpose", "Unsqueeze", "Where"),
-    )
-)
-_BROADCAST = frozenset(
-    (
-        *("Add", "And", "Div", "Equal", "Greater", "Less", "Max", "Min", "Mod", "Mul", "Or"),
-        *("Sub", "Where"),
     )
 )
 
@@ -46,27 +42,27 @@ def fold_shapes(graph: Any, shapes: dict[str, tuple[int, ...]], opset: int) -> b
         for each in graph.initializer
         if each.name in read and prod(each.dims) <= _MAX_ELEMENTS
     }
-    kept, folded = [], []
-    for node in graph.node:
+
+    def replace_by_initializers(node: Any, _: Builder) -> bool:
         values = _fold_node(node, known, shapes, opset)
         if values is None:
-            kept.append(node)
-            continue
+            return False
         named = dict(zip(node.output, values, strict=False))
         known.update(named)
-        folded += [numpy_helper.from_array(value, name) for name, value in named.items() if name]
-    if not folded:
-        return False
-    del graph.node[:]
-    graph.node.extend(kept)
-    graph.initializer.extend(folded)
-    return True
+        graph.initializer.extend(
+            numpy_helper.from_array(value, name) for name, value in named.items() if name
+        )
+        return True
+
+    return rewrite_nodes(graph, replace_by_initializers)
 
 
 def _fold_node(
     node: Any, known: dict[str, Array], shapes: dict[str, tuple[int, ...]], opset: int
 ) -> list[Array] | None:
     """Constant-fold an ONNX node: return its outputs, or None if they are not yet known."""
+    from onnx.helper import make_opsetid
+
     if node.domain not in ("", "ai.onnx"):
         return None
     if node.op_type in ("Shape", "Size"):
@@ -76,7 +72,11 @@ def _fold_node(
         return _constant_node_value(node)
     if node.op_type not in _FOLDED or not known.keys() >= {name for name in node.input if name}:
         return None
-    return _evaluate_node(node, known, opset)
+    inputs = [known.get(name) for name in node.input]
+    values = evaluate(node, inputs, [make_opsetid("", opset)], max_elements=_MAX_ELEMENTS)
+    if values is None or len(values) != len(node.output):
+        return None
+    return None if any(each.dtype == object for each in values) else values
 
 
 def _evaluate_shape_or_size(node: Any, shape: tuple[int, ...]) -> Array:
@@ -97,43 +97,3 @@ def _constant_node_value(node: Any) -> list[Array] | None:
     if attribute.name == "value_ints":
         return [np.array(attribute.ints, np.int64)]
     return None
-
-
-def _evaluate_node(node: Any, known: dict[str, Array], opset: int) -> list[Array] | None:
-    import onnx
-    from onnx.reference import ReferenceEvaluator
-
-    graph = onnx.helper.make_graph([node], "node", [], [])
-    names = {name for name in node.input if name}
-    graph.input.extend(onnx.ValueInfoProto(name=name) for name in sorted(names))
-    graph.output.extend(onnx.ValueInfoProto(name=name) for name in node.output if name)
-    model = onnx.helper.make_model(graph, opset_imports=[onnx.helper.make_opsetid("", opset)])
-    try:
-        if _expanded_size(node, [known[name] for name in node.input if name]) > _MAX_ELEMENTS:
-            return None
-        values = ReferenceEvaluator(model).run(None, {name: known[name] for name in names})
-    except Exception:  # after any error in onnx's evaluator the value stays unknown
-        return None
-    arrays = [np.asarray(value) for value in values]
-    small = all(array.size <= _MAX_ELEMENTS and array.dtype != object for array in arrays)
-    return arrays if small and len(arrays) == len(node.output) else None
-
-
-def _expanded_size(node: Any, inputs: list[Array]) -> int:
-    """Return the output size of an operator whose output may be larger than its inputs, else 0.
-
-    Check this before evaluating it: three numbers can request more than any memory.
-    """
-    match node.op_type:
-        case "ConstantOfShape":
-            return int(prod(inputs[0].tolist()))
-        case "Expand":
-            return prod(np.broadcast_shapes(inputs[0].shape, tuple(inputs[1].tolist())))
-        case "Tile":
-            return int(inputs[0].size * prod(inputs[1].tolist()))
-        case "Range":
-            start, limit, delta = (each.item() for each in inputs)
-            return max(0, int((limit - start) / delta))
-        case operator if operator in _BROADCAST:
-            return prod(np.broadcast_shapes(*(each.shape for each in inputs)))
-    return 0

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from tinymlaas.models.onnx import support_vectors, trees
+from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS
 
 # The stand-in, and how many of the inputs it takes.
@@ -41,6 +42,11 @@ def with_stand_ins(model: Any) -> Any:
         return model
     copy = type(model)()
     copy.CopyFrom(model)
-    del copy.graph.node[:]
-    copy.graph.node.extend(map(shape_inference_stand_in, model.graph.node))
+    rewrite_nodes(copy.graph, _put_stand_in)
     return copy
+
+
+def _put_stand_in(node: Any, nodes: Builder) -> bool:
+    stand_in = shape_inference_stand_in(node)
+    nodes.append(stand_in)
+    return stand_in is not node

@@ -47,7 +47,7 @@ def _normalise_classifier(node: Any, nodes: Builder, attributes: dict[str, Any])
         own[name] = np.reshape(attributes[name], len(own["rho"])).tolist()
     x = nodes.add("Cast", node.input[0], to=1)
     outputs = [name or f"{x}_{n}" for n, name in enumerate([*node.output, ""][:2])]
-    nodes.kept.append(helper.make_node("SVMClassifier", [x], outputs, node.name, **own))
+    nodes.append(helper.make_node("SVMClassifier", [x], outputs, node.name, **own))
     return True
 
 

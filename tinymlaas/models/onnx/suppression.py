@@ -17,7 +17,7 @@ from tinymlaas.models.onnx.graph import names_read_by
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_evaluation import evaluate
 from tinymlaas.models.onnx.node_fields import Node, input_at
-from tinymlaas.models.onnx.nodes import Builder
+from tinymlaas.models.onnx.nodes import Builder, rename_in_node, rewrite_nodes
 from tinymlaas.models.onnx.operator_sets import OPSET
 
 SUPPRESSION = "NonMaxSuppression"
@@ -72,9 +72,7 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
             _mask(nodes, value, masked[name], min(origins[name]), real[name], sizes.index((2, 3)))
     model.CopyFrom(_copy_with_padded_nms(model, rows))
     for node in model.graph.node:
-        node.input[:], node.output[:] = (
-            [masked.get(n, n) for n in s] for s in (node.input, node.output)
-        )
+        rename_in_node(node, masked)
     model.graph.node.extend(nodes.kept)
     listed = ", ".join(repr(name[:60]) for name in outputs if name in origins)
     return (
@@ -120,11 +118,10 @@ def _copy_with_padded_nms(model: Any, rows: Mapping[str, int]) -> Any:
 
     Other nodes read 0 in place of the padding −1, so that they always get a valid index.
     """
-    copy, nodes = type(model)(), Builder(OPSET, _OURS)
-    copy.CopyFrom(model)
-    for node in list(copy.graph.node):
+
+    def pad_rows(node: Node, nodes: Builder) -> bool:
         node.input[:] = [f"{_OURS}_index_{n}" if n in rows else n for n in node.input]
-        nodes.kept.append(node)
+        nodes.append(node)
         if (name := node.output[0]) in rows:
             node.output[0] = f"{_OURS}_{name}"
             margin, start, end, shape = (
@@ -135,8 +132,11 @@ def _copy_with_padded_nms(model: Any, rows: Mapping[str, int]) -> Any:
             nodes.add("Reshape", nodes.add("Slice", longer, start, end), shape, output=name)
             if any(name in each.input for each in model.graph.node):
                 nodes.add("Max", name, start, output=f"{_OURS}_index_{name}")
-    del copy.graph.node[:]
-    copy.graph.node.extend(nodes.kept)
+        return True
+
+    copy = type(model)()
+    copy.CopyFrom(model)
+    rewrite_nodes(copy.graph, pad_rows, Builder(OPSET, _OURS))
     return copy
 
 
@@ -167,8 +167,7 @@ def pad_outputs(model: Any, shapes: Shapes) -> None:
         if not shape or not any(name in node.output for node in model.graph.node):
             continue
         for node in model.graph.node:
-            for side in (node.input, node.output):
-                side[:] = [own if each == name else each for each in side]
+            rename_in_node(node, {name: own})
         lacking = nodes.add("Sub", nodes.constant(shape, np.int64), nodes.add("Shape", own))
         margins = nodes.add("Concat", nodes.constant([0] * len(shape), np.int64), lacking, axis=0)
         nodes.add("Pad", own, margins, _add_fill_constant(nodes, value), output=name)

@@ -6,12 +6,14 @@ input. So the trees reach the same leaves, and only the sums are rounded differe
 
 from __future__ import annotations
 
+from itertools import count
 from math import inf, isnan, nan
 from typing import Any
 
 import numpy as np
 
 from tinymlaas.models.onnx.node_fields import Node
+from tinymlaas.models.onnx.nodes import Builder, rename_in_node, rewrite_nodes
 from tinymlaas.models.onnx.tree_reading import MODES
 from tinymlaas.models.onnx.trees import OPERATORS
 
@@ -40,17 +42,24 @@ def with_float32_io(model: Any) -> Any:
     inputs = [each for each in _doubles(graph.input) if each.name not in constants]
     outputs = _doubles(graph.output)
     wide = {value.name: f"{value.name} as float64" for value in (*inputs, *outputs)}
-    nodes = [helper.make_node("Cast", [v.name], [wide[v.name]], to=_DOUBLE) for v in inputs]
-    for at, node in enumerate(graph.node):
-        node.input[:] = [wide.get(name, name) for name in node.input]
-        node.output[:] = [wide.get(name, name) for name in node.output]
+    places = count()
+
+    def compute_in_float64(node: Node, nodes: Builder) -> bool:
+        place = next(places)
+        if place == 0:
+            for value in inputs:
+                nodes.add("Cast", value.name, output=wide[value.name], to=_DOUBLE)
+        rename_in_node(node, wide)
         if node.op_type in OPERATORS and _double_tensors(node):  # onnxruntime wants one type
-            nodes.append(helper.make_node("Cast", node.input, [f"trees {at}"], to=_DOUBLE))
-            node.input[0] = f"trees {at}"
+            node.input[0] = nodes.add("Cast", *node.input, output=f"trees {place}", to=_DOUBLE)
         nodes.append(node)
-    nodes += [helper.make_node("Cast", [wide[v.name]], [v.name], to=_FLOAT) for v in outputs]
-    del graph.node[:], graph.value_info[:]
-    graph.node.extend(nodes)
+        return True
+
+    rewrite_nodes(graph, compute_in_float64)
+    graph.node.extend(
+        helper.make_node("Cast", [wide[v.name]], [v.name], to=_FLOAT) for v in outputs
+    )
+    del graph.value_info[:]
     for value in (*inputs, *outputs):
         value.type.tensor_type.elem_type = _FLOAT
     if all(each.domain for each in copy.opset_import):

@@ -52,7 +52,7 @@ def _add_tree_node(node: Node, nodes: Builder, attributes: dict[str, Any]) -> bo
     transform = _effective_transform(post_transform(node), ensemble, attributes)
     scores = result if result and transform == "NONE" else nodes.fresh_name()
     trees.output[:] = [*labels, scores]
-    nodes.kept.append(trees)
+    nodes.append(trees)
     if result and transform != "NONE":
         if ensemble.complement:  # the logistic function is of the score and of its negative
             second = nodes.add("Gather", scores, nodes.constant([1], np.int64), axis=1)

@@ -9,6 +9,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import first_line, suppress_output
 from tinymlaas.models.onnx.fourier_nodes import set_default_onesided
+from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 from tinymlaas.models.onnx.operator_sets import (
     DEFAULT_DOMAINS,
     KNOWN_DOMAINS,
@@ -133,7 +134,7 @@ def raise_opset(model: Any) -> Any:
     if opset is None or opset >= OPSET:
         return model
     _drop_unused_pad_values(model)
-    _flatten_for_hardmax(model.graph)
+    rewrite_nodes(model.graph, _flatten_for_hardmax)
     try:
         converted = _run_version_converter(model)
     except Exception as error:  # ConvertError, or pybind's translation of other C++ exceptions
@@ -166,26 +167,22 @@ def _drop_unused_pad_values(model: Any) -> None:
             node.attribute.remove(attributes["value"])
 
 
-def _flatten_for_hardmax(graph: Any) -> None:
+def _flatten_for_hardmax(node: Any, nodes: Builder) -> bool:
     """Make the flattening of an old Hardmax explicit, since the opset converter drops it."""
     from onnx.helper import make_node
 
-    nodes = []
-    for node in graph.node:
-        axis = next((each.i for each in node.attribute if each.name == "axis"), 1)
-        if node.op_type != "Hardmax" or node.domain not in DEFAULT_DOMAINS or axis == -1:
-            nodes.append(node)
-            continue
-        shape, flat, best = (f"tinymlaas_{part}_{len(nodes)}" for part in ("shape", "flat", "best"))
-        nodes += [
-            make_node("Shape", node.input, [shape]),
-            make_node("Flatten", node.input, [flat], axis=axis),
-            make_node("Hardmax", [flat], [best], node.name, axis=-1),
-            make_node("Reshape", [best, shape], node.output),
-        ]
-    if len(nodes) > len(graph.node):
-        del graph.node[:]
-        graph.node.extend(nodes)
+    axis = next((each.i for each in node.attribute if each.name == "axis"), 1)
+    if node.op_type != "Hardmax" or node.domain not in DEFAULT_DOMAINS or axis == -1:
+        return False
+    place = len(nodes.kept)
+    shape, flat, best = (f"tinymlaas_{part}_{place}" for part in ("shape", "flat", "best"))
+    nodes.append(
+        make_node("Shape", node.input, [shape]),
+        make_node("Flatten", node.input, [flat], axis=axis),
+        make_node("Hardmax", [flat], [best], node.name, axis=-1),
+        make_node("Reshape", [best, shape], node.output),
+    )
+    return True
 
 
 def _set_legacy_resize_modes(model: Any) -> None:

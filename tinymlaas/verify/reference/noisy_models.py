@@ -16,6 +16,7 @@ import numpy as np
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.int8_weights import change_matrices
+from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
 from tinymlaas.models.tflite.model import read_tflite
 
@@ -110,8 +111,8 @@ def add_onnx_noise(data: bytes, pattern: int, operators: Collection[str] = ()) -
     types = {x.name: x.type.tensor_type for x in (*graph.input, *graph.value_info, *graph.output)}
     computed = {x.name for x in graph.input} - {x.name for x in graph.initializer}
     results = {node.output[0] for node in graph.node if node.op_type in operators}
-    nodes: list[Any] = []
-    for node in graph.node:
+
+    def multiply_inputs(node: Any, nodes: Builder) -> bool:
         if computed.intersection(node.input):
             computed.update(filter(None, node.output))
         for operand, name in enumerate(node.input):
@@ -119,15 +120,15 @@ def add_onnx_noise(data: bytes, pattern: int, operators: Collection[str] = ()) -
             chosen = not operators or node.op_type in operators or name in results
             if chosen and kind is not None and kind.elem_type == onnx.TensorProto.FLOAT:
                 shape = tuple(each.dim_value or 1 for each in kind.shape.dim)
-                factor = f"tinymlaas_noise_{len(nodes)}"
-                product = f"tinymlaas_noisy_{len(nodes)}"
-                values = onnx.numpy_helper.from_array(draw_factors(shape, pattern, len(nodes)))
-                nodes.append(onnx.helper.make_node("Constant", [], [factor], value=values))
-                nodes.append(onnx.helper.make_node("Mul", [name, factor], [product]))
+                place = len(nodes.kept)
+                values = onnx.numpy_helper.from_array(draw_factors(shape, pattern, place))
+                factor = nodes.add("Constant", output=f"tinymlaas_noise_{place}", value=values)
+                product = nodes.add("Mul", name, factor, output=f"tinymlaas_noisy_{place}")
                 node.input[operand] = product
         nodes.append(node)
-    del graph.node[:]
-    graph.node.extend(nodes)
+        return True
+
+    rewrite_nodes(graph, multiply_inputs)
     return bytes(model.SerializeToString())
 
 

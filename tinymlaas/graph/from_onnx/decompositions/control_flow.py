@@ -9,10 +9,10 @@ import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph.from_onnx.decompositions.graph_pieces import stack, unstack
-from tinymlaas.graph.from_onnx.decompositions.onnx_definitions import rename_values
 from tinymlaas.models.model_limits import MAX_LOOP_STEPS, long_loop_error
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
+from tinymlaas.models.onnx.nodes import rename_in_node
 
 if TYPE_CHECKING:
     import onnx
@@ -103,7 +103,7 @@ def _inline_subgraph(walk: Rewriter, body: onnx.GraphProto, arguments: Sequence[
         copy = onnx.NodeProto()
         copy.CopyFrom(node)
         names.update({name: walk.fresh_name() for name in node.output if name})
-        rename_values(copy, names)
+        rename_in_node(copy, names)
         walk.add(copy)
     return [names.get(value.name, value.name) for value in body.output]
 

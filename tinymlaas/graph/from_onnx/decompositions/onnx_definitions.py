@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, count_used_outputs
+from tinymlaas.models.onnx.nodes import rename_in_node
 
 _QK_OUTPUT = 3
 _DISPUTED_MODES = (1, 2)
@@ -28,7 +27,7 @@ def expand_by_definition(node: Node, walk: Rewriter) -> None:
         for name in (*inner.input, *inner.output):
             if name and name not in names:
                 names[name] = walk.fresh_name()
-        rename_values(inner, names)
+        rename_in_node(inner, names)
         walk.add(inner)
 
 
@@ -65,13 +64,3 @@ def _inline_function(node: Node, walk: Rewriter) -> list[Node]:
             f"{node.op_type}: ONNX cannot expand its definition for these inputs"
         ) from error
     return list(result.graph.node)
-
-
-def rename_values(node: Node, names: Mapping[str, str]) -> None:
-    """Rename the values of `node`, and those that its subgraphs read from outside."""
-    for field in (node.input, node.output):
-        for i, name in enumerate(field):
-            field[i] = names.get(name, name)
-    for attribute in node.attribute:
-        for inner in attribute.g.node:
-            rename_values(inner, names)
