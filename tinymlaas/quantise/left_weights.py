@@ -77,13 +77,12 @@ def _move_in_tflite(data: bytes) -> bytes:
     tree = unpack(data)
     buffers = len(tree.buffers)
     for graph, edited in zip(read_tflite(data).graphs, tree.subgraphs, strict=True):
-        layers = edited.operators or ()
-        edited.operators = []
+        layers = list(edited.operators or ())
         for known, layer in zip(graph.operators, layers, strict=True):
             is_float = all(graph.tensors[n].type == "FLOAT32" for n in known.inputs[:2])
             is_product = known.name == "BATCH_MATMUL" and is_float
-            if not (is_product and _append_dense(layer, Appender(tree, edited))):
-                edited.operators.append(layer)
+            if is_product and _append_dense(layer, Appender(tree, edited, before=layer)):
+                edited.operators.remove(layer)
     return pack(tree) if len(tree.buffers) > buffers else data
 
 

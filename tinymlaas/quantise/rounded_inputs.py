@@ -36,19 +36,14 @@ def add_input_rounding(data: bytes, format: ModelFormat) -> bytes:
         return bytes(model.SerializeToString())
     tree = unpack(data)
     for graph in tree.subgraphs:
-        layers = graph.operators or ()
-        graph.operators = []
-        for layer in layers:
+        for layer in list(graph.operators or ()):
             # The third operand is for an LSTM without an input gate.
             operands = (graph.tensors[n] for n in layer.inputs[1:3] if n >= 0)
             rounded = [each for each in operands if each.name == NAME_PREFIX.encode()]
             if rounded:
                 source, *others = map(int, layer.inputs)
-                layer.inputs = [
-                    _round_in_tflite(tree, graph, source, rounded[0].shape[-1]),
-                    *others,
-                ]
-            graph.operators.append(layer)
+                new = Appender(tree, graph, before=layer)
+                layer.inputs = [_round_in_tflite(new, source, rounded[0].shape[-1]), *others]
     return pack(tree)
 
 
@@ -87,12 +82,12 @@ def _round_in_onnx(layer: Any, opset: int) -> Iterator[Any]:
     yield make("Mul", "steps step", "rounded")
 
 
-def _round_in_tflite(tree: Any, graph: Any, source: int, taps: int) -> int:
+def _round_in_tflite(new: Appender, source: int, taps: int) -> int:
     """Append operators that round each vector of tensor `source` to 16 bits of its peak.
 
     A vector has `taps` elements. Returns the index of the rounded tensor.
     """
-    new, shape = Appender(tree, graph), graph.tensors[source].shape
+    shape = new.graph.tensors[source].shape
 
     def add(name: str, *inputs: int, **options: Any) -> int:
         result = new.add_tensor(shape)  # LiteRT computes the real shape

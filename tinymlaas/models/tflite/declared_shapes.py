@@ -9,9 +9,8 @@ from __future__ import annotations
 
 from typing import Any
 
-import numpy as np
-
-from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
+from tinymlaas.models.tflite.appending import Appender
+from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteTensor, read_tflite
 from tinymlaas.models.tflite.shape_folding import find_foldable
 
@@ -61,14 +60,8 @@ def _find_runtime_shape_convs(graph: TfliteGraph) -> list[int]:
 
 
 def _set_constant_output_shape(tree: Any, graph: TfliteGraph, place: int) -> None:
-    from ai_edge_litert import schema_py_generated as schema
-
     shape = graph.tensors[graph.operators[place].outputs[0]].shape
     subgraph = tree.subgraphs[0]
-    tensor = schema.TensorT()
-    tensor.name, tensor.type = f"declared shape {place}".encode(), schema.TensorType.INT32
-    tensor.shape = [len(shape)]
-    tensor.buffer = add_buffer(tree, np.array(shape, "<i4").tobytes())
-    subgraph.tensors.append(tensor)
-    inputs = list(subgraph.operators[place].inputs)
-    subgraph.operators[place].inputs = [len(subgraph.tensors) - 1, *inputs[1:]]
+    constant = Appender(tree, subgraph).add_constant(shape, "int32", f"declared shape {place}")
+    conv = subgraph.operators[place]
+    conv.inputs = [constant, *conv.inputs[1:]]

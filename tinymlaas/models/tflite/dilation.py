@@ -7,14 +7,14 @@ and its converter joins only some of them again. Joined, they compute the same s
 from __future__ import annotations
 
 from collections import Counter
-from copy import copy
 from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
+from tinymlaas.models.tflite.appending import Appender
+from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import TfliteGraph, read_tflite
 
 _RESHAPES = ("EXPAND_DIMS", "RESHAPE", "SQUEEZE")
@@ -27,8 +27,8 @@ _SAME, _VALID = 0, 1
 class _SplitDilatedConv:
     """A dilated convolution from tensor `source` to `target`, split over several operators.
 
-    `places` are their indices, and `conv` is that of the convolution. `shapes` are the shapes of
-    both tensors as images; `dilation` and `padding` have a row for height and one for width.
+    `places` are their indices, the last first, and `conv` is that of the convolution. `shapes` are
+    those of both tensors as images; `dilation` and `padding` have rows for height and width.
     """
 
     places: tuple[int, ...]
@@ -45,16 +45,13 @@ def fuse_dilated_convs(data: bytes) -> bytes:
     graphs = read_tflite(data).graphs
     if not any(each.name == "BATCH_TO_SPACE_ND" for graph in graphs for each in graph.operators):
         return data
-    tree, changed = unpack(data), False
+    tree = unpack(data)
+    changed = False
     for graph, subgraph in zip(graphs, tree.subgraphs, strict=True):
-        editor = _DilationFuser(tree, graph, subgraph)
-        parts = [[each] for each in subgraph.operators or ()]
-        for found in filter(None, map(editor.find_conv_ending_at, range(len(parts)))):
-            joined, changed = editor.fused_operators(found), True
-            for place in found.places:
-                parts[place] = []
-            parts[max(found.places)] = joined
-        subgraph.operators = [each for part in parts for each in part]
+        fuser = _DilationFuser(tree, graph, subgraph)
+        for split in filter(None, map(fuser.find_conv_ending_at, range(len(graph.operators)))):
+            fuser.fuse(split)
+            changed = True
     return pack(tree) if changed else data
 
 
@@ -62,7 +59,10 @@ class _DilationFuser:
     """Finds and fuses the split dilated convolutions in one TFLite subgraph."""
 
     def __init__(self, tree: Any, graph: TfliteGraph, subgraph: Any) -> None:
-        self._tree, self._graph, self._subgraph = tree, graph, subgraph
+        self._tree = tree
+        self._graph = graph
+        self._subgraph = subgraph
+        self._originals = list(subgraph.operators or ())  # in the places that `graph` knows
         reads = Counter((*graph.outputs, *(n for each in graph.operators for n in each.inputs)))
         self._writers = {
             each.outputs[0]: place
@@ -144,7 +144,7 @@ class _DilationFuser:
         return _SplitDilatedConv(tuple(places), conv, source, target, shapes, blocks, padding)
 
     def _is_unit_stride_valid(self, conv: int) -> bool:
-        options = self._subgraph.operators[conv].builtinOptions
+        options = self._originals[conv].builtinOptions
         steps = ("strideH", "strideW", "dilationHFactor", "dilationWFactor")
         unit = all(getattr(options, each, 0) == 1 for each in steps)
         return unit and options.padding == _VALID
@@ -164,51 +164,39 @@ class _DilationFuser:
         places.append(place)
         return amounts[1:-1]
 
-    def fused_operators(self, found: _SplitDilatedConv) -> list[Any]:
-        """Return the TFLite operators that compute `found` as a single dilated convolution."""
-        tensors, conv = self._subgraph.tensors, self._subgraph.operators[found.conv]
-        for place in found.places:  # TFLM gives memory even to a tensor that nothing uses
-            if (unused := self._graph.operators[place].outputs[0]) != found.target:
-                tensors[unused].shape, tensors[unused].shapeSignature = [1], None
-        (given, wanted), source, added = found.shapes, found.source, []
+    def fuse(self, split: _SplitDilatedConv) -> None:
+        """Replace the operators of `split` by a single dilated convolution."""
+        tensors = self._subgraph.tensors
+        conv = self._originals[split.conv]
+        last = self._originals[split.places[0]]
+        for place in split.places[1:]:
+            self._subgraph.operators.remove(self._originals[place])
+            # TFLM gives memory even to a tensor that nothing uses.
+            unused = tensors[self._graph.operators[place].outputs[0]]
+            unused.shape = [1]
+            unused.shapeSignature = None
+        new = Appender(self._tree, self._subgraph, before=last, prefix="dilated")
+
+        def add_step(name: str, source: int, numbers: Any, result: int) -> int:
+            return new.add_operator(name, source, new.add_constant(numbers, "int32"), result=result)
+
+        given, wanted = split.shapes
+        source = split.source
         if len(tensors[source].shape) != len(given):
-            added.append(self._make_operator("RESHAPE", source, given, self._clone(source, given)))
-            source = added[-1].outputs[0]
-        options, reach = conv.builtinOptions, found.padding.sum(axis=1)
-        options.dilationHFactor, options.dilationWFactor = map(int, found.dilation)
-        if reach.any() and given[1:3] == wanted[1:3] and (found.padding[:, 0] == reach // 2).all():
+            source = add_step("RESHAPE", source, given, new.add_like(source, given))
+        options = conv.builtinOptions
+        options.dilationHFactor, options.dilationWFactor = map(int, split.dilation)
+        reach = split.padding.sum(axis=1)
+        if reach.any() and given[1:3] == wanted[1:3] and (split.padding[:, 0] == reach // 2).all():
             options.padding = _SAME
         elif reach.any():
-            amounts = np.pad(found.padding, ((1, 1), (0, 0)))
-            padded = self._clone(source, amounts.sum(axis=1) + given)
-            added.append(self._make_operator("PAD", source, amounts, padded))
-            source = padded
-        conv.inputs, conv.outputs = [source, *conv.inputs[1:]], [found.target]
-        if len(shape := tensors[found.target].shape) == len(wanted):
-            return [*added, conv]
-        conv.outputs = [self._clone(found.target, wanted)]
-        return [*added, conv, self._make_operator("RESHAPE", conv.outputs[0], shape, found.target)]
-
-    def _append_tensor(self, tensor: Any, shape: Any) -> int:
-        tensors = self._subgraph.tensors
-        tensor.name, tensor.shape = f"dilated {len(tensors)}".encode(), list(map(int, shape))
-        tensors.append(tensor)
-        return len(tensors) - 1
-
-    def _clone(self, number: int, shape: Any) -> int:
-        tensor = copy(self._subgraph.tensors[number])
-        tensor.buffer, tensor.shapeSignature, tensor.isVariable = 0, None, False
-        return self._append_tensor(tensor, shape)
-
-    def _make_operator(self, name: str, source: int, numbers: Any, target: int) -> Any:
-        from ai_edge_litert import schema_py_generated as schema
-
-        tensor, code, operator = schema.TensorT(), schema.OperatorCodeT(), schema.OperatorT()
-        tensor.type = schema.TensorType.INT32
-        tensor.buffer = add_buffer(self._tree, np.array(numbers, "<i4").tobytes())
-        code.builtinCode = code.deprecatedBuiltinCode = getattr(schema.BuiltinOperator, name)
-        self._tree.operatorCodes.append(code)
-        operator.opcodeIndex = len(self._tree.operatorCodes) - 1
-        operator.inputs = [source, self._append_tensor(tensor, np.shape(numbers))]
-        operator.outputs = [target]
-        return operator
+            amounts = np.pad(split.padding, ((1, 1), (0, 0)))
+            padded = new.add_like(source, amounts.sum(axis=1) + given)
+            source = add_step("PAD", source, amounts, padded)
+        conv.inputs = [source, *conv.inputs[1:]]
+        conv.outputs = [split.target]
+        new.insert(conv)
+        if len(shape := tensors[split.target].shape) != len(wanted):
+            conv.outputs = [new.add_like(split.target, wanted)]
+            add_step("RESHAPE", conv.outputs[0], shape, split.target)
+        self._subgraph.operators.remove(last)

@@ -14,10 +14,10 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import first_line, suppress_output
 from tinymlaas.models.tflite import litert
+from tinymlaas.models.tflite.appending import Appender
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import TfliteGraph, read_tflite
 from tinymlaas.models.tflite.shape_folding import constant_tensor_indices
-from tinymlaas.models.tflite.subgraph_editor import SubgraphEditor
 
 Shape = tuple[int, ...]
 _TRIAL_STEPS = 2
@@ -51,44 +51,41 @@ def _shorten_loops(data: bytes) -> bytes:
     conditions: set[int] = set()
     bodies: set[int] = set()
     for number, graph in enumerate(read_tflite(data).graphs):
-        editor = SubgraphEditor(tree, number)
-        for found, loop in zip(graph.operators, editor.graph.operators or (), strict=True):
-            if found.name == "WHILE" and len(found.subgraphs) == 2:
+        new = Appender(tree, tree.subgraphs[number])
+        for loop, edited in zip(graph.operators, new.graph.operators or (), strict=True):
+            if loop.name == "WHILE" and len(loop.subgraphs) == 2:
                 steps = 1 if number else _TRIAL_STEPS  # those of nested loops multiply
-                loop.inputs = [*found.inputs, editor.add_constant(steps)]
-                loop.outputs = [*found.outputs, editor.add_tensor("INT32")]
-                conditions.add(found.subgraphs[0])
-                bodies.add(found.subgraphs[1])
+                edited.inputs = [*loop.inputs, new.add_constant(steps, "int32")]
+                edited.outputs = [*loop.outputs, new.add_tensor((), "int32")]
+                conditions.add(loop.subgraphs[0])
+                bodies.add(loop.subgraphs[1])
     for number in conditions:
-        _end_at_zero(SubgraphEditor(tree, number))
+        _end_at_zero(Appender(tree, tree.subgraphs[number]))
     for number in bodies:
-        _count_down(SubgraphEditor(tree, number))
+        _count_down(Appender(tree, tree.subgraphs[number]))
     return pack(tree)
 
 
-def _end_at_zero(condition: SubgraphEditor) -> None:
+def _end_at_zero(condition: Appender) -> None:
     graph = condition.graph
     (original,) = graph.outputs
-    left = condition.add_tensor("INT32")
-    has_steps = condition.add_tensor("BOOL")
-    both = condition.add_tensor("BOOL")
+    left = condition.add_tensor((), "int32")
+    has_steps = condition.add_tensor((), "bool")
+    both = condition.add_tensor((), "bool")
     graph.inputs = [*graph.inputs, left]
     graph.outputs = [both]
-    graph.operators = [
-        *(graph.operators or ()),
-        condition.make_operator("GREATER", [left, condition.add_constant(0)], has_steps),
-        condition.make_operator("LOGICAL_AND", [original, has_steps], both),
-    ]
+    condition.add_operator("GREATER", left, condition.add_constant(0, "int32"), result=has_steps)
+    condition.add_operator("LOGICAL_AND", original, has_steps, result=both)
 
 
-def _count_down(body: SubgraphEditor) -> None:
+def _count_down(body: Appender) -> None:
     graph = body.graph
-    before = body.add_tensor("INT32")
-    after = body.add_tensor("INT32")
+    before = body.add_tensor((), "int32")
+    after = body.add_tensor((), "int32")
     graph.inputs = [*graph.inputs, before]
     graph.outputs = [*graph.outputs, after]
-    step = body.make_operator("ADD", [before, body.add_constant(-1)], after)
-    graph.operators = [*(graph.operators or ()), step]
+    step = body.add_constant(-1, "int32")
+    body.add_operator("ADD", before, step, result=after, table="AddOptions")
 
 
 def set_shapes_by_running(data: bytes, inputs: Mapping[int, Shape]) -> bytes:

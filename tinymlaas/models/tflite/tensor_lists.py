@@ -20,11 +20,11 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.tflite.appending import Appender
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.loop_shapes import Shape, run_on_zeros
 from tinymlaas.models.tflite.loop_steps import CountedLoop, LoopAnalysis
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteModel, read_tflite
-from tinymlaas.models.tflite.subgraph_editor import SubgraphEditor
 
 _LIST = "VARIANT"
 _PREFIX = "CUSTOM.FlexTensorList"
@@ -154,22 +154,33 @@ def _measure_lists(
     if counted is None:
         raise _refusal("are filled by a loop without a fixed number of steps")
     shapes = {}
-    for found in lists:
-        length = trial.get_tensor(main.operators[found.source].inputs[1]).item()
-        shapes[found] = (length, *trial.get_tensor(loop.outputs[found.position]).shape[1:])
+    for tensor_list in lists:
+        length = trial.get_tensor(main.operators[tensor_list.source].inputs[1]).item()
+        shapes[tensor_list] = (
+            length,
+            *trial.get_tensor(loop.outputs[tensor_list.position]).shape[1:],
+        )
         # A list that grows may begin empty.
-        if length and not 0 < prod(shapes[found]) <= _MAX_ELEMENTS:
+        if length and not 0 < prod(shapes[tensor_list]) <= _MAX_ELEMENTS:
             raise _refusal(f"must hold 1 to {_MAX_ELEMENTS:,} numbers each")
-        if _find_largest_index(model.graphs[loop.subgraphs[1]], found, counted) >= length:
+        if _find_largest_index(model.graphs[loop.subgraphs[1]], tensor_list, counted) >= length:
             raise _refusal("are written beyond their end", _FULL_SIZE)
     return shapes
 
 
-def _find_largest_index(body: TfliteGraph, found: _LoopList, counted: CountedLoop) -> float:
-    if found.write is None or body.operators[found.write].inputs[1] not in counted.counters:
+def _find_largest_index(body: TfliteGraph, tensor_list: _LoopList, counted: CountedLoop) -> float:
+    if (
+        tensor_list.write is None
+        or body.operators[tensor_list.write].inputs[1] not in counted.counters
+    ):
         raise _refusal(_OTHER_USE)
-    index = counted.counters[body.operators[found.write].inputs[1]]
+    index = counted.counters[body.operators[tensor_list.write].inputs[1]]
     return max(index.start, index.start + index.increment * (counted.steps - 1))
+
+
+def _make_reshape(editor: Appender, source: int, shape: Shape, result: int) -> Any:
+    sizes = editor.add_constant(shape, "int32")
+    return editor.make_operator("RESHAPE", source, sizes, result=result)
 
 
 class _Rewriter:
@@ -178,7 +189,11 @@ class _Rewriter:
     def __init__(self, data: bytes, model: TfliteModel) -> None:
         self._tree = unpack(data)
         self._graphs = model.graphs
-        self._editors = [SubgraphEditor(self._tree, n) for n in range(len(model.graphs))]
+        self._editors = [
+            Appender(self._tree, graph, prefix="tensor list") for graph in self._tree.subgraphs
+        ]
+        # By subgraph and place. They are put in at the end, since loops may share a body.
+        self._replacements: dict[tuple[int, int], list[Any]] = {}
 
     def rewrite(
         self,
@@ -188,7 +203,7 @@ class _Rewriter:
     ) -> bytes:
         """Return the model with tensors of these `shapes`, or the trial for `measured` lists."""
         for each in lists:
-            self._editors[0].replacements[each.source] = []
+            self._replacements[0, each.source] = []
             if each.write is None:
                 self._replace_reads(each)
             else:
@@ -197,73 +212,92 @@ class _Rewriter:
             self._replace_stacks(each, shape)
         if measured:
             self._end_after_loop(measured)
-        for editor in self._editors:
-            editor.apply_replacements()
+        self._apply_replacements()
         self._drop_unused_codes()
         return pack(self._tree)
 
-    def _pass_to_loop(self, found: _LoopList, initial: int, dtype: str, shape: Shape) -> None:
+    def _pass_to_loop(self, tensor_list: _LoopList, initial: int, dtype: str, shape: Shape) -> None:
         """Make the tensor `initial` the loop's variable, in place of the list."""
-        main, loop = self._editors[0], self._graphs[0].operators[found.loop]
-        edited = main.graph.operators[found.loop]
+        main, loop = self._editors[0], self._graphs[0].operators[tensor_list.loop]
+        edited = main.graph.operators[tensor_list.loop]
         edited.inputs = list(edited.inputs)
-        edited.inputs[found.position] = initial
-        main.declare(loop.outputs[found.position], dtype, shape)
+        edited.inputs[tensor_list.position] = initial
+        main.declare(loop.outputs[tensor_list.position], shape, dtype)
         condition, body = (self._editors[number] for number in loop.subgraphs)
-        condition.declare(condition.graph.inputs[found.position], dtype, shape)
-        body.declare(body.graph.inputs[found.position], dtype, shape)
-        body.declare(body.graph.outputs[found.position], dtype, shape)
+        condition.declare(condition.graph.inputs[tensor_list.position], shape, dtype)
+        body.declare(body.graph.inputs[tensor_list.position], shape, dtype)
+        body.declare(body.graph.outputs[tensor_list.position], shape, dtype)
 
-    def _replace_reads(self, found: _LoopList) -> None:
+    def _replace_reads(self, tensor_list: _LoopList) -> None:
         main = self._graphs[0]
-        rows = main.operators[found.source].inputs[0]
-        self._pass_to_loop(found, rows, main.tensors[rows].type, main.tensors[rows].shape)
-        number = main.operators[found.loop].subgraphs[1]
+        rows = main.operators[tensor_list.source].inputs[0]
+        self._pass_to_loop(tensor_list, rows, main.tensors[rows].type, main.tensors[rows].shape)
+        number = main.operators[tensor_list.loop].subgraphs[1]
         body = self._editors[number]
-        for place in found.reads:
+        for place in tensor_list.reads:
             read = self._graphs[number].operators[place]
-            gather = body.make_operator("GATHER", read.inputs[:2], read.outputs[0])
-            body.replacements[place] = [gather]
+            items, index = read.inputs[:2]
+            gather = body.make_operator(
+                "GATHER", items, index, result=read.outputs[0], table="GatherOptions"
+            )
+            self._replacements[number, place] = [gather]
 
-    def _replace_write(self, found: _LoopList, place: int, shape: Shape | None) -> None:
-        number = self._graphs[0].operators[found.loop].subgraphs[1]
+    def _replace_write(self, tensor_list: _LoopList, place: int, shape: Shape | None) -> None:
+        number = self._graphs[0].operators[tensor_list.loop].subgraphs[1]
         body, write = self._editors[number], self._graphs[number].operators[place]
         (before, index, item), (after,) = write.inputs, write.outputs
         dtype = self._graphs[number].tensors[item].type
         if dtype not in ("FLOAT32", "INT32", "INT64", "BOOL"):
             raise _refusal(f"hold {dtype.lower()}")
         zeros = np.zeros(shape or (1,), dtype.lower())
-        self._pass_to_loop(found, self._editors[0].add_constant(zeros, dtype), dtype, zeros.shape)
+        initial = self._editors[0].add_constant(zeros, dtype.lower())
+        self._pass_to_loop(tensor_list, initial, dtype, zeros.shape)
         if shape is None:
-            operators = [body.make_operator("EXPAND_DIMS", [item, body.add_constant(0)], after)]
+            axis = body.add_constant(0, "int32")
+            operators = [body.make_operator("EXPAND_DIMS", item, axis, result=after)]
         elif shape[0] == 1:  # a layer that returns only its last step
-            operators = [body.make_reshape(item, shape, after)]
+            operators = [_make_reshape(body, item, shape, after)]
         else:
-            row = body.add_tensor(dtype, (1, *shape[1:]))
-            first = body.add_tensor("INT32", (1,))
-            start = body.add_tensor("INT32", (len(shape),))
-            others = [body.add_constant([0]) for _ in shape[1:]]
+            row = body.add_tensor((1, *shape[1:]), dtype)
+            first = body.add_tensor((1,), "int32")
+            start = body.add_tensor((len(shape),), "int32")
+            others = [body.add_constant([0], "int32") for _ in shape[1:]]
             operators = [
-                body.make_reshape(item, (1, *shape[1:]), row),
-                body.make_reshape(index, (1,), first),
-                body.make_operator("CONCATENATION", [first, *others], start),
-                body.make_operator("DYNAMIC_UPDATE_SLICE", [before, row, start], after),
+                _make_reshape(body, item, (1, *shape[1:]), row),
+                _make_reshape(body, index, (1,), first),
+                body.make_operator(
+                    "CONCATENATION", first, *others, result=start, table="ConcatenationOptions"
+                ),
+                body.make_operator("DYNAMIC_UPDATE_SLICE", before, row, start, result=after),
             ]
-        body.replacements[place] = operators
+        self._replacements[number, place] = operators
 
-    def _replace_stacks(self, found: _LoopList, shape: Shape) -> None:
+    def _replace_stacks(self, tensor_list: _LoopList, shape: Shape) -> None:
         main, operators = self._editors[0], self._graphs[0].operators
-        for place in found.stacks:
+        for place in tensor_list.stacks:
             rows, stacked = operators[place].inputs[0], operators[place].outputs[0]
-            main.replacements[place] = [main.make_reshape(rows, shape, stacked)]
+            self._replacements[0, place] = [_make_reshape(main, rows, shape, stacked)]
 
     def _end_after_loop(self, lists: Sequence[_LoopList]) -> None:
         """Drop all that follows the loop of `lists`, and output their lengths and latest items."""
         main, operators, loop = self._editors[0], self._graphs[0].operators, lists[0].loop
-        main.replacements |= {place: [] for place in range(loop + 1, len(operators))}
+        self._replacements |= {(0, place): [] for place in range(loop + 1, len(operators))}
         lengths = sorted({operators[each.source].inputs[1] for each in lists})
         main.graph.outputs = [*lengths, *(operators[loop].outputs[each.position] for each in lists)]
         self._tree.signatureDefs = None
+
+    def _apply_replacements(self) -> None:
+        from ai_edge_litert.schema_py_generated import TensorType
+
+        for number, editor in enumerate(self._editors):
+            editor.graph.operators = [
+                new
+                for place, old in enumerate(editor.graph.operators or ())
+                for new in self._replacements.get((number, place), [old])
+            ]
+            for index, tensor in enumerate(editor.graph.tensors or ()):
+                if tensor.type == TensorType.VARIANT:  # nothing uses it any more
+                    editor.declare(index, (), "float32")
 
     def _drop_unused_codes(self) -> None:
         """Remove the names of Flex operators, for which an interpreter would ask for TensorFlow."""

@@ -62,13 +62,11 @@ def change_tflite_matrices(
                 edited.tensors[-1].buffer = add_buffer(tree, rows.astype("<f4").tobytes())
             inputs[position] = replaced[key]
             edited.operators[index].inputs = inputs
-        layers = edited.operators or ()
-        edited.operators = []
-        for index, layer in enumerate(layers):
+        for index, layer in enumerate(list(edited.operators or ())):
             if factors := scaled.get(index):
-                layer.inputs[0] = _multiply_input(Appender(tree, edited), layer, *factors)
-            edited.operators.append(layer)
-        used = {n for each in edited.operators for n in each.inputs} | set(graph.outputs)
+                new = Appender(tree, edited, before=layer)
+                layer.inputs[0] = _multiply_input(new, layer, *factors)
+        used = {n for each in edited.operators or () for n in each.inputs} | set(graph.outputs)
         for old in {number for number, _ in replaced} - used:
             edited.tensors[old].buffer = 0
     if len(tree.buffers) == first_new_buffer:

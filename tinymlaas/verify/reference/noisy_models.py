@@ -8,7 +8,6 @@ equal values can be off by one ULP, which a normalisation then magnifies.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from copy import copy
 from typing import Any
 
 import numpy as np
@@ -17,6 +16,7 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.int8_weights import change_matrices
 from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
+from tinymlaas.models.tflite.appending import Appender
 from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
 from tinymlaas.models.tflite.model import read_tflite
 
@@ -174,19 +174,12 @@ def make_noisy_weights(data: bytes, form: ModelFormat, count: int) -> Iterator[b
 
 def _insert_mul(tree: Any, graph: Any, index: int, operand: int = 0) -> Any:
     """Insert a MUL before an operator's input; return its factor tensor, which has no data yet."""
-    from ai_edge_litert import schema_py_generated as schema
-
-    inputs = [*map(int, graph.operators[index].inputs)]
+    layer = graph.operators[index]
+    new = Appender(tree, graph, before=layer)
+    inputs = [*map(int, layer.inputs)]
     source = inputs[operand]
-    factor, product = copy(graph.tensors[source]), copy(graph.tensors[source])
-    factor.buffer, factor.shapeSignature, product.buffer = add_buffer(tree, b""), None, 0
-    graph.tensors += [factor, product]
-    code, mul = schema.OperatorCodeT(), schema.OperatorT()
-    code.builtinCode = code.deprecatedBuiltinCode = schema.BuiltinOperator.MUL
-    tree.operatorCodes.append(code)
-    mul.opcodeIndex = len(tree.operatorCodes) - 1
-    mul.inputs, mul.outputs = [source, len(graph.tensors) - 2], [len(graph.tensors) - 1]
-    inputs[operand] = mul.outputs[0]
-    graph.operators[index].inputs = inputs
-    graph.operators.insert(index, mul)
-    return factor
+    factor = new.add_like(source, graph.tensors[source].shape)
+    graph.tensors[factor].buffer = add_buffer(tree, b"")
+    inputs[operand] = new.add_operator("MUL", source, factor, result=new.add_like(source))
+    layer.inputs = inputs
+    return graph.tensors[factor]
