@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tinymlaas.contract.compiler_names import PACKED, RACES, WEIGHTS_BLOCK
+from tinymlaas.contract.compiler_names import RACES, WEIGHTS_BLOCK
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.requests.combinations import describe_not_updatable, find_refusal
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
-
-_OPPOSED = {WEIGHTS_BLOCK: "none", **PACKED, "weights": "ram", "library": "esp-nn"}
 
 
 def choose_for_updatable(
@@ -25,11 +24,9 @@ def choose_for_updatable(
     Raises:
         UsageError: the order asks for something that an updatable module cannot have.
     """
-    if order.race.limits.loss is not None:
-        raise _conflict("--max-loss, which may give each retrained model a different architecture")
-    for name, value in _OPPOSED.items():
-        if order.options.get(name) == value:
-            raise _conflict(f"--option {name}={value}")
+    # The compiler's own option for a block of weights may have asked for it.
+    if refusal := find_refusal(order.given_options() | {"updatable"}, "scheduler"):
+        raise UsageError(refusal)
     if family_of(device.core) is CoreFamily.WASM or device.capability_class().custom_core:
         raise _conflict(f"the board {device.name}, for which there are no images of weights")
     own = [each for each in chosen if WEIGHTS_BLOCK in each.options]
@@ -44,4 +41,4 @@ def choose_for_updatable(
 
 
 def _conflict(what: str) -> UsageError:
-    return UsageError(f"--updatable cannot be combined with {what}: leave out one or the other")
+    return UsageError(describe_not_updatable(what))

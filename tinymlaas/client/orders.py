@@ -29,9 +29,8 @@ from tinymlaas.contract.models.classes import names_json_bytes
 from tinymlaas.contract.names import module_name, to_identifier
 from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.prepared import MAX_HEADINGS_BYTES, Prepared
-from tinymlaas.contract.requests.activations import Activations
-from tinymlaas.contract.requests.objective import Objective
-from tinymlaas.contract.requests.options import OPTIONS, Options, Samples
+from tinymlaas.contract.requests.combinations import find_refusal
+from tinymlaas.contract.requests.options import OPTIONS, Options, Samples, list_given
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.wire import format_error
 from tinymlaas.frameworks.conversion import UserSamples
@@ -248,7 +247,8 @@ def _build_order(
     payload: Callable[[UserFile, str], Payload],
 ) -> CompileOrder:
     """Build the compile order for `files`; `payload` wraps each file, given its name."""
-    _check_option_combination(options)
+    if refusal := find_refusal(list_given(vars(options)), "client"):
+        raise UsageError(refusal)
     model, *samples = files
     facts = {name: options[name] for name in options.keys() if name in CompileOrder.model_fields}  # noqa: SIM118 - no dictionary
     facts |= _board_order_fields(options)
@@ -300,32 +300,6 @@ def _describe_preparation(model: UserFile, options: Options) -> Prepared | None:
     if len(headings) < 2 or names_json_bytes(headings) > MAX_HEADINGS_BYTES:
         return model.prepared
     return (model.prepared or Prepared()).model_copy(update={"headings": headings})
-
-
-def _check_option_combination(options: Options) -> None:
-    """Reject incompatible options early, with a message that names flags, not fields."""
-    if options.limits and options.data is None and options.calibration is None:
-        raise UsageError("--limit needs samples to measure it on: give --data")
-    if options.max_loss is None:
-        return
-    if options.updatable:
-        raise UsageError(
-            "--updatable cannot be combined with --max-loss, because each training would be "
-            "compressed to another architecture: train a smaller model"
-        )
-    if options.fastest and options.objective != Objective.LATENCY:
-        raise UsageError("--fastest cannot be combined with another --objective than latency")
-    if options.activations is not Activations.INT8:
-        raise UsageError(
-            f"--max-loss cannot be combined with --activations {options.activations}, because "
-            "compressed models are int8"
-        )
-    if options.sequence and options.stream is None and options.state is None:
-        raise UsageError(
-            "--max-loss cannot be combined with --sequence, because a model that keeps its state "
-            "in variables cannot be compressed: export the state as inputs and outputs, and add "
-            "--state"
-        )
 
 
 def _board_order_fields(options: Options) -> dict[str, Any]:

@@ -44,6 +44,12 @@ from tinymlaas.contract.patterns import (
     TENANT,
 )
 from tinymlaas.contract.prepared import Prepared
+from tinymlaas.contract.requests.combinations import (
+    IMAGE_FEATURES,
+    find_refusal,
+    name_compiler_options,
+)
+from tinymlaas.contract.requests.options import OPTIONS, list_given
 from tinymlaas.contract.requests.race import Race
 from tinymlaas.contract.requests.wire_options import OrderOptions
 from tinymlaas.contract.results.quantisation import Activations
@@ -281,21 +287,8 @@ class CompileOrder(OrderOptions):
             raise ValueError("give either board or device: a board's name, or a whole profile")
         if self.training is not None and (self.payloads()[1:] or self.features or self.shapes):
             raise ValueError("a training takes only its recordings: no samples, features or shapes")
-        if self.race.limits.accuracy is not None and self.data is None:
-            raise ValueError("a minimum accuracy needs labelled samples: add data")
-        if self.race.limits.metrics and not self.has_samples:
-            raise ValueError("a limit on a metric needs samples to measure it on: add data")
-        if self.anomaly_score and self.calibration is None:
-            raise ValueError("an anomaly score needs normal samples: add calibration")
-        if self.time_axis is not None and self.stream is None:
-            raise ValueError("an axis of time needs a hop: add stream, the time steps per call")
-        camera = self.features is not None and self.features.kind == "image"
-        if camera and (self.stream is not None or self.state is not None):
-            raise ValueError("features of an image cannot be combined with --stream or --state")
-        if self.race.limits.loss is not None or self.always_compresses:
-            self._check_compressible()
-        if self.wants_int8_weights:
-            self._check_int8_weights()
+        if refusal := find_refusal(self.given_options(), "order"):
+            raise ValueError(refusal)
         for payload in self.payloads():
             expected = upload_key(self.tenant, payload.digest)
             if payload.reference is not None and payload.reference != expected:
@@ -305,27 +298,27 @@ class CompileOrder(OrderOptions):
                 )
         return self
 
-    def _check_int8_weights(self) -> None:
-        if self.race.limits.loss is not None:
-            raise ValueError("compressed models are all int8: leave out int8_weights, or max_loss")
-        if self.calibration and self.calibration.activations is not Activations.INT8:
-            raise ValueError("int8_weights keeps float activations: leave it out, or activations")
-
-    def _check_compressible(self) -> None:
-        if self.race.limits.loss is None:
-            raise ValueError("fastest and student need a limit on the loss: add max_loss")
-        if self.wants_fastest and (self.objective is not Objective.LATENCY or self.race.weights):
-            raise ValueError("fastest cannot be combined with another objective than latency")
-        if self.calibration is None:
-            raise ValueError("a limit on the loss needs samples to compress with: add calibration")
-        if self.calibration.activations is not Activations.INT8:
-            raise ValueError("compressed models are int8: leave out activations, or max_loss")
-        if self.against_max_loss:
-            raise ValueError(
-                "max_loss cannot be combined with sequence, since a model that keeps its state in "
-                "variables cannot be compressed: export the state as inputs and outputs, and add "
-                "state"
-            )
+    def given_options(self) -> set[str]:
+        """Return the options that the order sets, as `combinations.RULES` name them."""
+        values = dict(self) | {
+            name: getattr(self.race.limits, option.limit)
+            for name, option in OPTIONS.items()
+            if option.limit
+        }
+        # These have another form in an order than among the options.
+        values |= {
+            "limits": self.race.limits.metrics or None,
+            "accept_loss": bool(self.race.limits.accept_loss),
+            "objective": self.race.weights or self.objective,
+            "activations": self.calibration.activations if self.calibration else None,
+            "quantised_only": bool(self.calibration and self.calibration.only),
+            "shapes": self.shapes or None,
+            "options": self.options or None,
+        }
+        given = list_given(values) | name_compiler_options(self.options)
+        if self.features is not None and self.features.kind == "image":
+            given.add(IMAGE_FEATURES)
+        return given
 
     @property
     def wants_fastest(self) -> bool:

@@ -453,6 +453,17 @@ OPTIONS: Mapping[str, Option] = {
 _ALIASES = {option.alias: name for name, option in OPTIONS.items() if option.alias}
 
 
+def list_given(values: Mapping[str, Any]) -> set[str]:
+    """Return the names of the options whose checked `values` are not their defaults."""
+    return {
+        name
+        for name, option in OPTIONS.items()
+        # Samples may be arrays, which cannot be compared with the default None.
+        if values.get(name) is not None
+        and (option.default is None or values[name] != option.default)
+    }
+
+
 def _lacks(values: Mapping[str, Any], name: str) -> bool:
     """Return whether an option is not set. A limit may be inside `race`, which the order checks."""
     is_unset = values[name] is None or values[name] is False

@@ -18,6 +18,7 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compressed_modules import describe_student, loss_text, percent
 from tinymlaas.contract.module.compression import CompressionReport, Form, Goal
 from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.requests.combinations import FASTEST_NEEDS_LATENCY, IMAGE_IS_NO_STREAM
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.text import path_text
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
@@ -70,7 +71,7 @@ def make_compression_request(
         "instructions": options.max_instructions,
     }
     if options.fastest and options.objective != "latency":
-        raise UsageError("--fastest cannot be combined with another --objective than latency")
+        raise UsageError(FASTEST_NEEDS_LATENCY)
     aims = {"max_loss": options.max_loss, "objective": str(objective), "fastest": options.fastest}
     goal = Goal.model_validate(limits | aims)
     cycles, features = _to_cycles(options["max_time"], board), None
@@ -125,7 +126,7 @@ def _inspect_module(
     """Return the inspection of a model whose module computes features, streams or keeps state."""
     stream = StreamRequest.of(options["stream"], options["time_axis"], options["state"], features)
     if stream is not None and features is not None and features.kind == "image":
-        raise UsageError("features of an image cannot be combined with --stream or --state")
+        raise UsageError(IMAGE_IS_NO_STREAM)
     if stream is None and features is None and not may_declare_state(content):
         return None
     from tinymlaas.tools.model_tools.this_machine import LocalMachine

@@ -102,6 +102,8 @@ def test_an_option_survives_the_way_from_an_order_to_a_command_and_back(
         assert order != make_farm_order("acme", "m.onnx", Options(**others))[0], (
             "the order lacks it"
         )
+        if name not in ("race", "clock", "flash_size", "ram_size"):  # parts of other fields
+            assert name in order.given_options(), "a rule on combinations would not see it"
         command, files = reproduce_order(order, {})
         for file, text in files.items():
             Path(file).write_text(text)
