@@ -123,7 +123,7 @@ def list_forms(model: bytes, recording: Array, *, mixed: bool) -> Iterator[tuple
     plain = quantise(replace(request, precisions=()), Path())
     yield "int8", plain
     if plain.report.evaluation and check_default_limits(plain.report.evaluation).broken:
-        yield "int8 weights", quantise(replace(request, int8_weights=True), Path())
+        yield "int8 weights", quantise(replace(request, options={"int8_weights": True}), Path())
         if mixed and (repaired := quantise(request, Path())).report.mixed:
             yield "mixed", repaired
 

@@ -93,9 +93,8 @@ def make_quantise_task(order: CompileOrder) -> QuantiseTask:
         criteria=order.criteria.stated(),
         data=_data_for_quantiser(order) if order.quantises else None,
         sensor=order.sensor,
-        updatable=bool(order.build_options().get("updatable")),
-        int8_weights=order.wants_int8_weights,
         input_factors=order.wants_int8_weights,
+        **order.quantiser_options(),
     )
 
 

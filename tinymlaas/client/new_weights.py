@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 from tinymlaas.client.orders import (
     Source,
@@ -31,6 +32,7 @@ from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.requests.activations import Activations
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.requests.race import Limits, Race
+from tinymlaas.contract.requests.wire_options import QUANTISER_OPTIONS
 from tinymlaas.contract.results.image_report import ImageReport
 from tinymlaas.contract.results.quantisation import (
     FloatFormat,
@@ -72,6 +74,13 @@ from tinymlaas.workers.tasks import handlers
 
 _TENANT, _ANY_BOARD = "default", "host"
 _NO_OPTIONS = Options()
+IGNORED_OPTIONS = {
+    "quantised_only": "the module's record says whether its model is quantised",
+    "accept_loss": "it is one of the module's limits, which `merge_limits` restores",
+    "max_loss": "an updatable module is never compressed",
+    "student": "it needs max_loss",
+}
+"""The options that affect a job's model, but that `_as_first_job` does not restore, and why."""
 
 
 @dataclass(frozen=True)
@@ -221,6 +230,7 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
     if given.features is not None and manifest.front_end is None:
         raise UsageError("the module was compiled without --features: leave it out")
     first = _first_step(record)
+    of_quantiser: dict[str, Any] = {x: first[x] for x in QUANTISER_OPTIONS if x in first}
     is_wide = manifest.inputs[0].spec.dtype is DType.INT16 and manifest.front_end is None
     stream, sensor = manifest.stream.asked if manifest.stream else None, record.sensor or Sensor()
     return Options(
@@ -229,8 +239,6 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
         signature=code.signature or (str(first["signature"]) if "signature" in first else None),
         activations=str(first.get("activations", Activations.INT16X8 if is_wide else "int8")),
         features=given.features or (manifest.front_end.features if manifest.front_end else None),
-        updatable=bool(first.get("updatable")),
-        int8_weights=bool(first.get("int8_weights")),
         stream=stream.hop if stream else None,
         time_axis=stream.axis if stream else None,
         state=stream.state if stream else None,
@@ -246,6 +254,7 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
         label_column=given.label_column or sensor.label,
         group_column=given.group_column or sensor.group,
         file_pattern=given.file_pattern,
+        **of_quantiser,
     ).checked()
 
 

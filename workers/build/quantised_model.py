@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from tinymlaas import sandbox
 from tinymlaas.compression.plain import improve_for_int8
@@ -106,8 +107,8 @@ class Request:
     `classes` are the user's names for the model's classes, which replace its own.
     The result is evaluated on `data` if there is any, and otherwise on the calibration samples.
     `precisions` prescribe the type of each layer, or if empty that all have the plain one.
-    For an `updatable` module, see `share_scales_always`.
-    With `int8_weights` only the weights are rounded; for `input_factors`, see `QuantiseTask`.
+    `options` are those of the `QUANTISER_OPTIONS` that are set.
+    For `input_factors`, see `QuantiseTask`.
     If `calibration_is_test_data`, those samples only measure the loss, and do not shape the model.
     """
 
@@ -126,10 +127,19 @@ class Request:
     data_name: str = "data"
     sensor: Sensor | None = None
     precisions: tuple[DType, ...] | None = None
-    updatable: bool = False
-    int8_weights: bool = False
+    options: Mapping[str, Any] = field(default_factory=dict)
     input_factors: bool = False
     calibration_is_test_data: bool = False
+
+    @property
+    def updatable(self) -> bool:
+        """Whether the model is for an updatable module; see `share_scales_always`."""
+        return bool(self.options.get("updatable"))
+
+    @property
+    def int8_weights(self) -> bool:
+        """Whether only the weights are rounded."""
+        return bool(self.options.get("int8_weights"))
 
     @property
     def calibration_file(self) -> UserFile:
@@ -166,9 +176,8 @@ class Request:
             criteria=self.criteria.stated(),
             data=data or (samples if self.calibration_is_test_data else None),
             sensor=self.sensor,
-            updatable=self.updatable,
-            int8_weights=self.int8_weights,
             input_factors=self.input_factors,
+            **self.options,
         )
 
 

@@ -51,7 +51,7 @@ def round_without_samples(model: bytes, name: str, task: QuantiseTask) -> Quanti
         static,
         boundary.with_classes(task.classes or ()),
         input_factors=task.input_factors,
-        updatable=task.updatable,
+        updatable="updatable" in task.quantiser_options(),
     )
     reference = open_reference(rounded.model, rounded.summary.format).name
     harm = warn_of_rounding_loss(static, rounded)

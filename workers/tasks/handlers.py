@@ -225,8 +225,7 @@ def plan_quantise_task(
         data_name=data.name if data else "",
         sensor=work.sensor,
         precisions=precisions,
-        updatable=work.updatable,
-        int8_weights=work.int8_weights,
+        options=work.quantiser_options(),
         input_factors=work.input_factors,
         calibration_is_test_data=work.samples is None,
     )

@@ -90,7 +90,9 @@ def test_the_stated_error_is_that_of_the_module(form: str, tmp_path: Path) -> No
 
 @pytest.mark.parametrize(("forget_bias", "warns"), [(0.0, False), (LONG_MEMORY, True)])
 def test_a_recording_shorter_than_the_memory_gets_a_warning(forget_bias: float, warns: bool):
-    report = quantise_plainly(lstm(forget_bias), to_npz(x=record(80)), int8_weights=True).report
+    report = quantise_plainly(
+        lstm(forget_bias), to_npz(x=record(80)), options={"int8_weights": True}
+    ).report
     assert any(map(Code.TOO_SHORT_FOR_DRIFT.matches, report.warnings)) == warns
 
 

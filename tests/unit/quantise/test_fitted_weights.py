@@ -172,7 +172,9 @@ def test_inputs_that_are_silent_in_the_samples_keep_their_weights():
 def test_test_data_does_not_shape_the_model_but_shows_that_calibration_would_help(tmp_path):
     model = LAYERS["dense"]()
     samples = encode_npz(EVEN.reshape(-1, 4)[:200].astype("f4") @ draw_spectra(4, 48))
-    request = partial(Request, model, "model", samples, "x", int8_weights=True, input_factors=True)
+    request = partial(
+        Request, model, "model", samples, "x", options={"int8_weights": True}, input_factors=True
+    )
     judged = quantise(request(calibration_is_test_data=True), tmp_path)
     assert judged.model == round_weights(*read_float_model(model, "model", {})).model
     assert any(map(Code.CALIBRATION_WOULD_HELP.matches, judged.report.warnings))

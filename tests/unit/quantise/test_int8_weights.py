@@ -93,7 +93,9 @@ def test_the_stated_loss_includes_the_rounding_of_inputs_in_unlike_units(form, t
         model = m.to_bytes()
     rows = np.random.default_rng(0).normal(size=(100, 20)).astype(np.float32)
     rows[:, 0] += 101_325  # a pressure
-    made = quantise(Request(model, "model", encode_npz(rows), "x", int8_weights=True), tmp_path)
+    made = quantise(
+        Request(model, "model", encode_npz(rows), "x", options={"int8_weights": True}), tmp_path
+    )
     module = Module(made.model, tmp_path)
     errors = [module.run([x[None]])[0] - weights @ x for x in rows]
     (stated,) = made.report.errors
@@ -143,7 +145,9 @@ def test_a_fused_lstm_is_judged_with_the_state_in_its_variables(tmp_path):
     recording = rng.normal(size=(1200, 1, 16)).astype(np.float32)
     np.savez(tmp_path / "x.npz", x=recording)
     samples = (tmp_path / "x.npz").read_bytes()
-    made = quantise(Request(m.to_bytes(), "model", samples, "x.npz", int8_weights=True), tmp_path)
+    made = quantise(
+        Request(m.to_bytes(), "model", samples, "x.npz", options={"int8_weights": True}), tmp_path
+    )
     original = Oracle(m.to_bytes())
     rounded = Oracle(made.model)
     errors = [original.run([x[None]], 1)[0] - rounded.run([x[None]], 1)[0] for x in recording]

@@ -32,6 +32,7 @@ from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.module_record import JobFacts
 from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.patterns import POOL
+from tinymlaas.contract.requests.wire_options import QuantiserOptions
 from tinymlaas.contract.results.quantisation import (
     NEWER_IN_QUANTISATION,
     Activations,
@@ -138,7 +139,25 @@ class MeasuredLoss(CodedModel):
     played: bool = omittable(False)
 
 
-class QuantiseTask(Model):
+class _QuantiseInputs(Model):
+    """The first fields of a `QuantiseTask`: a base keeps them before its options, as released."""
+
+    kind: Literal["quantise"] = "quantise"
+    model: ModelFile
+    samples: ModelFile | SkipJsonSchema[None] = omittable(None)  # left out, and never null
+    activations: Activations
+    shapes: dict[TensorName, Shape] = {}
+    signature: TensorName | None = omittable(None)
+    features: GivenFeatures | None = omittable(None)
+    compressing: Compressing | None = omittable(None)
+    stream: StreamRequest | None = omittable(None)
+    classes: tuple[str, ...] | None = omittable(None)
+    criteria: Criteria | None = omittable(None)
+    data: ModelFile | None = omittable(None)
+    sensor: Sensor | None = omittable(None)
+
+
+class QuantiseTask(QuantiserOptions, _QuantiseInputs):
     """A worker task that quantises a float model or, with `compressing`, compresses it.
 
     `classes` are the names that the user gave to the model's classes. Samples may be labelled with
@@ -154,21 +173,6 @@ class QuantiseTask(Model):
     Earlier releases did neither, so new weights for their modules are made without it.
     """
 
-    kind: Literal["quantise"] = "quantise"
-    model: ModelFile
-    samples: ModelFile | SkipJsonSchema[None] = omittable(None)  # left out, and never null
-    activations: Activations
-    shapes: dict[TensorName, Shape] = {}
-    signature: TensorName | None = omittable(None)
-    features: GivenFeatures | None = omittable(None)
-    compressing: Compressing | None = omittable(None)
-    stream: StreamRequest | None = omittable(None)
-    classes: tuple[str, ...] | None = omittable(None)
-    criteria: Criteria | None = omittable(None)
-    data: ModelFile | None = omittable(None)
-    sensor: Sensor | None = omittable(None)
-    updatable: bool = omittable(False)
-    int8_weights: bool = omittable(False)
     input_factors: bool = omittable(False)
 
 

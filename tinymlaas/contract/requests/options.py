@@ -159,6 +159,8 @@ class Option:
 
     An option without one has fields that are written by hand, as they were released.
     """
+    for_quantiser: bool = False
+    """Whether an option with a `wire_type` is also a field of the quantiser's task."""
 
     @property
     def changes_module(self) -> bool:
@@ -387,6 +389,7 @@ class Options:
     updatable: bool = _option(
         False, "Make a module whose weights can be replaced later, also over the air.",
         "", MODEL, on_off, affects="build", wire_type=bool, label="Updatable weights",
+        for_quantiser=True,
     )
     capacity: int | str | None = _option(
         None, "Room for later trees or support vectors, such as 64k; default: 50% extra.",
@@ -397,6 +400,7 @@ class Options:
     int8_weights: bool = _option(
         False, "Quantise only the weights, and keep float state; needs no samples.",
         "", INTEGERS, on_off, affects="model", wire_type=bool, label="Only int8 weights",
+        for_quantiser=True,
     )
     # fmt: on
 

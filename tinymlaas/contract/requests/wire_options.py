@@ -1,4 +1,4 @@
-"""Makes the options that declare a `wire_type` fields of orders, compile tasks and provenance.
+"""Makes the options that declare a `wire_type` fields of orders, tasks and provenance.
 
 A field is left out while it has its default, so a new option changes no message and no digest of a
 job that does not use it.
@@ -6,6 +6,7 @@ job that does not use it.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Any
 
 from pydantic import BeforeValidator, Field, create_model
@@ -15,32 +16,57 @@ from tinymlaas.contract.requests.options import OPTIONS
 
 ORDER_OPTIONS = tuple(name for name, option in OPTIONS.items() if option.wire_type is not None)
 BUILD_OPTIONS = tuple(name for name in ORDER_OPTIONS if OPTIONS[name].changes_module)
+QUANTISER_OPTIONS = tuple(name for name in ORDER_OPTIONS if OPTIONS[name].for_quantiser)
 
 
-class _Fields(Model):
+def _select_set_options(message: Model, names: Sequence[str]) -> dict[str, Any]:
+    values = ((name, getattr(message, name)) for name in names)
+    return {name: value for name, value in values if value != OPTIONS[name].default}
+
+
+class _BuildFields(Model):
     def build_options(self) -> dict[str, Any]:
         """Return those of the `BUILD_OPTIONS` that are set, by name."""
-        values = ((name, getattr(self, name)) for name in BUILD_OPTIONS)
-        return {name: value for name, value in values if value != OPTIONS[name].default}
+        return _select_set_options(self, BUILD_OPTIONS)
 
 
-def _field(name: str) -> tuple[Any, Any]:
+class _QuantiserFields(Model):
+    def quantiser_options(self) -> dict[str, Any]:
+        """Return those of the `QUANTISER_OPTIONS` that are set, by name."""
+        return _select_set_options(self, QUANTISER_OPTIONS)
+
+
+def _field(name: str, *, is_parsed: bool = True) -> tuple[Any, Any]:
     option = OPTIONS[name]
     kind = option.wire_type | None if option.default is None else option.wire_type
-    checks = BeforeValidator(option.parse), Field(description=option.help)
-    return Annotated[kind, *checks], omittable(option.default)
+    if is_parsed:
+        kind = Annotated[kind, BeforeValidator(option.parse), Field(description=option.help)]
+    return kind, omittable(option.default)
 
 
 if TYPE_CHECKING:
 
-    class BuildOptions(_Fields):
+    class BuildOptions(_BuildFields):
         """Has a field for each of `BUILD_OPTIONS`."""
 
-    class OrderOptions(_Fields):
+    class QuantiserOptions(_QuantiserFields):
+        """Has a field for each of `QUANTISER_OPTIONS`."""
+
+    class OrderOptions(_BuildFields, _QuantiserFields):
         """Has a field for each of `ORDER_OPTIONS`."""
 
 else:
-    BuildOptions, OrderOptions = (
-        create_model(title, __base__=_Fields, **{name: _field(name) for name in names})
-        for title, names in (("BuildOptions", BUILD_OPTIONS), ("OrderOptions", ORDER_OPTIONS))
+    BuildOptions = create_model(
+        "BuildOptions", __base__=_BuildFields, **{name: _field(name) for name in BUILD_OPTIONS}
+    )
+    # The quantiser's task gets values that the order has parsed already.
+    QuantiserOptions = create_model(
+        "QuantiserOptions",
+        __base__=_QuantiserFields,
+        **{name: _field(name, is_parsed=False) for name in QUANTISER_OPTIONS},
+    )
+    OrderOptions = create_model(
+        "OrderOptions",
+        __base__=(_BuildFields, _QuantiserFields),
+        **{name: _field(name) for name in ORDER_OPTIONS},
     )
