@@ -120,8 +120,17 @@ def compile(
 
         farm = open_farm_client(farm_url)
         options = with_class_names(options.checked(flag), output)
-        link = (gdb, probe, probe_id, probe_target, flash, ram_address, _INFERENCE_SECONDS)
-        attached = probe_connection(*link, flash_range, firmware)
+        attached = probe_connection(
+            gdb=gdb,
+            probe=probe,
+            probe_id=probe_id,
+            probe_target=probe_target,
+            flash=flash,
+            ram_address=ram_address,
+            timeout=_INFERENCE_SECONDS,
+            flash_range=flash_range,
+            firmware=firmware,
+        )
         if (boards := parse_boards(board)) != [board]:
             if attached is not None:
                 raise UsageError("--probe and --gdb take one board, but --board lists several")

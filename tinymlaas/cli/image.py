@@ -79,7 +79,10 @@ def image(
 
         options = with_class_names(options.checked(flag), lines)
         made = write_weights_image(
-            *(module, modules.verify(code, key), target, options),
+            model=module,
+            module=modules.verify(code, key),
+            target=target,
+            options=options,
             version=version,
             meaning=meaning,
             sign_with=sign_with,

@@ -169,8 +169,17 @@ def run(
     elif threshold is not None or smooth > 1 or pause or ignore:
         raise UsageError("to find hits in a stream, give --threshold a score such as 0.8")
     patience = parse(parse_positive_seconds, timeout, "--timeout")
-    link = (gdb, probe, probe_id, probe_target, flash, ram_address, patience)
-    connection = probe_connection(*link, flash_range, firmware)
+    connection = probe_connection(
+        gdb=gdb,
+        probe=probe,
+        probe_id=probe_id,
+        probe_target=probe_target,
+        flash=flash,
+        ram_address=ram_address,
+        timeout=patience,
+        flash_range=flash_range,
+        firmware=firmware,
+    )
     if connection is None and (profile or board is not None):
         raise UsageError(f"{'--profile' if profile else '--board'} needs --probe or --gdb")
     if connection is not None and serial is not None:
@@ -326,8 +335,17 @@ def verify(
     from tinymlaas.tools.running import profiles
 
     patience = parse(parse_positive_seconds, timeout, "--timeout")
-    link = (gdb, probe, probe_id, probe_target, flash, ram_address, patience)
-    connection = probe_connection(*link, flash_range, firmware)
+    connection = probe_connection(
+        gdb=gdb,
+        probe=probe,
+        probe_id=probe_id,
+        probe_target=probe_target,
+        flash=flash,
+        ram_address=ram_address,
+        timeout=patience,
+        flash_range=flash_range,
+        firmware=firmware,
+    )
     places = {"--gpu": gpu, "--ssh": ssh, "--gdb" if gdb else "--probe": connection}
     _check_single_run_method(places, (rerun, layers, serial is not None, outputs is not None))
     if board is not None and serial is None and connection is None:

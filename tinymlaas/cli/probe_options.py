@@ -121,7 +121,12 @@ def probe_connection(
     except ValueError:
         raise UsageError("--ram-address takes a number, such as 0x20010000") from None
     return ProbeSetup(
-        *(gdb, probe_id, tuple(probe_target or ()), flash, ram, timeout),
+        gdb=gdb,
+        probe_id=probe_id,
+        targets=tuple(probe_target or ()),
+        flash=flash,
+        ram=ram,
+        timeout=timeout,
         flash_range=None if flash_range is None else parse_flash_range(flash_range),
         firmware=None if firmware is None else read_firmware_layout(firmware),
         warn=lambda text: terminal.write(sys.stderr, f"warning: {text}"),

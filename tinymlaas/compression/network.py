@@ -256,7 +256,13 @@ def _trainable_node(operator: Operator) -> Node:
     given = operator.inputs[place.bias :]
     bias = np.asarray(given[0].data if given else np.zeros(result.shape[-1]), FLOAT).ravel()
     return Node(
-        *(operator.name, (), (), operator.options, operator.origin, weights.data, bias),
+        name=operator.name,
+        inputs=(),
+        outputs=(),
+        options=operator.options,
+        origin=operator.origin,
+        weights=weights.data,
+        bias=bias,
         groups=operator.inputs[0].shape[3] // weights.shape[3] if operator.name == CONV else 1,
         size=result.shape[1:3] if operator.name == TRANSPOSED else (),
     )

@@ -127,15 +127,26 @@ class SourceModel:
         Raises:
             UsageError: see `samples.readers.network_inputs.collect_inputs`.
         """
-        given = _as_excerpt(file), name, module, self.model.boundary.classes, run or self.run
-        return collect_inputs(*given, sensor, keep_raw=keep_raw)
+        return collect_inputs(
+            _as_excerpt(file),
+            name=name,
+            module=module,
+            classes=self.model.boundary.classes,
+            run=run or self.run,
+            sensor=sensor,
+            keep_raw=keep_raw,
+        )
 
     def run(self, inputs: Sequence[Array]) -> Sequence[Array]:
         """Return the original's real outputs for one sample."""
         if self.integer is None:
             return self.model.run(inputs)
-        ends = self.integer[1].inputs, self.integer[1].outputs
-        return deviation.run_quantised(self._integer_reference, [inputs], *ends)[0]
+        return deviation.run_quantised(
+            self._integer_reference,
+            [inputs],
+            inputs=self.integer[1].inputs,
+            outputs=self.integer[1].outputs,
+        )[0]
 
     @cached_property
     def _integer_reference(self) -> Reference:

@@ -239,21 +239,26 @@ def _replay_sample_files(
     Raises:
         UsageError: a file does not go with the module.
     """
-    calibration = request.calibration, request.calibration_name
     # Neighbouring windows of one recording are nearly the same, so it is parted in stretches.
     if request.data is None or request.data == request.calibration:
         try:
-            played = given.replay(*calibration, module, request.sensor, keep_raw=True)
+            played = given.replay(
+                request.calibration, request.calibration_name, module, request.sensor, keep_raw=True
+            )
         except UsageError as error:
             advice = "the loss is measured with the module, so --data must hold the module's inputs"
             raise UsageError(*error.reasons, advice) from None
         return played.loaded, None, played, played.raw
     played = given.replay(request.data, request.data_name, module, request.sensor)
     try:
-        own = given.replay(*calibration, module, request.sensor, keep_raw=True)
+        own = given.replay(
+            request.calibration, request.calibration_name, module, request.sensor, keep_raw=True
+        )
     except UsageError as as_played:
         try:
-            loaded = given.load_samples(*calibration, request.features, request.sensor)
+            loaded = given.load_samples(
+                request.calibration, request.calibration_name, request.features, request.sensor
+            )
         except UsageError:
             raise as_played from None
         return loaded, played.loaded, played, None
@@ -290,14 +295,24 @@ def load_task(request: Request, scratch: Path) -> Task:
         student = replace(student, is_student=True)
         notes += tuple(_warn_of_other_endings(original, student, given, request))
     choosing = running.take_rows(own.inputs, parts.choosing)
-    samples = fitting, choosing, read.evaluation_samples.inputs
     meanings = {at: each.meaning for at, each in zip(read.shown, checking.meanings, strict=True)}
     # Where the loss is the difference from the original, correcting the original would add to it.
     wanted = checking.original_loss.accuracy is not None and read.shown[own.output] == 0
     labels = own.labels[rows] if wanted and own.labels is not None else None
-    known = meanings, labels, read.raw and read.raw.take(rows)
-    is_float = given.integer is None
-    return Task(original, student, written, *samples, checking, notes, is_float, *known)
+    return Task(
+        original=original,
+        student=student,
+        written=written,
+        fitting=fitting,
+        choosing=choosing,
+        checked=read.evaluation_samples.inputs,
+        checking=checking,
+        notes=notes,
+        is_float=given.integer is None,
+        meanings=meanings,
+        labels=labels,
+        raw=read.raw and read.raw.take(rows),
+    )
 
 
 def _read_student(

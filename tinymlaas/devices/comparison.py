@@ -355,12 +355,18 @@ class ControlGroupComparison:
         )
 
     def _bin_shares(self, then: Floats, now: Floats, usable: Mask) -> _Histograms | None:
-        counts = then.sum(1), now.sum(1)
-        usable = usable & (counts[0] > 0) & (counts[1] > 0)
-        if not self._has_enough_inferences(*counts, usable):
+        count_then = then.sum(1)
+        count_now = now.sum(1)
+        usable = usable & (count_then > 0) & (count_now > 0)
+        if not self._has_enough_inferences(count_then, count_now, usable):
             return None
-        shares = _safe_ratio(then, counts[0][:, None]), _safe_ratio(now, counts[1][:, None])
-        return _Histograms(*shares, *counts, usable)
+        return _Histograms(
+            then=_safe_ratio(then, count_then[:, None]),
+            now=_safe_ratio(now, count_now[:, None]),
+            count_then=count_then,
+            count_now=count_now,
+            usable=usable,
+        )
 
     def _class_shares(self, usable: Mask) -> _Histograms | None:
         shares = self._bin_shares(self._then.classes, self._now.classes, usable)

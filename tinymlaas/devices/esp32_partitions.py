@@ -197,7 +197,11 @@ def read_partitions(path: Path) -> PartitionTable | None:
             ota_sizes.append(length)
         elif is_app and subtype != "test":
             other_sizes.append(length)
-    return PartitionTable(text, *own, tuple(ota_sizes or other_sizes), end) if own else None
+    if not own:
+        return None
+    line, start, length = own
+    app_sizes = tuple(ota_sizes or other_sizes)
+    return PartitionTable(text, line, offset=start, size=length, app_sizes=app_sizes, end=end)
 
 
 def _parse_number(text: str, where: str) -> int:

@@ -83,7 +83,9 @@ class PackageCache:
         async with self._making:
             found = self._made.get(key)
             if found is None:
-                found = await asyncio.to_thread(self._build_package, *key, version)
+                found = await asyncio.to_thread(
+                    self._build_package, digest, base, compressed, version
+                )
                 self._made.put(key, found, len(found.data))
             return found
 

@@ -505,12 +505,18 @@ class DeviceService:
             self._metrics.count_delivered_bytes(len(package.data), delta=package.needs_base_image)
 
         changing = order.change_interface or order.change_scales
-        kind = FirmwareUpdate if order.firmware else Update
-        parts = self.server, device, order.version, heard, lambda: heard(True), changing
         # A device that was offline has no registration to tell its transport by.
         is_relayed = device.relayed or (device.registration is None and device.last_report)
-        update = (
-            RelayedUpdate(*parts, check_wanted) if is_relayed and order.images else kind(*parts)
+        make_update: Callable[..., Update] = FirmwareUpdate if order.firmware else Update
+        if is_relayed and order.images:
+            make_update = partial(RelayedUpdate, check_wanted=check_wanted)
+        update = make_update(
+            server=self.server,
+            device=device,
+            version=order.version,
+            progress=heard,
+            activating=lambda: heard(True),
+            change_interface=changing,
         )
         update.transfer.inherited, update.transfer.pushed = progress.answered, progress.pushed
         update.transfer.note = partial(rollout.record_push_position, name)
@@ -562,8 +568,9 @@ class DeviceService:
         runs = max(
             candidates, key=lambda one: bool({*one.signers} & {*image.signers}), default=None
         )
-        asked = (image.digest, runs.digest if runs else "", base)
-        return await self._packages.get(*asked, compressed=device.decompresses)
+        return await self._packages.get(
+            image.digest, runs.digest if runs else "", base, compressed=device.decompresses
+        )
 
 
 def _loop_pause_seconds(devices: int) -> float:

@@ -192,14 +192,18 @@ def metric_rows(evaluation: Evaluation) -> Iterator[Row]:
     for metric in evaluation.all_metrics:
         if metric.samples:
             show = _format_amount if metric.name is MetricName.MAE else format_share
-            figures = show(metric.original), show(metric.module)
             title = _metric_title(metric, evaluation)
             if metric.threshold is not None:
                 title += f" at a threshold of {metric.threshold:.4g}"
             if metric.name.of_events:
                 yield Row(title, "", _format_event_metric(metric), count_text(metric))
             else:
-                yield Row(title, *figures, f"{metric.samples:,}")
+                yield Row(
+                    title,
+                    original=show(metric.original),
+                    module=show(metric.module),
+                    samples=f"{metric.samples:,}",
+                )
 
 
 def _format_amount(amount: Interval | None) -> str:

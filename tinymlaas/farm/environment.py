@@ -105,29 +105,32 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
     own = read(lambda: settings.from_environment(environment))
     memory = one(MEMORY_VARIABLE, _parse_memory_bytes)
     contained = read(lambda: sandbox_settings.from_environment(environment, memory))
-    found = (
-        one(POOLS_VARIABLE, _parse_pool_names),
-        one(POLICY_VARIABLE, lambda _, text: Path(text)),
-        contained or sandbox.Settings(),
-        one(DRAIN_VARIABLE, lambda name, text: parse(parse_seconds, text, name)),
-        environment.get(HTTP_HOST_VARIABLE) or "127.0.0.1",
-        one(HTTP_PORT_VARIABLE, _parse_port) or 0,
-        LogSettings(
+    # Read before anything is refused, so that all that is wrong is told at once.
+    complete = partial(
+        Environment,
+        pools=one(POOLS_VARIABLE, _parse_pool_names),
+        policy=one(POLICY_VARIABLE, lambda _, text: Path(text)),
+        contained=contained or sandbox.Settings(),
+        drain_seconds=one(DRAIN_VARIABLE, lambda name, text: parse(parse_seconds, text, name)),
+        http_host=environment.get(HTTP_HOST_VARIABLE) or "127.0.0.1",
+        http_port=one(HTTP_PORT_VARIABLE, _parse_port) or 0,
+        log=LogSettings(
             one(LOG_LEVEL_VARIABLE, _parse_level) or logging.INFO,
             one(LOG_FORMAT_VARIABLE, _parse_format) or CONSOLE,
         ),
-        read(lambda: traces_wanted(environment)) or False,
-        read(lambda: status.from_environment(environment)),
-        read(lambda: tokens.from_environment(environment)) or tokens.Tokens(),
-        read(lambda: hosts.from_environment(environment)) or hosts.AllowedHosts(),
-        read(lambda: board_pools(environment)) or {},
-        one(REMOVED_VARIABLE, _parse_tenants) or frozenset(),
-        one(PREFIX_VARIABLE, lambda _, text: parse_prefix(text)) or "",
-        one(EARLY_ANSWER_VARIABLE, lambda name, text: parse(on_off, text, name)) or False,
+        traces=read(lambda: traces_wanted(environment)) or False,
+        status=read(lambda: status.from_environment(environment)),
+        api=read(lambda: tokens.from_environment(environment)) or tokens.Tokens(),
+        webhooks=read(lambda: hosts.from_environment(environment)) or hosts.AllowedHosts(),
+        boards=read(lambda: board_pools(environment)) or {},
+        removed=one(REMOVED_VARIABLE, _parse_tenants) or frozenset(),
+        http_prefix=one(PREFIX_VARIABLE, lambda _, text: parse_prefix(text)) or "",
+        answers_early=one(EARLY_ANSWER_VARIABLE, lambda name, text: parse(on_off, text, name))
+        or False,
     )
     if wrong or farm is None or own is None:
         raise UsageError(*dict.fromkeys(wrong))
-    return Environment(farm, own, *found)
+    return complete(farm, own)
 
 
 def _check_certificate_files(environment: Mapping[str, str]) -> None:

@@ -136,11 +136,16 @@ def _add_gru_step(cell: Graph, arrays: Sequence[Array], reset_after: bool) -> li
     )
     gates = cell.add("LOGISTIC", cell.add("ADD", *sums))
     update, reset = _columns(cell, gates, 0, size), _columns(cell, gates, size, 2 * size)
-    candidate_weights = recurrent[2 * size :], recurrent_bias[2 * size :]
+    candidate_weights = recurrent[2 * size :]
+    candidate_bias = recurrent_bias[2 * size :]
     if reset_after:
-        from_hidden = cell.add("MUL", reset, _add_dense(cell, hidden, *candidate_weights))
+        from_hidden = cell.add(
+            "MUL", reset, _add_dense(cell, hidden, candidate_weights, candidate_bias)
+        )
     else:
-        from_hidden = _add_dense(cell, cell.add("MUL", reset, hidden), *candidate_weights)
+        from_hidden = _add_dense(
+            cell, cell.add("MUL", reset, hidden), candidate_weights, candidate_bias
+        )
     from_input = _add_dense(cell, x, weights[2 * size :], bias[2 * size :])
     candidate = cell.add("TANH", cell.add("ADD", from_input, from_hidden))
     return [cell.add("ADD", candidate, cell.add("MUL", update, cell.add("SUB", hidden, candidate)))]

@@ -52,8 +52,9 @@ def _build_while(outside: Graph, loop: Operator) -> Operator:
         # Drop the first row of the buffer and append the new one. After the last iteration, row t
         # holds the result of iteration t.
         length, *shape = whole.shape
-        rest = indices([1, *[0] * len(shape)]), indices([length - 1, *shape])
-        older = _move(step, "SLICE", whole, *rest, shape=(length - 1, *shape))
+        begin = indices([1, *[0] * len(shape)])
+        size = indices([length - 1, *shape])
+        older = _move(step, "SLICE", whole, begin, size, shape=(length - 1, *shape))
         newest = _add_reshape(step, x, (1, *shape))
         step.outputs.append(_move(step, "CONCATENATION", older, newest, shape=whole.shape, axis=0))
 

@@ -196,14 +196,15 @@ def run_integer_model(
     Raises:
         UnsupportedModel: neither the exact reference nor LiteRT runs it.
     """
-    ends = summary.inputs, summary.outputs
     try:
         exact = open_exact_reference(data)
-        return play(deviation.with_real_values(exact.run, *ends)), exact.name, ()
+        run = deviation.with_real_values(exact.run, summary.inputs, summary.outputs)
+        return play(run), exact.name, ()
     except UnsupportedModel as error:
         doubt = ", and may not compile" if tflm_host.available() else ""
         remark = f"the result was run by LiteRT{doubt}: {str(error)[:200]}"
     # TFLM has no FFT, but our compiler has.
     remarks = () if any(use.name == TRANSFORM for use in summary.operators) else (remark,)
     reference = open_reference(data, ModelFormat.TFLITE)
-    return play(deviation.with_real_values(reference.run, *ends)), reference.name, remarks
+    run = deviation.with_real_values(reference.run, summary.inputs, summary.outputs)
+    return play(run), reference.name, remarks

@@ -93,13 +93,16 @@ def render_report(
         envelopes = islice(store.list(keys.envelopes_prefix(digest)), dsse.MAX_ENVELOPES)
         facts["signers"] = [info.key.path.rpartition("/")[2].split(".")[0] for info in envelopes]
         if order.data is not None:
-            asked = (chosen.built_digest or digest, order.data.digest, store, service_digest())
+            service = service_digest()
             whose = (pool,) if pool else pools_of(chosen.compiler)
             said = order.criteria
             known = (
                 read_stored_accuracy(
-                    *asked,
-                    each,
+                    module=chosen.built_digest or digest,
+                    data=order.data.digest,
+                    store=store,
+                    service=service,
+                    pool=each,
                     sequence=order.sequence,
                     meanings=said.meanings,
                     limits=said.limits,

@@ -95,8 +95,13 @@ def read_settings(
         return TlsSettings(tuple(files), service_ca is None)
     if read(KEY_VARIABLE) and not read(CERT_VARIABLE):
         raise UsageError(f"{KEY_VARIABLE} is set: set {CERT_VARIABLE} too")
-    identity = read(CERT_VARIABLE), read(KEY_VARIABLE)
-    return TlsSettings(tuple(files), service_ca is None, *identity, CERT_VARIABLE)
+    return TlsSettings(
+        ca_files=tuple(files),
+        system=service_ca is None,
+        certificate=read(CERT_VARIABLE),
+        key=read(KEY_VARIABLE),
+        certificate_setting=CERT_VARIABLE,
+    )
 
 
 def read_library_settings(bundles: Mapping[str, str | None], built_in: str) -> TlsSettings:

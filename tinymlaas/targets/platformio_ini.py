@@ -260,7 +260,8 @@ def _identify_chip(
     if (profile := named(board)) is not None and (cpu is None or cpu[0] is profile.core):
         return Derived(profile, {})
     if core is not None and sizes.clock and sizes.flash and sizes.ram:
-        return derived_profiles.from_sizes(*core, sizes.clock, sizes.flash, sizes.ram)
+        kind, fpu = core
+        return derived_profiles.from_sizes(kind, fpu, sizes.clock, sizes.flash, sizes.ram)
     raise InvalidBoard(
         f"{environment.project.path}: the chip of the board {board} is not known; run 'pio pkg "
         "install' so that its manifest is there, or give --board the chip's part number or core"

@@ -284,8 +284,9 @@ class OwnedBoard:
     def _verify_and_count_cycles(self, board: Board, module: Runnable, place: TimingContext) -> int:
         """Run the golden inputs, check the outputs, and return the cycles of the first input."""
         progress = _Checkpoints(lambda: self._raise_if_cancelled(place))
-        given = (board, module.archive, module.image)
-        ran = verify_image(*given, device=self._profile, progress=progress)
+        ran = verify_image(
+            board, module.archive, module.image, device=self._profile, progress=progress
+        )
         if ran.measurement and ran.measurement.unsteady:
             raise _UnstableTiming(ran.measurement.remarks[0])
         if ran.cycles is None:

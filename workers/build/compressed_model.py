@@ -48,7 +48,11 @@ def compress_model(
     if work.stream is not None or work.features is not None or may_declare_state(model.data or b""):
         original = ModelSource(model.digest, model.name, lambda: model.data or b"")
         module = inspect_cached(
-            *(original, work.shapes, service, store, Silent()),
+            original,
+            shapes=work.shapes,
+            service=service,
+            store=store,
+            progress=Silent(),
             signature=work.signature,
             stream=work.stream,
         )

@@ -110,7 +110,9 @@ def make_new_weights(
     tools.progress.stage(WHO, "encoding")
     constants = sandbox.call(
         encode_weights,
-        *(read_layout(stored), files.static, files.summary),
+        read_layout(stored),
+        files.static,
+        files.summary,
         step=sandbox.WorkKind.COMPILE,
         what="encoding the weights",
     )

@@ -101,7 +101,10 @@ def _measure_task_loss(
     criteria = work.criteria or Criteria()
     numerics = check_plausible(ends.outputs, expected, got, job.compiler, "the reference")
     evaluation = evaluate_outputs(
-        *(manifest, ends, loaded, got),
+        manifest,
+        ends,
+        loaded,
+        got,
         original=list(map(real_values, stack_outputs(expected), ends.outputs)),
         meanings=criteria.meanings,
         limits=criteria.limits,
@@ -138,7 +141,9 @@ def _run_module(
         stage = f"measuring the loss: {first:,} of {len(samples):,}"
         tools.progress.stage(archive.digest[:12], stage)
         outputs += run_archive(
-            *(archive, samples[first : first + at_once], tools.toolchain_cache),
+            archive,
+            samples[first : first + at_once],
+            tools.toolchain_cache,
             sequence=linked,
             runners=tools.compilers.get,
             resets=loaded.starts if linked else (),

@@ -193,8 +193,15 @@ class VerificationStages:
     def _link(self, compiled: Compiled, library: Library) -> Footprint:
         self._announce("linking for the board")
         task, driver = self._task, compiled.driver_symbols
-        module, fast = (library, task.name, task.target), task.options.get(FAST_REGION, "")
-        return link(*module, cache=self._cache, driver_symbols=driver, fast_region=fast)
+        fast = task.options.get(FAST_REGION, "")
+        return link(
+            library,
+            task.name,
+            task.target,
+            cache=self._cache,
+            driver_symbols=driver,
+            fast_region=fast,
+        )
 
     def _verify_in_vendor_simulator(
         self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint | None
@@ -230,7 +237,10 @@ class VerificationStages:
         self._announce("running on the host")
         outputs = sandbox.call(
             tflm_host.run_samples,
-            *(files.static, reference.samples, len(files.summary.outputs), unlinked.arena),
+            files.static,
+            reference.samples,
+            len(files.summary.outputs),
+            unlinked.arena,
             step=WorkKind.REFERENCE,
             what=unlinked.interpreter,
         )

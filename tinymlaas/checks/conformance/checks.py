@@ -215,8 +215,10 @@ class _ConformanceSuite:
 
     def _compile_task_and_model(self, job: CandidateJob) -> tuple[CompileTask, bytes]:
         """Return the compile task and the model's bytes as the compiler plugin received them."""
-        given = job.task, self._store.get(keys.blob(job.static_digest))
-        return convert_format(*given) if self.described.needs_converted(job.task.summary) else given
+        model = self._store.get(keys.blob(job.static_digest))
+        if self.described.needs_converted(job.task.summary):
+            return convert_format(job.task, model)
+        return job.task, model
 
     def _run_and_record_build(self, name: str, case: _TestBuild) -> bool:
         return self.run_test(name, lambda: self._build(case))
@@ -231,7 +233,8 @@ class _ConformanceSuite:
             samples = sha256(content)
             self._store.put(keys.blob(samples), content)
         job = make_job(
-            *(case.candidate, inspection),
+            case.candidate,
+            inspection,
             name=case.name,
             target=target,
             shapes={},

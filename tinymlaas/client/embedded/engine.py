@@ -293,10 +293,16 @@ class InProcessFarm:
                 files = [each.digest for each in work.comparing.files]
                 facts["check"] = stored_check(self._results, work.module, files, task.service, pool)
             if work.comparing is None or not work.comparing.only:
-                asked = (work.module, work.samples.digest, self._results, task.service, pool)
                 said = work.criteria or Criteria()
                 found = read_stored_accuracy(
-                    *asked, sequence=work.sequence, meanings=said.meanings, limits=said.limits
+                    module=work.module,
+                    data=work.samples.digest,
+                    store=self._results,
+                    service=task.service,
+                    pool=pool,
+                    sequence=work.sequence,
+                    meanings=said.meanings,
+                    limits=said.limits,
                 )
                 if found is None:
                     return None

@@ -90,9 +90,16 @@ def _collect_notes(
         if not order.float_races:
             return ()
     source = ModelSource(model.digest, model.name or order.model.filename, lambda: content)
-    stages = (service_digest(), store, progress)
+    service = service_digest()
     try:
-        inspection = inspect_cached(source, order.shapes, *stages, signature=order.signature)
+        inspection = inspect_cached(
+            source,
+            shapes=order.shapes,
+            service=service,
+            store=store,
+            progress=progress,
+            signature=order.signature,
+        )
         inspection = inspection.with_features(order.features)
     except Rejection:
         return ()

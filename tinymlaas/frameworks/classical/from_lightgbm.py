@@ -78,11 +78,13 @@ def _read_categories(booster: Any, dump: Any, found: TreeModel) -> None:
 def _read_node(model: TreeModel, column: int, node: Any) -> Split | Leaf:
     if "leaf_value" in node:
         return _read_linear_leaf(model, column, node) if model.linear else _read_leaf(column, node)
-    feature, ends = node["split_feature"], (node["left_child"], node["right_child"])
+    feature = node["split_feature"]
+    left = node["left_child"]
+    right = node["right_child"]
     if node["decision_type"] == "==":
         codes = str(node["threshold"]).split("||")
         return Split(
-            feature, False, *ends, members=[model.categories[feature][int(n)] for n in codes]
+            feature, False, left, right, members=[model.categories[feature][int(n)] for n in codes]
         )
     threshold, missing = node["threshold"], node["missing_type"]
     if abs(threshold) <= float(_ZERO):
@@ -91,7 +93,7 @@ def _read_node(model: TreeModel, column: int, node: Any) -> Split | Leaf:
         model.missing_margin = float(_ZERO)
         model.missing = [np.nan if n in model.categories else 0.0 for n in range(model.features)]
     missing_left = threshold >= 0 if missing == "None" else node["default_left"]  # NaN counts as 0
-    return Split(feature, missing_left, *ends, threshold)
+    return Split(feature, missing_left, left, right, threshold)
 
 
 def _read_leaf(column: int, node: Any) -> Leaf:

@@ -198,5 +198,5 @@ def _ram(graph: Any, values: _TensorInfo) -> tuple[int, int]:
         if name in values.dtypes and name not in values.constants
     }
     inputs = [value.name for value in runtime_inputs(graph)]
-    facts = (steps, inputs, [value.name for value in graph.output], nbytes)
-    return estimated_ram(*facts), fused_ram(*facts)
+    outputs = [value.name for value in graph.output]
+    return estimated_ram(steps, inputs, outputs, nbytes), fused_ram(steps, inputs, outputs, nbytes)

@@ -155,8 +155,14 @@ def _read_trees_by_ids(given: Mapping[str, Any], kind: str) -> _StoredTrees:
         if mode == b"LEAF":
             votes[tree, own] = []
         else:
-            ends = (tree, true), (tree, false)
-            tests[tree, own] = _StoredBranch(mode.decode(), feature, (value,), bool(nan), *ends)
+            tests[tree, own] = _StoredBranch(
+                mode=mode.decode(),
+                feature=feature,
+                values=(value,),
+                missing_is_true=bool(nan),
+                true=(tree, true),
+                false=(tree, false),
+            )
     if len(tests.keys() | votes.keys()) < len(missing):
         raise ValueError("two nodes of a tree have the same ID")
     voters = [given[f"{kind}_{name}"] for name in ("treeids", "nodeids", "ids", "weights")]

@@ -153,9 +153,10 @@ def _ram(graph: TfliteGraph, activations: list[int]) -> tuple[int, int]:
     nbytes = {str(index): graph.tensors[index].nbytes or 0 for index in activations}
     inputs = [str(index) for index in graph.inputs]
     outputs = [str(index) for index in graph.outputs]
-    facts = (inputs, outputs)
     fused = _adjust_for_float_storage(graph, steps, nbytes)
-    return estimated_ram(steps, *facts, nbytes), fused_ram(fused[0], *facts, fused[1])
+    return estimated_ram(steps, inputs, outputs, nbytes), fused_ram(
+        fused[0], inputs, outputs, fused[1]
+    )
 
 
 def _adjust_for_float_storage(

@@ -144,9 +144,11 @@ class Extractor:
         front_end, plan, kept = self._front_end, make_plan(self._found), self._before.shape[1]
         signal = np.concatenate([self._before, inputs[0]], axis=1)
         self._before = signal[:, signal.shape[1] - kept :]
-        asked = (signal, self._found.start + kept, front_end.frames)
-        lasting = isinstance(plan, MicroPlan) and front_end.continuous
-        raw = plan.unscaled(*asked, self._noise) if lasting else plan.unscaled(*asked)  # type: ignore[call-arg]
+        start = self._found.start + kept
+        if isinstance(plan, MicroPlan) and front_end.continuous:
+            raw = plan.unscaled(signal, start, front_end.frames, self._noise)
+        else:
+            raw = plan.unscaled(signal, start, front_end.frames)
         values = _convert_raw_features(plan, raw[0], front_end.feeds)
         values = values.reshape(front_end.frames, 1 + self._found.deltas, -1)
         values = values.transpose(np.argsort(front_end.strides)[::-1])

@@ -89,7 +89,12 @@ def make_compression_request(
     )
     shapes = options.shapes if isinstance(options.shapes, dict) else None
     return Request(
-        *(content, model.name, fitting.whole(), fitting.name, board.capability_class(), goal),
+        model=content,
+        model_name=model.name,
+        calibration=fitting.whole(),
+        calibration_name=fitting.name,
+        target=board.capability_class(),
+        goal=goal,
         data=data.whole() if data else None,
         data_name=data.name if data else "",
         shapes=shapes,

@@ -161,7 +161,9 @@ def write_with_integer_io(
     configure_sandbox()
     found = sandbox.call(
         inspect_with_integer_io,
-        *(read_model(model, DEFAULT_LIMITS.file_bytes), model.name, dict(shapes)),
+        read_model(model, DEFAULT_LIMITS.file_bytes),
+        model.name,
+        dict(shapes),
         step=sandbox.WorkKind.INSPECT,
         what="changing the model",
     )

@@ -112,9 +112,16 @@ class LocalMachine:
     ) -> Inspection:
         """Inspect a model that `read_model` has read from the file `name`; see `inspect`."""
         source = ModelSource(sha256(data), name, lambda: data)
-        stages = (self._service, self._store, self._progress)
         shapes = options["shapes"] or {}
-        return inspect_cached(source, shapes, *stages, signature=options.signature, stream=stream)
+        return inspect_cached(
+            source,
+            shapes=shapes,
+            service=self._service,
+            store=self._store,
+            progress=self._progress,
+            signature=options.signature,
+            stream=stream,
+        )
 
     def estimate_sizes(
         self, model: Path | UserFile, options: Options, groups: Sequence[Sequence[DeviceProfile]]

@@ -182,9 +182,14 @@ def make_rebuild_job(
     described = tools.compilers.get(name).describe()
     record, service = read_record(archive), service_digest()
     source = ModelSource(sha256(model.data), model.name, lambda: model.data)
-    stages = (service, tools.store, tools.progress)
     inspection = inspect_cached(
-        source, asked.shapes, *stages, signature=asked.signature, stream=asked.stream
+        source,
+        shapes=asked.shapes,
+        service=service,
+        store=tools.store,
+        progress=tools.progress,
+        signature=asked.signature,
+        stream=asked.stream,
     )
     own = record.own_arithmetic
     job = make_job(

@@ -36,7 +36,11 @@ def open_original(path: Path, manifest: ModuleManifest, asked: ExternalParameter
     data, store = read_model(path, limit=MAX_FILE_BYTES), MemoryStore()
     source = ModelSource(sha256(data), path.name, lambda: data)
     found = inspect_cached(
-        *(source, asked.shapes, service_digest(), store, Silent()),
+        source,
+        shapes=asked.shapes,
+        service=service_digest(),
+        store=store,
+        progress=Silent(),
         signature=asked.signature,
         stream=asked.stream,
     )

@@ -40,8 +40,9 @@ def emulate_npu(accelerator: str, folder: Path) -> Iterator[None]:
     # While these are open, opening a pipe never waits. Closing them ends the thread.
     held = [os.open(path, os.O_RDWR) for path in paths]
     with ThreadPoolExecutor(1) as thread:
-        ends = paths[0].open("rb", buffering=0), paths[1].open("wb", buffering=0)
-        served = thread.submit(_serve_driver_calls, accelerator, folder, *ends)
+        calls = paths[0].open("rb", buffering=0)
+        answers = paths[1].open("wb", buffering=0)
+        served = thread.submit(_serve_driver_calls, accelerator, folder, calls, answers)
         try:
             yield
         finally:

@@ -137,9 +137,13 @@ def connect(
         if connection.gdb is not None:
             host, port = parse_host_and_port(connection.gdb)
         else:
-            wishes = (connection.targets, connection.probe_id)
             server_port = servers.run_debug_server(
-                target, profile, *wishes, flash=connection.flash, checkpoint=checkpoint
+                target,
+                profile,
+                names=connection.targets,
+                probe_id=connection.probe_id,
+                flash=connection.flash,
+                checkpoint=checkpoint,
             )
             host, port = "127.0.0.1", stack.enter_context(server_port)
         remote = _connect(host, port, connection, checkpoint)

@@ -121,8 +121,16 @@ def _count_keepable_inputs(summary: ModelSummary) -> int:
 
 def recording_count(task: CompileTask) -> int:
     """Return how many successive calls of a user's recording to verify a module with state on."""
-    given = (task.summary, task.target, _RECORDING_WORK, _GIVEN_BYTES, _MAX_RECORDING_CALLS)
-    return max(1, _inputs_within(*given))
+    return max(
+        1,
+        _inputs_within(
+            task.summary,
+            task.target,
+            total=_RECORDING_WORK,
+            room=_GIVEN_BYTES,
+            most=_MAX_RECORDING_CALLS,
+        ),
+    )
 
 
 def user_count(task: CompileTask) -> int:

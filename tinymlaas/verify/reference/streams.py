@@ -55,8 +55,9 @@ class StreamReference:
             self._model.reset()
         outputs = self._model.run(self._inputs)
         for given, computed in stream.state:
-            ends = (stream.outputs[computed], stream.inputs[given])
-            self._inputs[given] = _requantise_state(outputs[computed], *ends)
+            self._inputs[given] = _requantise_state(
+                outputs[computed], source=stream.outputs[computed], target=stream.inputs[given]
+            )
         kept_tensors = outputs[len(stream.outputs) :]
         shown = [outputs[at] for at in stream.shown]
         if any(self._has_overflowed(*pair) for pair in stream.state):

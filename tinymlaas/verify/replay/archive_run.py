@@ -123,11 +123,19 @@ def run_archive(
     _reject_source_only_module(archive)
     manifest = archive.manifest.model_copy(update={"stateful": may_keep_state(archive)})
     if manifest.chip is not None and manifest.chip.run_by:
-        given = (manifest.name, manifest.target, manifest.compiler.options, archive.manifest)
         runner = _find_vendor_runner(manifest.compiler.name, manifest.chip.name, runners)
         # The interface of compilers has no reset within a sequence, so each is a run of its own.
         runs = [
-            run_on_chip(runner, archive.members, *given, samples[first:end], sequence=sequence)[0]
+            run_on_chip(
+                runner,
+                members=archive.members,
+                name=manifest.name,
+                target=manifest.target,
+                options=manifest.compiler.options,
+                boundary=archive.manifest,
+                samples=samples[first:end],
+                sequence=sequence,
+            )[0]
             for first, end in pairwise([0, *filter(None, resets), len(samples)])
         ]
         return merge_runs(runs)
@@ -288,8 +296,17 @@ def make_serial_runner(place: str, patience: float, progress: Progress | None = 
 
     def run(archive: Archive, samples: Sequence[Sample], resets: Collection[int]) -> RunResult:
         with open_link(place) as link:
-            module = (archive.digest, *_input_output_specs(archive))
-            return run_on_board(link, *module, samples, patience, resets=resets, progress=progress)
+            inputs, outputs = _input_output_specs(archive)
+            return run_on_board(
+                link,
+                archive.digest,
+                inputs,
+                outputs,
+                samples,
+                patience,
+                resets=resets,
+                progress=progress,
+            )
 
     return run
 
@@ -298,11 +315,18 @@ def make_golden_run_job(archive: Archive, cache: Path) -> RunJob:
     """Build the job that runs a Linux or WebAssembly module on its golden inputs."""
     manifest, golden = archive.manifest, decode_golden(archive.members)
     inputs, outputs = map(tuple, _input_output_specs(archive))
-    files = (_read_file(archive, library_path), _read_file(archive, header_path))
     samples = split_samples(golden.inputs, golden.samples)
     places = (host.build_target(manifest.target, cache, counted=False),)
     return RunJob(
-        manifest.name, manifest.target, *files, inputs, outputs, samples, places, _TIMEOUT
+        name=manifest.name,
+        target=manifest.target,
+        library=_read_file(archive, library_path),
+        header=_read_file(archive, header_path),
+        inputs=inputs,
+        outputs=outputs,
+        samples=samples,
+        places=places,
+        timeout=_TIMEOUT,
     )
 
 

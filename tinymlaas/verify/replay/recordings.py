@@ -89,7 +89,10 @@ def read_clock(manifest: ModuleManifest, file: UserFile, ends: ModelTensors) -> 
     """
     return sandbox.call(
         read_log_clock,
-        *(file.whole(), file.name, ends, cut_settings(manifest)),
+        file.whole(),
+        file.name,
+        ends,
+        cut_settings(manifest),
         step=sandbox.WorkKind.INSPECT,
         what=f"reading {file.name}",
         log=Path(os.devnull),
@@ -104,7 +107,10 @@ def _load_sample_file(
     return file.read(
         lambda excerpt: sandbox.call(
             load_recording_part,
-            *(excerpt, file.name, ends, cut),
+            excerpt,
+            file.name,
+            ends,
+            cut,
             step=sandbox.WorkKind.INSPECT,
             what=f"reading {file.name}",
             log=Path(os.devnull),

@@ -59,7 +59,14 @@ class HostLibrary:
     ) -> RunResult:
         """Run the module natively on `samples`, resetting before each unless it is a stream."""
         manifest = self.archive.manifest
-        given = (self, manifest.name, _HOST, manifest, samples)
         return run_module(
-            *given, cache=cache, sequence=manifest.is_streaming, resets=resets, arena=arena
+            self,
+            name=manifest.name,
+            target=_HOST,
+            boundary=manifest,
+            samples=samples,
+            cache=cache,
+            sequence=manifest.is_streaming,
+            resets=resets,
+            arena=arena,
         )

@@ -297,15 +297,15 @@ def main() -> int:
     """Run the firmware, and then once more for its trace if that is wanted."""
     kind, constants = (CortexM, arm) if SETTINGS["thumb"] else (Rv32, riscv)
     hooks = ctypes.CDLL(os.path.abspath(SETTINGS["hooks"]))
-    parts = hooks, read_flash(SETTINGS["program"], SETTINGS["flash"][0])
+    flash = read_flash(SETTINGS["program"], SETTINGS["flash"][0])
     cpu = getattr(constants, SETTINGS["cpu"])
     with open(SETTINGS["inputs"], "rb") as inputs, open(SETTINGS["outputs"], "wb") as outputs:
-        status = kind(*parts, cpu).run(inputs, outputs, [])
+        status = kind(hooks, flash, cpu).run(inputs, outputs, [])
         if status or not SETTINGS["trace"]:
             return status
         # Hooks on memory are slow, and have changed results: the outputs come from a run without.
         inputs.seek(0)
-        machine = kind(*parts, cpu)
+        machine = kind(hooks, flash, cpu)
         status = machine.run(inputs, io.BytesIO(), SETTINGS["trace"])
     with open(SETTINGS["trace_file"], "wb") as file:
         file.write(machine.trace)

@@ -60,11 +60,11 @@ def build(
     """
     asked, last = (data, fmt, switches, summary), _last_program.get()
     if last is None:
-        program = _make_program(*asked)
+        program = _make_program(data, fmt, switches, summary)
     else:
         if not last or last[0][0] != asked:
             last.clear()  # first, so that there is only one in memory
-            last.append((asked, _make_program(*asked)))
+            last.append((asked, _make_program(data, fmt, switches, summary)))
         program = last[0][1]
     return to_c(program, entry, target, switches, tapped=tapped)
 

@@ -80,19 +80,19 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
 
     if reasons := supports(task).reasons:
         raise UnsupportedModel(*reasons)
-    asked = (model, task.format, task.target, task.name, compile_task_options(task))
+    options = compile_task_options(task)
     if _needs_llvm_object(task):
         if task.summary.stream is not None or task.summary.front_end is not None:
             raise UnsupportedModel(
                 "--features, --stream and --state need a C compiler for this core, "
                 "and none is installed"
             )
-        built, content = generate_object(*asked)
+        built, content = generate_object(model, task.format, task.target, task.name, options)
         files = {"sources": (), "layers": (), "objects": (_OBJECT_FILE,)}
         answer = built.to_record(task, NAME, release.installed_version()).model_copy(update=files)
         (out / _OBJECT_FILE).write_bytes(content)
         return answer
-    built = generate(*asked, task.summary)
+    built = generate(model, task.format, task.target, task.name, options, task.summary)
     flags = (_OPTIMISE["flash" if built.optimises_for_size else "latency"], *built.cflags)
     answer = built.to_record(task, NAME, release.installed_version())
     built.write(out)

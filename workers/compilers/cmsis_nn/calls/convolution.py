@@ -69,9 +69,12 @@ def dense(layer: layers.DenseLayer, site: CallSite) -> Call:
     call = dense_s8(layer, site.function)
     if not site.tree.defines(call.kernel):
         channels, depth = layer.weights.shape
-        shapes = (1, layer.batch, 1, depth), (1, layer.batch, 1, channels)
+        input_shape = (1, layer.batch, 1, depth)
+        output_shape = (1, layer.batch, 1, channels)
         weights = layer.weights[:, None, None]
-        return conv(layers.ConvLayer(*shapes, weights, layer.bias, layer.quant), site)
+        return conv(
+            layers.ConvLayer(input_shape, output_shape, weights, layer.bias, layer.quant), site
+        )
     sums = row_sums(layer.weights, layer.quant.input_zero_point, layer.bias, site)
     return Call.of(call, site.buffer_size("arm_fully_connected_s8", "&filter"), sums)
 
