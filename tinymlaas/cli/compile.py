@@ -231,10 +231,10 @@ def _compare_boards(
         output.show(*render_board_comparison(results))
         for module in filter(None, (result.module for result in results.values())):
             output.line(f"module      {module}")
-    ends = {result.status for result in results.values()}
-    if ResultStatus.FAILED in ends:
+    statuses = {result.status for result in results.values()}
+    if ResultStatus.FAILED in statuses:
         return 1
-    return 2 if ResultStatus.REJECTED in ends else 0
+    return 2 if ResultStatus.REJECTED in statuses else 0
 
 
 def _ota_warnings(result: CompileResult) -> list[str]:

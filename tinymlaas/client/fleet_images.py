@@ -205,8 +205,10 @@ class ImageMaker:
         from tinymlaas.devices.management.fleet_preflight import Candidate, check_before_start
         from tinymlaas.verify.replay.archive_run import get_io_tensors
 
-        ends = (get_io_tensors(each) if each else None for each in archives)
-        candidates = [*map(Candidate, made, ends, (self._codes.get(x.code_id or "") for x in made))]
+        tensors = (get_io_tensors(each) if each else None for each in archives)
+        candidates = [
+            *map(Candidate, made, tensors, (self._codes.get(x.code_id or "") for x in made))
+        ]
         found = check_before_start(
             fleet, candidates, devices, plan, samples, asked=data is not None
         )

@@ -168,8 +168,8 @@ def make_weights(
     figures = Figures(None, prepared.quantisation, new.error, new.ran.instructions)
     # The quantiser and the threshold have their own figures on the calibration samples.
     if order.data or (order.calibration and not (prepared.quantisation or normal)):
-        found = evaluate_weights(new.module, files[-1], limits, is_test_data=bool(order.data))
-        figures = replace(figures, evaluation=found)
+        evaluation = evaluate_weights(new.module, files[-1], limits, is_test_data=bool(order.data))
+        figures = replace(figures, evaluation=evaluation)
     notes = (
         *(loaded.notes if isinstance(loaded, ModelFile) else ()),
         *cuts,
@@ -182,8 +182,8 @@ def make_weights(
         *images.warn_of_short_hop(module),
         *judge_weights(new.module, figures, limits, stated),
     )
-    made = images.describe_image(new.image, new.module, record.task)
-    return replace(new, image=made, notes=tuple(dict.fromkeys(notes)), accuracy=figures.accuracy)
+    image = images.describe_image(new.image, new.module, record.task)
+    return replace(new, image=image, notes=tuple(dict.fromkeys(notes)), accuracy=figures.accuracy)
 
 
 def check_ready_weights(
@@ -317,20 +317,20 @@ def _prepare(
     is_calibrated = record.from_float and order.calibration is not None
     if (is_calibrated or order.wants_int8_weights) and not is_quantised:
         quantised = _quantise(order, record, tools, inspect)
-    found = inspect(quantised.model_digest if quantised else None)
-    if record.from_float and not found.summary.quantised:
+    inspection = inspect(quantised.model_digest if quantised else None)
+    if record.from_float and not inspection.summary.quantised:
         raise UsageError(
             "the module's model was quantised, and this one is float: give samples as --calibration"
         )
-    of_keras = found.converted or (quantised and quantised.report.source is FloatFormat.KERAS)
+    of_keras = inspection.converted or (quantised and quantised.report.source is FloatFormat.KERAS)
     if of_keras and (check := make_compare_task(order)):
         handlers.plan_compare_task(check, service, tools).load_or_compute(tools.store)
     if quantised is None:
-        return _Prepared(found)
+        return _Prepared(inspection)
     notes = _judge_quantised(quantised, order)
     if order.calibration is None and "samples" in _first_step(record):
         notes += (Code.WEIGHTS_NOT_FITTED(),)
-    return _Prepared(found, notes, quantised.report)
+    return _Prepared(inspection, notes, quantised.report)
 
 
 def _quantise(
@@ -355,10 +355,10 @@ def _judge_quantised(quantised: QuantisationOutcome, order: CompileOrder) -> tup
     from tinymlaas.evaluate.limits import check_by_default
 
     report, accepts = quantised.report, order.race.limits.accept_loss
-    found = check_by_default(report.evaluation, None, (), accept_loss=bool(accepts))
-    if found.broken:
-        raise Rejection(*found.broken, *report.warnings)
-    return (*report.warnings, *found.doubts)
+    verdict = check_by_default(report.evaluation, None, (), accept_loss=bool(accepts))
+    if verdict.broken:
+        raise Rejection(*verdict.broken, *report.warnings)
+    return (*report.warnings, *verdict.doubts)
 
 
 def _make_job(

@@ -224,20 +224,20 @@ def _by_reference(tenant: str, file: UserFile, name: str) -> Payload:
 
 def _collect_input_files(model: Source, options: Options, *, for_farm: bool) -> list[UserFile]:
     """Return a job's files, in the order of `CompileOrder.payloads`."""
-    found = [load_job_model(model, options)]
+    files = [load_job_model(model, options)]
     samples: Callable[[Samples, str, bool, Options], UserFile] = open_job_samples
     if for_farm:
-        samples = functools.partial(_pack_samples_for_farm, model=found[0])
+        samples = functools.partial(_pack_samples_for_farm, model=files[0])
     lossy = options.max_loss is not None
     if options.calibration is not None:
         # The rows of a stream's array may be the steps of one recording, which must stay together.
         recording = options.stream is not None and not isinstance(options.calibration, str | Path)
-        found.append(samples(options.calibration, "calibration file", lossy or recording, options))
+        files.append(samples(options.calibration, "calibration file", lossy or recording, options))
     if options.data is not None:
-        found.append(samples(options.data, DATA, True, options))
+        files.append(samples(options.data, DATA, True, options))
     if options.student is not None:
-        found.append(load_job_model(options.student, options))
-    return found
+        files.append(load_job_model(options.student, options))
+    return files
 
 
 def _build_order(
@@ -316,16 +316,16 @@ def _board_order_fields(options: Options) -> dict[str, Any]:
         return {}
     is_name = re.fullmatch(BOARD, options.board) is not None
     try:
-        found = catalog.find(options.board, given)
+        board = catalog.find(options.board, given)
     except (UnknownBoard, InvalidBoard) as error:
         if given.given_fields() or file_of(options.board):
             raise
         if not is_name:
             raise UsageError(*error.reasons) from None
         return {}  # the farm may know it
-    if found.made or file_of(options.board):
-        return {"board": None, "device": found.profile}
-    return {} if is_name else {"board": found.profile.name}
+    if board.made or file_of(options.board):
+        return {"board": None, "device": board.profile}
+    return {} if is_name else {"board": board.profile.name}
 
 
 def limits_of(options: Options) -> Limits:

@@ -38,7 +38,7 @@ def with_integer_io(
         )
     model, read = onnx.load_from_string(found.model), OnnxModel(found.model)
     graph, main = model.graph, read.read()
-    uses = Values(read.walk, read.walk.outputs)
+    uses = Values(read.rewriter, read.rewriter.outputs)
     ends = [(value, affine_of_readers(uses, value.name), True) for value in runtime_inputs(graph)]
     steps = {o.outputs[0]: o.inputs[0] for o in main.operators if o.name == "DEQUANTIZE"}
     for value, x in zip(graph.output, main.outputs, strict=True):
@@ -50,7 +50,9 @@ def with_integer_io(
         )
     for value, affine, given in ends:
         if affine is not None:
-            _to_int8(graph, value, affine, [read.walk.fresh_name() for _ in range(3)], given=given)
+            _to_int8(
+                graph, value, affine, [read.rewriter.fresh_name() for _ in range(3)], given=given
+            )
     del graph.value_info[:]
     return inspect(model.SerializeToString(), name)
 

@@ -142,8 +142,8 @@ class Estimator:
             return None
         summary = summarise(model, ModelFormat.TFLITE)
         if (stream := request.module.summary.stream) is not None:
-            ends = {"inputs": summary.inputs, "outputs": summary.outputs}
-            summary = summary.streamed(stream.model_copy(update=ends))
+            io_specs = {"inputs": summary.inputs, "outputs": summary.outputs}
+            summary = summary.streamed(stream.model_copy(update=io_specs))
         inspection = request.module.model_copy(update={"summary": summary})
         return inspection.with_features(request.features, request.target).summary
 

@@ -97,8 +97,8 @@ def _calibrate_ranges(graph: Graph, fitting: Samples, want: list[Array]) -> Rang
     """Return the activation ranges on the samples `fitting`, with output ranges that
     cover `want`.
     """
-    ends = zip(graph.outputs, map(float_run.min_max, want), strict=True)
-    return float_run.find_ranges(graph, fitting) | dict(ends)
+    output_ranges = zip(graph.outputs, map(float_run.min_max, want), strict=True)
+    return float_run.find_ranges(graph, fitting) | dict(output_ranges)
 
 
 def _errors(graph: Graph, ranges: Ranges, others: Samples, want: list[Array]) -> Array:

@@ -99,16 +99,16 @@ class SourceModel:
         Raises:
             UsageError: see `samples.readers.load`.
         """
-        ends = self.model.boundary if self.integer is None else self.integer[1]
+        boundary = self.model.boundary if self.integer is None else self.integer[1]
         tensors = ModelTensors.of(
-            ends.inputs,
-            ends.outputs,
+            boundary.inputs,
+            boundary.outputs,
             self.model.boundary.classes,
             sensor=sensor,
             columns=self.model.boundary.columns,
         )
         found = load_as_features(ExcerptReader(_as_excerpt(file)), name, tensors, features, None)
-        return replace(found, inputs=list(map(real_values, found.inputs, ends.inputs)))
+        return replace(found, inputs=list(map(real_values, found.inputs, boundary.inputs)))
 
     def replay(
         self,
@@ -283,8 +283,8 @@ def _float_spec(spec: TensorSpec) -> TensorSpec:
 def _real_range(spec: TensorSpec) -> Span | None:
     if spec.quantization is None:
         return None
-    ends = np.iinfo(spec.dtype.value)
-    low, high = to_real_values(np.array([ends.min, ends.max]), spec).tolist()
+    limits = np.iinfo(spec.dtype.value)
+    low, high = to_real_values(np.array([limits.min, limits.max]), spec).tolist()
     return low, high
 
 

@@ -31,8 +31,8 @@ class ModelWriter:
         graph, tensors = to_graph(network)
         found = float_run.find_ranges(graph, list_samples(self.inputs, range(len(self.inputs[0]))))
         spans = {value: found[x] for value, x in enumerate(tensors) if x in found}
-        ends = zip((*network.inputs, *network.outputs), self.source.io_ranges, strict=True)
-        return spans | {value: span for value, span in ends if span is not None}
+        io_ranges = zip((*network.inputs, *network.outputs), self.source.io_ranges, strict=True)
+        return spans | {value: span for value, span in io_ranges if span is not None}
 
     def build_graph(self, network: Network, ranges: Ranges) -> Graph:
         """Return the graph of `network` in int8, except for its `floats`."""

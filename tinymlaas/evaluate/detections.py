@@ -25,21 +25,21 @@ def box_figures(
     layout, order = objects.ScoreLayout.of(known, names), objects.guess_coordinates(known)
     decode = partial(objects.decode_boxes, layout=layout)
     if truth is not None:
-        right = objects.true_boxes(truth, known)
+        expected = objects.true_boxes(truth, known)
         order = max(
             [order, *(each for each in Coordinates if each is not order)],
-            key=lambda each: int(_match(decode(known, each), right, _IOUS[:1]).sum()),
+            key=lambda each: int(_match(decode(known, each), expected, _IOUS[:1]).sum()),
         )
     elif original is not None:
-        right = decode(original, order).best(objects.CONFIDENT)
+        expected = decode(original, order).best(objects.CONFIDENT)
         # Which of an object's boxes wins is chance, and no loss; so the original's choice holds.
         decode = partial(decode, left_out=objects.find_duplicates(original, order, layout))
     else:
         return None
-    wanted = count_per_class(right.classes, right.scores > 0, layout.classes)
+    wanted = count_per_class(expected.classes, expected.scores > 0, layout.classes)
 
     def precisions(rows: Array) -> Array:
-        return average_precisions(decode(rows, order), right, wanted, folds)
+        return average_precisions(decode(rows, order), expected, wanted, folds)
 
     before = None if truth is None or original is None else precisions(original)
     counts = (wanted > 0).sum(axis=0)
@@ -51,17 +51,17 @@ def peak_figures(
 ) -> FoldFigures | None:
     """Return the F1 of each class, from maps of (samples, classes, height, width)."""
     if truth is not None:
-        right = objects.true_peaks(truth, *module.shape[2:])
+        expected = objects.true_peaks(truth, *module.shape[2:])
     elif original is not None:
-        right = objects.find_peaks(original, least)
+        expected = objects.find_peaks(original, least)
     else:
         return None
     width = module.shape[1]
-    wanted = count_per_class(right.classes, right.scores > 0, width)
+    wanted = count_per_class(expected.classes, expected.scores > 0, width)
 
     def share(maps: Array) -> Array:
         found = objects.find_peaks(maps, least)
-        matched = _match(found, right, np.array([objects.NEIGHBOURS]))[..., 0]
+        matched = _match(found, expected, np.array([objects.NEIGHBOURS]))[..., 0]
         hits, given = (
             count_per_class(found.classes, x, width) for x in (matched, found.scores > 0)
         )
@@ -72,12 +72,12 @@ def peak_figures(
     return FoldFigures(MetricName.F1, before, share(module), counts, original is not None)
 
 
-def average_precisions(found: Objects, right: Objects, wanted: Array, folds: Array) -> Array:
+def average_precisions(found: Objects, expected: Objects, wanted: Array, folds: Array) -> Array:
     """Return the AP of each fold and class: the mean precision over 101 recalls and ten IoUs.
 
     `wanted` counts the true objects of each sample and class.
     """
-    matched, masks = _match(found, right, _IOUS), fold_masks(folds)
+    matched, masks = _match(found, expected, _IOUS), fold_masks(folds)
     result = np.full((len(masks), wanted.shape[1]), np.nan)
     for kind in np.flatnonzero(wanted.any(axis=0)).tolist():
         samples, places = np.nonzero((found.scores > 0) & (found.classes == kind))
@@ -98,17 +98,17 @@ def _mean_precision(hits: Array, total: int) -> float:
     return float(np.take_along_axis(best, places, axis=1).mean())
 
 
-def _match(found: Objects, right: Objects, ious: Array) -> Array:
+def _match(found: Objects, expected: Objects, ious: Array) -> Array:
     """Return whether each found object has a true one, for each of the least `ious`.
 
     The best object chooses first, and takes the free one of its class that it overlaps most.
     """
     matched = np.zeros((*found.scores.shape, len(ious)), bool)
-    free = np.repeat(right.scores[:, None] > 0, len(ious), axis=1)
+    free = np.repeat(expected.scores[:, None] > 0, len(ious), axis=1)
     for at in range(found.scores.shape[1]):
         alive = np.flatnonzero(found.scores[:, at])
-        overlap = objects.box_iou(found.boxes[alive, at], right.boxes[alive])
-        overlap *= right.classes[alive] == found.classes[alive, at, None]
+        overlap = objects.box_iou(found.boxes[alive, at], expected.boxes[alive])
+        overlap *= expected.classes[alive] == found.classes[alive, at, None]
         near = overlap.max(axis=1) >= ious[0]
         alive, offered = alive[near], overlap[near, None] * free[alive[near]]
         matched[alive, at] = hit = offered.max(axis=2) >= ious

@@ -31,13 +31,13 @@ def mask_figures(
     truth: Array | None, original: Array | None, module: Array, width: int, folds: Array
 ) -> FoldFigures | None:
     """Return the IoU of each of `width` classes; the arrays have a class for each position."""
-    if (right := original if truth is None else truth) is None:
+    if (expected := original if truth is None else truth) is None:
         return None
-    judged = (right >= 0) & (right < width)
-    wanted = count_per_class(right, judged, width)
+    judged = (expected >= 0) & (expected < width)
+    wanted = count_per_class(expected, judged, width)
 
     def share(classes: Array) -> Array:
-        hits = count_per_class(classes, classes == right, width)
+        hits = count_per_class(classes, classes == expected, width)
         given = count_per_class(classes, judged, width)
         return overlap_share(MetricName.IOU, hits, given, wanted, folds)
 
@@ -48,12 +48,12 @@ def mark_figures(
     name: MetricName, truth: Array | None, original: Array | None, module: Array, folds: Array
 ) -> FoldFigures | None:
     """Return the IoU or F1 of each label; the arrays are bools of (samples, labels, positions)."""
-    if (right := original if truth is None else truth) is None:
+    if (expected := original if truth is None else truth) is None:
         return None
-    wanted = right.sum(axis=2)
+    wanted = expected.sum(axis=2)
 
     def share(marks: Array) -> Array:
-        return overlap_share(name, (marks & right).sum(axis=2), marks.sum(axis=2), wanted, folds)
+        return overlap_share(name, (marks & expected).sum(axis=2), marks.sum(axis=2), wanted, folds)
 
     return _figures(name, share, wanted, truth, original, module)
 

@@ -20,22 +20,22 @@ def regression_figures(
 ) -> Iterator[FoldFigures]:
     """Yield R² and the mean absolute error of each predicted value."""
     columns = truth[0].size if truth[0].size <= _MAX_COLUMNS else 1
-    right = _finite(truth).reshape(len(truth), -1, columns)
-    centred = right - right.mean(axis=(0, 1))
-    sizes = fold_sums(np.full((len(right), 1), right.shape[1]), folds)
+    expected = _finite(truth).reshape(len(truth), -1, columns)
+    centred = expected - expected.mean(axis=(0, 1))
+    sizes = fold_sums(np.full((len(expected), 1), expected.shape[1]), folds)
     squares = fold_sums((centred**2).sum(axis=1), folds)
     variation = squares - ratio(fold_sums(centred.sum(axis=1), folds) ** 2, sizes)
-    varies = (variation > _MIN_VARIATION * squares[0]) & (np.ptp(right, axis=(0, 1)) > 0)
+    varies = (variation > _MIN_VARIATION * squares[0]) & (np.ptp(expected, axis=(0, 1)) > 0)
 
     def figures(values: Array) -> tuple[Array, Array]:
-        apart = np.abs(_finite(values).reshape(right.shape) - right)
+        apart = np.abs(_finite(values).reshape(expected.shape) - expected)
         unexplained = ratio(
             fold_sums((apart**2).sum(axis=1), folds), np.where(varies, variation, 0)
         )
         return 1 - unexplained, ratio(fold_sums(apart.sum(axis=1), folds), sizes)
 
     before = (None, None) if original is None else figures(original)
-    counts = np.full(columns, len(right))
+    counts = np.full(columns, len(expected))
     for name, old, new in zip(
         (MetricName.R2, MetricName.MAE), before, figures(module), strict=True
     ):

@@ -145,7 +145,9 @@ def _rollout_event_publisher(
         return
     publisher = Publisher(farm.amqp_url, "devices")
     metrics.export_broker_link("publisher", publisher)
-    ends = RolloutEndPublisher(store, publisher, Names(farm.prefix).rollout_events, farm.tenant)
+    end_publisher = RolloutEndPublisher(
+        store, publisher, Names(farm.prefix).rollout_events, farm.tenant
+    )
 
     def announce(summary: RolloutSummary) -> None:
         event = RolloutChanged(
@@ -153,14 +155,14 @@ def _rollout_event_publisher(
         )
         key = f"{farm.tenant}.{summary.rollout_id}.{summary.state}"
         publisher.publish(Message(Names(farm.prefix).rollout_events, key, event.to_json()))
-        ends.queue_if_ended(summary)
+        end_publisher.queue_if_ended(summary)
 
     publisher.open()
-    ends.open(fleet)
+    end_publisher.open(fleet)
     try:
         yield announce
     finally:
-        ends.close()
+        end_publisher.close()
         publisher.close()
 
 

@@ -36,15 +36,15 @@ def read_user_samples(
 
     Other files are skipped: the job explains what is wrong with them.
     """
-    ends = ModelTensors(inputs, sensor=samples.sensor, any_labels=True)
+    tensors = ModelTensors(inputs, sensor=samples.sensor, any_labels=True)
     for file in samples.files:
         with suppress(UsageError):
-            found = load_model_inputs(file, samples, ends, MAX_USER_SAMPLES, spread=not in_order)
+            found = load_model_inputs(file, samples, tensors, MAX_USER_SAMPLES, spread=not in_order)
             yield found.to_samples().samples
 
 
 def load_model_inputs(
-    file: SampleFile, samples: UserSamples, ends: ModelTensors, limit: int, *, spread: bool
+    file: SampleFile, samples: UserSamples, tensors: ModelTensors, limit: int, *, spread: bool
 ) -> LoadResult:
     """Read one file of `samples`, and turn a sensor's readings into features or windows.
 
@@ -53,8 +53,8 @@ def load_model_inputs(
     """
     reader = ExcerptReader(Excerpt.whole(file.data))
     if samples.features or (samples.stream and samples.stream.hop):
-        return load_as_features(reader, file.name, ends, samples.features, limit, samples.stream)
-    return load(reader, file.name, ends, limit, spread=spread)
+        return load_as_features(reader, file.name, tensors, samples.features, limit, samples.stream)
+    return load(reader, file.name, tensors, limit, spread=spread)
 
 
 def find_first_sample(samples: UserSamples) -> dict[str, Array]:

@@ -60,8 +60,8 @@ def convert(tf: Any, function: Callable[..., Any], boundary: ModelInterface) -> 
     except Exception as error:  # ConverterError is not public, and a layer may raise anything
         raise UnsupportedModel(f"TensorFlow cannot convert the model: {_reason(error)}") from error
     graph = model.subgraphs[0]
-    ends = (*graph.inputs, *graph.outputs), (*boundary.inputs, *boundary.outputs)
-    for index, spec in zip(*ends, strict=True):
+    io_tensors = (*graph.inputs, *graph.outputs), (*boundary.inputs, *boundary.outputs)
+    for index, spec in zip(*io_tensors, strict=True):
         graph.tensors[index].name = spec.name.encode()
     model.description += boundary.marks.encode()
     model.metadata = model.metadataBuffer = model.signatureDefs = None

@@ -46,8 +46,8 @@ class _Writer:
         self.nodes: list[onnx.NodeProto] = []
         self.constants: list[onnx.TensorProto] = []
         self.biases: set[Tensor] = set()
-        ends = zip(inputs, names, strict=False)
-        self.written = {(x, False): self.add_fake_quantisation(x, name) for x, name in ends}
+        named = zip(inputs, names, strict=False)
+        self.written = {(x, False): self.add_fake_quantisation(x, name) for x, name in named}
 
     def node(self, kind: str, *inputs: str, **attributes: Any) -> str:
         """Add a node of the type `kind`, and return the name of its output."""

@@ -29,14 +29,14 @@ def check_same_outputs(given: bytes, model: bytes, summary: ModelSummary) -> Non
     Raises:
         UnsupportedModel: onnxruntime cannot run one of them, or their numbers differ.
     """
-    right = open_reference(given, ModelFormat.ONNX)
+    original = open_reference(given, ModelFormat.ONNX)
     ours = open_reference(model, ModelFormat.ONNX)
     samples = golden_inputs(summary, _SAMPLES)
     try:
-        wanted = [right.run(inputs) for inputs in samples]
+        wanted = [original.run(inputs) for inputs in samples]
     except UnsupportedModel:  # an index may lie beyond a short axis, which 0 never does
         samples = [[_zero_if_indices(each) for each in inputs] for inputs in samples]
-        wanted = [right.run(inputs) for inputs in samples]
+        wanted = [original.run(inputs) for inputs in samples]
     bound = _STEPS if has_quantised_activations(summary) else _NEAR
     found = compare(
         wanted,

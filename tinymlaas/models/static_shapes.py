@@ -49,12 +49,12 @@ class DeclaredInput:
 class StaticModel(NamedTuple):
     """A model after a normalising step, such as fixing its shapes, with notes for the user.
 
-    If operators were replaced, `right` is the unchanged model, whose outputs this one must match.
+    If operators were replaced, `reference` is the former model, whose outputs this one must match.
     """
 
     model: bytes
     notes: tuple[str, ...] = ()
-    right: bytes | None = None
+    reference: bytes | None = None
 
 
 class ResolvedShapes(NamedTuple):

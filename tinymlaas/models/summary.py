@@ -75,13 +75,13 @@ def inspect(
     """
     format = check_format(data, name, limits)
     chosen, left = select_signature(data, format, signature)
-    model, notes, right = fix_shapes(chosen, format, shapes or {})
+    model, notes, reference = fix_shapes(chosen, format, shapes or {})
     summary = summarise(model, format)
     check_within_limits(summary, limits)
-    if right is not None:
+    if reference is not None:
         from tinymlaas.models.equivalence import check_same_outputs
 
-        check_same_outputs(right, model, summary)
+        check_same_outputs(reference, model, summary)
     if summary.stateful:
         notes = (*notes, _STATE)
     from tinymlaas.models.weight_entropy import is_worth_packing

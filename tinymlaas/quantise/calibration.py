@@ -117,9 +117,9 @@ def load_calibration(
         UsageError: see `samples.readers.load`.
     """
     opened = ExcerptReader(Excerpt.whole(file)) if isinstance(file, bytes) else file
-    ends = ModelTensors.of(inputs, outputs, classes, sensor=sensor, columns=columns)
+    tensors = ModelTensors.of(inputs, outputs, classes, sensor=sensor, columns=columns)
     return _to_calibration(
-        load_as_features(opened, name, ends, features, MAX_SAMPLES, stream), inputs
+        load_as_features(opened, name, tensors, features, MAX_SAMPLES, stream), inputs
     )
 
 

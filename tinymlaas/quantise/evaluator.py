@@ -187,8 +187,8 @@ def load_data(
     """
     size = max(sum(spec.nbytes for spec in boundary.inputs), 1)
     most = max(min(MAX_SAMPLES, MAX_OUT_BYTES // size), 1)
-    ends = _model_tensors(boundary, sensor)
-    return load_as_features(ExcerptReader(file), name, ends, features, most).to_samples()
+    tensors = _model_tensors(boundary, sensor)
+    return load_as_features(ExcerptReader(file), name, tensors, features, most).to_samples()
 
 
 def _model_tensors(boundary: ModelInterface, sensor: Sensor | None = None) -> ModelTensors:
@@ -261,6 +261,8 @@ def _clip_to_quantised_range(values: Array, spec: TensorSpec) -> Array:
     """Return real `values` limited to what a quantised tensor can hold, but not rounded."""
     if spec.quantization is None:
         return values
-    ends = np.iinfo(quantised(values, spec).dtype)
-    low, high = (to_real_values(np.full(values.shape, end), spec) for end in (ends.min, ends.max))
+    limits = np.iinfo(quantised(values, spec).dtype)
+    low, high = (
+        to_real_values(np.full(values.shape, end), spec) for end in (limits.min, limits.max)
+    )
     return np.clip(values, low, high)

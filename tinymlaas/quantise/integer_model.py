@@ -123,10 +123,10 @@ def share_state_ranges(
     """Give the input and the output of each state one range, so that no call rounds it twice."""
     shared = dict(ranges)
     for given, computed in pairs:
-        ends = (graph.inputs[given], graph.outputs[computed])
-        if all(x in ranges for x in ends):
-            lows, highs = zip(*(ranges[x] for x in ends), strict=True)
-            shared |= dict.fromkeys(ends, (min(lows), max(highs)))
+        state_pair = (graph.inputs[given], graph.outputs[computed])
+        if all(x in ranges for x in state_pair):
+            lows, highs = zip(*(ranges[x] for x in state_pair), strict=True)
+            shared |= dict.fromkeys(state_pair, (min(lows), max(highs)))
     return shared
 
 

@@ -37,24 +37,24 @@ def _move_in_onnx(data: bytes) -> bytes:
 
     with suppress(UnsupportedModel):  # a shape is unknown, so the products stay float
         model = parse_onnx(data)
-        walk = Rewriter(data, {})
-        nodes = Builder(walk.opset, "tinymlaas_left_weights")
-        if rewrite_nodes(model.graph, partial(_replace_product, walk), nodes):
+        rewriter = Rewriter(data, {})
+        nodes = Builder(rewriter.opset, "tinymlaas_left_weights")
+        if rewrite_nodes(model.graph, partial(_replace_product, rewriter), nodes):
             return bytes(model.SerializeToString(deterministic=True))
     return data
 
 
-def _replace_product(walk: Rewriter, node: Node, nodes: Builder) -> bool:
-    rows = _find_left_weights(node, walk)
+def _replace_product(rewriter: Rewriter, node: Node, nodes: Builder) -> bool:
+    rows = _find_left_weights(node, rewriter)
     if rows is not None:
-        _write_dense(node, rows, len(walk.shape(node.input[1])), nodes)
+        _write_dense(node, rows, len(rewriter.shape(node.input[1])), nodes)
     return rows is not None
 
 
-def _find_left_weights(node: Node, walk: Rewriter) -> Array | None:
+def _find_left_weights(node: Node, rewriter: Rewriter) -> Array | None:
     if operator_name(node) not in ("Gemm", "MatMul"):
         return None
-    left, right = map(walk.constant, node.input[:2])
+    left, right = map(rewriter.constant, node.input[:2])
     if left is None or left.ndim != 2 or right is not None:
         return None
     given = attributes(node)

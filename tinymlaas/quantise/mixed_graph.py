@@ -59,9 +59,9 @@ def _mismatched_states(inputs: Sequence[Tensor], outputs: Sequence[Tensor]) -> I
     """
     if min(len(inputs), len(outputs)) < 2:
         return
-    ends = [x for x in (*inputs, *outputs) if x.dtype == FLOAT or x.affine is not None]
+    io_tensors = [x for x in (*inputs, *outputs) if x.dtype == FLOAT or x.affine is not None]
     for size in sorted({prod(x.shape) for x in inputs} & {prod(x.shape) for x in outputs}):
-        alike = [x for x in ends if prod(x.shape) == size]
+        alike = [x for x in io_tensors if prod(x.shape) == size]
         if any(x.dtype.itemsize > 1 for x in alike):
             yield from (x for x in alike if x.dtype != FLOAT)
 

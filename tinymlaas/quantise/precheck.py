@@ -102,14 +102,14 @@ def check_samples(
         _, boundary = read_float_model(data, given.name, given.shapes)
         classes = boundary.with_classes(given.classes).classes
         if judged:
-            ends = ModelTensors.of(
+            tensors = ModelTensors.of(
                 boundary.inputs,
                 boundary.outputs,
                 classes,
                 sensor=given.sensor,
                 columns=boundary.columns,
             )
-            found = load(file, name, ends)
+            found = load(file, name, tensors)
             if need_labels:
                 require_labels(
                     found.truth.values if found.truth else found.labels, name, found.unlabelled

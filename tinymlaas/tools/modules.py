@@ -466,22 +466,22 @@ def run_samples(
     checked = verify(Path(path), key)
     archive = checked.archive
     prepare_to_run(on_board=on_board is not None, with_original=original is not None)
-    ends = replace(archive_run.get_io_tensors(archive, quantised=quantised), keeps_foreign=True)
+    tensors = replace(archive_run.get_io_tensors(archive, quantised=quantised), keeps_foreign=True)
     record = read_record(archive, Path(path))
     reading = Options(columns=columns, label_column=label_column, group_column=group_column)
     reading = replace(reading, file_pattern=file_pattern).checked()
-    ends = ends.with_columns(reading["columns"], record.known_headings).with_sensor(
+    tensors = tensors.with_columns(reading["columns"], record.known_headings).with_sensor(
         Sensor.of(reading)
     )
     manifest = archive.manifest
     if detector is not None:
-        detection.check_module(detector, manifest, ends.classes)
+        detection.check_module(detector, manifest, tensors.classes)
     sequence, beside = sequence or manifest.is_streaming, None
     if original is not None:
         from tinymlaas.tools.running.original_model import open_original, original_outputs
 
         model = open_original(Path(original), manifest, checked.asked)
-        beside = partial(original_outputs, model, ends, sequence=sequence)
+        beside = partial(original_outputs, model, tensors, sequence=sequence)
     cache = from_environment().toolchain_cache
     run = partial(
         archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=installed_compiler
@@ -490,7 +490,7 @@ def run_samples(
         run = partial(archive_run.run_with_board, on_board, archive, sequence=sequence)
     piecewise = BatchRunner(
         manifest,
-        ends,
+        tensors,
         run,
         beside,
         sequence,
@@ -498,34 +498,36 @@ def run_samples(
         on_board is not None,
         reading.file_pattern,
     )
-    pack = partial(pack_samples, name="data", known=ends.column_order)
+    pack = partial(pack_samples, name="data", known=tensors.column_order)
     given = Path(data) if isinstance(data, str | PathLike) else pack(data)
     outcome = piecewise.run_on_data(given, limit)
     loaded, ran, expected, hits = outcome.loaded, outcome.ran, outcome.expected, None
-    judged, read = pick_peaks(manifest, ends, loaded, ran.outputs)
+    judged, read = pick_peaks(manifest, tensors, loaded, ran.outputs)
     remarks, labels = list[str | None](read), loaded.labels
     if labels is not None:
         judged, labels = [*compress(judged, labels != UNJUDGED)], labels[labels != UNJUDGED]
-    remarks += describe_use_by_position(list_lost_headings(data), ends.column_order)
-    evaluation = right = None
+    remarks += describe_use_by_position(list_lost_headings(data), tensors.column_order)
+    evaluation = accuracy_metric = None
     if loaded.labels is not None or loaded.truth is not None or expected is not None or stated:
         evaluation = evaluate_outputs(
             manifest,
-            ends,
+            tensors,
             loaded,
             ran.outputs,
             original=expected,
             meanings=stated or record.meanings,
             threshold=record.anomaly_threshold,
         )
-        right = get_accuracy_metric(evaluation)
+        accuracy_metric = get_accuracy_metric(evaluation)
         remarks += _evaluation_warnings(evaluation)
     logit = is_logit(evaluation, loaded.output)
-    if right is not None and not logit:
-        remarks.append(class_warning(judged, labels, ends.outputs[loaded.output]))
+    if accuracy_metric is not None and not logit:
+        remarks.append(class_warning(judged, labels, tensors.outputs[loaded.output]))
     if detector is not None:
         remarks += detection.detector_warnings(ran.outputs, detector, manifest, loaded.starts)
-        hits = tuple(detection.hits(ran.outputs, detector, manifest, ends.classes, loaded.starts))
+        hits = tuple(
+            detection.hits(ran.outputs, detector, manifest, tensors.classes, loaded.starts)
+        )
     if archive.manifest.chip is not None and archive.manifest.chip.run_by:
         remarks.append(f"the module was {ran.simulator}")
     if not sequence and len(ran.outputs) > 1 and archive_run.may_keep_state(archive):
@@ -535,10 +537,10 @@ def run_samples(
             "samples form one sequence"
         )
     outputs = [[tensor.ravel().tolist() for tensor in sample] for sample in ran.outputs]
-    steps = tuple(spec.quantization for spec in ends.outputs)
+    steps = tuple(spec.quantization for spec in tensors.outputs)
     return RunReport(
         samples=len(ran.outputs),
-        accuracy=None if right is None else right.module.value,
+        accuracy=None if accuracy_metric is None else accuracy_metric.module.value,
         instructions=ran.instructions,
         stack_bytes=ran.stack_bytes,
         machine=ran.machine,
@@ -548,7 +550,9 @@ def run_samples(
         hits=hits,
         labelled=len(judged) if len(judged) < len(ran.outputs) else None,
         files=tuple(
-            _per_file_results(outcome, ends, None if right is None else judged, logit=logit)
+            _per_file_results(
+                outcome, tensors, None if accuracy_metric is None else judged, logit=logit
+            )
         ),
         output_quantization=steps if any(steps) else None,
         evaluation=evaluation,
@@ -561,7 +565,7 @@ def run_samples(
 
 
 def _per_file_results(
-    outcome: RunOutcome, ends: ModelTensors, judged: Sequence[Array] | None, *, logit: bool
+    outcome: RunOutcome, tensors: ModelTensors, judged: Sequence[Array] | None, *, logit: bool
 ) -> Iterator[FileRun]:
     """Yield an entry for each file of a folder that was run.
 
@@ -571,11 +575,11 @@ def _per_file_results(
     """
     loaded = outcome.loaded
     edges = [*(loaded.starts or range(len(outcome.files))), len(outcome.ran.outputs)]
-    names, classes = ends.class_names(loaded.output), list[list[str] | None]()
+    names, classes = tensors.class_names(loaded.output), list[list[str] | None]()
     if outcome.files and judged is not None and loaded.labels is not None:
         is_judged = loaded.labels != UNJUDGED
         labels = loaded.labels[is_judged]
-        predicted = predictions(judged, labels, ends.outputs[loaded.output], logit=logit)
+        predicted = predictions(judged, labels, tensors.outputs[loaded.output], logit=logit)
         pairs = (
             [names[number] if 0 <= number < len(names) else str(number) for number in pair]
             for pair in zip(labels.tolist(), predicted, strict=True)

@@ -144,8 +144,8 @@ def _write_forest(model: Any) -> ModelFile:
     if classes == 2:  # the trees vote only for the second
         votes = nodes.add("Concat", nodes.add("Sub", nodes.constant(1.0), votes), votes, axis=1)
     nodes.add("Identity", votes, output=output)
-    ends = (INPUT, shape), (output, (1, classes or 1))
-    given, made = ([helper.make_tensor_value_info(n, TensorProto.FLOAT, s)] for n, s in ends)
+    io_shapes = (INPUT, shape), (output, (1, classes or 1))
+    given, made = ([helper.make_tensor_value_info(n, TensorProto.FLOAT, s)] for n, s in io_shapes)
     file = helper.make_model(
         helper.make_graph(nodes.kept, "forest", given, made),
         opset_imports=[helper.make_opsetid(*each) for each in OPSETS.items()],

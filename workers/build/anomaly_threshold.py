@@ -99,14 +99,14 @@ def _normal_samples(model: ModelFiles, file: UserFile, sensor: Sensor | None) ->
     """Read the samples labelled normal as real numbers; also return how many were left out."""
     (spec,), outputs = model.summary.inputs, model.summary.outputs
     limit = max(min(_READ_BYTES // (spec.size * DType.FLOAT32.itemsize), _MAX_SAMPLES_READ), 1)
-    ends = ModelTensors.of(
+    tensors = ModelTensors.of(
         [spec],
         outputs,
         beside_float=was_quantised_from_float(model.static),
         sensor=sensor,
         columns=input_columns.read_embedded(model.static),
     )
-    read = read_samples(file, ends, limit, spread=True)
+    read = read_samples(file, tensors, limit, spread=True)
     taken = np.stack([sample[0] for sample in read.samples])
     real = to_real_values(taken, spec).astype(np.float32)
     if spec.quantization is not None:

@@ -31,15 +31,15 @@ def select_calibration(
     """
     summary = job.task.summary
     classes = class_names.UserClassNames.from_names(job.classes, class_names.read_embedded(model))
-    ends = ModelTensors.of(
+    tensors = ModelTensors.of(
         summary.inputs,
         summary.outputs,
         classes,
         sensor=job.sensor,
         columns=input_columns.read_embedded(model),
     )
-    limit = max(min(most, MAX_CALIBRATION_BYTES // max(ends.sample_bytes, 1)), 1)
-    return read_samples(file, ends, limit, spread=True).samples
+    limit = max(min(most, MAX_CALIBRATION_BYTES // max(tensors.sample_bytes, 1)), 1)
+    return read_samples(file, tensors, limit, spread=True).samples
 
 
 def attach_calibration(

@@ -93,11 +93,13 @@ def run_converted_layers(data: bytes, samples: Outputs) -> tuple[list[Tap], Outp
     from tinymlaas.models.onnx.quantised import STATIC_ROUNDING
     from tinymlaas.models.reference import open_reference
 
-    model, walk, taps = onnx.load_from_string(data), OnnxModel(data).walk, []
+    model, rewriter, taps = onnx.load_from_string(data), OnnxModel(data).rewriter, []
     for index, node in enumerate(model.graph.node):
-        if node.op_type in STATIC_ROUNDING and walk.constant(name := node.output[0]) is None:
-            model.graph.output.append(onnx.helper.make_value_info(name, walk.types[name]))
-            spec = TensorSpec(name=name, shape=walk.shape(name), dtype=DType(walk.dtype(name).name))
+        if node.op_type in STATIC_ROUNDING and rewriter.constant(name := node.output[0]) is None:
+            model.graph.output.append(onnx.helper.make_value_info(name, rewriter.types[name]))
+            spec = TensorSpec(
+                name=name, shape=rewriter.shape(name), dtype=DType(rewriter.dtype(name).name)
+            )
             kept = ArenaTensor(spec=spec, offset=0)
             taps.append(Tap(layer=index, operator=node.op_type, tensor=kept))
     opened = convert_unchecked(model.SerializeToString(), ModelFormat.ONNX)

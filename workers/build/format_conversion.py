@@ -48,8 +48,8 @@ def _rewrite_in_sandbox(
         rewrite, model, own.unstreamed(), step=WorkKind.REFERENCE, what=what
     )
     if own.stream is not None or own.front_end is not None:
-        ends = ("inputs", "outputs", "stream", "front_end")
-        summary = summary.model_copy(update={name: getattr(own, name) for name in ends})
+        io_fields = ("inputs", "outputs", "stream", "front_end")
+        summary = summary.model_copy(update={name: getattr(own, name) for name in io_fields})
     changed = {"format": summary.format, "summary": summary, "model": f"model.{summary.format}"}
     return task.model_copy(update=changed), data
 

@@ -175,8 +175,8 @@ def _pick_reader(
 
 def read_graph_scales(summary: ModelSummary, model: bytes) -> dict[str, Quantization]:
     """Return the scales of inputs and outputs that only an ONNX model's operators state."""
-    ends = (*summary.inputs, *summary.outputs)
-    if summary.format is not ModelFormat.ONNX or not any(map(is_unscaled_integer, ends)):
+    io_specs = (*summary.inputs, *summary.outputs)
+    if summary.format is not ModelFormat.ONNX or not any(map(is_unscaled_integer, io_specs)):
         return {}
     from tinymlaas.models.onnx.io_scales import io_quantizations
 

@@ -181,8 +181,10 @@ def _without_seen_samples(
     checking: HeldOutSet, archive: Archive, file: UserFile, seen: Tensors
 ) -> HeldOutSet:
     """Leave out the samples with which the module's compiler has calibrated."""
-    ends = get_io_tensors(archive)
-    unseen = find_unseen(load_samples(archive.manifest, file, ends).samples, seen, ends.inputs)
+    tensors = get_io_tensors(archive)
+    unseen = find_unseen(
+        load_samples(archive.manifest, file, tensors).samples, seen, tensors.inputs
+    )
     if not (kept := np.flatnonzero(np.isin(checking.indices, unseen))).size:
         raise UsageError(
             f"{archive.manifest.compiler.name} has calibrated with all samples, so none is left to "
@@ -201,8 +203,8 @@ def _measure_loss(
     tools: BuildTools,
     criteria: Criteria,
 ) -> MeasuredLoss:
-    manifest, ends, each = archive.manifest, get_io_tensors(archive), budget.user_count(job.task)
-    loaded = load_samples(manifest, file, ends)
+    manifest, tensors, each = archive.manifest, get_io_tensors(archive), budget.user_count(job.task)
+    loaded = load_samples(manifest, file, tensors)
     if len(loaded.samples) <= whole.indices.max():
         raise Failure(f"{file.name} has fewer samples for the module than for the original")
     player = _SampleRunner(archive, loaded.samples, each, tools, loaded.starts)
@@ -223,14 +225,14 @@ def _measure_loss(
                 f"to keep the simulation short, the loss was measured on {len(outputs):,} of "
                 f"{len(whole.indices):,} samples",
             )
-    got = [list(map(to_real_values, sample, ends.outputs)) for sample in outputs]
+    got = [list(map(to_real_values, sample, tensors.outputs)) for sample in outputs]
     loss = judging.measure_loss(checking, got, criteria.limits)
     if loss.accuracy is not None and loaded.labels is not None and len(got) == len(loaded.labels):
         # For the report's confusion matrix, as a job without a limit on the loss stores it.
         scores = [sample[loaded.output] for sample in outputs]
         logit = is_logit(loss.evaluation, loaded.output)
         matrix = confusion_counts(
-            scores, checking.context.labels, ends.outputs[loaded.output], logit=logit
+            scores, checking.context.labels, tensors.outputs[loaded.output], logit=logit
         )
         known = {"module": module, "data": file.digest, "samples": len(got)}
         found = Accuracy(
@@ -352,7 +354,7 @@ def _max_relative_error(loss: Loss, expected: Sequence[Array], got: Tensors) -> 
     The evaluation has it for each single value, but not for the outputs of a classifier.
     """
     errors = [largest_error(loss.evaluation) if loss.evaluation else 0.0]
-    for number, right in enumerate(each.astype(np.float64) for each in expected):
-        made = np.stack([sample[number] for sample in got]).reshape(right.shape)
-        errors.append(float(np.abs(made - right).max() / (np.ptp(right) or 1.0)))
+    for number, wanted in enumerate(each.astype(np.float64) for each in expected):
+        actual = np.stack([sample[number] for sample in got]).reshape(wanted.shape)
+        errors.append(float(np.abs(actual - wanted).max() / (np.ptp(wanted) or 1.0)))
     return max(errors)

@@ -39,10 +39,10 @@ def check_plausible(
     """
     errors = compare(expected, got, [1.0] * len(specs))
     bounds = tolerances(specs, expected, stepped=True)
-    for spec, bound, right, made in zip(specs, bounds, stack(expected), stack(got), strict=True):
-        if compare([[right]], [[made]], [bound]).max_rel_error <= bound:
+    for spec, bound, wanted, actual in zip(specs, bounds, stack(expected), stack(got), strict=True):
+        if compare([[wanted]], [[actual]], [bound]).max_rel_error <= bound:
             continue  # an output that hardly varies has no noise to speak of
-        if why := _describe_mismatch(spec, right, made):
+        if why := _describe_mismatch(spec, wanted, actual):
             raise OutputMismatch(
                 f"{module} gives different results from {reference}: on {len(got):,} inputs, "
                 f"output {spec.name[:60]!r} {why}, which no way of rounding explains"
@@ -50,18 +50,18 @@ def check_plausible(
     return errors
 
 
-def _describe_mismatch(spec: TensorSpec, right: Array, made: Array) -> str:
+def _describe_mismatch(spec: TensorSpec, wanted: Array, actual: Array) -> str:
     """Return how far an output is off, or nothing if it is plausible. Axis 0 counts samples."""
     if is_discrete(spec):
-        share = float((right != made).mean())
+        share = float((wanted != actual).mean())
         return f"differs in {share:.0%} of its values" if share > MAX_OTHER_CLASSES else ""
-    right, made = (each.astype(np.float64) for each in (right, made))
-    finite = np.isfinite(right)
-    if not np.isfinite(made[finite]).all():
+    wanted, actual = (each.astype(np.float64) for each in (wanted, actual))
+    finite = np.isfinite(wanted)
+    if not np.isfinite(actual[finite]).all():
         return "is not finite"
-    right, made = np.where(finite, right, 0.0), np.where(finite, made, 0.0)
-    usual = right.mean(axis=0) if len(right) >= GOLDEN_SAMPLES else right.mean()
-    error, spread = (float(np.sqrt(np.mean(each**2))) for each in (made - right, right - usual))
+    wanted, actual = np.where(finite, wanted, 0.0), np.where(finite, actual, 0.0)
+    usual = wanted.mean(axis=0) if len(wanted) >= GOLDEN_SAMPLES else wanted.mean()
+    error, spread = (float(np.sqrt(np.mean(each**2))) for each in (actual - wanted, wanted - usual))
     if error <= MAX_NOISE * spread:
         return ""
     return f"is off by {error:.3g} (RMS) where the reference varies by {spread:.3g}"

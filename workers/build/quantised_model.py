@@ -437,11 +437,11 @@ def _summarise_module_with_state(
     from tinymlaas.workers.build.stream_inspection import add_stream_summary
 
     shapes = request.shapes or {}
-    found = inspect_as_is(request.model, request.model_name, shapes, request.signature, scratch)
+    inspected = inspect_as_is(request.model, request.model_name, shapes, request.signature, scratch)
     inspection = Inspection(
         source_digest=sha256(request.model),
-        static_digest=sha256(found.model),
-        summary=(add_stream_summary(found, stream) if stream else found).summary,
+        static_digest=sha256(inspected.model),
+        summary=(add_stream_summary(inspected, stream) if stream else inspected).summary,
     )
     module = inspection.with_features(request.features).summary
     played = stream_of(module)

@@ -170,14 +170,14 @@ def compare_on_samples(
 
 def _holds_features(file: UserFile, archive: Archive) -> bool:
     """Return whether `file` has samples for the network behind the module's front end."""
-    ends = get_io_tensors(archive)
-    if ends.front_end is None:
+    tensors = get_io_tensors(archive)
+    if tensors.front_end is None:
         return False
-    inputs = [ends.front_end.feeds, *ends.inputs[1:]]
+    inputs = [tensors.front_end.feeds, *tensors.inputs[1:]]
     if (stream := archive.manifest.stream) is not None:
         inputs = [stream.inputs[at] for at in stream.given]
     try:
-        read_samples(file, replace(ends, inputs=inputs, front_end=None, sensor=None), 1)
+        read_samples(file, replace(tensors, inputs=inputs, front_end=None, sensor=None), 1)
     except Rejection:
         return False
     return True

@@ -26,8 +26,8 @@ def add_stream_summary(found: InspectedModel, asked: StreamRequest) -> Inspected
     original = state_pairs.as_original_format(summary, found.model)
     pairs, remarks = _choose_state_pairs(original, asked)
     notes += remarks
-    ends = {"inputs": summary.inputs, "outputs": summary.outputs}
-    stream = Stream(asked=asked, state=pairs, macs=summary.macs, **ends)
+    io_specs = {"inputs": summary.inputs, "outputs": summary.outputs}
+    stream = Stream(asked=asked, state=pairs, macs=summary.macs, **io_specs)
     if asked.hop is not None:
         program = lower_with_placeholders(found.model, found.format, Switches()) or _stub_program(
             summary

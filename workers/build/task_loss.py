@@ -79,11 +79,11 @@ def _measure_task_loss(
     work: JudgeTask, job: CandidateJob, files: Sequence[UserFile], tools: BuildTools
 ) -> SampleCheck:
     archive = read_archive(tools.store.get(keys.module_archive(work.module)))
-    manifest, ends = archive.manifest, get_io_tensors(archive)
+    manifest, tensors = archive.manifest, get_io_tensors(archive)
     linked = work.sequence or manifest.is_streaming
-    loaded, remarks = load_samples(manifest, files[0], ends), list[str]()
+    loaded, remarks = load_samples(manifest, files[0], tensors), list[str]()
     if manifest.front_end is None and not manifest.is_streaming:
-        rows = find_unseen(loaded.samples, list_seen_samples(job, files[-1], tools), ends.inputs)
+        rows = find_unseen(loaded.samples, list_seen_samples(job, files[-1], tools), tensors.inputs)
         if _uses_test_samples(work) and (seen := len(loaded.samples) - len(rows)):
             remarks.append(
                 f"{seen:,} of {len(loaded.samples):,} samples were left out of the accuracy and "
@@ -95,17 +95,19 @@ def _measure_task_loss(
     if not loaded.samples:
         return SampleCheck(remarks=tuple(remarks))
     model = fetch_model_files(job, tools.store)
-    right = compute_model_outputs(model, loaded.samples, sequence=linked, resets=loaded.starts)
+    model_outputs = compute_model_outputs(
+        model, loaded.samples, sequence=linked, resets=loaded.starts
+    )
     got = _run_module(archive, loaded, tools, linked=linked)
-    expected = split_samples(right, len(got))
+    expected = split_samples(model_outputs, len(got))
     criteria = work.criteria or Criteria()
-    numerics = check_plausible(ends.outputs, expected, got, job.compiler, "the reference")
+    numerics = check_plausible(tensors.outputs, expected, got, job.compiler, "the reference")
     evaluation = evaluate_outputs(
         manifest,
-        ends,
+        tensors,
         loaded,
         got,
-        original=list(map(real_values, stack_outputs(expected), ends.outputs)),
+        original=list(map(real_values, stack_outputs(expected), tensors.outputs)),
         meanings=criteria.meanings,
         limits=criteria.limits,
         threshold=read_record(archive).anomaly_threshold,
@@ -114,7 +116,7 @@ def _measure_task_loss(
     return SampleCheck(
         samples=len(got),
         numerics=numerics,
-        unvaried=flat_outputs(model.summary, right, exact=False),
+        unvaried=flat_outputs(model.summary, model_outputs, exact=False),
         remarks=(*remarks, *judging.sample_size_warnings(loss, None)),
         loss=loss,
     )

@@ -45,7 +45,7 @@ def network(seed: int) -> bytes:
         return n("Relu", n("ConvTranspose", x, weights, n.weights(8), strides=[2, 2], **more))
 
     def grown(x: str) -> str:
-        _, depth, height, width = OnnxModel(n.model(x)).walk.shape(x)
+        _, depth, height, width = OnnxModel(n.model(x)).rewriter.shape(x)
         same = [
             lambda: n("Relu", conv(x, depth, pick(8, 16), pick(1, 3))),
             lambda: n("Clip", conv(x, depth, depth, 3, group=depth), 0.0, 6.0),
@@ -67,7 +67,7 @@ def network(seed: int) -> bytes:
     x = n("Relu", conv("x", n.inputs["x"][1], 8, 3))
     for _ in range(6):
         x = grown(x)
-    size = int(np.prod(OnnxModel(n.model(x)).walk.shape(x)))
+    size = int(np.prod(OnnxModel(n.model(x)).rewriter.shape(x)))
     return n.model(n.dense(n("Flatten", x), 4, size))
 
 

@@ -110,7 +110,7 @@ def _collect_notes(
     classes = class_names.UserClassNames.from_names(
         order.classes or (), class_names.read_embedded(static)
     )
-    ends = ModelTensors.of(
+    tensors = ModelTensors.of(
         facts.inputs,
         facts.outputs,
         classes,
@@ -120,7 +120,7 @@ def _collect_notes(
         columns=input_columns.read_embedded(static),
         sensor=order.sensor,
     )
-    loaded = read_samples(data, ends)
+    loaded = read_samples(data, tensors)
     if order.needs_labels:
         require_labels(loaded.answers, data.name, loaded.unlabelled)
     return loaded.remarks

@@ -162,8 +162,8 @@ class ModelSummary(Model):
         """Return the summary of the model itself, without streaming or feature extraction."""
         if self.stream is None:
             return self.network()
-        ends = {"inputs": self.stream.inputs, "outputs": self.stream.outputs}
-        return self.model_copy(update={**ends, "stream": None, "front_end": None})
+        io_specs = {"inputs": self.stream.inputs, "outputs": self.stream.outputs}
+        return self.model_copy(update={**io_specs, "stream": None, "front_end": None})
 
     @property
     def streams(self) -> bool:

@@ -441,14 +441,14 @@ class Options:
             )
         if self.classes is None and is_class_name_list(self.labels):
             return replace(self, labels=None, classes=self.labels).checked(spelt)
-        found = {
+        parsed = {
             name: parse(option.parse, self[name], spelt(name)) for name, option in OPTIONS.items()
         }
         for name, option in OPTIONS.items():
-            if option.needs and found[name] is not option.default and _lacks(found, option.needs):
+            if option.needs and parsed[name] is not option.default and _lacks(parsed, option.needs):
                 what = _NEEDED[option.needs]
                 raise UsageError(f"{spelt(name)} needs {what}: give {spelt(option.needs)}")
-        return replace(self, **found)
+        return replace(self, **parsed)
 
 
 OPTIONS: Mapping[str, Option] = {
@@ -506,11 +506,11 @@ def unalias(given: Mapping[str, Any]) -> dict[str, Any]:
     Raises:
         UsageError: an option is given under two names.
     """
-    found: dict[str, Any] = {}
+    named: dict[str, Any] = {}
     for written, value in given.items():
         name = written.replace("-", "_")
         name = _ALIASES.get(name, name)
-        if name in found:
+        if name in named:
             raise UsageError(f"{name[:80]} is given twice, once as {written[:80]}")
-        found[name] = value
-    return found
+        named[name] = value
+    return named

@@ -80,12 +80,12 @@ class Candidate:
 
     Attributes:
         image: The image.
-        ends: Its module's tensor shapes and class names, if they are known.
+        tensors: Its module's tensor shapes and class names, if they are known.
         code: For a weights image, the updatable module that is needed to run it.
     """
 
     image: Image
-    ends: ModelTensors | None = None
+    tensors: ModelTensors | None = None
     code: Archive | None = None
 
 
@@ -258,31 +258,31 @@ def _compare_images(
     compared here, and Rejection if the new image gives NaN or infinity.
     """
     new = candidate.image
-    if candidate.ends is not None and not new.stateless:
+    if candidate.tensors is not None and not new.stateless:
         raise _NotCompared("the model keeps state, so only devices compare it")
     if have_other_steps(image.scales(running), image.scales(new)):
         raise _NotCompared("the sensor's axes have other steps in the new module")
     specs = [each.spec for each in image.decode_tensors(new)]
-    ends = candidate.ends or ModelTensors.of(specs[: new.inputs], specs[new.inputs :])
-    if plan.classes not in ((), tuple(ends.classes)):
-        ends = replace(ends, classes=plan.classes)
+    tensors = candidate.tensors or ModelTensors.of(specs[: new.inputs], specs[new.inputs :])
+    if plan.classes not in ((), tuple(tensors.classes)):
+        tensors = replace(tensors, classes=plan.classes)
     configure_sandbox()
-    loaded = _load_some_samples(data, ends, in_order=not new.stateless)
+    loaded = _load_some_samples(data, tensors, in_order=not new.stateless)
     real = [list(map(to_real_values, sample, specs)) for sample in loaded.samples]
-    before, after = (_run_image(each, real, ends, candidate.code) for each in (running, new))
+    before, after = (_run_image(each, real, tensors, candidate.code) for each in (running, new))
     if not all(np.isfinite(each).all() for each in before):
         raise _NotCompared("the running module gives numbers that are not finite")
     if not all(np.isfinite(each).all() for each in after):
         raise Rejection("the new module gives numbers that are not finite on these samples")
     meaning = image.MEANINGS.get(new.meaning)
-    if meaning is Meaning.PROBABILITIES and ends.outputs[0].size == 1:
+    if meaning is Meaning.PROBABILITIES and tensors.outputs[0].size == 1:
         meaning = Meaning.SCORE
     context = Context(
-        outputs=[spec.name for spec in ends.outputs],
-        stated={ends.outputs[0].name: meaning} if meaning else {},
+        outputs=[spec.name for spec in tensors.outputs],
+        stated={tensors.outputs[0].name: meaning} if meaning else {},
         labels=loaded.labels,
         labelled_output=loaded.output,
-        classes=ends.class_names(loaded.output),
+        classes=tensors.class_names(loaded.output),
         signal=np.stack([sample[0] for sample in real]),
         truth=loaded.truth,
     )
@@ -307,19 +307,19 @@ def choose_rows(count: int, most: int, labels: Array | None) -> Array:
     return np.unique(np.concatenate([rows, *spread]))
 
 
-def _load_some_samples(data: GivenSamples, ends: ModelTensors, *, in_order: bool) -> Samples:
-    """Load a limited number of samples from `data`, for a model with the tensors `ends`.
+def _load_some_samples(data: GivenSamples, tensors: ModelTensors, *, in_order: bool) -> Samples:
+    """Load a limited number of samples from `data`, for a model with the tensors `tensors`.
 
     They are the first ones if `in_order`, as state requires, and else spread over the whole data.
     """
-    size = max(ends.sample_bytes, 1)
+    size = max(tensors.sample_bytes, 1)
     wanted = min(max(MAX_SAMPLES, _MAX_LABELLED_BYTES // size), MAX_LABELLED_SAMPLES)
     if isinstance(data, str | PathLike):
-        file = open_samples(Path(data), "data", wanted, spread=True, classes=ends.classes)
+        file = open_samples(Path(data), "data", wanted, spread=True, classes=tensors.classes)
     else:
         file = pack_samples(data, "data")
     most = max(MAX_SAMPLES, _MAX_READ_BYTES // size)
-    loaded, _ = next(load_in_parts(file, ends, CutSettings(None, most)))
+    loaded, _ = next(load_in_parts(file, tensors, CutSettings(None, most)))
     count, wanted = len(loaded.samples), MAX_SAMPLES if loaded.answers is None else wanted
     labelled = loaded.labels is not None and len(loaded.labels) == count
     rows = np.arange(min(count, wanted))
@@ -334,9 +334,9 @@ def _load_some_samples(data: GivenSamples, ends: ModelTensors, *, in_order: bool
 
 
 def _run_image(
-    made: Image, real: list[list[Array]], ends: ModelTensors, code: Archive | None
+    made: Image, real: list[list[Array]], tensors: ModelTensors, code: Archive | None
 ) -> list[Array]:
-    """Run an image on real-valued inputs; return dequantised outputs with the shapes in `ends`.
+    """Run an image on real-valued inputs; return dequantised outputs with the shapes in `tensors`.
 
     An image of weights runs in the updatable module `code`.
     """
@@ -356,7 +356,7 @@ def _run_image(
     outputs = stack_outputs(ran.outputs)
     return [
         to_real_values(values, spec).reshape(len(real), *_shape_like(shaped.shape, spec.size))
-        for values, spec, shaped in zip(outputs, specs[made.inputs :], ends.outputs, strict=True)
+        for values, spec, shaped in zip(outputs, specs[made.inputs :], tensors.outputs, strict=True)
     ]
 
 

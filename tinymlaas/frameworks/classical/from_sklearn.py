@@ -96,5 +96,5 @@ def _read_histogram_node(
         for code, value in enumerate(model.categories[feature])
         if bits[code // 32] >> code % 32 & 1 != missing_left
     ]
-    ends = (right, left) if missing_left else (left, right)
-    return Split(feature, False, *ends, members=members)
+    children = (right, left) if missing_left else (left, right)
+    return Split(feature, False, *children, members=members)

@@ -82,14 +82,14 @@ def _try_add_distances(values: Values, node: Node) -> bool:
     x has the shape (rows, features), and the constant points (points, 1, features). As separate
     operators, these nodes would keep all points × rows × features differences in RAM.
     """
-    points, shape = values.walk.constant(node.input[1]), values.shape(node.input[0])
+    points, shape = values.rewriter.constant(node.input[1]), values.shape(node.input[0])
     if points is None or len(shape) != 2 or points.shape[1:] != (1, shape[1]):
         return False
     last, power, has_abs = values.only_reader(node.output[0]), 1.0, False
     if last is not None and last.op_type == "Abs":
         last, has_abs = values.only_reader(last.output[0]), True
     if has_abs and last is not None and last.op_type == "Pow":
-        exponent = values.walk.constant(last.input[1])
+        exponent = values.rewriter.constant(last.input[1])
         if exponent is None or exponent.size != 1:
             return False
         last, power = values.only_reader(last.output[0]), float(exponent.item())
@@ -97,7 +97,7 @@ def _try_add_distances(values: Values, node: Node) -> bool:
         power *= 2
     elif last is None or last.op_type != "ReduceSum" or not has_abs:
         return False
-    axes = values.walk.constant(input_at(last, 1))
+    axes = values.rewriter.constant(input_at(last, 1))
     reduced_axes = attributes(last).get("axes") if axes is None else axes.tolist()
     result = (len(points), shape[0])
     if reduced_axes != [-1] or values.shape(last.output[0]) != result or points.dtype != FLOAT:

@@ -40,11 +40,11 @@ def dynamic_quantize(values: Values, node: Node) -> None:
         or len(used) != len(products)
     ):
         raise Refusal(_ONLY_PRODUCTS)
-    walk, origin = values.walk, values.graph.origin
+    rewriter, origin = values.rewriter, values.graph.origin
     try:
         for product, rescaling, factor in zip(products, rescalings, used, strict=True):
-            place = next(i for i, each in enumerate(walk.nodes) if each is product)
-            values.graph.origin = Origin(walk.origins[place], product.op_type, product.name)
+            place = next(i for i, each in enumerate(rewriter.nodes) if each is product)
+            values.graph.origin = Origin(rewriter.origins[place], product.op_type, product.name)
             _read_int_product(values, product, node.input[0], factors[factor], rescaling.output[0])
     finally:
         values.graph.origin = origin
@@ -94,9 +94,11 @@ def _read_int_product(values: Values, product: Node, x: str, scales: Array, resu
     steps = stored.astype(np.int16)
     if zero := input_at(product, 3):
         steps = steps - values.require_constant(zero, "zero point").reshape(along)
-    weights = values.walk.const(stored)  # a new name: products may share weights, but not scales
+    weights = values.rewriter.const(
+        stored
+    )  # a new name: products may share weights, but not scales
     values.weights[weights] = steps, each.reshape(along)
-    plain = values.walk.make_node(kind, x, weights, outputs=[result], **attributes(product))
+    plain = values.rewriter.make_node(kind, x, weights, outputs=[result], **attributes(product))
     first = len(values.graph.operators)
     if kind == "Conv":
         weighted.conv(values, plain, dynamic=True)

@@ -106,7 +106,7 @@ def _try_add_lookup(values: Values, node: Node, names: Sequence[str], formula: F
         if name not in varying
     }
     arrays[varying[0]] = x.affine.dequantise(EVERY_INT8)
-    results = evaluate(node, [arrays.get(name) for name in node.input], values.walk.opsets)
+    results = evaluate(node, [arrays.get(name) for name in node.input], values.rewriter.opsets)
     if results is None:
         return False
     function = Graph([Tensor(x.shape)])
@@ -239,7 +239,7 @@ def modulo(graph: Graph, x: Tensor, divisor: Tensor, fmod: int = 0) -> Tensor:
 def cast(values: Values, node: Node) -> None:
     """Read Cast and CastLike."""
     (name, *_), (result,) = node.input, node.output
-    if values.walk.dtype(name) == values.walk.dtype(result):
+    if values.rewriter.dtype(name) == values.rewriter.dtype(result):
         values.held[result] = values.stored(name)
         return
     order = values.axis_order(name)

@@ -49,7 +49,7 @@ def dft(values: Values, node: Node) -> None:
     if attrs.get("inverse"):
         raise Refusal("the inverse transform is not supported")
     axis = attrs.get("axis", 1)
-    if values.walk.opset >= _AXIS_INPUT_OPSET:
+    if values.rewriter.opset >= _AXIS_INPUT_OPSET:
         axis = _required_int(values, node.input[2], "axis") if input_at(node, 2) else -2
     axis %= len(shape)
     points = _required_int(values, node.input[1], "length") if input_at(node, 1) else shape[axis]

@@ -25,7 +25,7 @@ def gather(values: Values, node: Node) -> None:
             range(old, old + rank) if old == axis else [old + rank - 1 if old > axis else old]
         )
     )
-    positions, stored_axis = values.walk.constant(index_name), order.index(axis)
+    positions, stored_axis = values.rewriter.constant(index_name), order.index(axis)
     if positions is None:
         sizes = permute(values.shape(result), result_order)
         taken = values.graph.add_move(
@@ -45,7 +45,7 @@ def gather(values: Values, node: Node) -> None:
 def gather_nd(values: Values, node: Node) -> None:
     """Read GatherND."""
     x, at = node.input
-    if values.walk.constant(at) is not None or attributes(node).get("batch_dims"):
+    if values.rewriter.constant(at) is not None or attributes(node).get("batch_dims"):
         read_selection(values, node)
         return
     shape = values.shape(node.output[0])
@@ -62,7 +62,7 @@ def read_selection(values: Values, node: Node) -> None:
     shape = values.shape(node.input[0])
     others = [values.require_constant(name, "indices") if name else None for name in node.input[1:]]
     flat_indices = np.arange(prod(shape)).reshape(shape)
-    places = evaluate(node, [flat_indices, *others], values.walk.opsets)
+    places = evaluate(node, [flat_indices, *others], values.rewriter.opsets)
     if places is None:
         raise Refusal("ONNX's reference does not accept its attributes or inputs")
     flat = values.graph.reshape(values.get(node.input[0]), [flat_indices.size])
@@ -74,7 +74,7 @@ def scatter(values: Values, node: Node) -> None:
     if attributes(node).get("reduction", "none") != "none":
         raise Refusal("a reduction is not supported")
     shape, dtype = values.shape(node.input[0]), values.dtype(node.input[0])
-    at = values.walk.constant(node.input[1])
+    at = values.rewriter.constant(node.input[1])
     if at is None:
         operands = [values.raw(node.input[position]) for position in (0, 2, 1)]
         values.put(node.output[0], values.graph.add_move("SCATTER_AT", *operands, shape=shape))

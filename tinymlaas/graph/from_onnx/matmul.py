@@ -24,7 +24,7 @@ def matmul(values: Values, node: Node) -> None:
     """Read MatMul."""
     for side in (1, 0):
         name, other = node.input[side], node.input[1 - side]
-        fixed = name in values.weights or values.walk.constant(name) is not None
+        fixed = name in values.weights or values.rewriter.constant(name) is not None
         if not fixed or len(values.shape(name)) != 2 or len(values.shape(other)) < 2 - side:
             continue
         if values.has_spectrum and _try_add_banded_matmul(values, node, side):
@@ -70,7 +70,7 @@ def _try_add_banded_matmul(values: Values, node: Node, side: int) -> bool:
     """
     from tinymlaas.samples.features.tables import SparseFilterBank
 
-    matrix, name = values.walk.constant(node.input[side]), node.input[1 - side]
+    matrix, name = values.rewriter.constant(node.input[side]), node.input[1 - side]
     rank = len(values.shape(name))
     if matrix is None or matrix.dtype != FLOAT or rank < 2:
         return False

@@ -112,7 +112,8 @@ def quantize(values: Values, node: Node) -> None:
     """Read QuantizeLinear."""
     (x, order), target = values.stored(node.input[0]), _read_affine(values, node, node.output[0])
     shared = values.updatable and any(
-        node.input[0] in each.output and each.op_type in _RESHAPING for each in values.walk.nodes
+        node.input[0] in each.output and each.op_type in _RESHAPING
+        for each in values.rewriter.nodes
     )
     values.held[node.output[0]] = StoredValue(
         quantise_to_int8(values, x, target, shared=shared), order
@@ -121,7 +122,7 @@ def quantize(values: Values, node: Node) -> None:
 
 def dequantize(values: Values, node: Node) -> None:
     """Read DequantizeLinear, which computes nothing until a reader needs floats."""
-    data = values.walk.constant(node.input[0])
+    data = values.rewriter.constant(node.input[0])
     if data is None:
         (x, order), affine = values.stored(node.input[0]), _read_affine(values, node, node.input[0])
         values.held[node.output[0]] = StoredValue(values.reinterpret_as_int8(x, affine), order)

@@ -52,9 +52,9 @@ class OnnxModel:
             if refused is None
             else for_missing_kernels(READERS, refused, self._failures)
         )
-        self.walk = Rewriter(data, rewrites)
-        if self.walk.opset < _OLDEST_OPSET:
-            raise UnsupportedModel(f"opset {self.walk.opset} is older than {_OLDEST_OPSET}")
+        self.rewriter = Rewriter(data, rewrites)
+        if self.rewriter.opset < _OLDEST_OPSET:
+            raise UnsupportedModel(f"opset {self.rewriter.opset} is older than {_OLDEST_OPSET}")
 
     def read(
         self,
@@ -78,10 +78,10 @@ class OnnxModel:
         Raises:
             UnsupportedModel: a value has an element type that modules do not support.
         """
-        used_in_subgraphs = [name for node in self.walk.nodes for name in outer_refs(node)]
-        needed = [*self.walk.outputs, *used_in_subgraphs]
+        used_in_subgraphs = [name for node in self.rewriter.nodes for name in outer_refs(node)]
+        needed = [*self.rewriter.outputs, *used_in_subgraphs]
         values = Values(
-            self.walk, needed, integers=integers, updatable=updatable, bound_sums=bound_sums
+            self.rewriter, needed, integers=integers, updatable=updatable, bound_sums=bound_sums
         )
         return _build_graph(values, {**self._failures, **(foreign or {})}, stepwise=stepwise)
 
@@ -98,36 +98,38 @@ def translate(data: bytes, *, quantising: bool = True) -> Graph:
             with the first operator that it applies to.
     """
     if not quantising:
-        return _translate_walk(
+        return _translate_nodes(
             Rewriter(data, FOR_TFLITE, for_tflite=True), "converted", "form in TFLite"
         )
     kept = {name: rewrite for name, rewrite in FOR_TFLITE.items() if name not in _RECURRENT}
-    walk = Rewriter(data, kept, for_tflite=True)
+    rewriter = Rewriter(data, kept, for_tflite=True)
     try:
-        return _translate_walk(walk, "quantised", "integer form")
+        return _translate_nodes(rewriter, "quantised", "integer form")
     except UnsupportedModel:
-        if not any(node.op_type in _RECURRENT for node in walk.nodes):
+        if not any(node.op_type in _RECURRENT for node in rewriter.nodes):
             raise
     # A recurrent layer with non-standard gates cannot become a LOOP, but it can be unrolled.
-    return _translate_walk(Rewriter(data, FOR_TFLITE, for_tflite=True), "quantised", "integer form")
+    return _translate_nodes(
+        Rewriter(data, FOR_TFLITE, for_tflite=True), "quantised", "integer form"
+    )
 
 
-def _translate_walk(walk: Rewriter, done: str, form: str) -> Graph:
-    """Return the graph of `walk` in TFLite operators, or raise `UnsupportedModel`.
+def _translate_nodes(rewriter: Rewriter, done: str, form: str) -> Graph:
+    """Return the graph of `rewriter` in TFLite operators, or raise `UnsupportedModel`.
 
     `done` and `form` complete the message "... cannot be `done`: ... has no `form`".
     """
     from tinymlaas.graph.expansion import expand_to_tflite  # also loads the onnx package
 
-    _prune_and_fold(walk)
+    _prune_and_fold(rewriter)
     lacking = NOT_QUANTISED if done == "quantised" else NOT_IN_TFLITE
     faults = [
-        (_node_origin(walk, index, node), f"{operator_name(node)} has no {form}")
-        for index, node in zip(walk.origins, walk.nodes, strict=True)
+        (_node_origin(rewriter, index, node), f"{operator_name(node)} has no {form}")
+        for index, node in zip(rewriter.origins, rewriter.nodes, strict=True)
         if operator_name(node) not in READERS or operator_name(node) in lacking
     ]
     if not faults:
-        graph = _build_graph(Values(walk, walk.outputs, for_tflite=True), {})
+        graph = _build_graph(Values(rewriter, rewriter.outputs, for_tflite=True), {})
         graph = expand_to_tflite(graph.subgraph(graph.outputs))
         faults = [
             (each.origin, each.options.get("reason") or f"{each.origin.label} has no {form}")
@@ -142,64 +144,66 @@ def _translate_walk(walk: Rewriter, done: str, form: str) -> Graph:
     raise UnsupportedModel(*reasons.values())
 
 
-def _prune_and_fold(walk: Rewriter) -> None:
+def _prune_and_fold(rewriter: Rewriter) -> None:
     """Remove the nodes that no output depends on, and fold those that read only constants.
 
     `Rewriter` leaves large constant results to be computed on the device, but a TFLite file has to
     store them.
     """
-    needed, kept = set(walk.outputs), []
-    for node in reversed(walk.nodes):
+    needed, kept = set(rewriter.outputs), []
+    for node in reversed(rewriter.nodes):
         if needed.intersection(node.output):
             needed.update(node.input)
-    for index, node in zip(walk.origins, walk.nodes, strict=True):
-        if needed.intersection(node.output) and not _fold_constant_node(walk, node):
+    for index, node in zip(rewriter.origins, rewriter.nodes, strict=True):
+        if needed.intersection(node.output) and not _fold_constant_node(rewriter, node):
             kept.append((index, node))
-    walk.origins, walk.nodes = [index for index, _ in kept], [node for _, node in kept]
+    rewriter.origins, rewriter.nodes = [index for index, _ in kept], [node for _, node in kept]
 
 
-def _fold_constant_node(walk: Rewriter, node: Node) -> bool:
+def _fold_constant_node(rewriter: Rewriter, node: Node) -> bool:
     """Evaluate `node` if it reads only constants, and return whether its outputs are now known."""
-    if not node.input or node.op_type in NOT_FOLDED or not _reads_only_constants(walk, node):
+    if not node.input or node.op_type in NOT_FOLDED or not _reads_only_constants(rewriter, node):
         return False
-    results = evaluate(node, [walk.constant(name) for name in node.input], walk.opsets)
+    results = evaluate(node, [rewriter.constant(name) for name in node.input], rewriter.opsets)
     for name, value in zip(filter(None, node.output), results or (), strict=False):
-        walk.const(value, name)
+        rewriter.const(value, name)
     return results is not None
 
 
-def _reads_only_constants(walk: Rewriter, node: Node) -> bool:
-    return all(walk.constant(name) is not None for name in node.input if name)
+def _reads_only_constants(rewriter: Rewriter, node: Node) -> bool:
+    return all(rewriter.constant(name) is not None for name in node.input if name)
 
 
-def _node_origin(walk: Rewriter, index: int, part: Node) -> Origin:
-    node = walk.model.graph.node[index]
+def _node_origin(rewriter: Rewriter, index: int, part: Node) -> Origin:
+    node = rewriter.model.graph.node[index]
     return Origin(index, operator_name(node), node.name, part=operator_name(part))
 
 
 def _build_graph(values: Values, foreign: Mapping[int, str], *, stepwise: bool = False) -> Graph:
     """Read all nodes into `values.graph` and return it; see `OnnxModel.read` for the arguments."""
-    walk, graph, name = values.walk, values.graph, ""
+    rewriter, graph, name = values.rewriter, values.graph, ""
 
     def computes(node: Node) -> bool:
-        return node.op_type != "DequantizeLinear" or not _reads_only_constants(walk, node)
+        return node.op_type != "DequantizeLinear" or not _reads_only_constants(rewriter, node)
 
     try:
-        for name in walk.inputs:
+        for name in rewriter.inputs:
             graph.inputs.append(values.declare_tensor(name))
         # Read the DequantizeLinear nodes of constants first, because a reader may look ahead at
         # the weights of the nodes that follow it.
-        nodes = sorted(zip(walk.origins, walk.nodes, strict=True), key=lambda n: computes(n[1]))
+        nodes = sorted(
+            zip(rewriter.origins, rewriter.nodes, strict=True), key=lambda n: computes(n[1])
+        )
         for index, node in nodes:
-            graph.origin, first = _node_origin(walk, index, node), len(graph.operators)
+            graph.origin, first = _node_origin(rewriter, index, node), len(graph.operators)
             name = next(filter(None, node.output), name)
             _translate_node(values, node, foreign.get(index))
             if stepwise and node.op_type == "QuantizeLinear":
                 _copy_if_aliased(values, name)
             _name_tensors(graph, first, name)
-            if not walk.inlined:
-                _set_tensor_sources(values, walk.model.graph.node[index])
-        for name in walk.outputs:
+            if not rewriter.inlined:
+                _set_tensor_sources(values, rewriter.model.graph.node[index])
+        for name in rewriter.outputs:
             first = len(graph.operators)
             graph.outputs.append(values.as_declared(name))
             _name_tensors(graph, first, name)
@@ -214,7 +218,7 @@ def _translate_node(values: Values, node: Node, reason: str | None) -> None:
     names = [
         name
         for name in dict.fromkeys(node.input)
-        if name and name not in values.weights and values.walk.constant(name) is None
+        if name and name not in values.weights and values.rewriter.constant(name) is None
     ]
     if not written or any(name not in values.held for name in names):
         return  # the node was absorbed into constant weights or into an earlier operator
@@ -239,7 +243,7 @@ def _translate_node(values: Values, node: Node, reason: str | None) -> None:
 def _read_rolled_loop(values: Values, node: Node) -> None:
     """Read a Loop that `roll_loop` has made."""
     given = attributes(node)
-    model = OnnxModel(serialise_body(given[ROLLED_BODY], values.walk), refused=())
+    model = OnnxModel(serialise_body(given[ROLLED_BODY], values.rewriter), refused=())
     body = model.read(
         integers=values.integers, updatable=values.updatable, bound_sums=values.bound_sums
     )
@@ -279,6 +283,6 @@ def _set_tensor_sources(values: Values, node: Node) -> None:
         if held is None or held.tensor.source is not None:
             continue
         x, order = held
-        if x.affine is None or values.walk.dtype(name).kind != "f":
+        if x.affine is None or values.rewriter.dtype(name).kind != "f":
             axes = () if order == identity_order(len(order)) else order
             x.name, x.source = name, TensorSource(origin.place, position, origin.label, axes)

@@ -19,7 +19,7 @@ _MAX_SCALE_RATIO = 1.3
 def resize(values: Values, node: Node) -> None:
     """Read Resize as a RESAMPLE operator."""
     try:
-        interpolation = interpolation_matrices(node, values.walk)
+        interpolation = interpolation_matrices(node, values.rewriter)
     except UnsupportedModel as error:
         raise Refusal(str(error)) from None
     if interpolation is None:

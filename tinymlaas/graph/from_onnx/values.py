@@ -68,7 +68,7 @@ class Values:
     Values are identified by their ONNX names.
 
     Attributes:
-        walk: The ONNX model, with its constants and shapes.
+        rewriter: The ONNX model, with its constants and shapes.
         shape: Returns the shape of a value, in ONNX's axis order.
         integers: Whether quantised operators are computed on int8 rather than float32.
         for_tflite: Whether the graph will be expanded into TFLite operators. All floats are then
@@ -87,7 +87,7 @@ class Values:
 
     def __init__(
         self,
-        walk: Rewriter,
+        rewriter: Rewriter,
         outputs: Sequence[str],
         *,
         integers: bool = True,
@@ -95,7 +95,7 @@ class Values:
         updatable: bool = False,
         bound_sums: bool = True,
     ) -> None:
-        self.walk, self.shape = walk, walk.shape
+        self.rewriter, self.shape = rewriter, rewriter.shape
         self.integers, self.for_tflite = integers, for_tflite
         self.updatable = updatable
         self.bound_sums = bound_sums
@@ -109,7 +109,7 @@ class Values:
         self.has_spectrum = False
         self._constants: dict[str, StoredValue] = {}
         self._transposed: dict[tuple[Tensor, Shape], Tensor] = {}
-        for node in walk.nodes:
+        for node in rewriter.nodes:
             for name in node.input:
                 self.readers[name].append(node)
 
@@ -117,7 +117,7 @@ class Values:
 
     def dtype(self, name: str) -> np.dtype[Any]:
         """Return the element type in which `name` is computed."""
-        declared = self.walk.dtype(name)
+        declared = self.rewriter.dtype(name)
         return FLOAT if self.for_tflite and declared.kind == "f" else declared
 
     def only_reader(self, name: str) -> Node | None:
@@ -132,7 +132,7 @@ class Values:
     def constant_value(self, name: str) -> Array | None:
         """Return the value of the constant `name`, or None. Dequantised weights are float64."""
         if name not in self.weights:
-            return self.walk.constant(name)
+            return self.rewriter.constant(name)
         steps, scales = self.weights[name]
         return np.asarray(steps * scales.astype(np.float64))
 
@@ -179,7 +179,7 @@ class Values:
 
     def declare_tensor(self, name: str) -> Tensor:
         """Create, record and return a tensor for `name`, in ONNX's axis order and element type."""
-        tensor = self._check_type(Tensor(self.shape(name), self.walk.dtype(name), name=name))
+        tensor = self._check_type(Tensor(self.shape(name), self.rewriter.dtype(name), name=name))
         self.put(name, tensor)
         return tensor
 

@@ -119,8 +119,8 @@ class Rewriter:
         """Return the element type of `name`."""
         from onnx.helper import tensor_dtype_to_np_dtype
 
-        found: np.dtype[Any] = tensor_dtype_to_np_dtype(self.types[name].tensor_type.elem_type)
-        return np.dtype(found)
+        dtype: np.dtype[Any] = tensor_dtype_to_np_dtype(self.types[name].tensor_type.elem_type)
+        return np.dtype(dtype)
 
     # Actions of rewrites.
 

@@ -29,7 +29,7 @@ def widen_int4(model: Any) -> bool:
             stored[node.output[0]] = node.attribute[0].t
     if all(each.data_type not in narrow for each in stored.values()):
         return False
-    found: dict[str, Array] = {
+    int4_values: dict[str, Array] = {
         name: numpy_helper.to_array(each)
         for name, each in stored.items()
         if each.data_type in narrow
@@ -38,17 +38,17 @@ def widen_int4(model: Any) -> bool:
     widened: dict[str, str] = {}
     for node in graph.node:
         kind, given = operator_name(node), [name for name in node.input if name]
-        if kind == "QuantizeLinear" and found.keys() & given and stored.keys() >= set(given):
+        if kind == "QuantizeLinear" and int4_values.keys() & given and stored.keys() >= set(given):
             # Training leaves float weights, and a node that rounds them.
             arrays = [numpy_helper.to_array(stored[name]) if name else None for name in node.input]
-            found.update(
+            int4_values.update(
                 zip(node.output, evaluate(node, arrays, model.opset_import) or (), strict=False)
             )
-        elif kind == "DequantizeLinear" and found.keys() >= {*given[:1], *given[2:]}:
+        elif kind == "DequantizeLinear" and int4_values.keys() >= {*given[:1], *given[2:]}:
             for at in range(0, len(given), 2):  # the integers, and their zero point
                 if given[at] not in widened:
                     name = widened[given[at]] = _unique_name(f"{given[at]}/int8", taken)
-                    wide = found[given[at]].astype(np.int8)
+                    wide = int4_values[given[at]].astype(np.int8)
                     graph.initializer.append(numpy_helper.from_array(wide, name))
                 node.input[at] = widened[given[at]]
     if widened:

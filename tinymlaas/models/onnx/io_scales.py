@@ -49,12 +49,12 @@ def io_quantizations(model: bytes) -> dict[str, Quantization]:
                 found[origin.get(inputs[at], inputs[at])].add(scale)
         if at := _RESULT_SCALE.get(node.op_type, 0):
             found[node.output[0]].add(_scalar_quantization(constants, inputs[at : at + 2]))
-    ends = {}
+    io_scales = {}
     for value in (*runtime_inputs(graph), *graph.output):
         scales = list(found[origin.get(value.name, value.name)])
         if len(scales) == 1 and scales[0] is not None:
-            ends[value.name] = scales[0]
-    return ends
+            io_scales[value.name] = scales[0]
+    return io_scales
 
 
 def _scalar_quantization(constants: dict[str, Any], names: list[str]) -> Quantization | None:

@@ -67,8 +67,8 @@ def annotated_quantization(graph: Any, name: str) -> Quantization | None:
 
 def float_io_notes(summary: ModelSummary) -> tuple[str, ...]:
     """Advise int8 inputs and outputs if a quantised model's float ones take much RAM."""
-    ends = (*summary.inputs, *summary.outputs)
-    floats = max((spec.nbytes for spec in ends if spec.dtype is DType.FLOAT32), default=0)
+    io_specs = (*summary.inputs, *summary.outputs)
+    floats = max((spec.nbytes for spec in io_specs if spec.dtype is DType.FLOAT32), default=0)
     real = {use.name for use in summary.operators if use.dtype is DType.FLOAT32}
     if floats < _NOTABLE_BYTES or "QuantizeLinear" not in real or real & {"Conv", "Gemm", "MatMul"}:
         return ()

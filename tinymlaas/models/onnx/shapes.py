@@ -45,7 +45,7 @@ _MAX_ROW_LENGTH = 1 << 20
 
 def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     """Return the model with static inputs and outputs; see `summary.fix_shapes`."""
-    data, notes, right = upgrade_model(data)
+    data, notes, reference = upgrade_model(data)
     model = parse_onnx(data)
     refuse_random_outputs(model.graph)
     check_trip_counts(model.graph)
@@ -57,7 +57,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
         for value in runtime_inputs(model.graph):
             _set_dims(value, resolved[value.name])
     if inlined := inline_branches_and_sequences(model, _lenient_shapes):
-        right = right or data
+        reference = reference or data
     set_pads(model.graph, spread := transposed_pads(model.graph, lambda: _lenient_shapes(model)))
     pooled = _fix_ceil_mode_pools(model)
     if selects := has_unpadded_nms(model):
@@ -71,22 +71,22 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     if pads := explicit_pads(inferred.graph, known):
         set_pads(model.graph, pads)
         notes = (*notes, NOTE)
-        if right is not None:
-            set_pads((original := parse_onnx(right)).graph, pads)
-            right = original.SerializeToString()
+        if reference is not None:
+            set_pads((original := parse_onnx(reference)).graph, pads)
+            reference = original.SerializeToString()
     outputs = {value.name: _static_dims(value) for value in inferred.graph.output}
     if None in outputs.values() and any(node.op_type == "Loop" for node in model.graph.node):
         outputs |= _measure_outputs(model, inferred)
     for value in model.graph.output:
         _settle_shape(value, outputs[value.name], inferred, trust=inputs_were_static)
     if selects:
-        right = with_padded_outputs(right or data, static_shapes(model.graph))
+        reference = with_padded_outputs(reference or data, static_shapes(model.graph))
     changed = not inputs_were_static or model.graph.output != parse_onnx(data).graph.output
     named = not static_shapes(model.graph).keys() >= {each.name for each in model.graph.value_info}
     if not (changed or inlined or named or pads or spread or pooled or selects):
-        return StaticModel(data, notes, right)
+        return StaticModel(data, notes, reference)
     del model.graph.value_info[:]  # may still have the names of dimensions that are fixed now
-    return StaticModel(bytes(model.SerializeToString(deterministic=True)), notes, right)
+    return StaticModel(bytes(model.SerializeToString(deterministic=True)), notes, reference)
 
 
 def _measure_outputs(model: Any, inferred: Any) -> dict[str, tuple[int, ...]]:

@@ -175,10 +175,10 @@ def pad_outputs(model: Any, shapes: Shapes) -> None:
     model.graph.node.extend(nodes.kept)
 
 
-def keep_nms_node(node: Node, walk: Rewriter) -> None:
+def keep_nms_node(node: Node, rewriter: Rewriter) -> None:
     """Keep a NonMaxSuppression node, typed as one row; later nodes pad it to a fixed size."""
-    zeros = walk.const(np.zeros((1, 3), np.int64))
-    walk.keep_node(node, walk.make_node("Identity", zeros, outputs=node.output))
+    zeros = rewriter.const(np.zeros((1, 3), np.int64))
+    rewriter.keep_node(node, rewriter.make_node("Identity", zeros, outputs=node.output))
 
 
 def sort_top_k(model: Any) -> tuple[str, ...]:

@@ -49,13 +49,16 @@ def upgrade_model(data: bytes) -> StaticModel:
     model = onnx.ModelProto.FromString(data)
     inlined = inline_functions(model)
     notes = (*remove_text_outputs(model), *sort_top_k(model), *allow_unknown_categories(model))
-    right = _serialise(model) if notes else data
+    reference = _serialise(model) if notes else data
     if tree_doubles.has_double_trees(model):
-        right, notes = _serialise(tree_doubles.with_float32_io(model)), (*notes, tree_doubles.NOTE)
+        reference, notes = (
+            _serialise(tree_doubles.with_float32_io(model)),
+            (*notes, tree_doubles.NOTE),
+        )
         tree_doubles.round_doubles(model)
     if kinds := float_types.convert_weights_to_float32(model):
         # onnxruntime has few kernels for these types, so the converted model is the reference.
-        right, notes = _serialise(model), (*notes, Code.COMPUTED_IN_FLOAT32(types=kinds))
+        reference, notes = _serialise(model), (*notes, Code.COMPUTED_IN_FLOAT32(types=kinds))
     opset, changed = default_opset(model), lower_version_numbers(model) or bool(notes)
     changed |= float_types.narrow_cast_doubles(model)
     inlined |= replace_fused_normalisations(model)  # the opset converter does not know them
@@ -65,11 +68,11 @@ def upgrade_model(data: bytes) -> StaticModel:
         notes = (*notes, note)
     if rewrite_quantisers(raised):  # onnxruntime cannot run the file as it was
         lower_version_numbers(raised)
-        right = _serialise(raised)
+        reference = _serialise(raised)
         inlined = True
     rewritten = replace_deprecated_nodes(raised) | widen_int4(raised) | rewrite_to_standard(raised)
     if inlined or rewritten or raised is not model:
-        return StaticModel(_serialise(raised), notes, right)
+        return StaticModel(_serialise(raised), notes, reference)
     return StaticModel(_serialise(model) if changed else data, notes)
 
 
@@ -222,8 +225,8 @@ def _failing_ops(model: Any) -> str:
     except Exception:  # onnx cannot read the model
         return "it"
     types = {each.name: each for each in (*graph.input, *graph.value_info, *graph.output)}
-    found = dict.fromkeys(_unconvertible_operators(model, types))
-    return ", ".join(found) or "it"
+    operators = dict.fromkeys(_unconvertible_operators(model, types))
+    return ", ".join(operators) or "it"
 
 
 def _unconvertible_operators(model: Any, types: dict[str, Any]) -> Iterator[str]:

@@ -100,8 +100,8 @@ def set_shapes_by_running(data: bytes, inputs: Mapping[int, Shape]) -> bytes:
     interpreter = run_on_zeros(data, inputs)
     with suppress_output():
         details = [interpreter.get_tensor_details(n) for n in range(len(tree.subgraphs))]
-    for subgraph, found in zip(tree.subgraphs, details, strict=True):
-        shapes = {each["index"]: each["shape"].tolist() for each in found}
+    for subgraph, tensors in zip(tree.subgraphs, details, strict=True):
+        shapes = {each["index"]: each["shape"].tolist() for each in tensors}
         for index, tensor in enumerate(subgraph.tensors or ()):
             tensor.shape = shapes.get(index, tensor.shape)
             tensor.shapeSignature = None

@@ -58,8 +58,10 @@ def read_signature_names(data: bytes, summary: ModelSummary) -> dict[str, str]:
     """
     model = read_tflite(data)
     graph = model.graphs[0]
-    ends = zip((*graph.inputs, *graph.outputs), (*summary.inputs, *summary.outputs), strict=False)
-    specs = {(0, tensor): spec.name for tensor, spec in ends}
+    io_pairs = zip(
+        (*graph.inputs, *graph.outputs), (*summary.inputs, *summary.outputs), strict=False
+    )
+    specs = {(0, tensor): spec.name for tensor, spec in io_pairs}
     named = zip(model.bound, model.bound_names, strict=True)
     return pair_names((specs[at], name[:_MAX_KEPT_CHARS]) for at, name in named if at in specs)
 

@@ -44,9 +44,9 @@ def densify_weights(data: bytes) -> bytes:
             tensor.buffer, tensor.sparsity = add_buffer(tree, values.tobytes()), None
         kept = []
         for known, operator in zip(graph.operators, edited.operators or (), strict=True):
-            ends = [graph.tensors[n] for n in (*known.inputs, *known.outputs) if n >= 0]
-            alike = len(ends) == 2 and len({(x.shape, x.type) for x in ends}) == 1
-            if known.name == "DENSIFY" and alike and ends[0].sparse and known.outputs:
+            operands = [graph.tensors[n] for n in (*known.inputs, *known.outputs) if n >= 0]
+            alike = len(operands) == 2 and len({(x.shape, x.type) for x in operands}) == 1
+            if known.name == "DENSIFY" and alike and operands[0].sparse and known.outputs:
                 edited.tensors[known.outputs[0]].buffer = edited.tensors[known.inputs[0]].buffer
             else:
                 kept.append(operator)

@@ -40,15 +40,15 @@ def change_tflite_matrices(
     tree = unpack(data)
     first_new_buffer = len(tree.buffers)
     for graph, edited in zip(read_tflite(data).graphs, tree.subgraphs, strict=True):
-        found = list(find_weights(graph, tree))
-        of_inputs = (each for each in found if each[1] < _FIRST_RECURRENT_POSITION)
+        matrices_to_change = list(find_weights(graph, tree))
+        of_inputs = (each for each in matrices_to_change if each[1] < _FIRST_RECURRENT_POSITION)
         scaled = {
             index: find_factors(*(weights for _, _, weights in matrices))
             for index, matrices in groupby(of_inputs, lambda each: each[0])
         }
         # By new tensors, since other layers may read the old ones.
         replaced: dict[tuple[int, str], int] = {}
-        for index, position, weights in found:
+        for index, position, weights in matrices_to_change:
             inputs = [*map(int, edited.operators[index].inputs)]
             factors = scaled[index] if position < _FIRST_RECURRENT_POSITION else None
             key = inputs[position], factors[0] if factors else ""

@@ -20,7 +20,7 @@ from tinymlaas.samples.user_files.excerpts import ExcerptReader
 def load_as_features(
     file: ExcerptReader,
     name: str,
-    ends: ModelTensors,
+    tensors: ModelTensors,
     features: GivenFeatures | None,
     limit: int | None,
     stream: StreamRequest | None = None,
@@ -52,19 +52,21 @@ def load_as_features(
             raise why from None
         return cut
 
-    if features is None or not ends.inputs:
+    if features is None or not tensors.inputs:
         try:
             # A window of audio has one value for each step, so --rate is that of a WAV file.
-            stepped = ends if hop is None else replace(ends, step=1)
+            stepped = tensors if hop is None else replace(tensors, step=1)
             return load(file, name, stepped, limit, spread=True, readings=False)
         except UsageError as as_windows:
-            return windows(ends, hop, axis, as_windows)
+            return windows(tensors, hop, axis, as_windows)
     if features.kind == "image":
-        return _load_images(file, name, ends, image_front_end(features, ends.inputs[0]), limit)
+        return _load_images(
+            file, name, tensors, image_front_end(features, tensors.inputs[0]), limit
+        )
     from tinymlaas.samples.features.extraction import Extractor
 
-    made = front_end(features, ends.inputs[0], continuous=False, fpu=True)
-    sensed = replace(ends, inputs=(made.input, *ends.inputs[1:]), front_end=made)
+    made = front_end(features, tensors.inputs[0], continuous=False, fpu=True)
+    sensed = replace(tensors, inputs=(made.input, *tensors.inputs[1:]), front_end=made)
     try:
         found = load(file, name, sensed, limit, spread=True, readings=hop is None or limit is None)
     except UsageError as as_signal:
@@ -72,7 +74,7 @@ def load_as_features(
             raise
         file.seek(0)
         try:
-            return load(file, name, ends, limit, spread=True, readings=False)
+            return load(file, name, tensors, limit, spread=True, readings=False)
         except UsageError:
             found = windows(sensed, hop and hop * features.definition.hop, 1, as_signal)
     extractor = Extractor(made)
@@ -81,12 +83,12 @@ def load_as_features(
 
 
 def _load_images(
-    file: ExcerptReader, name: str, ends: ModelTensors, camera: ImageFrontEnd, limit: int | None
+    file: ExcerptReader, name: str, tensors: ModelTensors, camera: ImageFrontEnd, limit: int | None
 ) -> LoadResult:
     """Read pictures or frames and compute the network's input; or else read that input itself."""
     from tinymlaas.samples.features.image import ImageExtractor
 
-    framed = replace(ends, inputs=(camera.input, *ends.inputs[1:]), camera=camera)
+    framed = replace(tensors, inputs=(camera.input, *tensors.inputs[1:]), camera=camera)
     fitting = 2 * MAX_OUT_BYTES // framed.sample_bytes
     try:
         found = load(file, name, framed, limit and min(limit, max(fitting, 1)), spread=True)
@@ -96,7 +98,7 @@ def _load_images(
             raise
         file.seek(0)
         try:
-            return load(file, name, ends, limit, spread=True, readings=False)
+            return load(file, name, tensors, limit, spread=True, readings=False)
         except UsageError:
             raise as_frames from None
     extractor = ImageExtractor(camera)

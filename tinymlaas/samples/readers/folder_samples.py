@@ -165,15 +165,15 @@ class Folder:
             encode_npz(arrays | _pack_labels(self) | _pack_notes(self.notes)), self.name
         )
 
-    def split_into_batches(self, ends: ModelTensors, cut: CutSettings) -> Iterator[Folder]:
+    def split_into_batches(self, tensors: ModelTensors, cut: CutSettings) -> Iterator[Folder]:
         """Split the folder's WAV files into unlabelled batches of about `AT_ONCE` samples.
 
         Unless the module is a stream, only the beginning of each file is read.
         """
-        rate, window = ends.audio_rate(cut), cut.window
+        rate, window = tensors.audio_rate(cut), cut.window
         if rate is None:
             check_one_rate(self.name, sorted({file.rate for file in self.files}))
-        needed = window.length if window else max((spec.size for spec in ends.inputs), default=1)
+        needed = window.length if window else max((spec.size for spec in tensors.inputs), default=1)
         group, held = list[_WavEntry](), 0.0
         for whole in self.files:
             ratio = whole.rate / rate if rate else 1
@@ -189,7 +189,7 @@ class Folder:
             held += size
         yield replace(self, files=group, labels=None, groups=None)
 
-    def load_class_labels(self, ends: ModelTensors) -> LoadResult:
+    def load_class_labels(self, tensors: ModelTensors) -> LoadResult:
         """Map the recordings' subfolder names to the class numbers of a module.
 
         They are read together, since the classes that occur decide what their names mean.
@@ -197,8 +197,12 @@ class Folder:
         Raises:
             UsageError: they are not the module's classes.
         """
-        rate = round(ends.front_end.features.sample_rate) if ends.front_end else self.files[0].rate
-        return _load_classes(self.labels, self.name, ends, rate)
+        rate = (
+            round(tensors.front_end.features.sample_rate)
+            if tensors.front_end
+            else self.files[0].rate
+        )
+        return _load_classes(self.labels, self.name, tensors, rate)
 
 
 @dataclass(frozen=True)
@@ -282,9 +286,9 @@ class PictureFolder:
             encode_npz(arrays | _pack_labels(self) | _pack_notes(self.notes)), self.name
         )
 
-    def split_into_batches(self, ends: ModelTensors, _: CutSettings) -> Iterator[PictureFolder]:
+    def split_into_batches(self, tensors: ModelTensors, _: CutSettings) -> Iterator[PictureFolder]:
         """Split the folder's pictures into unlabelled batches of limited file and tensor size."""
-        most = _SAMPLE_BYTES_AT_ONCE // max(ends.sample_bytes, 1)
+        most = _SAMPLE_BYTES_AT_ONCE // max(tensors.sample_bytes, 1)
         group, held = list[tuple[Path, int]](), 0
         for file, size in self.files:
             if group and (len(group) >= most or held + size > MAX_PICTURE_BYTES):
@@ -294,9 +298,11 @@ class PictureFolder:
             held += size
         yield replace(self, files=group, labels=None, groups=None)
 
-    def load_class_labels(self, ends: ModelTensors) -> LoadResult:
+    def load_class_labels(self, tensors: ModelTensors) -> LoadResult:
         """Map the pictures' subfolder names to the class numbers of a module."""
-        found = _load_classes(self.labels, self.name, replace(ends, front_end=None, camera=None), 1)
+        found = _load_classes(
+            self.labels, self.name, replace(tensors, front_end=None, camera=None), 1
+        )
         return replace(found, remarks=found.remarks[1:])  # the first is about the stand-in's rate
 
 
@@ -520,7 +526,7 @@ def open_job_path(
     )
 
 
-def _load_classes(labels: Array | None, name: str, ends: ModelTensors, rate: int) -> LoadResult:
+def _load_classes(labels: Array | None, name: str, tensors: ModelTensors, rate: int) -> LoadResult:
     """Interpret the folder names `labels` as a module's classes, without reading the files.
 
     `load` does that work, so each label is paired with one sample of silence at `rate` Hz.
@@ -530,7 +536,7 @@ def _load_classes(labels: Array | None, name: str, ends: ModelTensors, rate: int
     silence = np.zeros((len(labels), 1), np.int16)
     file = Excerpt.whole(encode_npz({ANONYMOUS: silence, RATE: rate, LABELS: labels}))
     one = TensorSpec(name=ANONYMOUS, shape=(1,), dtype=DType.INT16)
-    return load(ExcerptReader(file), name, replace(ends, inputs=[one], quantised=None))
+    return load(ExcerptReader(file), name, replace(tensors, inputs=[one], quantised=None))
 
 
 def _picture_file_bytes(path: Path) -> int:

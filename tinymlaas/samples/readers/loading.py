@@ -156,11 +156,15 @@ def load_samples(
 
 
 def load_excerpt(
-    excerpt: Excerpt, name: str, ends: ModelTensors, limit: int | None = None, spread: bool = False
+    excerpt: Excerpt,
+    name: str,
+    tensors: ModelTensors,
+    limit: int | None = None,
+    spread: bool = False,
 ) -> LoadResult:
     """Call `load` on an excerpt of the file; runs in the sandbox."""
     found = try_read(
-        excerpt, lambda file: load(file, name, ends, limit, MAX_OUT_BYTES, spread=spread)
+        excerpt, lambda file: load(file, name, tensors, limit, MAX_OUT_BYTES, spread=spread)
     )
     return LoadResult([], None, [], lack=found) if isinstance(found, MissingRange) else found
 
@@ -168,7 +172,7 @@ def load_excerpt(
 def load(
     file: ExcerptReader,
     name: str,
-    ends: ModelTensors,
+    tensors: ModelTensors,
     limit: int | None = None,
     most: int = _MAX_BYTES,
     *,
@@ -176,7 +180,7 @@ def load(
     readings: bool = True,
     cut: CutSettings | None = None,
 ) -> LoadResult:
-    """Load up to `limit` samples from `file`, converted to the inputs of the model `ends`.
+    """Load up to `limit` samples from `file`, converted to the inputs of the model `tensors`.
 
     With `spread` they are not the first, but come from all over the file and from every class.
     Refuses pickled objects, and numbers that are not finite in the input's type, except for NaN
@@ -185,17 +189,17 @@ def load(
 
     Raises:
         UsageError: the format is not supported, an input is missing, the shapes, numbers or labels
-            do not match `ends`, or the file could be read in several ways.
+            do not match `tensors`, or the file could be read in several ways.
     """
-    specs = ends.inputs
+    specs = tensors.inputs
     size = specs[0].size if len(specs) == 1 else None
     lines, signal = (
         _line_limit(file, limit) if spread else limit,
-        ends.table_signal(readings=readings),
+        tensors.table_signal(readings=readings),
     )
-    arrays = open_arrays(file, name, lines, size, gaps=ends.gaps, signal=signal)
-    arrays = find_pictures(arrays, specs, ends.camera, name) or arrays
-    opened, audio = _cut_recordings(arrays, ends, cut or CutSettings(), name)
+    arrays = open_arrays(file, name, lines, size, gaps=tensors.gaps, signal=signal)
+    arrays = find_pictures(arrays, specs, tensors.camera, name) or arrays
+    opened, audio = _cut_recordings(arrays, tensors, cut or CutSettings(), name)
     arrays, audio = opened, replace(audio, starts=None) if spread else audio
     chosen = naming.assign_roles(
         arrays.names, specs, lambda each: _fits(arrays, each, specs[0]), name
@@ -214,10 +218,10 @@ def load(
             *picked.remarks,
         )
     # The steps of a recording must stay together; whole files of one can be left out.
-    is_played = ends.step or (cut and (cut.window or cut.stream))
+    is_played = tensors.step or (cut and (cut.window or cut.stream))
     are_files = audio.starts is not None and not audio.by_rows
-    may_drop = ends.keeps_foreign or are_files or not is_played
-    labels, unlabelled = read_answers(arrays, chosen, ends, name, limit, may_drop=may_drop)
+    may_drop = tensors.keeps_foreign or are_files or not is_played
+    labels, unlabelled = read_answers(arrays, chosen, tensors, name, limit, may_drop=may_drop)
     if labels is not None and chosen.labels is not None:
         counts.add(arrays.head(chosen.labels).shape[0])
     if len(counts) != 1:
@@ -231,11 +235,11 @@ def load(
             f"{name}: its {count:,} samples take {wanted >> 20:,} MiB; up to {most >> 20:,} "
             f"are read at once: take the first {count * most // wanted:,}"
         )
-    remarks = [*arrays.remarks, *_unread_array_remarks(opened, chosen, ends, unlabelled)]
+    remarks = [*arrays.remarks, *_unread_array_remarks(opened, chosen, tensors, unlabelled)]
     if signal.columns and not is_table(arrays):
         remarks.append(f"{name}: is not a table, so --columns does not apply to it")
     places = None if picked is None else picked.rows
-    inputs, said = _convert_inputs(arrays, chosen, layouts, ends, name, count, places)
+    inputs, said = _convert_inputs(arrays, chosen, layouts, tensors, name, count, places)
     remarks += said
     if isinstance(opened, Pictures):
         remarks += opened.conversion_remarks()
@@ -243,28 +247,28 @@ def load(
     found = replace(audio, inputs=inputs, remarks=remarks, places=places, unlabelled=unlabelled)
     found = replace(found, columns=read_headings(opened))
     found = _with_groups(found, arrays, chosen.groups, layouts[0].count if layouts else 0, count)
-    return found if labels is None else _with_answers(found, labels, count, ends)
+    return found if labels is None else _with_answers(found, labels, count, tensors)
 
 
 def _convert_inputs(
     arrays: Arrays,
     chosen: naming.ArrayRoles,
     layouts: Sequence[Layout],
-    ends: ModelTensors,
+    tensors: ModelTensors,
     name: str,
     count: int,
     places: Array | None,
 ) -> tuple[list[Array], list[str]]:
     """Return `count` samples for each input in its type and shape, and remarks on that."""
-    declared = _is_declared_quantised(arrays, ends, name)
-    inputs, remarks, specs = [], list[str](), ends.inputs
-    step = _read_resolution(arrays, ends)
+    declared = _is_declared_quantised(arrays, tensors, name)
+    inputs, remarks, specs = [], list[str](), tensors.inputs
+    step = _read_resolution(arrays, tensors)
     for array, spec, each in zip(chosen.inputs, specs, layouts, strict=True):
         rows = arrays.get(array, count if each.count > 1 else None)
         assert rows is not None  # noqa: S101 - its head was read
-        sensed = ends.front_end if spec is specs[0] else None
+        sensed = tensors.front_end if spec is specs[0] else None
         shaped = rows if sensed is None else each.to_input_shape(rows, spec.shape)
-        real, remark = _are_real_values(shaped, spec, ends, declared)
+        real, remark = _are_real_values(shaped, spec, tensors, declared)
         remarks += [f"{name}: '{array}' {remark}"] if remark else []
         if each.order is not None:
             remarks.append(
@@ -276,18 +280,20 @@ def _convert_inputs(
             remarks.append(f"{name}: '{array}' was multiplied by its resolution, {step:g}")
         units = sensed.features.definition.by_axis if sensed and real else ()
         made = numbers.convert_samples(
-            rows, each, spec, name, real=real, places=places, gaps=ends.gaps, units=units
+            rows, each, spec, name, real=real, places=places, gaps=tensors.gaps, units=units
         )
         inputs.append(made[:count])
     return inputs, remarks
 
 
-def _read_resolution(arrays: Arrays, ends: ModelTensors) -> float | None:
+def _read_resolution(arrays: Arrays, tensors: ModelTensors) -> float | None:
     """Return the file's resolution if the model is known to take real units.
 
     Any other model may have been trained on the integers themselves.
     """
-    if ends.front_end is None and [spec.name for spec in ends.inputs] == [naming.REAL_READINGS]:
+    if tensors.front_end is None and [spec.name for spec in tensors.inputs] == [
+        naming.REAL_READINGS
+    ]:
         return read_number(arrays, (naming.RESOLUTION,))
     return None
 
@@ -303,14 +309,18 @@ def _with_groups(
     return replace(found, groups=groups.numbers, group_names=groups.names)
 
 
-def _with_answers(found: LoadResult, labels: Labels, count: int, ends: ModelTensors) -> LoadResult:
+def _with_answers(
+    found: LoadResult, labels: Labels, count: int, tensors: ModelTensors
+) -> LoadResult:
     if labels.truth is not None:
         return replace(found, truth=take_truth(labels.truth, slice(count)), output=labels.output)
     found = replace(found, labels=labels.classes[:count], words=labels.words, output=labels.output)
     if (foreign := labels.foreign) is None:
         return found
-    found = replace(found, remarks=[*found.remarks, foreign.describe(are_kept=ends.keeps_foreign)])
-    if ends.keeps_foreign:
+    found = replace(
+        found, remarks=[*found.remarks, foreign.describe(are_kept=tensors.keeps_foreign)]
+    )
+    if tensors.keeps_foreign:
         return replace(found, labels=np.where(foreign.mask, UNJUDGED, labels.classes)[:count])
     return _drop_foreign_samples(found, foreign)
 
@@ -328,16 +338,16 @@ def _drop_foreign_samples(found: LoadResult, foreign: ForeignLabels) -> LoadResu
 
 
 def _cut_recordings(
-    arrays: Arrays, ends: ModelTensors, cut: CutSettings, name: str
+    arrays: Arrays, tensors: ModelTensors, cut: CutSettings, name: str
 ) -> tuple[Arrays, LoadResult]:
     """Cut audio or packed logs to the model's input; the empty result says where files begin."""
     empty = LoadResult([], None, [])
     if isinstance(arrays, Clips):
-        arrays.fit_to_input(ends.inputs, ends.front_end, ends.audio_rate(cut), cut)
+        arrays.fit_to_input(tensors.inputs, tensors.front_end, tensors.audio_rate(cut), cut)
         return arrays, replace(empty, starts=arrays.starts, total=arrays.total)
     if naming.LOGS not in arrays.names:
         return arrays, empty
-    logs = read_log_files(arrays, ends, cut, name)
+    logs = read_log_files(arrays, tensors, cut, name)
     return logs, replace(
         empty, starts=logs.starts, by_rows=logs.by_rows, group_names=logs.group_names
     )
@@ -488,53 +498,53 @@ def _describe_mismatch(shape: tuple[int, ...], spec: TensorSpec, *, alone: bool)
 
 
 def _unread_array_remarks(
-    arrays: Arrays, chosen: naming.ArrayRoles, ends: ModelTensors, unlabelled: str
+    arrays: Arrays, chosen: naming.ArrayRoles, tensors: ModelTensors, unlabelled: str
 ) -> list[str]:
     """Return a remark about the parts of the file that were not read."""
     if unlabelled:
         return [f"no accuracy: {unlabelled}"]
-    known = (naming.FILES, *([naming.RESOLUTION] if _read_resolution(arrays, ends) else []))
+    known = (naming.FILES, *([naming.RESOLUTION] if _read_resolution(arrays, tensors) else []))
     rest = [name for name in chosen.rest if name not in known]
     if read_class_names(arrays, chosen) is not None:
         rest.remove(naming.CLASS_NAMES)
     return [f"not read: {naming.name_list(rest)}"] if rest else []
 
 
-def _is_declared_quantised(arrays: Arrays, ends: ModelTensors, name: str) -> bool | None:
+def _is_declared_quantised(arrays: Arrays, tensors: ModelTensors, name: str) -> bool | None:
     """Return whether the user or the file says that integers are quantised already; None if
     unknown.
     """
-    declared, mark = ends.quantised, naming.find_quantised_flag(arrays.names)
+    declared, mark = tensors.quantised, naming.find_quantised_flag(arrays.names)
     if declared is None and mark is not None:
         value = arrays.get(mark)
         if value is None or value.size != 1 or value.dtype.kind not in "biu":
             raise UsageError(f"{name}: '{mark}' must be True or False")
         declared = bool(value.flat[0])
     if declared and all(
-        spec.quantization is None and spec.dtype.startswith("float") for spec in ends.inputs
+        spec.quantization is None and spec.dtype.startswith("float") for spec in tensors.inputs
     ):
         raise UsageError(
-            f"{name}: is marked as quantised, but the model's input is {ends.inputs[0].dtype}: "
+            f"{name}: is marked as quantised, but the model's input is {tensors.inputs[0].dtype}: "
             "give real numbers"
         )
     return declared
 
 
 def _are_real_values(
-    rows: Array, spec: TensorSpec, ends: ModelTensors, declared: bool | None
+    rows: Array, spec: TensorSpec, tensors: ModelTensors, declared: bool | None
 ) -> tuple[bool, str]:
     """Decide whether samples are real values or already quantised; also return any warning."""
     if spec.quantization is None:
         return True, ""
     if declared is not None:
         return not declared, ""
-    if ends.front_end is not None and spec is ends.inputs[0]:
-        steps, remark = are_raw_counts(rows, ends.front_end)
+    if tensors.front_end is not None and spec is tensors.inputs[0]:
+        steps, remark = are_raw_counts(rows, tensors.front_end)
         return not steps, remark
     if rows.dtype != np.dtype(spec.dtype.value):
         return True, ""
-    real = numbers.are_unquantised_integers(rows, spec, beside_float=ends.beside_float)
-    if ends.beside_float and not real:
+    real = numbers.are_unquantised_integers(rows, spec, beside_float=tensors.beside_float)
+    if tensors.beside_float and not real:
         return False, (
             f"is {rows.dtype} beyond what the input was calibrated with, and was treated as "
             "already quantised: to be explicit, save quantised=True or False in the same file"

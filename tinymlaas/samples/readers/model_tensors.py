@@ -81,11 +81,11 @@ class ModelTensors:
     ) -> ModelTensors:
         """Describe a model for loading samples, given its `inputs` and all its `outputs`."""
         first, further = outputs[0], outputs[1:]
-        ends = cls(inputs, first, beside_float, quantised, further, classes, None, gaps, sensor)
-        ends = replace(ends, columns=columns)
+        tensors = cls(inputs, first, beside_float, quantised, further, classes, None, gaps, sensor)
+        tensors = replace(tensors, columns=columns)
         if isinstance(front_end, ImageFrontEnd):
-            return replace(ends, camera=front_end)
-        return replace(ends, front_end=front_end)
+            return replace(tensors, camera=front_end)
+        return replace(tensors, front_end=front_end)
 
     def with_columns(
         self, columns: Sequence[str] | None, known: Sequence[str] = ()

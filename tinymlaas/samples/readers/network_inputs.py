@@ -117,12 +117,12 @@ def read_calls(
     Raises:
         UsageError: the file does not go with the module's inputs.
     """
-    ends = ModelTensors.of(
+    tensors = ModelTensors.of(
         module.inputs, module.outputs, classes, front_end=module.front_end, sensor=sensor
     )
     window = window_of(module.stream, module.front_end)
     cut = CutSettings(window, stream=module.streams)
-    given = split_into_calls(load_recording_part(file, name, ends, cut), ends, cut, name)
+    given = split_into_calls(load_recording_part(file, name, tensors, cut), tensors, cut, name)
     clips = given.ends if isinstance(given, Recording) else None
     if clips and every_call:
         of_calls = take_groups(given.groups, np.searchsorted(clips, range(len(given.samples))))

@@ -46,7 +46,7 @@ class Recording(Samples):
 
 
 def load_recording_part(
-    excerpt: Excerpt, name: str, ends: ModelTensors, cut: CutSettings
+    excerpt: Excerpt, name: str, tensors: ModelTensors, cut: CutSettings
 ) -> LoadResult:
     """Read a part of a WAV file, or all of any other file; runs in the sandbox.
 
@@ -56,24 +56,24 @@ def load_recording_part(
 
     def read(file: ExcerptReader) -> LoadResult:
         if (cut.window or cut.stream) and is_cut_by_reader(file, name):
-            return load(file, name, ends, None, MAX_OUT_BYTES, cut=cut)
+            return load(file, name, tensors, None, MAX_OUT_BYTES, cut=cut)
         if cut.window is None:
-            return load(file, name, ends, cut.limit, MAX_OUT_BYTES, cut=cut)
-        return _load_clips(file, name, ends, cut.window, cut.limit)
+            return load(file, name, tensors, cut.limit, MAX_OUT_BYTES, cut=cut)
+        return _load_clips(file, name, tensors, cut.window, cut.limit)
 
     found = try_read(excerpt, read)
     return LoadResult([], None, [], lack=found) if isinstance(found, MissingRange) else found
 
 
 def _load_clips(
-    file: ExcerptReader, name: str, ends: ModelTensors, window: Window, limit: int | None
+    file: ExcerptReader, name: str, tensors: ModelTensors, window: Window, limit: int | None
 ) -> LoadResult:
-    spec = ends.inputs[window.inputs[0]]
-    stepped = replace(ends, step=max(spec.size // window.hop, 1))
+    spec = tensors.inputs[window.inputs[0]]
+    stepped = replace(tensors, step=max(spec.size // window.hop, 1))
     length = _steps_per_row(file, name, stepped, spec, window)
     specs = [
         _with_axis_length(spec, window.axis, length) if at in window.inputs else spec
-        for at, spec in enumerate(ends.inputs)
+        for at, spec in enumerate(tensors.inputs)
     ]
     file.seek(0)
     pieces = limit and limit * (window.hop if length == 1 else 1)
@@ -81,7 +81,7 @@ def _load_clips(
 
 
 def load_windows(
-    file: ExcerptReader, name: str, ends: ModelTensors, hop: int, axis: int | None, most: int
+    file: ExcerptReader, name: str, tensors: ModelTensors, hop: int, axis: int | None, most: int
 ) -> LoadResult | None:
     """Cut a recording into at `most` windows for a model's only input, at least `hop` apart.
 
@@ -90,14 +90,14 @@ def load_windows(
     Raises:
         UsageError: it is shorter than a window, or fits several axes.
     """
-    (spec,) = ends.inputs
+    (spec,) = tensors.inputs
     found: dict[int, LoadResult] = {}
     unfit: dict[int, UnfitLog] = {}
     for along, length in enumerate(spec.shape):
         if length < 2 or axis not in (None, along):
             continue
         window = Window(inputs=(0,), axis=along, length=length, hop=1)
-        stepped = replace(ends, step=spec.size // length)
+        stepped = replace(tensors, step=spec.size // length)
         try:
             file.seek(0)
             steps = _steps_per_row(file, name, stepped, _with_axis_length(spec, along, 1), window)
@@ -176,13 +176,13 @@ def read_log(data: bytes, name: str, signal: ColumnSelection) -> tuple[Array, tu
 
 
 def read_log_clock(
-    excerpt: Excerpt, name: str, ends: ModelTensors, cut: CutSettings
+    excerpt: Excerpt, name: str, tensors: ModelTensors, cut: CutSettings
 ) -> LogClock | None:
     """Return `logs.compare_clock` for a whole table; runs in the sandbox."""
-    width = ends.inputs[0].size // (cut.window.hop if cut.window else 1)
-    signal = replace(ends, step=width).table_signal()
+    width = tensors.inputs[0].size // (cut.window.hop if cut.window else 1)
+    signal = replace(tensors, step=width).table_signal()
     try:
-        table = read_any_table(ExcerptReader(excerpt), gaps=ends.gaps, log=True, signal=signal)
+        table = read_any_table(ExcerptReader(excerpt), gaps=tensors.gaps, log=True, signal=signal)
     except NotATable:  # an array, which has no time stamps
         return None
     table = take_role_columns(table, width, signal, name)
@@ -197,11 +197,11 @@ def _with_axis_length(spec: TensorSpec, axis: int, length: int) -> TensorSpec:
 
 
 def _steps_per_row(
-    file: ExcerptReader, name: str, ends: ModelTensors, spec: TensorSpec, window: Window
+    file: ExcerptReader, name: str, tensors: ModelTensors, spec: TensorSpec, window: Window
 ) -> int:
     """Return how many time steps each row of a samples file holds: 1, or a whole clip's."""
     column = max(spec.size // window.hop, 1)
-    signal = replace(ends.table_signal(), rate=None)
+    signal = replace(tensors.table_signal(), rate=None)
     # So many rows are enough to see if time is the last axis.
     arrays = open_arrays(file, name, column + 1, column, signal=signal)
     rest = naming.assign_roles(arrays.names, (), lambda _: True, name).rest
@@ -225,10 +225,12 @@ def _steps_per_row(
     return row // column
 
 
-def split_into_calls(part: LoadResult, ends: ModelTensors, cut: CutSettings, name: str) -> Samples:
+def split_into_calls(
+    part: LoadResult, tensors: ModelTensors, cut: CutSettings, name: str
+) -> Samples:
     """Split loaded samples into the inputs of a module's successive calls, as hops if needed."""
     if cut.window is not None:
-        return split_into_hops(part, ends, cut.window, name, cut.limit)
+        return split_into_hops(part, tensors, cut.window, name, cut.limit)
     if cut.stream and part.starts is not None:
         return _join_folder_files(part)
     # Only a log gives several samples. Where it begins matters to the report on its file.
@@ -254,7 +256,7 @@ def _join_folder_files(pieces: LoadResult) -> Recording:
 
 
 def split_into_hops(
-    pieces: LoadResult, ends: ModelTensors, window: Window, name: str, limit: int | None = None
+    pieces: LoadResult, tensors: ModelTensors, window: Window, name: str, limit: int | None = None
 ) -> Recording:
     """Cut loaded recordings or clips into the hops that a streaming module takes.
 
@@ -283,7 +285,7 @@ def split_into_hops(
     owners = (np.arange(1, hops + 1) * hop - 1) // padded
     inputs = [
         _pad_and_join(array, spec, window, padded, hops) if at in window.inputs else array[owners]
-        for at, (array, spec) in enumerate(zip(pieces.inputs, ends.inputs, strict=True))
+        for at, (array, spec) in enumerate(zip(pieces.inputs, tensors.inputs, strict=True))
     ]
     remarks, labels, last = list(pieces.remarks), pieces.labels, None
     if clips:

@@ -11,7 +11,7 @@ from tinymlaas.samples.user_files.excerpts import UserFile
 
 
 def read_samples(
-    file: UserFile, ends: ModelTensors, limit: int | None = None, *, spread: bool = False
+    file: UserFile, tensors: ModelTensors, limit: int | None = None, *, spread: bool = False
 ) -> Samples:
     """Load `limit` samples for a model in the sandbox: the first, or a `spread` subsample.
 
@@ -24,7 +24,7 @@ def read_samples(
             load_excerpt,
             excerpt,
             file.name,
-            ends,
+            tensors,
             limit,
             spread,
             step=sandbox.WorkKind.INSPECT,

@@ -119,10 +119,10 @@ def _recheck_archive(
         return Finding.UNCHECKED, ("the store no longer has its model",)
     job = _make_job(archive, data, store, scratch)
     files, summary = fetch_model_files(job, scratch), job.task.summary
-    ends = [each.spec for each in (*manifest.inputs, *manifest.outputs)]
+    io_specs = [each.spec for each in (*manifest.inputs, *manifest.outputs)]
     # Earlier versions gave an SVM with probabilities no output for its class.
     added = [each for each in summary.outputs[len(manifest.outputs) :] if each.name.endswith(PLACE)]
-    if [(s.shape, s.dtype) for s in (*ends, *added)] != [
+    if [(s.shape, s.dtype) for s in (*io_specs, *added)] != [
         (s.shape, s.dtype) for s in (*summary.inputs, *summary.outputs)
     ]:
         return Finding.WRONG, ("its input or output shapes differ from the model's",)
@@ -221,12 +221,12 @@ def _read_source_model(manifest: ModuleManifest, store: ObjectStore) -> bytes | 
 
 def _matching_inspections(manifest: ModuleManifest, store: ObjectStore) -> list[Inspection]:
     """Return the stored inspections of a module's model that have its inputs and outputs."""
-    ends = (_network_inputs(manifest), tuple(each.spec for each in manifest.outputs))
+    io_specs = (_network_inputs(manifest), tuple(each.spec for each in manifest.outputs))
     found = []
     for info in store.list(f"models/{keys.checked_digest(manifest.model_digest)}/"):
         with contextlib.suppress(ObjectNotFound, ValueError):
             found.append(parse_stored(store.get(info.key), Inspection))
-    return [each for each in found if (each.summary.inputs, each.summary.outputs) == ends]
+    return [each for each in found if (each.summary.inputs, each.summary.outputs) == io_specs]
 
 
 def _check_source_module(

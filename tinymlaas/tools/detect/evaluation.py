@@ -195,9 +195,9 @@ def _header_detector_settings(detector: Detector, checked: modules.CheckedModule
     """
     ignore = detector.ignore
     if not checked.asked.classes:
-        ends = archive_run.get_io_tensors(checked.archive)
-        size = ends.outputs[scores_index(ends.outputs) or 0].size
-        ignore = tuple(map(str, detector.ignored(size, ends.classes)))
+        tensors = archive_run.get_io_tensors(checked.archive)
+        size = tensors.outputs[scores_index(tensors.outputs) or 0].size
+        ignore = tuple(map(str, detector.ignored(size, tensors.classes)))
     return HeaderDetector(**dict(detector) | {"ignore": ignore})
 
 
@@ -215,23 +215,23 @@ def _measure(
 ) -> DetectionReport:
     configure_sandbox()
     manifest, remarks = archive.manifest, list[str]()
-    ends = (
+    tensors = (
         archive_run.get_io_tensors(archive)
         .with_columns(
             request.columns, request.known_headings or read_record(archive).known_headings
         )
         .with_sensor(Sensor(label=request.label_column))
     )
-    number = scores_index(ends.outputs)
+    number = scores_index(tensors.outputs)
     if not manifest.is_streaming or number is None:
         raise UsageError(
             "the module has no detector: that needs an output of class scores, and --stream, "
             "--state or continuous --features when it is compiled"
         )
-    spec, header = ends.outputs[number], read_record(archive).detector
-    named = () if request.positive else ends.classes
+    spec, header = tensors.outputs[number], read_record(archive).detector
+    named = () if request.positive else tensors.classes
     found = sources.find_recordings(request.recordings, request.events, remarks, named, cleanup)
-    player = Player(manifest, ends, found)
+    player = Player(manifest, tensors, found)
     window, hop = window_of(manifest.stream, manifest.front_end), player.hop_seconds
     filling = window.hops - 1 if window else 0
     window_seconds = (filling + 1) * hop
@@ -241,10 +241,12 @@ def _measure(
         raise UsageError(
             f"--tolerance is at most {_MAX_TOLERANCE_SECONDS:g} s: allow less delay after an event"
         )
-    ignore = _ignored_classes(request, header, spec.size, ends.classes, remarks)
+    ignore = _ignored_classes(request, header, spec.size, tensors.classes, remarks)
     detector = _resolve_detector_settings(request, header, ignore, seconds_to_hops(usual, hop))
-    detector.mask(spec.size, ends.classes)
-    classes = DetectorClasses(spec.size, ends.classes, detector.ignored(spec.size, ends.classes))
+    detector.mask(spec.size, tensors.classes)
+    classes = DetectorClasses(
+        spec.size, tensors.classes, detector.ignored(spec.size, tensors.classes)
+    )
     progress.stage(_WHO, "reading the labels")
     rows, folders = player.labels()
     marks = {mark.label for source in found for mark in source.marks}
@@ -273,7 +275,7 @@ def _measure(
         leads=np.array(player.leads),
     )
     # A single score is hit as number 0, but its label is 1, so neither number is a clear name.
-    names = (ends.classes[-1:] or ("event",)) if spec.size == 1 else ends.classes
+    names = (tensors.classes[-1:] or ("event",)) if spec.size == 1 else tensors.classes
     timeline = HitMatcher(player.marked, scores, hop, tolerance, spec.name, names)
     if request.should_tune_settings:
         chosen = _tune_settings(timeline, request, list(classes.ignored), window_seconds, progress)

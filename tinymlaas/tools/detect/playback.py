@@ -46,14 +46,14 @@ class Player:
     """
 
     def __init__(
-        self, manifest: ModuleManifest, ends: ModelTensors, sources: Sequence[Source]
+        self, manifest: ModuleManifest, tensors: ModelTensors, sources: Sequence[Source]
     ) -> None:
         """Read the headers of the WAV files.
 
         Raises:
             UsageError: one cannot be read, the module takes no audio, or no rate is known.
         """
-        self._manifest, self._ends, self._sources = manifest, ends, sources
+        self._manifest, self._tensors, self._sources = manifest, tensors, sources
         self._window = window_of(manifest.stream, manifest.front_end)
         self._wavs = dict[int, tuple[int, int]]()  # the rate and the frames, by position
         self._kept, self.starts = dict[Path, Samples](), list[int]()
@@ -62,13 +62,13 @@ class Player:
             if file_types.WAV.has_suffix(source.path):
                 with open_wav(source.path) as wav:
                     self._wavs[at] = wav.rate, wav.frames
-        rates, spec = sorted({rate for rate, _ in self._wavs.values()}), ends.inputs[0]
+        rates, spec = sorted({rate for rate, _ in self._wavs.values()}), tensors.inputs[0]
         if rates:
             self._check_audio()
             self._audio_rate = self._playback_rate(rates)
             self.hop_seconds = spec.size / self._audio_rate
-        elif ends.rate is not None:
-            self.hop_seconds = (self._window.hop if self._window else 1) / ends.rate
+        elif tensors.rate is not None:
+            self.hop_seconds = (self._window.hop if self._window else 1) / tensors.rate
         else:
             raise UsageError(
                 "the module does not know how many steps of time make a second: compile it with "
@@ -77,12 +77,14 @@ class Player:
 
     def _playback_rate(self, rates: Sequence[int]) -> float:
         """Return the rate in Hz at which WAV files of these `rates` are played; note resampling."""
-        wanted = self._ends.audio_rate(cut_settings(self._manifest))
+        wanted = self._tensors.audio_rate(cut_settings(self._manifest))
         if wanted is None:
             check_one_rate(str(self._sources[0].path.parent), rates)
             self.remarks[f"the module does not say its rate; the audio has {rates[0]:,} Hz"] = None
             return rates[0]
-        near = (rate for rate in rates if needs_no_resampling(rate, wanted, self._ends.front_end))
+        near = (
+            rate for rate in rates if needs_no_resampling(rate, wanted, self._tensors.front_end)
+        )
         chosen = next(near, wanted)
         for rate in rates:
             if rate != chosen:
@@ -90,10 +92,10 @@ class Player:
         return chosen
 
     def _check_audio(self) -> None:
-        spec, front_end, window = self._ends.inputs[0], self._ends.front_end, self._window
+        spec, front_end, window = self._tensors.inputs[0], self._tensors.front_end, self._window
         one_channel = spec.size == (window.hop if window else max(spec.shape, default=1))
         motion = front_end is not None and front_end.features.kind == "motion"
-        if len(self._ends.inputs) > 1 or not one_channel or motion:
+        if len(self._tensors.inputs) > 1 or not one_channel or motion:
             raise UsageError(
                 f"{self._sources[min(self._wavs)].path}: is audio, but the model does not take one "
                 "channel of audio; if the model's input is features, compile it with --features"
@@ -119,7 +121,7 @@ class Player:
             UsageError: a log cannot be read.
         """
         rows, folders = set[str](), set[str]()
-        room = min(_KEPT_HOPS, _KEPT_BYTES // max(self._ends.sample_bytes, 1))
+        room = min(_KEPT_HOPS, _KEPT_BYTES // max(self._tensors.sample_bytes, 1))
         for at, source in enumerate(self._sources):
             words: Sequence[str] = ()
             if at not in self._wavs and source.marked_in is None:
@@ -156,7 +158,7 @@ class Player:
             at: _label_events(self._sources[at], frames / rate, rate, meant)
             for at, (rate, frames) in self._wavs.items()
         }
-        done, spec = 0, self._ends.inputs[0]
+        done, spec = 0, self._tensors.inputs[0]
         before: Hop
         after: Hop
         for at, source in enumerate(self._sources):
@@ -181,7 +183,7 @@ class Player:
                 hops = chain(repeat(before, lead), hops, repeat(after, tail))
             self.starts.append(done)
             for number, hop in enumerate(hops):
-                if not resumes and number * self._ends.sample_bytes > MAX_OUT_BYTES:
+                if not resumes and number * self._tensors.sample_bytes > MAX_OUT_BYTES:
                     raise UsageError(
                         f"{marked.name}: is too long for a module of "
                         f"{self._manifest.compiler.name}, which cannot be run in pieces: cut it "
@@ -195,12 +197,12 @@ class Player:
         cut = replace(
             cut_settings(self._manifest), at_once=_AT_ONCE, padded=padded, rate=self._audio_rate
         )
-        for part, _ in load_in_parts(_open_recording(source), self._ends, cut, sandboxed=False):
+        for part, _ in load_in_parts(_open_recording(source), self._tensors, cut, sandboxed=False):
             yield from part.samples
 
     def _load_sensor_log(self, source: Source) -> Samples:
-        ends = replace(self._ends, any_labels=True)
-        loaded = load_samples(self._manifest, _open_recording(source), ends)
+        tensors = replace(self._tensors, any_labels=True)
+        loaded = load_samples(self._manifest, _open_recording(source), tensors)
         if loaded.words == ("",):  # an empty column of labels leaves that to the folder
             loaded = replace(loaded, labels=None, words=())
         for remark in loaded.remarks:
@@ -229,9 +231,9 @@ class Player:
         if loaded.labels is None or source.marked_in is not None:
             clock = None
             if source.marks and source.path.suffix.lower() not in file_types.ARRAY_SUFFIXES:
-                clock = read_clock(self._manifest, _open_recording(source), self._ends)
+                clock = read_clock(self._manifest, _open_recording(source), self._tensors)
             return _label_events(
-                source, seconds, self._ends.rate or 1.0, meant, self.hop_seconds, clock
+                source, seconds, self._tensors.rate or 1.0, meant, self.hop_seconds, clock
             )
         labels = loaded.labels.reshape(len(loaded.labels), -1)[:, 0]
         if isinstance(loaded, Recording) and loaded.ends:  # clips, played one after another

@@ -73,7 +73,7 @@ class BatchRunner:
     """
 
     manifest: ModuleManifest
-    ends: ModelTensors
+    tensors: ModelTensors
     run: Callable[..., RunResult]
     original: Callable[[Samples, Read], list[Array]] | None
     sequence: bool
@@ -102,7 +102,7 @@ class BatchRunner:
             reported = True
             self.progress.stage(name, stage)
 
-        choice = FolderChoice(most=limit, classes=self.ends.classes, pattern=self.file_pattern)
+        choice = FolderChoice(most=limit, classes=self.tensors.classes, pattern=self.file_pattern)
         # With --sequence the files of a folder continue each other, unless the module is a stream.
         folder = (
             open_folder(data, "data", choice) if isinstance(data, Path) and data.is_dir() else None
@@ -131,7 +131,7 @@ class BatchRunner:
 
     @property
     def _samples_in_a_run(self) -> int:
-        count = _PIECE_BYTES // max(self.ends.sample_bytes, 1)
+        count = _PIECE_BYTES // max(self.tensors.sample_bytes, 1)
         verified = self.manifest.verification
         if verified is not None and verified.instructions:
             count = min(count, _RUN_INSTRUCTIONS // verified.instructions)
@@ -144,17 +144,17 @@ class BatchRunner:
         in_one_run = self.on_board or (self.sequence and not self._can_resume_sequence)
         parts: Iterable[tuple[Samples, int]]
         loaded, expected, evaluated = Samples([], None), None, None
-        if in_one_run or self.original is not None or may_be_autoencoder(self.ends):
+        if in_one_run or self.original is not None or may_be_autoencoder(self.tensors):
             if file.size > _PIECE_BYTES:
                 report("reading")
             read = partial(load_samples, self.manifest, file, limit=limit, aligned=aligned)
-            loaded = read(self.ends)
+            loaded = read(self.tensors)
             expected = None if self.original is None else self.original(loaded, read)
-            evaluated = samples_for_evaluation(self.ends, loaded, read)
+            evaluated = samples_for_evaluation(self.tensors, loaded, read)
             parts = [(loaded, len(loaded.samples))]
         else:
             parts = load_in_parts(
-                file, self.ends, cut_settings(self.manifest, limit, aligned=aligned)
+                file, self.tensors, cut_settings(self.manifest, limit, aligned=aligned)
             )
         total = 0
 
@@ -176,8 +176,8 @@ class BatchRunner:
         return RunOutcome(evaluated or loaded, merge_runs(runs), expected)
 
     def _run_on_folder(self, folder: Folder | PictureFolder, report: Report) -> RunOutcome:
-        pieces = [*folder.split_into_batches(self.ends, cut_settings(self.manifest))]
-        classes = folder.load_class_labels(self.ends)
+        pieces = [*folder.split_into_batches(self.tensors, cut_settings(self.manifest))]
+        classes = folder.load_class_labels(self.tensors)
         outcomes = list(self._run_on_batches(pieces, report))
         starts, ends, before = list[int](), list[int](), 0
         for each in outcomes:
@@ -215,7 +215,7 @@ class BatchRunner:
             if len(pieces) > 1:
                 report(f"running {files}")
             outcome = self._run_on_batch(piece, partial(_report_stage_with_prefix, report, files))
-            if not may_be_autoencoder(self.ends):
+            if not may_be_autoencoder(self.tensors):
                 outcome = replace(outcome, loaded=replace(outcome.loaded, samples=[]))
             yield outcome
             done = last

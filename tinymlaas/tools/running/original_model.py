@@ -73,7 +73,7 @@ def _check_shapes(
 
 def original_outputs(
     original: ModelFiles,
-    ends: ModelTensors,
+    tensors: ModelTensors,
     loaded: Samples,
     read: Callable[[ModelTensors], Samples],
     *,
@@ -81,7 +81,7 @@ def original_outputs(
 ) -> list[Array]:
     """Run the original model on the `loaded` samples; return its outputs as real numbers.
 
-    Each output has one row per sample. The samples were read for the module's tensors `ends`;
+    Each output has one row per sample. The samples were read for the module's tensors `tensors`;
     `read` reads the same file for other tensors.
 
     Raises:
@@ -90,7 +90,7 @@ def original_outputs(
     wanted = original.summary.inputs
     samples = [
         [quantised(x, spec).reshape(spec.shape) for x, spec in zip(sample, wanted, strict=True)]
-        for sample in read_unquantised(ends, loaded.samples, read)
+        for sample in read_unquantised(tensors, loaded.samples, read)
     ]
     outputs = compute_model_outputs(original, samples, sequence=sequence, resets=loaded.starts)
     return list(map(real_values, outputs, original.summary.outputs))

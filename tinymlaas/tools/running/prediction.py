@@ -62,34 +62,34 @@ def predict(
     Raises:
         UsageError: there is no such `output`, or the samples do not go with the module.
     """
-    ends = archive_run.get_io_tensors(archive)
-    ends = replace(ends.with_columns(None, headings), any_labels=True)
-    number = None if output is None else _find_output(ends.outputs, output)
+    tensors = archive_run.get_io_tensors(archive)
+    tensors = replace(tensors.with_columns(None, headings), any_labels=True)
+    number = None if output is None else _find_output(tensors.outputs, output)
     is_row = _is_named_row(samples)
     given = samples.to_frame().T.infer_objects() if is_row else samples
-    given = name_inputs(given, len(ends.inputs))
+    given = name_inputs(given, len(tensors.inputs))
     configure_sandbox()
     sequence = sequence or archive.manifest.is_streaming
     cache = from_environment().toolchain_cache
     run = partial(archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=runners)
-    pack = partial(pack_samples, name=_SAMPLES, known=ends.column_order)
+    pack = partial(pack_samples, name=_SAMPLES, known=tensors.column_order)
     cuts: Sequence[str] = ()
     if is_iterable_source(given):
         shapes = [each.spec.shape for each in archive.manifest.inputs]
         given, cuts = collect_samples(given, _SAMPLES, shapes, in_order=True)
     file = Path(given) if isinstance(given, str | PathLike) else pack(given)
-    done = BatchRunner(archive.manifest, ends, run, None, sequence, Silent()).run_on_data(
+    done = BatchRunner(archive.manifest, tensors, run, None, sequence, Silent()).run_on_data(
         file, None
     )
-    values = list(map(_to_rows, stack_outputs(done.ran.outputs), ends.outputs))
+    values = list(map(_to_rows, stack_outputs(done.ran.outputs), tensors.outputs))
     if number is not None:
         values = [values[number]]
-    elif (classes := _find_classes(values, ends, task)) is not None:
+    elif (classes := _find_classes(values, tensors, task)) is not None:
         values = [classes]
-    if len(done.ran.outputs) == 1 and (is_row or _lacks_batch_axis(given, ends.inputs[0])):
+    if len(done.ran.outputs) == 1 and (is_row or _lacks_batch_axis(given, tensors.inputs[0])):
         values = [each[0] if each.ndim > 1 else each[0].item() for each in values]
     remarks = [*cuts, *done.loaded.remarks]
-    remarks += describe_use_by_position(list_lost_headings(given), ends.column_order)
+    remarks += describe_use_by_position(list_lost_headings(given), tensors.column_order)
     if not sequence and len(done.ran.outputs) > 1 and archive.manifest.stateful:
         remarks.append(
             "the module keeps state and was reset before each sample: give --sequence if the "
@@ -141,20 +141,20 @@ def _holds_class(spec: TensorSpec) -> bool:
     return spec.size == 1 and spec.quantization is None and "int" in spec.dtype
 
 
-def _find_classes(values: Sequence[Array], ends: ModelTensors, task: TaskName | None) -> Any:
+def _find_classes(values: Sequence[Array], tensors: ModelTensors, task: TaskName | None) -> Any:
     """Return each sample's class as the user calls it; None if the module is no classifier."""
-    first, names, alone = ends.outputs[0], ends.classes, len(ends.outputs) == 1
+    first, names, alone = tensors.outputs[0], tensors.classes, len(tensors.outputs) == 1
     if first.name.endswith(class_names.PLACE) and names:
         return np.array(names)[values[0]]
     if _holds_class(first) and (alone or first.name.endswith(_LABEL)):
-        if not names or class_names.are_output_numbers(names, ends.outputs):
+        if not names or class_names.are_output_numbers(names, tensors.outputs):
             return values[0]
-        named = class_names.display_names(names, ends.outputs, set(values[0].tolist()))
+        named = class_names.display_names(names, tensors.outputs, set(values[0].tolist()))
         return np.array([named[number] for number in values[0].tolist()])
     if not names or not alone or task not in _ONE_CLASS_TASKS:
         return None
     scores = values[0].reshape(len(values[0]), -1)
     if first.size == 1 and len(names) == 2:  # split as the header's `best_class` does
-        second = scores[:, 0] > 0 if ends.head is Head.SIGNED else scores[:, 0] >= 0.5
+        second = scores[:, 0] > 0 if tensors.head is Head.SIGNED else scores[:, 0] >= 0.5
         return np.array(names)[second.astype(int)]
     return np.array(names)[scores.argmax(axis=1)] if first.size == len(names) else None

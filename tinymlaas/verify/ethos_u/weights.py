@@ -66,7 +66,7 @@ def decode_weights(op: Operation, memory: Memory) -> Array:
     microblock = 4 if npu.macs == 32 else 8
     if npu.is_u85:
         microblock = npu.macs // 8 // _MICROBLOCK_PIXELS[op.bits("ACC_FORMAT", 8, 3)]
-    walk = _WeightLayout(
+    layout = _WeightLayout(
         npu,
         op.size("OFM_DEPTH"),
         op.kernel,
@@ -81,12 +81,12 @@ def decode_weights(op: Operation, memory: Memory) -> Array:
         sparse=npu.is_u85 and bool(op.bits("WEIGHT_FORMAT", 4, 1)),
         fast=npu.is_u85 and bool(op.bits("WEIGHT_FORMAT", 0, 1)),
     )
-    count = 1 if walk.fast else npu.weight_decoder_count
+    count = 1 if layout.fast else npu.weight_decoder_count
     streams = tuple(_read_stream(op, memory, "WEIGHT", n).tobytes() for n in range(count))
-    weights = _DECODED.get((walk, streams))
+    weights = _DECODED.get((layout, streams))
     if weights is None:
-        weights = _streams_to_ohwi(walk, streams)
-        _DECODED.put((walk, streams), weights, weights.nbytes + sum(map(len, streams)))
+        weights = _streams_to_ohwi(layout, streams)
+        _DECODED.put((layout, streams), weights, weights.nbytes + sum(map(len, streams)))
     return weights
 
 
@@ -113,19 +113,19 @@ def _read_stream(op: Operation, memory: Memory, name: str, number: int) -> Array
     return memory.region_view(op.bits(f"{name}_REGION"), start, length)
 
 
-def _streams_to_ohwi(walk: _WeightLayout, streams: tuple[bytes, ...]) -> Array:
-    order = _u85_weight_order if walk.npu.is_u85 else _u55_weight_order
+def _streams_to_ohwi(layout: _WeightLayout, streams: tuple[bytes, ...]) -> Array:
+    order = _u85_weight_order if layout.npu.is_u85 else _u55_weight_order
     orders = [
-        np.concatenate([np.zeros(0, np.int64), *(part.ravel() for part in order(walk, decoder))])
-        for decoder in range(walk.npu.weight_decoder_count)
+        np.concatenate([np.zeros(0, np.int64), *(part.ravel() for part in order(layout, decoder))])
+        for decoder in range(layout.npu.weight_decoder_count)
     ]
-    if walk.fast:  # one stream, in which the decoders take turns
-        _, depth, taps = _u85_block_sizes(walk)
-        turn = walk.microblock * depth * taps // len(orders)
+    if layout.fast:  # one stream, in which the decoders take turns
+        _, depth, taps = _u85_block_sizes(layout)
+        turn = layout.microblock * depth * taps // len(orders)
         orders = [np.stack([each.reshape(-1, turn) for each in orders], axis=1).ravel()]
-    weights = np.zeros((walk.outputs, *walk.kernel, walk.inputs), np.int16)
+    weights = np.zeros((layout.outputs, *layout.kernel, layout.inputs), np.int16)
     for places, stream in zip(orders, streams, strict=True):
-        values = _decode_fast_format(stream) if walk.fast else _decompress_weights(stream)
+        values = _decode_fast_format(stream) if layout.fast else _decompress_weights(stream)
         real = places != _NONE
         if len(values) < len(places) or values[: len(places)][~real].any():
             raise BadStream("its weights are not those of its kernel's shape")
@@ -156,73 +156,79 @@ def _index_rows(first: int, count: int, size: int) -> Array:
     return first + np.arange(-(-count // size) * size).reshape(-1, size)
 
 
-def _u55_weight_order(walk: _WeightLayout, core: int) -> Iterator[Array]:
+def _u55_weight_order(layout: _WeightLayout, core: int) -> Iterator[Array]:
     """Yield weight indices in the stream order of one U55 or U65 core; cores alternate."""
-    cores = walk.npu.weight_decoder_count
-    own, block = (len(range(core, total, cores)) for total in (walk.outputs, walk.block))
-    depth = 16 if walk.kernel_first or walk.wide else 32
-    together = 4 if walk.depthwise else (2 if walk.wide else 4) if walk.kernel_first else 1
+    cores = layout.npu.weight_decoder_count
+    own, block = (len(range(core, total, cores)) for total in (layout.outputs, layout.block))
+    depth = 16 if layout.kernel_first or layout.wide else 32
+    together = 4 if layout.depthwise else (2 if layout.wide else 4) if layout.kernel_first else 1
     blocks = (
         range(0, own, block),
-        range(0, walk.inputs, depth),
-        walk.subkernels(0),
-        walk.subkernels(1),
+        range(0, layout.inputs, depth),
+        layout.subkernels(0),
+        layout.subkernels(1),
     )
     for first, begin, rows, columns in product(*blocks):
-        outputs = _index_rows(first, min(block, own - first), walk.microblock) * cores + core
-        taps = [y * walk.kernel[1] + x for y in rows for x in columns]
+        outputs = _index_rows(first, min(block, own - first), layout.microblock) * cores + core
+        taps = [y * layout.kernel[1] + x for y in rows for x in columns]
         taps += [_NONE] * (-len(taps) % together)
-        if walk.depthwise:
-            yield walk.weight_indices(outputs, taps, _index_rows(0, 1, 1))
-        elif walk.kernel_first:
-            for inputs in _index_rows(begin, min(depth, walk.inputs - begin), 8):
-                yield walk.weight_indices(outputs, taps, inputs[None])
+        if layout.depthwise:
+            yield layout.weight_indices(outputs, taps, _index_rows(0, 1, 1))
+        elif layout.kernel_first:
+            for inputs in _index_rows(begin, min(depth, layout.inputs - begin), 8):
+                yield layout.weight_indices(outputs, taps, inputs[None])
         else:
-            yield walk.weight_indices(outputs, taps, _index_rows(begin, depth, 8))
+            yield layout.weight_indices(outputs, taps, _index_rows(begin, depth, 8))
 
 
-def _u85_block_sizes(walk: _WeightLayout) -> tuple[int, int, int]:
+def _u85_block_sizes(layout: _WeightLayout) -> tuple[int, int, int]:
     """Return a U85's input channels per block and per microblock, and its taps per step."""
-    if walk.depthwise:
+    if layout.depthwise:
         return 1, 1, 10
-    if walk.kernel_first:
-        return 16, 8 if walk.wide and not walk.sparse else 16, 10 if walk.wide or walk.sparse else 5
-    if walk.sparse:
-        depth = 64 if walk.wide else 128
+    if layout.kernel_first:
+        return (
+            16,
+            8 if layout.wide and not layout.sparse else 16,
+            10 if layout.wide or layout.sparse else 5,
+        )
+    if layout.sparse:
+        depth = 64 if layout.wide else 128
     else:
-        depth = 32 if walk.npu.macs <= 256 and walk.microblock == 16 else 64
+        depth = 32 if layout.npu.macs <= 256 and layout.microblock == 16 else 64
     return depth, depth, 1
 
 
-def _u85_weight_order(walk: _WeightLayout, decoder: int) -> Iterator[Array]:
+def _u85_weight_order(layout: _WeightLayout, decoder: int) -> Iterator[Array]:
     """Yield weight indices in the stream order of one Ethos-U85 weight decoder.
 
     The decoders take four output channels in turn.
     """
-    depth, micro, together = _u85_block_sizes(walk)
-    group = 1 if walk.depthwise else 16 if walk.sparse else 8
-    own = np.arange(walk.microblock) // 4 % walk.npu.weight_decoder_count == decoder
-    for number, first in enumerate(range(0, walk.outputs, walk.block)):
-        outputs = _index_rows(first, min(walk.block, walk.outputs - first), walk.microblock)[:, own]
-        begins = range(0, walk.inputs, depth)[:: -1 if number % 2 else 1]
-        for begin, columns, rows in product(begins, walk.subkernels(1), walk.subkernels(0)):
-            taps = _u85_tap_order(walk, rows, columns, together)
-            for start in range(begin, min(begin + depth, walk.inputs), micro):
-                yield walk.weight_indices(outputs, taps, _index_rows(start, micro, group))
+    depth, micro, together = _u85_block_sizes(layout)
+    group = 1 if layout.depthwise else 16 if layout.sparse else 8
+    own = np.arange(layout.microblock) // 4 % layout.npu.weight_decoder_count == decoder
+    for number, first in enumerate(range(0, layout.outputs, layout.block)):
+        outputs = _index_rows(first, min(layout.block, layout.outputs - first), layout.microblock)[
+            :, own
+        ]
+        begins = range(0, layout.inputs, depth)[:: -1 if number % 2 else 1]
+        for begin, columns, rows in product(begins, layout.subkernels(1), layout.subkernels(0)):
+            taps = _u85_tap_order(layout, rows, columns, together)
+            for start in range(begin, min(begin + depth, layout.inputs), micro):
+                yield layout.weight_indices(outputs, taps, _index_rows(start, micro, group))
 
 
-def _u85_tap_order(walk: _WeightLayout, rows: range, columns: range, together: int) -> list[int]:
+def _u85_tap_order(layout: _WeightLayout, rows: range, columns: range, together: int) -> list[int]:
     """Return a subkernel's taps in Ethos-U85 order: by stride phase, in serpentine rows."""
-    down, across = walk.stride if walk.depthwise or walk.kernel_first else (1, 1)
+    down, across = layout.stride if layout.depthwise or layout.kernel_first else (1, 1)
     taps = [
-        y * walk.kernel[1] + x
+        y * layout.kernel[1] + x
         for top, left in product(range(down), range(across))
         for line, y in enumerate(rows[top::down])
         for x in columns[left::across][:: -1 if line % 2 else 1]
     ]
     taps += [_NONE] * (-len(taps) % together)
     gap = 0
-    if walk.depthwise and (walk.wide or walk.npu.macs > 256):
-        gap = 2 if walk.npu.macs <= 512 else 6
+    if layout.depthwise and (layout.wide or layout.npu.macs > 256):
+        gap = 2 if layout.npu.macs <= 512 else 6
     runs = (taps[at : at + together] + [_NONE] * gap for at in range(0, len(taps), together))
     return [tap for run in runs for tap in run]

@@ -66,9 +66,9 @@ def measure_archive_accuracy(
     limits: Sequence[MetricLimit],
 ) -> Accuracy:
     """Do the work of `plan_accuracy`, for a module that need not be stored."""
-    manifest, ends = archive.manifest, get_io_tensors(archive)
+    manifest, tensors = archive.manifest, get_io_tensors(archive)
     read = partial(load_samples, manifest, data)
-    loaded = read(ends)
+    loaded = read(tensors)
     found = Accuracy(module=archive.digest, data=data.digest, samples=0, accuracy=None)
     threshold = read_record(archive).anomaly_threshold
     if loaded.answers is not None or threshold is not None:
@@ -76,18 +76,18 @@ def measure_archive_accuracy(
         ran = run_archive(
             archive, loaded.samples, cache, sequence=linked, runners=runners, resets=loaded.starts
         ).outputs
-        loaded = samples_for_evaluation(ends, loaded, read)
+        loaded = samples_for_evaluation(tensors, loaded, read)
         evaluation = evaluate_outputs(
-            manifest, ends, loaded, ran, meanings=meanings, limits=limits, threshold=threshold
+            manifest, tensors, loaded, ran, meanings=meanings, limits=limits, threshold=threshold
         )
         facts: dict[str, object] = {"samples": evaluation.samples, "evaluation": evaluation}
-        if (right := get_accuracy_metric(evaluation)) is not None:
+        if (accuracy_metric := get_accuracy_metric(evaluation)) is not None:
             pairs = confusion_counts(
                 loaded.labelled_outputs(ran),
                 loaded.labels,
-                ends.outputs[loaded.output],
+                tensors.outputs[loaded.output],
                 logit=is_logit(evaluation, loaded.output),
             )
-            facts |= {"accuracy": right.module.value, "confusion": pairs}
+            facts |= {"accuracy": accuracy_metric.module.value, "confusion": pairs}
         found = found.model_copy(update=facts)
     return found

@@ -67,7 +67,7 @@ def get_io_tensors(archive: Archive, *, quantised: bool | None = None) -> ModelT
     """
     inputs, outputs = _input_output_specs(archive)
     record = read_record(archive)
-    ends = ModelTensors.of(
+    tensors = ModelTensors.of(
         inputs,
         outputs,
         class_names_of(record),
@@ -80,19 +80,21 @@ def get_io_tensors(archive: Archive, *, quantised: bool | None = None) -> ModelT
     )
     # One score is evaluated as the header splits it.
     head = Head.SIGNED if record.logit else Head.OTHER
-    ends = replace(ends, head=head, known_headings=record.known_headings)
+    tensors = replace(tensors, head=head, known_headings=record.known_headings)
     if (training := record.training) is None or training.is_table:
-        return ends
-    ends = replace(ends, gaps=False)  # a forest takes NaN, but in a log that is a damaged line
+        return tensors
+    tensors = replace(
+        tensors, gaps=False
+    )  # a forest takes NaN, but in a log that is a damaged line
     if training.stream:
-        return ends
-    if ends.front_end is None:
-        ends = replace(ends, is_raw_window=True, trained_rate=training.rate)
+        return tensors
+    if tensors.front_end is None:
+        tensors = replace(tensors, is_raw_window=True, trained_rate=training.rate)
     if training.whole_takes:
-        return replace(ends, min_take_share=0)
+        return replace(tensors, min_take_share=0)
     # As in training, less than half a window is an aborted take. Padding would seem an anomaly.
     is_padded = training.padding == "last" and training.false_alarms is None
-    return replace(ends, min_take_share=0.5) if is_padded else ends
+    return replace(tensors, min_take_share=0.5) if is_padded else tensors
 
 
 def run_archive(

@@ -32,7 +32,7 @@ Tensors = Sequence[Sequence[Array]]
 
 def evaluate_outputs(
     manifest: ModuleManifest,
-    ends: ModelTensors,
+    tensors: ModelTensors,
     loaded: Samples,
     outputs: Tensors,
     *,
@@ -55,30 +55,30 @@ def evaluate_outputs(
     calls = np.array(clips or range(len(outputs)))
     stated = dict(meanings or {})
     if threshold is not None:
-        stated.setdefault(ends.outputs[threshold.output].name, Meaning.RECONSTRUCTION)
+        stated.setdefault(tensors.outputs[threshold.output].name, Meaning.RECONSTRUCTION)
     context = Context(
-        outputs=[spec.name for spec in ends.outputs],
+        outputs=[spec.name for spec in tensors.outputs],
         stated=stated,
         labels=loaded.labels,
         labelled_output=loaded.output,
-        classes=ends.class_names(loaded.output),
-        signal=_autoencoder_inputs(manifest, ends, loaded, calls),
+        classes=tensors.class_names(loaded.output),
+        signal=_autoencoder_inputs(manifest, tensors, loaded, calls),
         overlap=1 if clips or window is None else window.hops,
         truth=loaded.truth,
-        head=ends.head,
+        head=tensors.head,
         groups=loaded.groups,
         header_threshold=threshold.value if threshold else None,
     )
 
     def evaluated(arrays: Sequence[Array]) -> list[Array]:
-        highest = find_peak_hops(manifest, ends, loaded, arrays[loaded.output])
+        highest = find_peak_hops(manifest, tensors, loaded, arrays[loaded.output])
         taken = [each[highest or calls] for each in arrays]
         judged = taken[loaded.output]
         if loaded.labels is not None and judged[0].size > 1 and judged.dtype.kind != "f":
             taken[loaded.output] = judged.astype(np.float64)  # scores, although they are integers
         return taken
 
-    got = evaluated(list(map(real_values, stack_outputs(outputs), ends.outputs)))
+    got = evaluated(list(map(real_values, stack_outputs(outputs), tensors.outputs)))
     want = None if original is None else evaluated(original)
     if loaded.labels is not None and not (is_judged := loaded.labels != UNJUDGED).all():
         context, got = context.select_samples(is_judged), [each[is_judged] for each in got]
@@ -90,7 +90,7 @@ def evaluate_outputs(
 
 
 def find_peak_hops(
-    manifest: ModuleManifest, ends: ModelTensors, loaded: Samples, scores: Array
+    manifest: ModuleManifest, tensors: ModelTensors, loaded: Samples, scores: Array
 ) -> list[int] | None:
     """Return for each file of a folder the hop at which a detector is most sure of an event.
 
@@ -99,9 +99,9 @@ def find_peak_hops(
     other the result is None. `scores` is the labelled output, with a row for each hop.
     """
     lasts = loaded.ends if isinstance(loaded, Recording) and loaded.starts else None
-    if not lasts or loaded.labels is None or scores_index(ends.outputs) != loaded.output:
+    if not lasts or loaded.labels is None or scores_index(tensors.outputs) != loaded.output:
         return None
-    rows, names = scores.reshape(len(scores), -1).astype(np.float64), list(ends.classes)
+    rows, names = scores.reshape(len(scores), -1).astype(np.float64), list(tensors.classes)
     if rows.shape[1] == 1 and np.isin(loaded.labels, (0, 1, UNJUDGED)).all():
         lead = rows[:, 0]
     elif len(names) == rows.shape[1] and (named := background_classes(len(names), names)):
@@ -116,11 +116,11 @@ def find_peak_hops(
 
 
 def pick_peaks(
-    manifest: ModuleManifest, ends: ModelTensors, loaded: Samples, outputs: Tensors
+    manifest: ModuleManifest, tensors: ModelTensors, loaded: Samples, outputs: Tensors
 ) -> tuple[list[Array], list[str]]:
     """Select the output that represents each clip, at its peak score if any, and the notes."""
     scores = [sample[loaded.output] for sample in outputs]
-    highest = find_peak_hops(manifest, ends, loaded, np.array(scores)) if loaded.starts else None
+    highest = find_peak_hops(manifest, tensors, loaded, np.array(scores)) if loaded.starts else None
     if highest is None:
         return loaded.labelled_outputs(outputs), list(loaded.remarks)
     remarks = [
@@ -142,24 +142,24 @@ def is_logit(evaluation: Evaluation | None, output: int) -> bool:
     return evaluation is not None and evaluation.outputs[output].meaning is Meaning.LOGITS
 
 
-def may_be_autoencoder(ends: ModelTensors) -> bool:
+def may_be_autoencoder(tensors: ModelTensors) -> bool:
     """Return whether an output has the size of the network's input, as an autoencoder's has.
 
     Only then does the evaluation need the samples as well as the outputs.
     """
-    front_end = ends.front_end or ends.camera
-    spec = ends.inputs[0] if front_end is None else front_end.feeds
-    return any(output.size == spec.size for output in ends.outputs)
+    front_end = tensors.front_end or tensors.camera
+    spec = tensors.inputs[0] if front_end is None else front_end.feeds
+    return any(output.size == spec.size for output in tensors.outputs)
 
 
 def _autoencoder_inputs(
-    manifest: ModuleManifest, ends: ModelTensors, loaded: Samples, calls: Array
+    manifest: ModuleManifest, tensors: ModelTensors, loaded: Samples, calls: Array
 ) -> Array | None:
     """Return the network's inputs at `calls` if it may be an autoencoder, otherwise None."""
-    if not may_be_autoencoder(ends):
+    if not may_be_autoencoder(tensors):
         return None
     front_end, samples = manifest.front_end, loaded.samples
-    spec = ends.inputs[0] if front_end is None else front_end.feeds
+    spec = tensors.inputs[0] if front_end is None else front_end.feeds
     if front_end is not None:
         from tinymlaas.samples.features.extraction import make_extractor
 

@@ -38,7 +38,7 @@ def cut_settings(
 def load_samples(
     manifest: ModuleManifest,
     file: UserFile,
-    ends: ModelTensors,
+    tensors: ModelTensors,
     limit: int | None = None,
     *,
     aligned: bool = False,
@@ -48,12 +48,12 @@ def load_samples(
     A WAV file is decoded in parts, so that only the module's input is in memory as a whole.
 
     Raises:
-        UsageError: the file does not go with the module's `ends`.
+        UsageError: the file does not go with the module's `tensors`.
         Failure: there is no sandbox.
     """
-    parts = load_in_parts(file, ends, cut_settings(manifest, limit, aligned=aligned))
+    parts = load_in_parts(file, tensors, cut_settings(manifest, limit, aligned=aligned))
     found, total = next(parts)
-    if (size := total * ends.sample_bytes) > MAX_OUT_BYTES:
+    if (size := total * tensors.sample_bytes) > MAX_OUT_BYTES:
         raise UsageError(
             f"{file.name}: its {total:,} samples take {size >> 20:,} MiB; up to "
             f"{MAX_OUT_BYTES >> 20:,} are read at once: take the first "
@@ -65,7 +65,7 @@ def load_samples(
 
 
 def load_in_parts(
-    file: UserFile, ends: ModelTensors, cut: CutSettings, *, sandboxed: bool = True
+    file: UserFile, tensors: ModelTensors, cut: CutSettings, *, sandboxed: bool = True
 ) -> Iterator[tuple[Samples, int]]:
     """Yield the samples of `file` in parts, each with the number of samples in all of them.
 
@@ -73,8 +73,8 @@ def load_in_parts(
     A user's own WAV file need not be `sandboxed`, which would take longer than playing a clip.
     """
     while True:
-        part = _load_sample_file(file, ends, cut, sandboxed=sandboxed)
-        found = split_into_calls(part, ends, cut, file.name)
+        part = _load_sample_file(file, tensors, cut, sandboxed=sandboxed)
+        found = split_into_calls(part, tensors, cut, file.name)
         total = part.total or len(found.samples)
         cut = replace(cut, first=cut.first + len(found.samples))
         yield found, total
@@ -82,7 +82,7 @@ def load_in_parts(
             return
 
 
-def read_clock(manifest: ModuleManifest, file: UserFile, ends: ModelTensors) -> LogClock | None:
+def read_clock(manifest: ModuleManifest, file: UserFile, tensors: ModelTensors) -> LogClock | None:
     """Return how far a log's time stamps differ from its playback; see `logs.compare_clock`.
 
     The file is parsed in the sandbox, and must be one that `load_samples` accepts.
@@ -91,7 +91,7 @@ def read_clock(manifest: ModuleManifest, file: UserFile, ends: ModelTensors) -> 
         read_log_clock,
         file.whole(),
         file.name,
-        ends,
+        tensors,
         cut_settings(manifest),
         step=sandbox.WorkKind.INSPECT,
         what=f"reading {file.name}",
@@ -100,16 +100,16 @@ def read_clock(manifest: ModuleManifest, file: UserFile, ends: ModelTensors) -> 
 
 
 def _load_sample_file(
-    file: UserFile, ends: ModelTensors, cut: CutSettings, *, sandboxed: bool
+    file: UserFile, tensors: ModelTensors, cut: CutSettings, *, sandboxed: bool
 ) -> LoadResult:
     if not (sandboxed and is_linux()):  # others have no sandbox; see `tools.modules.prepare_to_run`
-        return file.read(lambda excerpt: load_recording_part(excerpt, file.name, ends, cut))[0]
+        return file.read(lambda excerpt: load_recording_part(excerpt, file.name, tensors, cut))[0]
     return file.read(
         lambda excerpt: sandbox.call(
             load_recording_part,
             excerpt,
             file.name,
-            ends,
+            tensors,
             cut,
             step=sandbox.WorkKind.INSPECT,
             what=f"reading {file.name}",

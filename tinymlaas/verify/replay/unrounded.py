@@ -18,20 +18,20 @@ from tinymlaas.verify.replay.evaluating import Tensors, may_be_autoencoder
 
 
 def samples_for_evaluation(
-    ends: ModelTensors, loaded: Samples, read: Callable[[ModelTensors], Samples]
+    tensors: ModelTensors, loaded: Samples, read: Callable[[ModelTensors], Samples]
 ) -> Samples:
     """Reload the samples without quantisation if the model may be an autoencoder.
 
     Firmware scores a reconstruction against its own floats, in which a peak counts fully even if
     the module's input clips it.
     """
-    if ends.front_end is not None or not may_be_autoencoder(ends):
+    if tensors.front_end is not None or not may_be_autoencoder(tensors):
         return loaded
-    return replace(loaded, samples=list(map(list, read_unquantised(ends, loaded.samples, read))))
+    return replace(loaded, samples=list(map(list, read_unquantised(tensors, loaded.samples, read))))
 
 
 def read_unquantised(
-    ends: ModelTensors, samples: Tensors, read: Callable[[ModelTensors], Samples]
+    tensors: ModelTensors, samples: Tensors, read: Callable[[ModelTensors], Samples]
 ) -> Tensors:
     """Return the module's samples in real numbers, as the file has them if it has real numbers.
 
@@ -39,20 +39,20 @@ def read_unquantised(
     not get them rounded.
     """
     plain = {"dtype": DType.FLOAT32, "quantization": None}
-    sensors = 0 if ends.front_end is None else 1  # both models take the sensor's own integers
+    sensors = 0 if tensors.front_end is None else 1  # both models take the sensor's own integers
     specs = [
         spec.model_copy(update=plain) if spec.quantization and at >= sensors else spec
-        for at, spec in enumerate(ends.inputs)
+        for at, spec in enumerate(tensors.inputs)
     ]
-    if specs != list(ends.inputs):
+    if specs != list(tensors.inputs):
         with contextlib.suppress(UsageError):  # the file says that it is quantised already
             real = [
                 list(map(real_values, sample, specs))
-                for sample in read(replace(ends, inputs=specs)).samples
+                for sample in read(replace(tensors, inputs=specs)).samples
             ]
-            if all(_rounds_to(*pair, ends.inputs) for pair in zip(real, samples, strict=True)):
+            if all(_rounds_to(*pair, tensors.inputs) for pair in zip(real, samples, strict=True)):
                 return real
-    return [list(map(real_values, sample, ends.inputs)) for sample in samples]
+    return [list(map(real_values, sample, tensors.inputs)) for sample in samples]
 
 
 def _rounds_to(real: Sequence[Array], given: Sequence[Array], specs: Sequence[TensorSpec]) -> bool:

@@ -81,8 +81,8 @@ def _rewrite_tree_ensembles(data: bytes, task: CompileTask) -> Any:
     from tinymlaas.graph.from_onnx.decompositions.trees import REWRITES
     from tinymlaas.models.onnx.graph_walk import Rewriter
 
-    walk = Rewriter(data, REWRITES)
-    return walk.submodel(walk.inputs, walk.outputs)
+    rewriter = Rewriter(data, REWRITES)
+    return rewriter.submodel(rewriter.inputs, rewriter.outputs)
 
 
 def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:

@@ -54,7 +54,7 @@ class OnnxParts:
 
     def subgraph(self, inputs: Sequence[Any], outputs: Sequence[Any]) -> bytes:
         """Extract the ONNX subgraph that computes the tensors `outputs` from `inputs`."""
-        return bytes(self._model.walk.submodel(inputs, outputs).SerializeToString())
+        return bytes(self._model.rewriter.submodel(inputs, outputs).SerializeToString())
 
     def compile_part(self, data: bytes, supplier: TvmPartCompiler) -> Program:
         """Compile an ONNX model or subgraph with TVM; on failure, name the operators at fault."""
@@ -63,22 +63,24 @@ class OnnxParts:
 
         def attempt(inputs: Collection[str], outputs: Sequence[str]) -> Program:
             return supplier.compile_to_program(
-                import_onnx(walk.submodel(inputs, outputs), walk.opset)
+                import_onnx(rewriter.submodel(inputs, outputs), rewriter.opset)
             )
 
-        walk = Rewriter(data, REWRITES)
+        rewriter = Rewriter(data, REWRITES)
         try:
-            return attempt(walk.inputs, walk.outputs)
+            return attempt(rewriter.inputs, rewriter.outputs)
         except Exception as error:
-            raise _to_unsupported_error(error, _find_failing_operators(walk, attempt)) from error
+            raise _to_unsupported_error(
+                error, _find_failing_operators(rewriter, attempt)
+            ) from error
 
 
-def _find_failing_operators(walk: Rewriter, attempt: _Attempt) -> list[str]:
+def _find_failing_operators(rewriter: Rewriter, attempt: _Attempt) -> list[str]:
     """Return the operators that TVM fails on individually, or all if only together they fail."""
     found, seen = list[str](), set[str]()
-    for node in walk.nodes:
+    for node in rewriter.nodes:
         name = operator_name(node)
-        types = {n: walk.types.get(n) for n in node.input if n and walk.constant(n) is None}
+        types = {n: rewriter.types.get(n) for n in node.input if n and rewriter.constant(n) is None}
         kind = f"{name} {node.attribute} {[*types.values()]}"
         if name in found or kind in seen or len(seen) >= _MAX_ATTEMPTS or None in types.values():
             continue
@@ -87,7 +89,7 @@ def _find_failing_operators(walk: Rewriter, attempt: _Attempt) -> list[str]:
             attempt(types, [*filter(None, node.output)])
         except Exception:
             found.append(name)
-    return found or sorted(set(map(operator_name, walk.nodes)))
+    return found or sorted(set(map(operator_name, rewriter.nodes)))
 
 
 class TfliteParts:

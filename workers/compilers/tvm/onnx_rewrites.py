@@ -21,89 +21,93 @@ from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 _PICKED_FROM, _MAX_DEPTH = {"Gather": (0,), "Where": (1, 2)}, 3
 
 
-def as_reshape(node: Node, walk: Rewriter) -> None:
+def as_reshape(node: Node, rewriter: Rewriter) -> None:
     """Replace Flatten, Reshape, Squeeze and Unsqueeze by a Reshape to their known result.
 
     TVM's importer does not support all their forms (axes as a scalar, allowzero).
     """
-    shape = walk.infer_shape(node)
+    shape = rewriter.infer_shape(node)
     if 0 not in shape:
-        walk.keep_node(
-            walk.make_node("Reshape", node.input[0], add_ints(walk, *shape), outputs=node.output)
+        rewriter.keep_node(
+            rewriter.make_node(
+                "Reshape", node.input[0], add_ints(rewriter, *shape), outputs=node.output
+            )
         )
 
 
-def slice_(node: Node, walk: Rewriter) -> None:
+def slice_(node: Node, rewriter: Rewriter) -> None:
     """Clamp an ONNX Slice's too negative start, for which TVM would select no element."""
-    starts = walk.constant(node.input[1])
+    starts = rewriter.constant(node.input[1])
     if starts is None:
         return
-    axes = walk.constant(node.input[3]) if input_at(node, 3) else np.arange(starts.size)
+    axes = rewriter.constant(node.input[3]) if input_at(node, 3) else np.arange(starts.size)
     if axes is None:
         return
-    first = -np.array(walk.shape(node.input[0]), starts.dtype)[axes]
+    first = -np.array(rewriter.shape(node.input[0]), starts.dtype)[axes]
     if (starts < first).any():
-        inputs = (node.input[0], walk.const(np.maximum(starts, first)), *node.input[2:])
-        walk.keep_node(walk.make_node("Slice", *inputs, outputs=node.output))
+        inputs = (node.input[0], rewriter.const(np.maximum(starts, first)), *node.input[2:])
+        rewriter.keep_node(rewriter.make_node("Slice", *inputs, outputs=node.output))
 
 
-def split(node: Node, walk: Rewriter) -> None:
+def split(node: Node, rewriter: Rewriter) -> None:
     """Remove the parts without elements from a Split, since TVM's importer refuses them."""
     x, axis = node.input[0], attributes(node).get("axis", 0)
-    shapes = {name: walk.infer_shape(node, name) for name in node.output}
+    shapes = {name: rewriter.infer_shape(node, name) for name in node.output}
     kept = {name: shape[axis] for name, shape in shapes.items() if 0 not in shape}
     if len(kept) == len(shapes):
         return
     for name in sorted(shapes.keys() - kept.keys()):
-        walk.const(np.zeros(shapes[name], walk.dtype(x)), name)
+        rewriter.const(np.zeros(shapes[name], rewriter.dtype(x)), name)
     if len(kept) == 1:
-        walk.add_op("Identity", x, outputs=kept)
+        rewriter.add_op("Identity", x, outputs=kept)
     else:
-        walk.add_op("Split", x, add_ints(walk, *kept.values()), outputs=kept, axis=axis)
+        rewriter.add_op("Split", x, add_ints(rewriter, *kept.values()), outputs=kept, axis=axis)
 
 
-def sign(node: Node, walk: Rewriter) -> None:
+def sign(node: Node, rewriter: Rewriter) -> None:
     """Let Sign pass NaN on, for which TVM's gives 0."""
     (x,) = node.input
-    if walk.dtype(x).kind == "f":
-        walk.keep_node(plain := walk.make_node("Sign", x))
-        walk.add_op("Where", walk.add_op("IsNaN", x), x, plain.output[0], outputs=node.output)
+    if rewriter.dtype(x).kind == "f":
+        rewriter.keep_node(plain := rewriter.make_node("Sign", x))
+        rewriter.add_op(
+            "Where", rewriter.add_op("IsNaN", x), x, plain.output[0], outputs=node.output
+        )
 
 
-def thresholded_relu(node: Node, walk: Rewriter) -> None:
+def thresholded_relu(node: Node, rewriter: Rewriter) -> None:
     """Replace ThresholdedRelu by Where, since TVM's version gives NaN for NaN and −∞."""
     (x,) = node.input
     alpha = attributes(node).get("alpha", 1.0)
-    least, zero = (walk.const(np.array(each, walk.dtype(x))) for each in (alpha, 0))
-    walk.add_op("Where", walk.add_op("Greater", x, least), x, zero, outputs=node.output)
+    least, zero = (rewriter.const(np.array(each, rewriter.dtype(x))) for each in (alpha, 0))
+    rewriter.add_op("Where", rewriter.add_op("Greater", x, least), x, zero, outputs=node.output)
 
 
-def pow_(node: Node, walk: Rewriter) -> None:
+def pow_(node: Node, rewriter: Rewriter) -> None:
     """Compute Pow of mixed or integer types in floats, and cast back to the type of the base."""
-    base, exponent = (walk.dtype(name) for name in node.input)
+    base, exponent = (rewriter.dtype(name) for name in node.input)
     if base == exponent == np.float32:
         return
     real = np.float32 if base == np.float32 else np.float64  # float32 does not hold int32
-    power = walk.make_node("Pow", *(walk.cast(name, real) for name in node.input))
-    walk.keep_node(power)
-    walk.cast(power.output[0], base, node.output)
+    power = rewriter.make_node("Pow", *(rewriter.cast(name, real) for name in node.input))
+    rewriter.keep_node(power)
+    rewriter.cast(power.output[0], base, node.output)
 
 
-def clamp_axis_indices(node: Node, walk: Rewriter) -> None:
+def clamp_axis_indices(node: Node, rewriter: Rewriter) -> None:
     """Clamp the indices of Gather, GatherElements and ScatterElements to their axis."""
-    size = walk.shape(node.input[0])[attributes(node).get("axis", 0)]
-    clamp_indices(node, walk, 1, -size, size - 1)
+    size = rewriter.shape(node.input[0])[attributes(node).get("axis", 0)]
+    clamp_indices(node, rewriter, 1, -size, size - 1)
 
 
-def clamp_nd_indices(node: Node, walk: Rewriter) -> None:
+def clamp_nd_indices(node: Node, rewriter: Rewriter) -> None:
     """Clamp each coordinate of the indices of GatherND and ScatterND to its axis."""
-    axes = walk.shape(node.input[0])[attributes(node).get("batch_dims", 0) :]
-    sizes = np.array(axes[: walk.shape(node.input[1])[-1]])
-    clamp_indices(node, walk, 1, -sizes, sizes - 1)
+    axes = rewriter.shape(node.input[0])[attributes(node).get("batch_dims", 0) :]
+    sizes = np.array(axes[: rewriter.shape(node.input[1])[-1]])
+    clamp_indices(node, rewriter, 1, -sizes, sizes - 1)
 
 
 def clamp_indices(
-    node: Node, walk: Rewriter, position: int, low: ArrayLike, high: ArrayLike
+    node: Node, rewriter: Rewriter, position: int, low: ArrayLike, high: ArrayLike
 ) -> None:
     """Clamp the indices in a node's input `position` to `low`..`high`, as TVM checks no bounds.
 
@@ -111,63 +115,67 @@ def clamp_indices(
         UnsupportedModel: they are constants outside these limits.
     """
     name = node.input[position]
-    if _is_known_in_range(walk, name, low, high, _MAX_DEPTH):
+    if _is_known_in_range(rewriter, name, low, high, _MAX_DEPTH):
         return
-    if walk.constant(name) is not None:
+    if rewriter.constant(name) is not None:
         raise UnsupportedModel(f"{node.op_type}: a constant index lies outside its tensor")
     for operation, bound in (("Max", low), ("Min", high)):
-        name = walk.add_op(operation, name, walk.const(np.array(bound, walk.dtype(name))))
+        name = rewriter.add_op(
+            operation, name, rewriter.const(np.array(bound, rewriter.dtype(name)))
+        )
     inputs = [*node.input[:position], name, *node.input[position + 1 :]]
-    walk.keep_node(walk.make_node(node.op_type, *inputs, outputs=node.output, **attributes(node)))
-
-
-def _is_known_in_range(
-    walk: Rewriter, name: str, low: ArrayLike, high: ArrayLike, depth: int
-) -> bool:
-    """Return whether an index tensor only ever selects among constants in `low`..`high`."""
-    if (known := walk.constant(name)) is not None:
-        return bool(((known >= low) & (known <= high)).all())
-    maker = next((each for each in reversed(walk.nodes) if name in each.output), None)
-    if not depth or np.ndim(low) or maker is None or maker.op_type not in _PICKED_FROM:
-        return False
-    sources = (maker.input[position] for position in _PICKED_FROM[maker.op_type])
-    return all(_is_known_in_range(walk, source, low, high, depth - 1) for source in sources)
-
-
-def roi_align(node: Node, walk: Rewriter) -> None:
-    """Clamp a RoiAlign's batch indices; refuse its mode "max", which TVM computes wrongly."""
-    if attributes(node).get("mode", "avg") == "max":
-        raise UnsupportedModel("RoiAlign: mode max is computed wrongly by TVM's importer")
-    clamp_indices(node, walk, 2, 0, walk.shape(node.input[0])[0] - 1)
-
-
-def conv_integer(node: Node, walk: Rewriter) -> None:
-    """Replace ConvInteger(x, w, xz, wz) by an int32 convolution of values minus zero points."""
-    operands = []
-    for index in (0, 1):
-        value = walk.cast(node.input[index], np.int32)
-        if zero := input_at(node, 2 + index):
-            if walk.shape(zero):  # one for each output channel, which is the first axis
-                zero = reshape(walk, zero, [-1] + [1] * (len(walk.shape(value)) - 1))
-            value = walk.add_op("Sub", value, walk.cast(zero, np.int32))
-        operands.append(value)
-    # ONNX has no Conv for integers, but TVM's importer supports it.
-    walk.keep_node(
-        walk.make_node("Conv", *operands, outputs=node.output, **attributes(node)), like=node
+    rewriter.keep_node(
+        rewriter.make_node(node.op_type, *inputs, outputs=node.output, **attributes(node))
     )
 
 
-def _reject_random(node: Node, walk: Rewriter) -> None:
+def _is_known_in_range(
+    rewriter: Rewriter, name: str, low: ArrayLike, high: ArrayLike, depth: int
+) -> bool:
+    """Return whether an index tensor only ever selects among constants in `low`..`high`."""
+    if (known := rewriter.constant(name)) is not None:
+        return bool(((known >= low) & (known <= high)).all())
+    maker = next((each for each in reversed(rewriter.nodes) if name in each.output), None)
+    if not depth or np.ndim(low) or maker is None or maker.op_type not in _PICKED_FROM:
+        return False
+    sources = (maker.input[position] for position in _PICKED_FROM[maker.op_type])
+    return all(_is_known_in_range(rewriter, source, low, high, depth - 1) for source in sources)
+
+
+def roi_align(node: Node, rewriter: Rewriter) -> None:
+    """Clamp a RoiAlign's batch indices; refuse its mode "max", which TVM computes wrongly."""
+    if attributes(node).get("mode", "avg") == "max":
+        raise UnsupportedModel("RoiAlign: mode max is computed wrongly by TVM's importer")
+    clamp_indices(node, rewriter, 2, 0, rewriter.shape(node.input[0])[0] - 1)
+
+
+def conv_integer(node: Node, rewriter: Rewriter) -> None:
+    """Replace ConvInteger(x, w, xz, wz) by an int32 convolution of values minus zero points."""
+    operands = []
+    for index in (0, 1):
+        value = rewriter.cast(node.input[index], np.int32)
+        if zero := input_at(node, 2 + index):
+            if rewriter.shape(zero):  # one for each output channel, which is the first axis
+                zero = reshape(rewriter, zero, [-1] + [1] * (len(rewriter.shape(value)) - 1))
+            value = rewriter.add_op("Sub", value, rewriter.cast(zero, np.int32))
+        operands.append(value)
+    # ONNX has no Conv for integers, but TVM's importer supports it.
+    rewriter.keep_node(
+        rewriter.make_node("Conv", *operands, outputs=node.output, **attributes(node)), like=node
+    )
+
+
+def _reject_random(node: Node, rewriter: Rewriter) -> None:
     raise UnsupportedModel(f"{node.op_type}: random output cannot be verified or reproduced")
 
 
-def _batch_normalization(node: Node, walk: Rewriter) -> None:
+def _batch_normalization(node: Node, rewriter: Rewriter) -> None:
     if attributes(node).get("training_mode"):
-        DECOMPOSITIONS[node.op_type](node, walk)
+        DECOMPOSITIONS[node.op_type](node, rewriter)
 
 
-def _decompose_or_reject(node: Node, walk: Rewriter) -> None:
-    if not walk.try_rewrite(DECOMPOSITIONS[node.op_type], node):
+def _decompose_or_reject(node: Node, rewriter: Rewriter) -> None:
+    if not rewriter.try_rewrite(DECOMPOSITIONS[node.op_type], node):
         raise UnsupportedModel(f"{node.op_type}: its offsets, indices or sizes must be constant")
 
 

@@ -56,10 +56,12 @@ def integer_model(model: bytes) -> bool:
 
 def assert_every_layer_within_one_step(data: bytes, folder, inputs=None) -> None:
     """onnxruntime computes each rounded tensor from our tensors before it, so nothing adds up."""
-    model, walk = onnx.load_from_string(data), OnnxModel(data).walk
+    model, rewriter = onnx.load_from_string(data), OnnxModel(data).rewriter
     rounding = [n for n in model.graph.node if n.op_type.startswith(("QuantizeLinear", "QLinear"))]
-    rounding = [node for node in rounding if walk.constant(node.output[0]) is None]
-    values = [onnx.helper.make_value_info(n.output[0], walk.types[n.output[0]]) for n in rounding]
+    rounding = [node for node in rounding if rewriter.constant(node.output[0]) is None]
+    values = [
+        onnx.helper.make_value_info(n.output[0], rewriter.types[n.output[0]]) for n in rounding
+    ]
     own = len(model.graph.output)
     model.graph.output.extend(values)
     opened = Module(

@@ -47,7 +47,7 @@ def network(seed: int) -> bytes:
 
     for _ in range(12):
         last = grown(pick(*[list(shapes)[-1]] * 6, *list(shapes)[-3:]))
-        shapes[last] = OnnxModel(n.model(last)).walk.shape(last)
+        shapes[last] = OnnxModel(n.model(last)).rewriter.shape(last)
     scores = n.dense(n("Flatten", last), 3, int(np.prod(shapes[last][1:])))
     return n.model(scores, pick(*list(shapes)[1:]))
 

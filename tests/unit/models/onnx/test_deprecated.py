@@ -26,4 +26,4 @@ def test_group_normalization_keeps_its_results_and_gets_shapes(opset: int, scale
     model, sample = inspect(given, "net.onnx").model, samples(given, 1)
     results = [open_reference(each, ModelFormat.ONNX).run(sample) for each in (model, given)]
     np.testing.assert_allclose(*results, atol=1e-6)
-    assert OnnxModel(model).walk.shape(y) == (16, 1, 1, 3)
+    assert OnnxModel(model).rewriter.shape(y) == (16, 1, 1, 3)

@@ -20,47 +20,47 @@ if TYPE_CHECKING:
 _SCAN_OPSET = 9
 
 
-def if_(node: Node, walk: Rewriter) -> None:
+def if_(node: Node, rewriter: Rewriter) -> None:
     """Replace If by the branch that its constant condition chooses."""
-    condition = walk.constant(node.input[0])
+    condition = rewriter.constant(node.input[0])
     if condition is None:
         raise UnsupportedModel("If: its condition depends on input values")
     branch = attributes(node)["then_branch" if condition.item() else "else_branch"]
-    _add_identities(walk, _inline_subgraph(walk, branch, []), node.output)
+    _add_identities(rewriter, _inline_subgraph(rewriter, branch, []), node.output)
 
 
-def loop(node: Node, walk: Rewriter) -> None:
+def loop(node: Node, rewriter: Rewriter) -> None:
     """Unroll a Loop whose trip count and condition are constants."""
     body = attributes(node)["body"]
-    count = walk.constant(node.input[0]) if node.input[0] else None
+    count = rewriter.constant(node.input[0]) if node.input[0] else None
     going = input_at(node, 1)
     if node.input[0] and count is None:
         raise UnsupportedModel("Loop: its trip count depends on input values")
     states = list(node.input[2:])
-    condition = going or walk.const(np.array(True))
+    condition = going or rewriter.const(np.array(True))
     rows: list[list[str]] = []  # the scan outputs of each step
-    while (count is None or len(rows) < count.item()) and _constant_condition(walk, condition):
+    while (count is None or len(rows) < count.item()) and _constant_condition(rewriter, condition):
         if len(rows) == MAX_LOOP_STEPS:
             raise long_loop_error("Loop: it takes too many steps")
-        counter = walk.const(np.array(len(rows), dtype=np.int64))
-        condition, *results = _inline_subgraph(walk, body, [counter, condition, *states])
+        counter = rewriter.const(np.array(len(rows), dtype=np.int64))
+        condition, *results = _inline_subgraph(rewriter, body, [counter, condition, *states])
         states = results[: len(states)]
         rows.append(results[len(states) :])
     if not rows and len(node.output) > len(states):
         raise UnsupportedModel("Loop: it has no iterations, so its scan outputs are empty")
-    stacked = [stack(walk, column, 0) for column in zip(*rows, strict=True)]
-    _add_identities(walk, [*states, *stacked], node.output)
+    stacked = [stack(rewriter, column, 0) for column in zip(*rows, strict=True)]
+    _add_identities(rewriter, [*states, *stacked], node.output)
 
 
-def scan(node: Node, walk: Rewriter) -> None:
+def scan(node: Node, rewriter: Rewriter) -> None:
     """Unroll a Scan over axes of known length (ONNX Scan-9)."""
-    if walk.opset < _SCAN_OPSET:
+    if rewriter.opset < _SCAN_OPSET:
         raise UnsupportedModel("Scan: only its form since opset 9 is supported")
     attrs = attributes(node)
     scans = attrs["num_scan_inputs"]
     states = list(node.input[: len(node.input) - scans])
     columns = [
-        unstack(walk, name, axis)[:: -1 if reverse else 1]
+        unstack(rewriter, name, axis)[:: -1 if reverse else 1]
         for name, axis, reverse in zip(
             node.input[len(states) :],
             attrs.get("scan_input_axes") or [0] * scans,
@@ -70,27 +70,29 @@ def scan(node: Node, walk: Rewriter) -> None:
     ]
     rows = []
     for row in zip(*columns, strict=True):
-        results = _inline_subgraph(walk, attrs["body"], [*states, *row])
+        results = _inline_subgraph(rewriter, attrs["body"], [*states, *row])
         states = results[: len(states)]
         rows.append(results[len(states) :])
     collected = list(zip(*rows, strict=True))
     axes = attrs.get("scan_output_axes") or [0] * len(collected)
     reverses = attrs.get("scan_output_directions") or [0] * len(collected)
     stacked = [
-        stack(walk, column[::-1] if reverse else column, axis)
+        stack(rewriter, column[::-1] if reverse else column, axis)
         for column, axis, reverse in zip(collected, axes, reverses, strict=True)
     ]
-    _add_identities(walk, [*states, *stacked], node.output)
+    _add_identities(rewriter, [*states, *stacked], node.output)
 
 
-def _constant_condition(walk: Rewriter, condition: str) -> bool:
-    value = walk.constant(condition)
+def _constant_condition(rewriter: Rewriter, condition: str) -> bool:
+    value = rewriter.constant(condition)
     if value is None:
         raise UnsupportedModel("Loop: its condition depends on input values")
     return bool(value.item())
 
 
-def _inline_subgraph(walk: Rewriter, body: onnx.GraphProto, arguments: Sequence[str]) -> list[str]:
+def _inline_subgraph(
+    rewriter: Rewriter, body: onnx.GraphProto, arguments: Sequence[str]
+) -> list[str]:
     """Add the nodes of a subgraph applied to `arguments`; return the names of its outputs."""
     import onnx
 
@@ -98,17 +100,17 @@ def _inline_subgraph(walk: Rewriter, body: onnx.GraphProto, arguments: Sequence[
         value.name: argument for value, argument in zip(body.input, arguments, strict=True)
     }
     for tensor in body.initializer:
-        names[tensor.name] = walk.const(onnx.numpy_helper.to_array(tensor))
+        names[tensor.name] = rewriter.const(onnx.numpy_helper.to_array(tensor))
     for node in body.node:
         copy = onnx.NodeProto()
         copy.CopyFrom(node)
-        names.update({name: walk.fresh_name() for name in node.output if name})
+        names.update({name: rewriter.fresh_name() for name in node.output if name})
         rename_in_node(copy, names)
-        walk.add(copy)
+        rewriter.add(copy)
     return [names.get(value.name, value.name) for value in body.output]
 
 
-def _add_identities(walk: Rewriter, values: Sequence[str], names: Sequence[str]) -> None:
+def _add_identities(rewriter: Rewriter, values: Sequence[str], names: Sequence[str]) -> None:
     for value, name in zip(values, names, strict=False):
         if name:
-            walk.add_op("Identity", value, outputs=[name])
+            rewriter.add_op("Identity", value, outputs=[name])

@@ -25,7 +25,7 @@ _MIN_TURNS = 8
 _Known = dict[str, Array]
 
 
-def roll_loop(node: Node, walk: Rewriter, rewrites: Mapping[str, Rewrite]) -> None:
+def roll_loop(node: Node, rewriter: Rewriter, rewrites: Mapping[str, Rewrite]) -> None:
     """Mark an ONNX Loop to be compiled as a loop (`ROLLED_BODY`), instead of being unrolled.
 
     This is possible only if its counters do nothing but select row t in iteration t.
@@ -39,14 +39,14 @@ def roll_loop(node: Node, walk: Rewriter, rewrites: Mapping[str, Rewrite]) -> No
     following = dict(zip(carried, results, strict=False))
     initial = dict(zip(carried, node.input[2:], strict=True))
     # The loop-invariant values: maps each name inside the body to its name outside.
-    fixed = {name: name for name in sorted(names_read_by(node)) if name in walk.types}
+    fixed = {name: name for name in sorted(names_read_by(node)) if name in rewriter.types}
     fixed |= {x: initial[x] for x, y in following.items() if x in (y, copies.get(y))}
-    constants = {x: data for x, y in fixed.items() if (data := walk.constant(y)) is not None}
+    constants = {x: data for x, y in fixed.items() if (data := rewriter.constant(y)) is not None}
     constants |= {each.name: numpy_helper.to_array(each) for each in body.initializer}
     changing = [x for x in carried if x not in fixed]
-    states = [x for x in changing if walk.dtype(initial[x]).kind == "f"]
+    states = [x for x in changing if rewriter.dtype(initial[x]).kind == "f"]
     counters = [x for x in changing if x not in states]
-    turns = _evaluate_counters(node, walk, constants, counters)
+    turns = _evaluate_counters(node, rewriter, constants, counters)
     if len(turns) < _MIN_TURNS:
         return
     rows = {
@@ -54,7 +54,7 @@ def roll_loop(node: Node, walk: Rewriter, rewrites: Mapping[str, Rewrite]) -> No
         for each in body.node
         if _selects_current_row(each, turns)
         and each.input[0] in fixed
-        and walk.shape(fixed[each.input[0]])[0] == len(turns)
+        and rewriter.shape(fixed[each.input[0]])[0] == len(turns)
     }
     wanted = [*(following[x] for x in states), *results[len(carried) :]]
     graph = helper.make_graph(
@@ -72,43 +72,45 @@ def roll_loop(node: Node, walk: Rewriter, rewrites: Mapping[str, Rewrite]) -> No
     sequences = {x: fixed[gather.input[0]] for x, gather in rows.items()}
     operands = {x: initial[x] for x in states} | sequences | invariants
     for inner, outer in operands.items():
-        shape = walk.shape(outer)
+        shape = rewriter.shape(outer)
         if inner in rows:
             shape = (*turns[0][rows[inner].input[1]].shape, *shape[1:])
-        graph.input.append(helper.make_value_info(inner, _type_like(walk, outer, shape)))
-    inside = Rewriter(serialise_body(graph, walk), rewrites)
+        graph.input.append(helper.make_value_info(inner, _type_like(rewriter, outer, shape)))
+    inside = Rewriter(serialise_body(graph, rewriter), rewrites)
     if any(inside.shape(x) != inside.shape(following[x]) for x in states):
         return
-    names = [name or walk.fresh_name() for name in node.output]
+    names = [name or rewriter.fresh_name() for name in node.output]
     finals = dict(zip(carried, names, strict=False))
     outputs = [*(finals[x] for x in states), *names[len(carried) :]]
     for at, (inner, outer) in enumerate(zip(wanted, outputs, strict=True)):
         shape = inside.shape(inner) if at < len(states) else (len(turns), *inside.shape(inner))
-        walk.types[outer] = _type_like(inside, inner, shape)
+        rewriter.types[outer] = _type_like(inside, inner, shape)
     options = {ROLLED_BODY: graph, "turns": len(turns), "states": len(states), "rows": len(rows)}
-    walk.nodes.append(walk.make_node("Loop", *operands.values(), outputs=outputs, **options))
+    rewriter.nodes.append(
+        rewriter.make_node("Loop", *operands.values(), outputs=outputs, **options)
+    )
     for x in carried:
         if x in counters:
-            walk.const(turns[-1][following[x]], finals[x])
+            rewriter.const(turns[-1][following[x]], finals[x])
         elif x in fixed:
-            walk.add_op("Identity", initial[x], outputs=[finals[x]])
+            rewriter.add_op("Identity", initial[x], outputs=[finals[x]])
 
 
-def serialise_body(graph: Any, walk: Rewriter) -> bytes:
-    """Return the loop body `graph` as an ONNX file of its own, with the opsets of `walk`."""
+def serialise_body(graph: Any, rewriter: Rewriter) -> bytes:
+    """Return the loop body `graph` as an ONNX file of its own, with the opsets of `rewriter`."""
     from onnx.helper import make_model
 
-    return bytes(make_model(graph, opset_imports=walk.opsets).SerializeToString())
+    return bytes(make_model(graph, opset_imports=rewriter.opsets).SerializeToString())
 
 
-def _type_like(walk: Rewriter, name: str, shape: Sequence[int]) -> Any:
+def _type_like(rewriter: Rewriter, name: str, shape: Sequence[int]) -> Any:
     from onnx.helper import make_tensor_type_proto
 
-    return make_tensor_type_proto(walk.types[name].tensor_type.elem_type, shape)
+    return make_tensor_type_proto(rewriter.types[name].tensor_type.elem_type, shape)
 
 
 def _evaluate_counters(
-    node: Node, walk: Rewriter, constants: _Known, counters: Sequence[str]
+    node: Node, rewriter: Rewriter, constants: _Known, counters: Sequence[str]
 ) -> list[_Known]:
     """Evaluate a Loop's `counters` at compile time; return each iteration's known values.
 
@@ -116,28 +118,28 @@ def _evaluate_counters(
     """
     body = attributes(node)["body"]
     number, going = (each.name for each in body.input[:2])
-    limit = walk.constant(node.input[0]) if node.input[0] else np.array(MAX_LOOP_STEPS + 1)
-    first = (input_at(node, 1) or walk.const(np.array(True)), *node.input[2:])
+    limit = rewriter.constant(node.input[0]) if node.input[0] else np.array(MAX_LOOP_STEPS + 1)
+    first = (input_at(node, 1) or rewriter.const(np.array(True)), *node.input[2:])
     ends = zip(body.input[1:], first, body.output, strict=False)
     links = [(x.name, start, y.name) for x, start, y in ends if x.name in (going, *counters)]
-    present = {x: data for x, start, _ in links if (data := walk.constant(start)) is not None}
-    unchanging = _fold_known_nodes(body, dict(constants), walk)
+    present = {x: data for x, start, _ in links if (data := rewriter.constant(start)) is not None}
+    unchanging = _fold_known_nodes(body, dict(constants), rewriter)
     turns: list[_Known] = []
     while limit is not None and len(present) == len(links) and len(turns) <= MAX_LOOP_STEPS:
         if len(turns) >= limit.item() or not present[going].item():
             return turns
         known = unchanging | present | {number: np.array(len(turns), np.int64)}
-        turns.append(_fold_known_nodes(body, known, walk))
+        turns.append(_fold_known_nodes(body, known, rewriter))
         present = {x: turns[-1][y] for x, _, y in links if y in turns[-1]}
     return []
 
 
-def _fold_known_nodes(body: Any, known: _Known, walk: Rewriter) -> _Known:
+def _fold_known_nodes(body: Any, known: _Known, rewriter: Rewriter) -> _Known:
     """Constant-fold the loop `body`: add each computable tensor to `known`, and return `known`."""
     for node in body.node:
         is_new = node.op_type not in NOT_FOLDED and node.output[0] not in known
         if is_new and all(name in known for name in node.input if name):
-            results = evaluate(node, [known.get(name) for name in node.input], walk.opsets)
+            results = evaluate(node, [known.get(name) for name in node.input], rewriter.opsets)
             known.update(zip(filter(None, node.output), results or (), strict=False))
     return known
 

@@ -18,57 +18,61 @@ from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 _AXIS_INPUT_OPSET = 20
 
 
-def dft(node: Node, walk: Rewriter) -> None:
+def dft(node: Node, rewriter: Rewriter) -> None:
     """DFT along one axis of a real or complex (last dimension 2) tensor (ONNX DFT-17, DFT-20).
 
     y[k] = Σ x[n] e^(-2πikn/N), the sum over n < N.
     """
     attrs = attributes(node)
     x = node.input[0]
-    shape = walk.shape(x)
-    axis = _dft_axis(node, walk) % len(shape)
+    shape = rewriter.shape(x)
+    axis = _dft_axis(node, rewriter) % len(shape)
     length = input_at(node, 1)
-    size = shape[axis] if not length else _required_int(walk, length)
+    size = shape[axis] if not length else _required_int(rewriter, length)
     if attrs.get("inverse", 0):
         # Its results are small differences of large terms, for which float32 is not precise enough.
         raise UnsupportedModel("DFT: the inverse transform is not supported")
     onesided = attrs.get("onesided", 0)
     bins = size // 2 + 1 if onesided else size
     taken = min(size, shape[axis])  # zero padding adds nothing to the sums
-    cosine, sine = (walk.const(wave) for wave in _dft_matrices(size, taken, bins))
-    parts = _split_real_imaginary(walk, x, axis, taken)
-    real, imaginary = walk.add_op("MatMul", parts[0], cosine), walk.add_op("MatMul", parts[0], sine)
-    imaginary = walk.add_op("Neg", imaginary)
+    cosine, sine = (rewriter.const(wave) for wave in _dft_matrices(size, taken, bins))
+    parts = _split_real_imaginary(rewriter, x, axis, taken)
+    real, imaginary = (
+        rewriter.add_op("MatMul", parts[0], cosine),
+        rewriter.add_op("MatMul", parts[0], sine),
+    )
+    imaginary = rewriter.add_op("Neg", imaginary)
     if len(parts) > 1:
-        real = walk.add_op("Add", real, walk.add_op("MatMul", parts[1], sine))
-        imaginary = walk.add_op("Add", imaginary, walk.add_op("MatMul", parts[1], cosine))
+        real = rewriter.add_op("Add", real, rewriter.add_op("MatMul", parts[1], sine))
+        imaginary = rewriter.add_op("Add", imaginary, rewriter.add_op("MatMul", parts[1], cosine))
     rank = len(shape) - 1
     back = [
-        walk.add_op("Transpose", part, perm=_swap_order(rank, axis)) for part in (real, imaginary)
+        rewriter.add_op("Transpose", part, perm=_swap_order(rank, axis))
+        for part in (real, imaginary)
     ]
-    stack(walk, back, -1, node.output)
+    stack(rewriter, back, -1, node.output)
 
 
-def stft(node: Node, walk: Rewriter) -> None:
+def stft(node: Node, rewriter: Rewriter) -> None:
     """STFT of a real signal [batch, length, 1] (ONNX STFT-17): frames, window, DFT of each."""
     signal, step_name = node.input[:2]
-    batch, length, parts = walk.shape(signal)
+    batch, length, parts = rewriter.shape(signal)
     if parts != 1:
         raise UnsupportedModel("STFT: complex signals are not supported")
     window, size_name = input_at(node, 2), input_at(node, 3)
-    size = _required_int(walk, size_name) if size_name else walk.shape(window)[0]
-    step = _required_int(walk, step_name)
+    size = _required_int(rewriter, size_name) if size_name else rewriter.shape(window)[0]
+    step = _required_int(rewriter, step_name)
     count = (length - size) // step + 1
     places = np.arange(count)[:, None] * step + np.arange(size)[None, :]
-    flat = reshape(walk, signal, [batch, length])
-    frames = walk.add_op("Gather", flat, walk.const(places.astype(np.int64)), axis=1)
+    flat = reshape(rewriter, signal, [batch, length])
+    frames = rewriter.add_op("Gather", flat, rewriter.const(places.astype(np.int64)), axis=1)
     if window:
-        frames = walk.add_op("Mul", frames, window)
+        frames = rewriter.add_op("Mul", frames, window)
     onesided = attributes(node).get("onesided", 1)
     bins = size // 2 + 1 if onesided else size
     cosine, sine = _dft_matrices(size, size, bins)
-    halves = [walk.add_op("MatMul", frames, walk.const(wave)) for wave in (cosine, -sine)]
-    stack(walk, halves, -1, node.output)
+    halves = [rewriter.add_op("MatMul", frames, rewriter.const(wave)) for wave in (cosine, -sine)]
+    stack(rewriter, halves, -1, node.output)
 
 
 def _dft_matrices(size: int, taken: int, bins: int) -> tuple[Array, Array]:
@@ -77,29 +81,31 @@ def _dft_matrices(size: int, taken: int, bins: int) -> tuple[Array, Array]:
     return np.cos(angles).astype(np.float32), np.sin(angles).astype(np.float32)
 
 
-def _dft_axis(node: Node, walk: Rewriter) -> int:
-    if walk.opset < _AXIS_INPUT_OPSET:
+def _dft_axis(node: Node, rewriter: Rewriter) -> int:
+    if rewriter.opset < _AXIS_INPUT_OPSET:
         return int(attributes(node).get("axis", 1))
     name = input_at(node, 2)
-    return _required_int(walk, name) if name else -2
+    return _required_int(rewriter, name) if name else -2
 
 
-def _required_int(walk: Rewriter, name: str) -> int:
-    value = walk.constant(name)
+def _required_int(rewriter: Rewriter, name: str) -> int:
+    value = rewriter.constant(name)
     if value is None:
         raise UnsupportedModel("DFT: its length, axis and step must be constants")
     return int(value.item())
 
 
-def _split_real_imaginary(walk: Rewriter, x: str, axis: int, taken: int) -> list[str]:
+def _split_real_imaginary(rewriter: Rewriter, x: str, axis: int, taken: int) -> list[str]:
     """Split a DFT's input into real and imaginary parts, with the DFT's axis cut and last."""
-    shape = walk.shape(x)
+    shape = rewriter.shape(x)
     rank = len(shape) - 1
 
     if taken < shape[axis]:
-        x = walk.add_op("Slice", x, add_ints(walk, 0), add_ints(walk, taken), add_ints(walk, axis))
-    halves = unstack(walk, x, rank)
-    return [walk.add_op("Transpose", half, perm=_swap_order(rank, axis)) for half in halves]
+        x = rewriter.add_op(
+            "Slice", x, add_ints(rewriter, 0), add_ints(rewriter, taken), add_ints(rewriter, axis)
+        )
+    halves = unstack(rewriter, x, rank)
+    return [rewriter.add_op("Transpose", half, perm=_swap_order(rank, axis)) for half in halves]
 
 
 def _swap_order(rank: int, axis: int) -> list[int]:

@@ -34,7 +34,7 @@ _PARAMETERS = {
 }
 
 
-def unroll(node: Node, walk: Rewriter) -> None:
+def unroll(node: Node, rewriter: Rewriter) -> None:
     """Unroll an ONNX RNN, GRU or LSTM over its time steps.
 
     Y is [steps, directions, batch, hidden], and states are [directions, batch, hidden]. With layout
@@ -42,30 +42,34 @@ def unroll(node: Node, walk: Rewriter) -> None:
     """
     x, batch_first = node.input[0], attributes(node).get("layout", 0)
     if batch_first:
-        x = walk.add_op("Transpose", x, perm=[1, 0, 2])
-    lengths = walk.constant(node.input[4]) if input_at(node, 4) else np.array(walk.shape(x)[0])
+        x = rewriter.add_op("Transpose", x, perm=[1, 0, 2])
+    lengths = (
+        rewriter.constant(node.input[4]) if input_at(node, 4) else np.array(rewriter.shape(x)[0])
+    )
     if lengths is None:
         raise UnsupportedModel(f"{node.op_type}: sequence_lens must be a constant")
-    ways = range(walk.shape(node.input[1])[0])
-    rows, *lasts = zip(*(_Direction(node, walk, way).run(x, lengths) for way in ways), strict=True)
+    ways = range(rewriter.shape(node.input[1])[0])
+    rows, *lasts = zip(
+        *(_Direction(node, rewriter, way).run(x, lengths) for way in ways), strict=True
+    )
     if node.output[0]:
-        y = stack(walk, [stack(walk, step, 0) for step in zip(*rows, strict=True)], 0)
+        y = stack(rewriter, [stack(rewriter, step, 0) for step in zip(*rows, strict=True)], 0)
         order = [2, 0, 1, 3] if batch_first else [0, 1, 2, 3]
-        walk.add_op("Transpose", y, outputs=node.output[:1], perm=order)
+        rewriter.add_op("Transpose", y, outputs=node.output[:1], perm=order)
     for name, states in zip(node.output[1:], lasts, strict=False):
         if name:
             order = [1, 0, 2] if batch_first else [0, 1, 2]
-            walk.add_op("Transpose", stack(walk, states, 0), outputs=[name], perm=order)
+            rewriter.add_op("Transpose", stack(rewriter, states, 0), outputs=[name], perm=order)
 
 
 class _Direction:
     """One direction of a recurrent layer: its weights, activations, and one step of each cell."""
 
-    def __init__(self, node: Node, walk: Rewriter, way: int) -> None:
-        self.node, self.walk, self.way, self.attrs = node, walk, way, attributes(node)
-        _, width, self.hidden = walk.shape(node.input[2])
-        self.weights = walk.add_op("Transpose", self.input(1), perm=[1, 0])
-        self.recurrent = walk.add_op("Transpose", self.input(2), perm=[1, 0])
+    def __init__(self, node: Node, rewriter: Rewriter, way: int) -> None:
+        self.node, self.rewriter, self.way, self.attrs = node, rewriter, way, attributes(node)
+        _, width, self.hidden = rewriter.shape(node.input[2])
+        self.weights = rewriter.add_op("Transpose", self.input(1), perm=[1, 0])
+        self.recurrent = rewriter.add_op("Transpose", self.input(2), perm=[1, 0])
         self.bias, self.recurrent_bias = self.split_last_axis(self.input(3), [width] * 2)
         self.peepholes = self.split_last_axis(self.input(7), [self.hidden] * 3)
         usual = _USUAL[node.op_type]
@@ -79,43 +83,51 @@ class _Direction:
     def input(self, index: int, axis: int = 0) -> str:
         """Return the RNN input `index` for this direction (forward or reverse); "" if omitted."""
         name = input_at(self.node, index)
-        return name and unstack(self.walk, name, axis)[self.way]
+        return name and unstack(self.rewriter, name, axis)[self.way]
 
     def split_last_axis(self, x: str, sizes: list[int]) -> list[str]:
         """Split a tensor's last axis into `sizes`; an omitted tensor gives empty names."""
-        return split(self.walk, x, sizes, len(self.walk.shape(x)) - 1) if x else [""] * len(sizes)
+        return (
+            split(self.rewriter, x, sizes, len(self.rewriter.shape(x)) - 1)
+            if x
+            else [""] * len(sizes)
+        )
 
     def add(self, *terms: str) -> str:
         """Add ONNX nodes that sum the tensors `terms`, skipping omitted (empty) ones."""
-        return functools.reduce(lambda a, b: self.walk.add_op("Add", a, b), filter(None, terms))
+        return functools.reduce(lambda a, b: self.rewriter.add_op("Add", a, b), filter(None, terms))
 
     def gate(self, number: int, *terms: str) -> str:
         """Compute an RNN gate: sum `terms`, apply the layer's ``clip``, then the activation."""
-        x, walk = self.add(*terms), self.walk
+        x, rewriter = self.add(*terms), self.rewriter
         if limit := self.attrs.get("clip"):
-            x = walk.add_op("Clip", x, add_float(walk, -limit), add_float(walk, limit))
+            x = rewriter.add_op("Clip", x, add_float(rewriter, -limit), add_float(rewriter, limit))
         return self.apply_activation(number, x)
 
     def apply_activation(self, number: int, x: str) -> str:
-        (name, given), walk = self.activations[number], self.walk
+        (name, given), rewriter = self.activations[number], self.rewriter
         if name not in _PARAMETERS:
             raise UnsupportedModel(f"activation {name} of a recurrent layer is not supported")
         if name not in ("Affine", "ScaledTanh"):
-            return walk.add_op(name, x, **given)
+            return rewriter.add_op(name, x, **given)
         if len(given) < 2:
             raise UnsupportedModel(f"activation {name} of a recurrent layer needs alpha, beta")
-        alpha, beta = add_float(walk, given["alpha"]), add_float(walk, given["beta"])
+        alpha, beta = add_float(rewriter, given["alpha"]), add_float(rewriter, given["beta"])
         if name == "Affine":
-            return self.add(walk.add_op("Mul", x, alpha), beta)
-        return walk.add_op("Mul", walk.add_op("Tanh", walk.add_op("Mul", x, beta)), alpha)
+            return self.add(rewriter.add_op("Mul", x, alpha), beta)
+        return rewriter.add_op(
+            "Mul", rewriter.add_op("Tanh", rewriter.add_op("Mul", x, beta)), alpha
+        )
 
     def rnn_step(self, x: str, h: str) -> list[str]:
         """Add one step of a plain RNN cell: H = f(X·Wᵀ + H·Rᵀ + Wb + Rb)."""
-        return [self.gate(0, x, self.walk.add_op("MatMul", h, self.recurrent), self.recurrent_bias)]
+        return [
+            self.gate(0, x, self.rewriter.add_op("MatMul", h, self.recurrent), self.recurrent_bias)
+        ]
 
     def gru_step(self, x: str, h: str) -> list[str]:
         """Add one step of a GRU cell and return the new hidden state. Gates: z, r, h."""
-        op, width = self.walk.add_op, self.hidden
+        op, width = self.rewriter.add_op, self.hidden
         xz, xr, xh = self.split_last_axis(x, [width] * 3)
         both, last = self.split_last_axis(self.recurrent, [2 * width, width])
         bias, last_bias = self.split_last_axis(self.recurrent_bias, [2 * width, width])
@@ -125,12 +137,12 @@ class _Direction:
             inner = op("Mul", r, self.add(op("MatMul", h, last), last_bias))
         else:
             inner = self.add(op("MatMul", op("Mul", r, h), last), last_bias)
-        candidate, rest = self.gate(1, xh, inner), op("Sub", add_float(self.walk, 1.0), z)
+        candidate, rest = self.gate(1, xh, inner), op("Sub", add_float(self.rewriter, 1.0), z)
         return [self.add(op("Mul", rest, candidate), op("Mul", z, h))]
 
     def lstm_step(self, x: str, h: str, c: str) -> list[str]:
         """Add one step of an LSTM cell; return hidden and cell state. Gates: i, o, f, c."""
-        op = self.walk.add_op
+        op = self.rewriter.add_op
         total = self.add(x, op("MatMul", h, self.recurrent), self.recurrent_bias)
         sums = self.split_last_axis(total, [self.hidden] * 4)
 
@@ -139,7 +151,7 @@ class _Direction:
             return self.gate(0, sums[gate], hole and op("Mul", hole, state))
 
         i, coupled = peeping(0, c), self.attrs.get("input_forget", 0)
-        forget = op("Sub", add_float(self.walk, 1.0), i) if coupled else peeping(2, c)
+        forget = op("Sub", add_float(self.rewriter, 1.0), i) if coupled else peeping(2, c)
         candidate = self.gate(1, sums[3])
         cell = self.add(op("Mul", forget, c), op("Mul", i, candidate))
         return [op("Mul", peeping(1, cell), self.apply_activation(2, cell)), cell]
@@ -149,23 +161,25 @@ class _Direction:
 
         The hidden state is zero for steps after the end of a sequence.
         """
-        walk, (steps, batch, size) = self.walk, self.walk.shape(x)
+        rewriter, (steps, batch, size) = self.rewriter, self.rewriter.shape(x)
         cells: dict[str, Callable[..., list[str]]]
         cells = {"RNN": self.rnn_step, "GRU": self.gru_step, "LSTM": self.lstm_step}
-        zero = walk.const(np.zeros((batch, self.hidden), dtype=np.float32))
+        zero = rewriter.const(np.zeros((batch, self.hidden), dtype=np.float32))
         initial = (5, 6) if self.node.op_type == "LSTM" else (5,)
         states = [self.input(index, self.attrs.get("layout", 0)) or zero for index in initial]
-        flat = walk.add_op("MatMul", reshape(walk, x, [steps * batch, size]), self.weights)
-        products = unstack(walk, reshape(walk, self.add(flat, self.bias), [steps, batch, -1]), 0)
+        flat = rewriter.add_op("MatMul", reshape(rewriter, x, [steps * batch, size]), self.weights)
+        products = unstack(
+            rewriter, reshape(rewriter, self.add(flat, self.bias), [steps, batch, -1]), 0
+        )
         row, backward = [""] * steps, self.way or self.attrs.get("direction") == "reverse"
         for t in reversed(range(steps)) if backward else range(steps):
             new = cells[self.node.op_type](products[t], *states)
             if (alive := t < lengths).all():
                 states, row[t] = new, new[0]
             else:
-                mask = walk.const(alive.reshape(batch, 1))
+                mask = rewriter.const(alive.reshape(batch, 1))
                 states = [
-                    walk.add_op("Where", mask, a, b) for a, b in zip(new, states, strict=True)
+                    rewriter.add_op("Where", mask, a, b) for a, b in zip(new, states, strict=True)
                 ]
-                row[t] = walk.add_op("Where", mask, new[0], zero)
+                row[t] = rewriter.add_op("Where", mask, new[0], zero)
         return row, *states

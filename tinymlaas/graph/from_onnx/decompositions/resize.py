@@ -17,7 +17,7 @@ _MAX_TAPS = 4
 """With more neighbours than this, a product with the weight matrix is shorter code."""
 
 
-def resize(node: Node, walk: Rewriter) -> None:
+def resize(node: Node, rewriter: Rewriter) -> None:
     """Replace a Resize whose scales or sizes are constants.
 
     Interpolation is linear in the input and works axis by axis. So each axis is a product with a
@@ -28,17 +28,19 @@ def resize(node: Node, walk: Rewriter) -> None:
     outside = attrs.get("extrapolation_value", 0.0)
     crops = sampling.coordinate_transformation_mode == "tf_crop_and_resize"
     x = node.input[0]
-    if sampling.mode != "nearest" and walk.dtype(x) != np.float32:
+    if sampling.mode != "nearest" and rewriter.dtype(x) != np.float32:
         raise UnsupportedModel(f"Resize: mode {sampling.mode} is supported for float32 only")
-    for number, axis in changed_axes(node, walk).items():
+    for number, axis in changed_axes(node, rewriter).items():
         matrix = resampling.weight_matrix(axis, sampling)
         bias = np.zeros(axis.after)
         if crops:
             at = resampling.source_positions(axis, sampling.coordinate_transformation_mode)
             beyond = (at < 0) | (at > axis.before - 1)
             matrix[beyond], bias[beyond] = 0.0, outside
-        x = _apply_axis_matrix(walk, x, number, matrix.astype(np.float32), bias.astype(np.float32))
-    walk.add_op("Identity", x, outputs=node.output)
+        x = _apply_axis_matrix(
+            rewriter, x, number, matrix.astype(np.float32), bias.astype(np.float32)
+        )
+    rewriter.add_op("Identity", x, outputs=node.output)
 
 
 def read_sampling(node: Node) -> resampling.SamplingSettings:
@@ -47,15 +49,15 @@ def read_sampling(node: Node) -> resampling.SamplingSettings:
     return resampling.SamplingSettings(**{k: v for k, v in attributes(node).items() if k in names})
 
 
-def changed_axes(node: Node, walk: Rewriter) -> dict[int, resampling.ResizeAxis]:
+def changed_axes(node: Node, rewriter: Rewriter) -> dict[int, resampling.ResizeAxis]:
     """Return the axes that a Resize changes, by number."""
     attrs = attributes(node)
-    before = walk.shape(node.input[0])
-    after = walk.infer_shape(node)
+    before = rewriter.shape(node.input[0])
+    after = rewriter.infer_shape(node)
     numbers = [a % len(before) for a in attrs.get("axes") or range(len(before))]
-    scales = _optional_constant(walk, input_at(node, 2))
-    sizes = _optional_constant(walk, input_at(node, 3))
-    roi = _optional_constant(walk, input_at(node, 1))
+    scales = _optional_constant(rewriter, input_at(node, 2))
+    sizes = _optional_constant(rewriter, input_at(node, 3))
+    roi = _optional_constant(rewriter, input_at(node, 1))
     if scales is None:
         ratios = np.array([after[n] for n in numbers]) if sizes is None else sizes
         scales = ratios / np.array([before[n] for n in numbers])
@@ -82,50 +84,54 @@ def changed_axes(node: Node, walk: Rewriter) -> dict[int, resampling.ResizeAxis]
     return found
 
 
-def _optional_constant(walk: Rewriter, name: str) -> Array | None:
+def _optional_constant(rewriter: Rewriter, name: str) -> Array | None:
     """Return the value of an optional input, None if it is left out or empty."""
     if not name:
         return None
-    value = walk.constant(name)
+    value = rewriter.constant(name)
     if value is None:
         raise UnsupportedModel("Resize: the shape of its output depends on input values")
     return value if value.size else None
 
 
-def _apply_axis_matrix(walk: Rewriter, x: str, axis: int, matrix: Array, bias: Array) -> str:
+def _apply_axis_matrix(rewriter: Rewriter, x: str, axis: int, matrix: Array, bias: Array) -> str:
     """Multiply `matrix` [after, before] with the axis of `x` and add `bias` [after]."""
-    rank = len(walk.shape(x))
+    rank = len(rewriter.shape(x))
     taps = int((matrix != 0).sum(axis=1).max())
     wide = [1] * rank
     wide[axis] = len(bias)
     if taps > _MAX_TAPS:
         order = [n for n in range(rank) if n != axis] + [axis]
         back = [order.index(n) for n in range(rank)]
-        last = walk.add_op("Transpose", x, perm=order)
-        product = walk.add_op("MatMul", last, walk.const(np.ascontiguousarray(matrix.T)))
-        result = walk.add_op("Transpose", product, perm=back)
+        last = rewriter.add_op("Transpose", x, perm=order)
+        product = rewriter.add_op("MatMul", last, rewriter.const(np.ascontiguousarray(matrix.T)))
+        result = rewriter.add_op("Transpose", product, perm=back)
     else:
         result = ""
         order_by_weight = np.argsort(matrix == 0, axis=1, kind="stable")  # non-zeros first
         for tap in range(max(taps, 1)):
             columns = order_by_weight[:, tap]
             weight = np.take_along_axis(matrix, columns[:, None], axis=1).reshape(wide)
-            term = walk.add_op("Gather", x, walk.const(columns.astype(np.int64)), axis=axis)
+            term = rewriter.add_op("Gather", x, rewriter.const(columns.astype(np.int64)), axis=axis)
             if not (weight == 1).all():
-                term = walk.add_op("Mul", term, walk.const(weight))
-            result = walk.add_op("Add", result, term) if result else term
+                term = rewriter.add_op("Mul", term, rewriter.const(weight))
+            result = rewriter.add_op("Add", result, term) if result else term
     if bias.any():
-        result = walk.add_op("Add", result, walk.const(bias.reshape(wide)))
+        result = rewriter.add_op("Add", result, rewriter.const(bias.reshape(wide)))
     return result
 
 
-def interpolation_matrices(node: Node, walk: Rewriter) -> tuple[Array, Array] | None:
+def interpolation_matrices(node: Node, rewriter: Rewriter) -> tuple[Array, Array] | None:
     """Return the interpolation matrices for the height and for the width.
 
     Each has the shape (output size, input size). Return None if the node crops, changes the batch
     or channel axis, or its input is neither 1-D nor 2-D.
     """
-    axes, sampling, shape = changed_axes(node, walk), read_sampling(node), walk.shape(node.input[0])
+    axes, sampling, shape = (
+        changed_axes(node, rewriter),
+        read_sampling(node),
+        rewriter.shape(node.input[0]),
+    )
     crops = sampling.coordinate_transformation_mode == "tf_crop_and_resize"
     if crops or len(shape) not in (3, 4) or min(axes, default=0) < 2:
         return None
@@ -136,13 +142,13 @@ def interpolation_matrices(node: Node, walk: Rewriter) -> tuple[Array, Array] | 
     return (per_axis[0] if len(per_axis) == 2 else np.eye(1)), per_axis[-1]
 
 
-def explicit_aligned_sizes(node: Node, walk: Rewriter) -> None:
+def explicit_aligned_sizes(node: Node, rewriter: Rewriter) -> None:
     """Give a Resize that aligns corners its output sizes in place of scales.
 
     onnxruntime, which the result is compared with, aligns whole numbers of elements.
     """
     given = attributes(node)
     if given.get("coordinate_transformation_mode") == "align_corners" and not input_at(node, 3):
-        shape = walk.infer_shape(node)
-        sizes = add_ints(walk, *(shape[axis] for axis in given.get("axes", range(len(shape)))))
-        walk.add_op("Resize", node.input[0], "", "", sizes, outputs=node.output, **given)
+        shape = rewriter.infer_shape(node)
+        sizes = add_ints(rewriter, *(shape[axis] for axis in given.get("axes", range(len(shape)))))
+        rewriter.add_op("Resize", node.input[0], "", "", sizes, outputs=node.output, **given)

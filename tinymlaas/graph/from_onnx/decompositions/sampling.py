@@ -19,65 +19,71 @@ from tinymlaas.models.reference import OnnxReference
 _CUBIC = -0.75  # the coefficient of cubic convolution in ONNX's GridSample
 
 
-def grid_sample(node: Node, walk: Rewriter) -> None:
+def grid_sample(node: Node, rewriter: Rewriter) -> None:
     """Rewrite GridSample as a weighted sum of each point's neighbours.
 
     A grid that is computed at run time is not for TFLite: its positions cannot be quantised.
     """
-    if (grid := walk.constant(node.input[1])) is not None:
-        places, weights = _constant_neighbours(node, walk, grid)
-    elif walk.for_tflite:
+    if (grid := rewriter.constant(node.input[1])) is not None:
+        places, weights = _constant_neighbours(node, rewriter, grid)
+    elif rewriter.for_tflite:
         return
     else:
-        places, weights = _computed_neighbours(node, walk)
-    batch, channels = walk.shape(node.input[0])[:2]
-    last = walk.add_op(
-        "Transpose", reshape(walk, node.input[0], [batch, channels, -1]), perm=[0, 2, 1]
+        places, weights = _computed_neighbours(node, rewriter)
+    batch, channels = rewriter.shape(node.input[0])[:2]
+    last = rewriter.add_op(
+        "Transpose", reshape(rewriter, node.input[0], [batch, channels, -1]), perm=[0, 2, 1]
     )
-    taken = walk.add_op("Gather", reshape(walk, last, [-1, channels]), places)
-    terms = walk.add_op("Mul", taken, weights)
-    sums = reshape(walk, walk.add_op("ReduceSum", terms, add_ints(walk, 1)), [batch, -1, channels])
-    shape = add_ints(walk, batch, channels, *walk.shape(node.input[1])[1:-1])
-    walk.add_op(
-        "Reshape", walk.add_op("Transpose", sums, perm=[0, 2, 1]), shape, outputs=node.output
+    taken = rewriter.add_op("Gather", reshape(rewriter, last, [-1, channels]), places)
+    terms = rewriter.add_op("Mul", taken, weights)
+    sums = reshape(
+        rewriter, rewriter.add_op("ReduceSum", terms, add_ints(rewriter, 1)), [batch, -1, channels]
+    )
+    shape = add_ints(rewriter, batch, channels, *rewriter.shape(node.input[1])[1:-1])
+    rewriter.add_op(
+        "Reshape", rewriter.add_op("Transpose", sums, perm=[0, 2, 1]), shape, outputs=node.output
     )
 
 
-def _constant_neighbours(node: Node, walk: Rewriter, grid: Array) -> tuple[str, str]:
+def _constant_neighbours(node: Node, rewriter: Rewriter, grid: Array) -> tuple[str, str]:
     """Add constants with the pixels that GridSample reads for a fixed `grid`, and their weights.
 
     Returns their names. The shapes are [point, neighbour] and [point, neighbour, 1].
     """
-    batch, _, *sizes = walk.shape(node.input[0])
+    batch, _, *sizes = rewriter.shape(node.input[0])
     points = grid.reshape(-1, len(sizes))
     places = np.repeat(np.arange(batch), len(points) // batch)[:, None]
     weights: Array = np.ones(places.shape, FLOAT)
     for size, along in zip(sizes, points.T[::-1], strict=True):
-        at, shares = _grid_sample_taps(node, walk, size, along)
+        at, shares = _grid_sample_taps(node, rewriter, size, along)
         places = (places[:, :, None] * size + at[:, None]).reshape(len(points), -1)
         weights = (weights[:, :, None] * shares[:, None]).reshape(len(points), -1)
-    return walk.const(places), walk.const(weights[:, :, None])
+    return rewriter.const(places), rewriter.const(weights[:, :, None])
 
 
-def _computed_neighbours(node: Node, walk: Rewriter) -> tuple[str, str]:
+def _computed_neighbours(node: Node, rewriter: Rewriter) -> tuple[str, str]:
     """Add nodes that find the pixels that GridSample reads for a computed grid, and their weights.
 
     Returns their names. The shapes are [point, neighbour] and [point, neighbour, 1].
     """
-    (batch, _, *sizes), op = walk.shape(node.input[0]), walk.add_op
-    points = reshape(walk, node.input[1], [-1, 1, len(sizes)])
-    count = walk.shape(points)[0]
-    places = walk.const(np.repeat(np.arange(batch, dtype=np.int32), count // batch)[:, None, None])
+    (batch, _, *sizes), op = rewriter.shape(node.input[0]), rewriter.add_op
+    points = reshape(rewriter, node.input[1], [-1, 1, len(sizes)])
+    count = rewriter.shape(points)[0]
+    places = rewriter.const(
+        np.repeat(np.arange(batch, dtype=np.int32), count // batch)[:, None, None]
+    )
     weights = ""
-    for size, along in zip(sizes, split(walk, points, [1] * len(sizes), 2)[::-1], strict=True):
-        at, shares = _computed_taps(node, walk, size, along)
-        places = op("Add", op("Mul", places, walk.const(np.array(size, np.int32))), at)
-        places = reshape(walk, places, [count, -1, 1])
-        weights = reshape(walk, op("Mul", weights, shares) if weights else shares, [count, -1, 1])
-    return reshape(walk, places, [count, -1]), weights
+    for size, along in zip(sizes, split(rewriter, points, [1] * len(sizes), 2)[::-1], strict=True):
+        at, shares = _computed_taps(node, rewriter, size, along)
+        places = op("Add", op("Mul", places, rewriter.const(np.array(size, np.int32))), at)
+        places = reshape(rewriter, places, [count, -1, 1])
+        weights = reshape(
+            rewriter, op("Mul", weights, shares) if weights else shares, [count, -1, 1]
+        )
+    return reshape(rewriter, places, [count, -1]), weights
 
 
-def _computed_taps(node: Node, walk: Rewriter, size: int, along: str) -> tuple[str, str]:
+def _computed_taps(node: Node, rewriter: Rewriter, size: int, along: str) -> tuple[str, str]:
     """Add nodes for the int32 indices and the weights with which GridSample interpolates one axis.
 
     `along` names the grid coordinates on an axis of length `size`. Both results have the shape
@@ -86,8 +92,8 @@ def _computed_taps(node: Node, walk: Rewriter, size: int, along: str) -> tuple[s
     given = attributes(node)
 
     def op(name: str, *operands: str | float) -> str:
-        return walk.add_op(
-            name, *(x if isinstance(x, str) else add_float(walk, x) for x in operands)
+        return rewriter.add_op(
+            name, *(x if isinstance(x, str) else add_float(rewriter, x) for x in operands)
         )
 
     aligned, mode = given.get("align_corners", 0), given.get("mode", "linear")
@@ -96,16 +102,16 @@ def _computed_taps(node: Node, walk: Rewriter, size: int, along: str) -> tuple[s
     else:
         x = op("Mul", op("Sub", op("Mul", op("Add", along, 1), size), 1), 0.5)
     if mode == "nearest":
-        taps, weights = op("Round", x), walk.const(np.ones(walk.shape(x), FLOAT))
+        taps, weights = op("Round", x), rewriter.const(np.ones(rewriter.shape(x), FLOAT))
     else:
         cubic = mode.endswith("cubic")
         offsets = np.array([-1, 0, 1, 2] if cubic else [0, 1], FLOAT)
-        taps = op("Add", op("Floor", x), walk.const(offsets))
+        taps = op("Add", op("Floor", x), rewriter.const(offsets))
         distance = op("Abs", op("Sub", x, taps))
         # Each tap has its own polynomial in its distance; these are the rows of coefficients.
         near, far = [_CUBIC + 2, -_CUBIC - 3, 0, 1], _CUBIC * np.array([1, -5, 8, -4])
         rows = np.array([far, near, near, far] if cubic else [[-1, 1]], FLOAT).T
-        weights, *others = (walk.const(np.ascontiguousarray(row)) for row in rows)
+        weights, *others = (rewriter.const(np.ascontiguousarray(row)) for row in rows)
         for coefficients in others:
             weights = op("Add", op("Mul", distance, weights), coefficients)
     padding = given.get("padding_mode", "zeros")
@@ -116,10 +122,12 @@ def _computed_taps(node: Node, walk: Rewriter, size: int, along: str) -> tuple[s
     inside = op("Clip", taps, 0, size - 1)
     if padding == "zeros":
         weights = op("Where", op("Equal", inside, taps), weights, 0)
-    return walk.cast(inside, np.int32), weights
+    return rewriter.cast(inside, np.int32), weights
 
 
-def _grid_sample_taps(node: Node, walk: Rewriter, size: int, along: Array) -> tuple[Array, Array]:
+def _grid_sample_taps(
+    node: Node, rewriter: Rewriter, size: int, along: Array
+) -> tuple[Array, Array]:
     """Return the input indices and the weights with which GridSample interpolates one axis.
 
     `along` holds the grid coordinates on an axis of length `size`. Both results have the shape
@@ -135,19 +143,21 @@ def _grid_sample_taps(node: Node, walk: Rewriter, size: int, along: Array) -> tu
     result = helper.make_value_info(node.output[0], TypeProto())
     tensors = [numpy_helper.from_array(value, name) for name, value in inputs.items()]
     graph = helper.make_graph([node], "taps", [], [result], tensors)
-    model = helper.make_model(graph, opset_imports=walk.opsets, ir_version=walk.model.ir_version)
+    model = helper.make_model(
+        graph, opset_imports=rewriter.opsets, ir_version=rewriter.model.ir_version
+    )
     weights = OnnxReference(model.SerializeToString()).run([])[0][0, :, 0].T
     count = max(np.count_nonzero(weights, axis=1).max(), 1)
     places = np.argsort(-np.abs(weights), axis=1, kind="stable")[:, :count]
     return places, np.take_along_axis(weights, places, axis=1)
 
 
-def deform_conv(node: Node, walk: Rewriter) -> None:
+def deform_conv(node: Node, rewriter: Rewriter) -> None:
     """Rewrite DeformConv with constant offsets as a GridSample and a pointwise convolution."""
     x, kernel, attrs = node.input[0], node.input[1], attributes(node)
-    if (offsets := walk.constant(node.input[2])) is None:
+    if (offsets := rewriter.constant(node.input[2])) is None:
         return
-    (batch, channels, *sizes), (count, _, *extent) = walk.shape(x), walk.shape(kernel)
+    (batch, channels, *sizes), (count, _, *extent) = rewriter.shape(x), rewriter.shape(kernel)
     rank, groups, shape = len(sizes), batch * attrs.get("offset_group", 1), offsets.shape[2:]
     strides, dilations = (attrs.get(key, [1] * rank) for key in ("strides", "dilations"))
     taps, starts = (np.indices(each).reshape(rank, -1).T for each in (extent, shape))
@@ -155,10 +165,12 @@ def deform_conv(node: Node, walk: Rewriter) -> None:
         (taps * dilations)[:, None] + starts * strides - attrs.get("pads", [0] * rank)[:rank]
     )
     points = undeformed + offsets.reshape(groups, len(taps), rank, -1).swapaxes(2, 3)
-    grid = walk.const(((2 * points + 1) / sizes - 1)[..., ::-1].astype(FLOAT))
-    taken = walk.add_op("GridSample", reshape(walk, x, [groups, -1, *sizes]), grid)
+    grid = rewriter.const(((2 * points + 1) / sizes - 1)[..., ::-1].astype(FLOAT))
+    taken = rewriter.add_op("GridSample", reshape(rewriter, x, [groups, -1, *sizes]), grid)
     if input_at(node, 4):
-        taken = walk.add_op("Mul", taken, reshape(walk, node.input[4], [groups, 1, len(taps), -1]))
-    columns = reshape(walk, taken, [batch, channels * len(taps), *shape])
-    flat, bias = reshape(walk, kernel, [count, -1, *[1] * rank]), filter(None, node.input[3:4])
-    walk.add_op("Conv", columns, flat, *bias, outputs=node.output, group=attrs.get("group", 1))
+        taken = rewriter.add_op(
+            "Mul", taken, reshape(rewriter, node.input[4], [groups, 1, len(taps), -1])
+        )
+    columns = reshape(rewriter, taken, [batch, channels * len(taps), *shape])
+    flat, bias = reshape(rewriter, kernel, [count, -1, *[1] * rank]), filter(None, node.input[3:4])
+    rewriter.add_op("Conv", columns, flat, *bias, outputs=node.output, group=attrs.get("group", 1))

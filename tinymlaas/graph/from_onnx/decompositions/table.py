@@ -112,9 +112,9 @@ _Condition = Callable[[Node, Rewriter], bool]
 def _only_if(*conditions: _Condition) -> Rewrite:
     """Return a rewrite that decomposes the nodes for which all `conditions` hold."""
 
-    def rewrite(node: Node, walk: Rewriter) -> None:
-        if all(condition(node, walk) for condition in conditions):
-            DECOMPOSITIONS[operator_name(node)](node, walk)
+    def rewrite(node: Node, rewriter: Rewriter) -> None:
+        if all(condition(node, rewriter) for condition in conditions):
+            DECOMPOSITIONS[operator_name(node)](node, rewriter)
 
     return rewrite
 
@@ -122,29 +122,29 @@ def _only_if(*conditions: _Condition) -> Rewrite:
 def _first_of(first: Rewrite, second: Rewrite) -> Rewrite:
     """Return a rewrite that tries `first`, and applies `second` if that left the node unchanged."""
 
-    def rewrite(node: Node, walk: Rewriter) -> None:
-        if not walk.try_rewrite(first, node):
-            second(node, walk)
+    def rewrite(node: Node, rewriter: Rewriter) -> None:
+        if not rewriter.try_rewrite(first, node):
+            second(node, rewriter)
 
     return rewrite
 
 
-def _is_float(node: Node, walk: Rewriter) -> bool:
-    return node.input[0] in walk.types and walk.dtype(node.input[0]) == np.float32
+def _is_float(node: Node, rewriter: Rewriter) -> bool:
+    return node.input[0] in rewriter.types and rewriter.dtype(node.input[0]) == np.float32
 
 
-def _is_dense_with_computed_bias(node: Node, walk: Rewriter) -> bool:
+def _is_dense_with_computed_bias(node: Node, rewriter: Rewriter) -> bool:
     weights, bias = node.input[1], input_at(node, 2)
-    return bool(bias) and walk.constant(weights) is not None and walk.constant(bias) is None
+    return bool(bias) and rewriter.constant(weights) is not None and rewriter.constant(bias) is None
 
 
-def _is_short_product(node: Node, walk: Rewriter) -> bool:
-    axes = reductions.reduced_axes(node, walk)
-    return len(axes) == 1 and walk.shape(node.input[0])[axes[0]] <= reductions.MAX_FACTORS
+def _is_short_product(node: Node, rewriter: Rewriter) -> bool:
+    axes = reductions.reduced_axes(node, rewriter)
+    return len(axes) == 1 and rewriter.shape(node.input[0])[axes[0]] <= reductions.MAX_FACTORS
 
 
-def _is_no_tflite_resize(node: Node, walk: Rewriter) -> bool:
-    matrices = resize.interpolation_matrices(node, walk)
+def _is_no_tflite_resize(node: Node, rewriter: Rewriter) -> bool:
+    matrices = resize.interpolation_matrices(node, rewriter)
     return matrices is None or match_resize(matrices) is None
 
 
@@ -180,7 +180,9 @@ FOR_KERNELS: dict[str, Rewrite] = {
     "LpNormalization": _only_if(_is_float, lambda node, _: attributes(node).get("p") == 1),
     "ReduceProd": _only_if(_is_float, _is_short_product),
     # With three axes, it sums the differences from a set of points, for which there is a kernel.
-    "ReduceSumSquare": _only_if(_is_float, lambda node, walk: len(walk.shape(node.input[0])) != 3),
+    "ReduceSumSquare": _only_if(
+        _is_float, lambda node, rewriter: len(rewriter.shape(node.input[0])) != 3
+    ),
     suppression.SUPPRESSION: suppression.keep_nms_node,
 }
 """The rewrites that our compiler always applies, even where TVM could take the node.
@@ -202,21 +204,21 @@ def for_missing_kernels(
             node is kept, so that all unsupported nodes can be reported at once.
     """
 
-    def decompose(node: Node, walk: Rewriter) -> None:
-        name, count = operator_name(node), len(walk.nodes)
-        if name in readable and (walk.index, name) not in refused:
+    def decompose(node: Node, rewriter: Rewriter) -> None:
+        name, count = operator_name(node), len(rewriter.nodes)
+        if name in readable and (rewriter.index, name) not in refused:
             return
         try:
-            DECOMPOSITIONS[name](node, walk)
+            DECOMPOSITIONS[name](node, rewriter)
         except UnsupportedModel as error:
-            failures[walk.index] = error.reasons[0].removeprefix(f"{name}: ")
-            del walk.nodes[count:]
-            walk.keep_node(node)
+            failures[rewriter.index] = error.reasons[0].removeprefix(f"{name}: ")
+            del rewriter.nodes[count:]
+            rewriter.keep_node(node)
 
-    def roll(node: Node, walk: Rewriter) -> None:
-        if (walk.index, "Loop") not in refused:
+    def roll(node: Node, rewriter: Rewriter) -> None:
+        if (rewriter.index, "Loop") not in refused:
             with suppress(UnsupportedModel):  # unrolling says what is wrong
-                counted_loops.roll_loop(node, walk, for_missing_kernels(readable, (), {}))
+                counted_loops.roll_loop(node, rewriter, for_missing_kernels(readable, (), {}))
 
     preferred = FOR_KERNELS | {"Loop": roll}
     return FOR_KERNELS | {

@@ -66,7 +66,7 @@ class _TreeTable:
         return right
 
 
-def _reached_leaves(walk: Rewriter, x: str, table: _TreeTable) -> str:
+def _reached_leaves(rewriter: Rewriter, x: str, table: _TreeTable) -> str:
     """Return the index of the leaf that each row of `x` reaches in each tree."""
     if table.depth > MAX_DEPTH:
         raise UnsupportedModel(
@@ -74,28 +74,35 @@ def _reached_leaves(walk: Rewriter, x: str, table: _TreeTable) -> str:
         )
     types = (np.int32, np.float32, np.float32, np.bool_, np.int32, np.int32)
     columns = zip(zip(*table.rows, strict=True), types, strict=True)
-    features, least, most, missing, left, right = (walk.const(np.array(*each)) for each in columns)
-    at = walk.const(np.tile(np.array(table.roots, np.int32), (walk.shape(x)[0], 1)))
+    features, least, most, missing, left, right = (
+        rewriter.const(np.array(*each)) for each in columns
+    )
+    at = rewriter.const(np.tile(np.array(table.roots, np.int32), (rewriter.shape(x)[0], 1)))
     has_sets = any(row.least > -inf for row in table.rows)
     has_missing = any(row.missing_left for row in table.rows)
     for _ in range(max(table.depth, 1)):
-        value = walk.add_op("GatherElements", x, walk.add_op("Gather", features, at), axis=1)
-        passes = walk.add_op("LessOrEqual", value, walk.add_op("Gather", most, at))
+        value = rewriter.add_op(
+            "GatherElements", x, rewriter.add_op("Gather", features, at), axis=1
+        )
+        passes = rewriter.add_op("LessOrEqual", value, rewriter.add_op("Gather", most, at))
         if has_sets:
-            above = walk.add_op("GreaterOrEqual", value, walk.add_op("Gather", least, at))
-            passes = walk.add_op("And", passes, above)
+            above = rewriter.add_op("GreaterOrEqual", value, rewriter.add_op("Gather", least, at))
+            passes = rewriter.add_op("And", passes, above)
         if has_missing:
-            is_missing = walk.add_op(
-                "And", walk.add_op("IsNaN", value), walk.add_op("Gather", missing, at)
+            is_missing = rewriter.add_op(
+                "And", rewriter.add_op("IsNaN", value), rewriter.add_op("Gather", missing, at)
             )
-            passes = walk.add_op("Or", passes, is_missing)
-        at = walk.add_op(
-            "Where", passes, walk.add_op("Gather", left, at), walk.add_op("Gather", right, at)
+            passes = rewriter.add_op("Or", passes, is_missing)
+        at = rewriter.add_op(
+            "Where",
+            passes,
+            rewriter.add_op("Gather", left, at),
+            rewriter.add_op("Gather", right, at),
         )
     return at
 
 
-def _add_scores(walk: Rewriter, x: str, ensemble: Ensemble) -> tuple[str, str]:
+def _add_scores(rewriter: Rewriter, x: str, ensemble: Ensemble) -> tuple[str, str]:
     """Add the nodes that compute the ensemble's scores for `x`; return the names of two tensors.
 
     Both have a row for each sample and a column for each class or target. The first holds the
@@ -107,46 +114,50 @@ def _add_scores(walk: Rewriter, x: str, ensemble: Ensemble) -> tuple[str, str]:
     for at, leaf in enumerate(table.leaves):
         for column, weight in leaf.votes:
             weights[at, column], voted[at, column] = weight, 1
-    reached = _reached_leaves(walk, x, table)
+    reached = _reached_leaves(rewriter, x, table)
 
     def summed(values: Array) -> str:
-        votes = walk.add_op("Gather", walk.const(values), reached)
-        return walk.add_op("ReduceSum", votes, add_ints(walk, 1), keepdims=0)
+        votes = rewriter.add_op("Gather", rewriter.const(values), reached)
+        return rewriter.add_op("ReduceSum", votes, add_ints(rewriter, 1), keepdims=0)
 
     if neutral:
-        votes = walk.add_op("Gather", walk.const(weights), reached)
-        total = reduce(walk, f"Reduce{ensemble.aggregate.title()}", votes, [1])
-        total = reshape(walk, total, (walk.shape(x)[0], ensemble.columns))
+        votes = rewriter.add_op("Gather", rewriter.const(weights), reached)
+        total = reduce(rewriter, f"Reduce{ensemble.aggregate.title()}", votes, [1])
+        total = reshape(rewriter, total, (rewriter.shape(x)[0], ensemble.columns))
     else:
         total = summed(weights)
     if ensemble.aggregate == "average":
-        total = walk.add_op("Div", total, add_float(walk, len(ensemble.trees)))
+        total = rewriter.add_op("Div", total, add_float(rewriter, len(ensemble.trees)))
     if any(ensemble.base):
-        total = walk.add_op("Add", total, walk.const(np.array(ensemble.base, np.float32)))
+        total = rewriter.add_op("Add", total, rewriter.const(np.array(ensemble.base, np.float32)))
     if not ensemble.counts_absence:
         return total, total
-    has_votes = walk.add_op("Greater", summed(voted), add_float(walk, 0))
-    scores = walk.add_op("Where", has_votes, total, add_float(walk, 0))
-    return scores, walk.add_op("Where", has_votes, total, add_float(walk, -inf))
+    has_votes = rewriter.add_op("Greater", summed(voted), add_float(rewriter, 0))
+    scores = rewriter.add_op("Where", has_votes, total, add_float(rewriter, 0))
+    return scores, rewriter.add_op("Where", has_votes, total, add_float(rewriter, -inf))
 
 
-def _rewrite_level_by_level(node: Node, walk: Rewriter) -> None:
-    x, shape = node.input[0], walk.shape(node.input[0])
+def _rewrite_level_by_level(node: Node, rewriter: Rewriter) -> None:
+    x, shape = node.input[0], rewriter.shape(node.input[0])
     ensemble = read_ensemble(node)
-    x = reshape(walk, walk.cast(x, np.float32), (prod(shape[:-1]), shape[-1]))
-    scores, ranked = _add_scores(walk, x, ensemble)
+    x = reshape(rewriter, rewriter.cast(x, np.float32), (prod(shape[:-1]), shape[-1]))
+    scores, ranked = _add_scores(rewriter, x, ensemble)
     if ensemble.labels:
         if decision := ensemble.decision:
-            score = walk.add_op("Gather", scores, walk.const(np.array(decision.column)), axis=1)
-            threshold = add_float(walk, decision.threshold)
-            winner = walk.cast(walk.add_op("Greater", score, threshold), np.int64)
+            score = rewriter.add_op(
+                "Gather", scores, rewriter.const(np.array(decision.column)), axis=1
+            )
+            threshold = add_float(rewriter, decision.threshold)
+            winner = rewriter.cast(rewriter.add_op("Greater", score, threshold), np.int64)
         else:
-            winner = walk.add_op("ArgMax", ranked, axis=1, keepdims=0)
-        walk.add_op("Gather", add_ints(walk, *ensemble.labels), winner, outputs=node.output[:1])
+            winner = rewriter.add_op("ArgMax", ranked, axis=1, keepdims=0)
+        rewriter.add_op(
+            "Gather", add_ints(rewriter, *ensemble.labels), winner, outputs=node.output[:1]
+        )
     if ensemble.complement is not None:
-        other = walk.add_op("Sub", add_float(walk, ensemble.complement), scores)
-        scores = walk.add_op("Concat", other, scores, axis=1)
-    walk.add_op("Identity", scores, outputs=node.output[-1:])
+        other = rewriter.add_op("Sub", add_float(rewriter, ensemble.complement), scores)
+        scores = rewriter.add_op("Concat", other, scores, axis=1)
+    rewriter.add_op("Identity", scores, outputs=node.output[-1:])
 
 
 REWRITES: dict[str, Rewrite] = {f"ai.onnx.ml.{name}": _rewrite_level_by_level for name in OPERATORS}

@@ -23,7 +23,7 @@ from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, count_used_outputs, input_at
 
 
-def explicit_pool_pads(node: Node, walk: Rewriter) -> None:
+def explicit_pool_pads(node: Node, rewriter: Rewriter) -> None:
     """Give a pooling node explicit pads in place of ``auto_pad`` and ``ceil_mode``.
 
     For SAME, TVM's importer rounds the number of windows down, or ignores dilations. The Indices
@@ -35,7 +35,7 @@ def explicit_pool_pads(node: Node, walk: Rewriter) -> None:
     scheme, ceiling = given.pop("auto_pad", "NOTSET"), given.pop("ceil_mode", 0)
     if not (ceiling or scheme.startswith("SAME")):
         return
-    sizes, counts = np.array(walk.shape(x)[2:]), np.array(walk.infer_shape(node)[2:])
+    sizes, counts = np.array(rewriter.shape(x)[2:]), np.array(rewriter.infer_shape(node)[2:])
     reach = (np.array(given["kernel_shape"]) - 1) * given.get("dilations", 1) + 1
     needed = np.maximum((counts - 1) * given.get("strides", 1) + reach - sizes, 0)
     before, declared = np.reshape(given.pop("pads", [0] * 2 * len(sizes)), (2, -1))
@@ -45,20 +45,22 @@ def explicit_pool_pads(node: Node, walk: Rewriter) -> None:
     if given.get("count_include_pad") and (after > declared).any():
         # A mean counts the declared padding, but not what its last window has beyond it.
         counted = np.minimum(after, declared)
-        x = walk.add_op("Pad", x, add_ints(walk, 0, 0, *before, 0, 0, *counted))
+        x = rewriter.add_op("Pad", x, add_ints(rewriter, 0, 0, *before, 0, 0, *counted))
         before, after, given["count_include_pad"] = 0 * before, after - counted, 0
     pads = [*before.tolist(), *after.tolist()]
-    walk.keep_node(walk.make_node(node.op_type, x, outputs=node.output[:1], pads=pads, **given))
+    rewriter.keep_node(
+        rewriter.make_node(node.op_type, x, outputs=node.output[:1], pads=pads, **given)
+    )
 
 
-def explicit_transposed_pads(node: Node, walk: Rewriter) -> None:
+def explicit_transposed_pads(node: Node, rewriter: Rewriter) -> None:
     """Replace ``output_shape`` of a ConvTranspose by pads."""
     attrs = attributes(node)
     wanted = attrs.pop("output_shape", None)
     if wanted is None:
         return
-    sizes = walk.shape(node.input[0])[2:]
-    kernel = attrs.get("kernel_shape") or walk.shape(node.input[1])[2:]
+    sizes = rewriter.shape(node.input[0])[2:]
+    kernel = attrs.get("kernel_shape") or rewriter.shape(node.input[1])[2:]
     rank = len(sizes)
     strides = attrs.get("strides") or [1] * rank
     dilations = attrs.get("dilations") or [1] * rank
@@ -74,71 +76,71 @@ def explicit_transposed_pads(node: Node, walk: Rewriter) -> None:
         begins.append(total // 2 if upper else total - total // 2)
         ends.append(total - begins[-1])
     attrs.update(pads=begins + ends, output_padding=extra)
-    walk.add_op("ConvTranspose", *node.input, outputs=node.output, **attrs)
+    rewriter.add_op("ConvTranspose", *node.input, outputs=node.output, **attrs)
 
 
-def col2im(node: Node, walk: Rewriter) -> None:
+def col2im(node: Node, rewriter: Rewriter) -> None:
     """Rewrite Col2Im as a transposed convolution whose weights put each block element in
     its place.
     """
-    image, block = map(walk.constant, node.input[1:])
+    image, block = map(rewriter.constant, node.input[1:])
     if image is None or block is None:
         return
     given, rank, size = attributes(node), len(block), int(block.prod())
     strides, dilations = (np.array(given.get(key, [1] * rank)) for key in ("strides", "dilations"))
     pads = np.reshape(given.get("pads", [0] * 2 * rank), (2, rank))
     last, rest = np.divmod(image + pads.sum(axis=0) - dilations * (block - 1) - 1, strides)
-    batch, depth, _ = walk.shape(node.input[0])
-    blocks = reshape(walk, node.input[0], [batch * depth // size, size, *(last + 1).tolist()])
-    places = walk.const(np.eye(size, dtype=np.float32).reshape(size, 1, *block))
-    planes = walk.add_op("ConvTranspose", blocks, places, output_padding=rest.tolist(), **given)
-    set_output(node, walk, reshape(walk, planes, [batch, depth // size, *image.tolist()]))
+    batch, depth, _ = rewriter.shape(node.input[0])
+    blocks = reshape(rewriter, node.input[0], [batch * depth // size, size, *(last + 1).tolist()])
+    places = rewriter.const(np.eye(size, dtype=np.float32).reshape(size, 1, *block))
+    planes = rewriter.add_op("ConvTranspose", blocks, places, output_padding=rest.tolist(), **given)
+    set_output(node, rewriter, reshape(rewriter, planes, [batch, depth // size, *image.tolist()]))
 
 
-def has_computed_bias(node: Node, walk: Rewriter) -> bool:
+def has_computed_bias(node: Node, rewriter: Rewriter) -> bool:
     """Return whether the third input of a Conv, ConvTranspose or Gemm is computed at run time."""
-    return bool(input_at(node, 2)) and not is_constant(walk, node.input[2])
+    return bool(input_at(node, 2)) and not is_constant(rewriter, node.input[2])
 
 
-def convolution(node: Node, walk: Rewriter) -> None:
+def convolution(node: Node, rewriter: Rewriter) -> None:
     """Rewrite a Conv or ConvTranspose whose bias or weights are computed at run time.
 
     Such a bias becomes a separate Add, and such weights a MatMul with a copy of all windows.
     """
-    if has_computed_bias(node, walk):
-        result = walk.add_op(node.op_type, *node.input[:2], **attributes(node))
-    elif not is_constant(walk, node.input[1]):
-        result = _convolution_as_matmul(node, walk)
+    if has_computed_bias(node, rewriter):
+        result = rewriter.add_op(node.op_type, *node.input[:2], **attributes(node))
+    elif not is_constant(rewriter, node.input[1]):
+        result = _convolution_as_matmul(node, rewriter)
     else:
         return
     if bias := input_at(node, 2):
-        result = walk.add_op("Add", result, per_channel_view(walk, bias, result))
-    set_output(node, walk, result)
+        result = rewriter.add_op("Add", result, per_channel_view(rewriter, bias, result))
+    set_output(node, rewriter, result)
 
 
-def is_sparse_without_stride(node: Node, walk: Rewriter) -> bool:
+def is_sparse_without_stride(node: Node, rewriter: Rewriter) -> bool:
     """Return whether a ConvTranspose would mostly multiply zeros, and a Conv would not.
 
     TFLite's transposed convolution has no groups or dilations, so zero weights stand for them.
     """
     given = attributes(node)
-    weights = walk.constant(node.input[1])
-    if weights is None or has_computed_bias(node, walk) or max(given.get("strides", [1])) > 1:
+    weights = rewriter.constant(node.input[1])
+    if weights is None or has_computed_bias(node, rewriter) or max(given.get("strides", [1])) > 1:
         return False
     kernel = np.array(weights.shape[2:])
     spans = (kernel - 1) * given.get("dilations", 1) + 1
     return bool(kernel.prod() < MIN_NONZERO_WEIGHTS * given.get("group", 1) * spans.prod())
 
 
-def transposed_convolution(node: Node, walk: Rewriter) -> None:
+def transposed_convolution(node: Node, rewriter: Rewriter) -> None:
     """Rewrite a ConvTranspose as a Conv with mirrored weights, which has groups and dilations.
 
     A stride becomes zeros between the input's elements. A node with computed weights or a computed
     bias is left to `convolution`.
     """
-    weights = walk.constant(node.input[1])
-    if weights is None or has_computed_bias(node, walk):
-        convolution(node, walk)
+    weights = rewriter.constant(node.input[1])
+    if weights is None or has_computed_bias(node, rewriter):
+        convolution(node, rewriter)
         return
     given = attributes(node)
     groups = given.get("group", 1)
@@ -146,25 +148,25 @@ def transposed_convolution(node: Node, walk: Rewriter) -> None:
     dilations = given.get("dilations", [1] * len(kernel))
     x = node.input[0]
     pads = np.zeros((2, len(kernel)), np.int64)
-    for axis, taps in enumerate(_window_taps(node, walk, kernel)):
+    for axis, taps in enumerate(_window_taps(node, rewriter, kernel)):
         # The input position at each place of the padded row that the mirrored window slides over.
         places = np.full(taps.shape[1] + (len(taps) - 1) * dilations[axis], -1)
         for tap, row in enumerate(taps[::-1]):
             places[tap * dilations[axis] :][: len(row)] = row
-        size = walk.shape(x)[2 + axis]
+        size = rewriter.shape(x)[2 + axis]
         if (inside := np.flatnonzero((places >= 0) & (places < size))).size:
             pads[:, axis] = inside[0], len(places) - 1 - inside[-1]
             places = places[inside[0] : inside[-1] + 1]
         # With a large dilation, no window reads some places; they may hold anything.
         is_read = places >= 0
         if len(places) != size or (places != np.arange(size))[is_read].any():
-            x = _gather_or_zero(walk, x, 2 + axis, places)
+            x = _gather_or_zero(rewriter, x, 2 + axis, places)
     by_output = weights.reshape(groups, -1, *weights.shape[1:]).swapaxes(1, 2)
     mirrored = np.flip(by_output.reshape(-1, *by_output.shape[2:]), tuple(range(2, weights.ndim)))
-    walk.add_op(
+    rewriter.add_op(
         "Conv",
         x,
-        walk.const(np.ascontiguousarray(mirrored)),
+        rewriter.const(np.ascontiguousarray(mirrored)),
         *node.input[2:],
         outputs=node.output,
         group=groups,
@@ -173,30 +175,30 @@ def transposed_convolution(node: Node, walk: Rewriter) -> None:
     )
 
 
-def _convolution_as_matmul(node: Node, walk: Rewriter) -> str:
+def _convolution_as_matmul(node: Node, rewriter: Rewriter) -> str:
     """Add nodes that compute a convolution, without bias, by im2col; return the result's name."""
     (x, weights), groups = node.input[:2], attributes(node).get("group", 1)
-    shape, kernel = walk.infer_shape(node), walk.shape(weights)[2:]
+    shape, kernel = rewriter.infer_shape(node), rewriter.shape(weights)[2:]
     rank, filters = len(kernel), shape[1] // groups
-    for axis, taps in reversed(list(enumerate(_window_taps(node, walk, kernel), start=2))):
-        x = _gather_or_zero(walk, x, axis, taps)
+    for axis, taps in reversed(list(enumerate(_window_taps(node, rewriter, kernel), start=2))):
+        x = _gather_or_zero(rewriter, x, axis, taps)
     order = [0, 1, *range(2, 2 + 2 * rank, 2), *range(3, 2 + 2 * rank, 2)]  # taps before positions
-    x = walk.add_op("Transpose", x, perm=order)
-    columns = reshape(walk, x, [shape[0], groups, -1, prod(shape[2:])])
+    x = rewriter.add_op("Transpose", x, perm=order)
+    columns = reshape(rewriter, x, [shape[0], groups, -1, prod(shape[2:])])
     if node.op_type == "ConvTranspose":
-        by_input = reshape(walk, weights, [groups, -1, filters, prod(kernel)])
-        weights = walk.add_op("Transpose", by_input, perm=[0, 2, 1, 3])
-    rows = reshape(walk, weights, [groups, filters, -1])
-    return reshape(walk, walk.add_op("MatMul", rows, columns), shape)
+        by_input = reshape(rewriter, weights, [groups, -1, filters, prod(kernel)])
+        weights = rewriter.add_op("Transpose", by_input, perm=[0, 2, 1, 3])
+    rows = reshape(rewriter, weights, [groups, filters, -1])
+    return reshape(rewriter, rewriter.add_op("MatMul", rows, columns), shape)
 
 
-def _window_taps(node: Node, walk: Rewriter, kernel: Sequence[int]) -> list[Array]:
+def _window_taps(node: Node, rewriter: Rewriter, kernel: Sequence[int]) -> list[Array]:
     """Return for each spatial axis the input positions [tap, output position] that `node` reads.
 
     Those outside the input are padding.
     """
     given, rank, transposed = attributes(node), len(kernel), node.op_type == "ConvTranspose"
-    sizes, counts = walk.shape(node.input[0])[2:], walk.infer_shape(node)[2:]
+    sizes, counts = rewriter.shape(node.input[0])[2:], rewriter.infer_shape(node)[2:]
     found = []
     for axis, (size, count, length) in enumerate(zip(sizes, counts, kernel, strict=True)):
         stride, dilation = (given.get(key, [1] * rank)[axis] for key in ("strides", "dilations"))
@@ -215,28 +217,28 @@ def _window_taps(node: Node, walk: Rewriter, kernel: Sequence[int]) -> list[Arra
     return found
 
 
-def _gather_or_zero(walk: Rewriter, x: str, axis: int, places: Array) -> str:
+def _gather_or_zero(rewriter: Rewriter, x: str, axis: int, places: Array) -> str:
     """Add a Gather of the indices `places` along `axis` of `x`; return the name of its result.
 
     An index that is negative or too large gives 0, like zero padding.
     """
-    shape = walk.shape(x)
+    shape = rewriter.shape(x)
     outside = (places < 0) | (places >= shape[axis])
     if outside.any():
         pads = np.zeros((2, len(shape)), np.int64)
         pads[1, axis] = 1
-        x = walk.add_op("Pad", x, walk.const(pads.ravel()))
+        x = rewriter.add_op("Pad", x, rewriter.const(pads.ravel()))
     inside = np.where(outside, shape[axis], places).astype(np.int64)
-    return walk.add_op("Gather", x, walk.const(inside), axis=axis)
+    return rewriter.add_op("Gather", x, rewriter.const(inside), axis=axis)
 
 
-def _sum_windows(walk: Rewriter, x: str, axis: int, taps: Array) -> str:
-    return walk.add_op(
-        "ReduceSum", _gather_or_zero(walk, x, axis, taps), add_ints(walk, axis), keepdims=0
+def _sum_windows(rewriter: Rewriter, x: str, axis: int, taps: Array) -> str:
+    return rewriter.add_op(
+        "ReduceSum", _gather_or_zero(rewriter, x, axis, taps), add_ints(rewriter, axis), keepdims=0
     )
 
 
-def max_pool(node: Node, walk: Rewriter) -> None:
+def max_pool(node: Node, rewriter: Rewriter) -> None:
     """Rewrite MaxPool as a Gather and a ReduceMax for each spatial axis.
 
     A node whose indices are used is kept. Raises UnsupportedModel if a window has only padding.
@@ -244,25 +246,25 @@ def max_pool(node: Node, walk: Rewriter) -> None:
     if count_used_outputs(node) > 1:
         return
     x = node.input[0]
-    for axis, taps in enumerate(_window_taps(node, walk, attributes(node)["kernel_shape"]), 2):
-        shape = walk.shape(x)
+    for axis, taps in enumerate(_window_taps(node, rewriter, attributes(node)["kernel_shape"]), 2):
+        shape = rewriter.shape(x)
         inside = (taps >= 0) & (taps < shape[axis])
         if not inside.any(axis=0).all():
             raise UnsupportedModel("MaxPool: a window lies wholly in the padding")
         # A tap in the padding repeats another one of its window, which changes no maximum.
         places = np.where(inside, taps, np.where(inside, taps, 0).max(axis=0)).astype(np.int64)
-        windows = walk.add_op("Gather", x, walk.const(places), axis=axis)
+        windows = rewriter.add_op("Gather", x, rewriter.const(places), axis=axis)
         pooled = [*shape[:axis], taps.shape[1], *shape[axis + 1 :]]
-        x = reshape(walk, reduce(walk, "ReduceMax", windows, [axis]), pooled)
-    set_output(node, walk, x)
+        x = reshape(rewriter, reduce(rewriter, "ReduceMax", windows, [axis]), pooled)
+    set_output(node, rewriter, x)
 
 
-def average_pool(node: Node, walk: Rewriter) -> None:
+def average_pool(node: Node, rewriter: Rewriter) -> None:
     """Rewrite AveragePool as a Gather, a ReduceSum and a Div for each spatial axis."""
     x, given = node.input[0], attributes(node)
     rank = len(given["kernel_shape"])
-    for axis, taps in enumerate(_window_taps(node, walk, given["kernel_shape"]), 2):
-        size = walk.shape(x)[axis]
+    for axis, taps in enumerate(_window_taps(node, rewriter, given["kernel_shape"]), 2):
+        size = rewriter.shape(x)[axis]
         if not given.get("count_include_pad"):
             counted = (taps >= 0) & (taps < size)
         elif given.get("auto_pad", "").startswith("SAME"):
@@ -270,32 +272,32 @@ def average_pool(node: Node, walk: Rewriter) -> None:
         else:  # with ceil_mode, the last window may reach beyond the padding
             counted = taps < size + given.get("pads", [0] * 2 * rank)[rank + axis - 2]
         counts = np.maximum(counted.sum(axis=0), 1).reshape(-1, *[1] * (rank + 1 - axis))
-        divisor = walk.const(counts.astype(walk.dtype(x)))
-        x = walk.add_op("Div", _sum_windows(walk, x, axis, taps), divisor)
-    set_output(node, walk, x)
+        divisor = rewriter.const(counts.astype(rewriter.dtype(x)))
+        x = rewriter.add_op("Div", _sum_windows(rewriter, x, axis, taps), divisor)
+    set_output(node, rewriter, x)
 
 
-def lp_pool(node: Node, walk: Rewriter) -> None:
+def lp_pool(node: Node, rewriter: Rewriter) -> None:
     """Rewrite LpPool or GlobalLpPool as the root of each window's sum of powers."""
     x, given = node.input[0], attributes(node)
     power = given.pop("p", 2)
-    sums = walk.add_op("Pow", walk.add_op("Abs", x), add_float(walk, power))
-    kernel = given.setdefault("kernel_shape", walk.shape(x)[2:])
+    sums = rewriter.add_op("Pow", rewriter.add_op("Abs", x), add_float(rewriter, power))
+    kernel = given.setdefault("kernel_shape", rewriter.shape(x)[2:])
     if given.get("ceil_mode") or "dilations" in given:  # AveragePool's windows would differ
-        for axis, taps in enumerate(_window_taps(node, walk, kernel), 2):
-            sums = _sum_windows(walk, sums, axis, taps)
+        for axis, taps in enumerate(_window_taps(node, rewriter, kernel), 2):
+            sums = _sum_windows(rewriter, sums, axis, taps)
     else:
-        means = walk.add_op("AveragePool", sums, count_include_pad=1, **given)
-        sums = walk.add_op("Mul", means, add_float(walk, prod(kernel)))
-    set_output(node, walk, walk.add_op("Pow", sums, add_float(walk, 1 / power)))
+        means = rewriter.add_op("AveragePool", sums, count_include_pad=1, **given)
+        sums = rewriter.add_op("Mul", means, add_float(rewriter, prod(kernel)))
+    set_output(node, rewriter, rewriter.add_op("Pow", sums, add_float(rewriter, 1 / power)))
 
 
-def lrn(node: Node, walk: Rewriter) -> None:
+def lrn(node: Node, rewriter: Rewriter) -> None:
     """Rewrite LRN, which divides by a power of the sum of squares of neighbouring channels."""
-    x, op, given = node.input[0], walk.add_op, attributes(node)
+    x, op, given = node.input[0], rewriter.add_op, attributes(node)
     size = given["size"]
-    taps = np.arange(walk.shape(x)[1]) + np.arange(size)[:, None] - (size - 1) // 2
-    sums = _sum_windows(walk, op("Mul", x, x), 1, taps)
-    scaled = op("Mul", sums, add_float(walk, given.get("alpha", 1e-4) / size))
-    base = op("Add", scaled, add_float(walk, given.get("bias", 1.0)))
-    op("Div", x, op("Pow", base, add_float(walk, given.get("beta", 0.75))), outputs=node.output)
+    taps = np.arange(rewriter.shape(x)[1]) + np.arange(size)[:, None] - (size - 1) // 2
+    sums = _sum_windows(rewriter, op("Mul", x, x), 1, taps)
+    scaled = op("Mul", sums, add_float(rewriter, given.get("alpha", 1e-4) / size))
+    base = op("Add", scaled, add_float(rewriter, given.get("bias", 1.0)))
+    op("Div", x, op("Pow", base, add_float(rewriter, given.get("beta", 0.75))), outputs=node.output)

@@ -69,32 +69,32 @@ class LogFiles(InMemoryArrays):
     group_names: tuple[str, ...] = ()
 
 
-def read_log_files(packed: Arrays, ends: ModelTensors, cut: CutSettings, name: str) -> LogFiles:
+def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name: str) -> LogFiles:
     """Parse a folder's sensor logs, and cut them into samples for a model with one input.
 
-    `packed` holds the files' names and bytes, and `ends` describes the model.
+    `packed` holds the files' names and bytes, and `tensors` describes the model.
 
     Raises:
         UsageError: a log cannot be read or does not suit the model, or all are too short.
     """
-    if len(ends.inputs) != 1:
+    if len(tensors.inputs) != 1:
         raise UsageError(
-            f"{name}: has logs for one input, but the model has {len(ends.inputs)}: "
-            f"{naming.savez_hint(ends.inputs)} makes samples for all"
+            f"{name}: has logs for one input, but the model has {len(tensors.inputs)}: "
+            f"{naming.savez_hint(tensors.inputs)} makes samples for all"
         )
-    spec, notes, stream = ends.inputs[0], FileNotes(), cut.stream or cut.window is not None
+    spec, notes, stream = tensors.inputs[0], FileNotes(), cut.stream or cut.window is not None
     logs, counts, held, steps = list[Log](), list[int](), 0, 0
-    pads_takes = ends.min_take_share < 1 and not stream
+    pads_takes = tensors.min_take_share < 1 and not stream
     # This parses every log again, so it waits until one has several takes.
     has_buffers = cache(
-        lambda: _has_buffers(_iter_logs(packed, ends, cut, name, FileNotes()), spec)
+        lambda: _has_buffers(_iter_logs(packed, tensors, cut, name, FileNotes()), spec)
     )
-    for log in islice(_iter_logs(packed, ends, cut, name, notes), cut.limit if stream else None):
+    for log in islice(_iter_logs(packed, tensors, cut, name, notes), cut.limit if stream else None):
         counts.append(0)
         if log is None:
             continue
         if pads_takes and log.rows.shape[1] < spec.size:
-            samples, last_rows = _cut_takes(log, spec, notes, ends.min_take_share, has_buffers)
+            samples, last_rows = _cut_takes(log, spec, notes, tensors.min_take_share, has_buffers)
         else:
             samples, last_rows = _cut_log(log, spec, cut.window, notes)
         logs.append(log.select(samples, last_rows))
@@ -118,36 +118,36 @@ def read_log_files(packed: Arrays, ends: ModelTensors, cut: CutSettings, name: s
 
 
 def _iter_logs(
-    packed: Arrays, ends: ModelTensors, cut: CutSettings, name: str, notes: FileNotes
+    packed: Arrays, tensors: ModelTensors, cut: CutSettings, name: str, notes: FileNotes
 ) -> Iterator[Log | None]:
-    """Parse each of the `packed` logs for the model `ends`; yield None for one that is left out.
+    """Parse each of the `packed` logs for the model `tensors`; yield None for one that is left out.
 
     A log is left out, with a note, if it is empty, damaged or not of the model's classes. The
     first usable log sets the number of values in a time step.
     """
-    files, spec = list(_iter_files(packed, name)), ends.inputs[0]
+    files, spec = list(_iter_files(packed, name)), tensors.inputs[0]
     labels, groups = (packed.get(each) for each in (LABELS, naming.GROUPS))
     periods = _read_periods(packed, len(files), name)
     signal = replace(
-        ends.log_signal(cut),
+        tensors.log_signal(cut),
         guesses_labels=labels is None,
         finds_takes=not (cut.stream or cut.window),
     )
     bad_files = BadFiles([None] * len(files) if labels is None else labels)
-    known = () if ends.any_labels else list_known_classes(ends.classes, ends.outputs)
+    known = () if tensors.any_labels else list_known_classes(tensors.classes, tensors.outputs)
     foreign, is_first = find_foreign_labels(labels, known), True
     for at, (path, content) in enumerate(files):
         label, group = (None if each is None else each[at] for each in (labels, groups))
         file = LogFile(path, content.tobytes(), label, group, periods[at])
         is_foreign = foreign is not None and foreign.mask[at]
-        own = _infer_reading_width(file, ends, signal) if is_first else signal
+        own = _infer_reading_width(file, tensors, signal) if is_first else signal
         try:
-            log = read_log_file(file, own, spec.size, notes, gaps=ends.gaps)
+            log = read_log_file(file, own, spec.size, notes, gaps=tensors.gaps)
         except UsageError as error:
             if not is_foreign:
                 notes.add(path, bad_files.leave_out(error, label))
             log = None
-        if is_foreign and (log is None or not (log.has_row_labels or ends.keeps_foreign)):
+        if is_foreign and (log is None or not (log.has_row_labels or tensors.keeps_foreign)):
             notes.add(path, f"was left out: the model has no class {str(label)[:40]!r}")
             log = None
         if log is not None:
@@ -204,22 +204,22 @@ def _iter_files(packed: Arrays, name: str) -> Iterator[tuple[str, Array]]:
 
 
 def _infer_reading_width(
-    file: LogFile, ends: ModelTensors, signal: ColumnSelection
+    file: LogFile, tensors: ModelTensors, signal: ColumnSelection
 ) -> ColumnSelection:
     """Infer how many values a log has for each time step, and return `signal` with that `width`.
 
     `signal` is unchanged if it has a width already, or if each row is a whole input of the model
     whose headings do not name the axes.
     """
-    spec = ends.inputs[0]
-    if signal.width or (table := peek_table(file.data, signal, gaps=ends.gaps)) is None:
+    spec = tensors.inputs[0]
+    if signal.width or (table := peek_table(file.data, signal, gaps=tensors.gaps)) is None:
         return signal
     with suppress(UnfitLog):  # reading it says why
         rows = take_role_columns(table, spec.size, signal, file.name)
         data = assign_column_roles(rows, spec.size, signal, file.name).data
         if len(data) == spec.size:
             axes = len(find_window_axes([rows.columns[at] for at in data if rows.columns]))
-            names_axes = ends.is_raw_window and 1 < axes == spec.shape[-1]
+            names_axes = tensors.is_raw_window and 1 < axes == spec.shape[-1]
             return replace(signal, width=axes) if names_axes else signal
     bare = take_role_columns(replace(table, lacking=()), None, signal, file.name)
     counts = [count_reading_columns(each, signal) for each in (table, bare)]

@@ -41,7 +41,7 @@ _NAMES_BYTES = 4 << 20
 def read_answers(
     arrays: Arrays,
     chosen: naming.ArrayRoles,
-    ends: ModelTensors,
+    tensors: ModelTensors,
     name: str,
     rows: int | None,
     *,
@@ -50,20 +50,20 @@ def read_answers(
     """Read the correct answers, such as labels, of the first `rows` samples in the file `name`.
 
     Returns (answers, ""), or (None, why there are none). `chosen` says which array holds them, and
-    `ends` describes the model. Regression targets, masks and boxes are tried first. Otherwise
+    `tensors` describes the model. Regression targets, masks and boxes are tried first. Otherwise
     `read_class_labels` reads classes, and may raise UsageError.
     """
-    feeds = (ends.camera.feeds,) if ends.camera else ends.inputs
-    outputs = () if ends.any_labels else ends.outputs
+    feeds = (tensors.camera.feeds,) if tensors.camera else tensors.inputs
+    outputs = () if tensors.any_labels else tensors.outputs
     if found := read_truth(arrays, chosen.labels, feeds, outputs, name, rows):
         return Labels(np.zeros(0, np.int64), found[1], truth=found[0]), ""
-    return read_class_labels(arrays, chosen, ends, name, rows, may_drop=may_drop)
+    return read_class_labels(arrays, chosen, tensors, name, rows, may_drop=may_drop)
 
 
 def read_class_labels(
     arrays: Arrays,
     chosen: naming.ArrayRoles,
-    ends: ModelTensors,
+    tensors: ModelTensors,
     name: str,
     rows: int | None = None,
     *,
@@ -71,7 +71,7 @@ def read_class_labels(
 ) -> tuple[Labels | None, str]:
     """Return the labels of the first `rows` samples, or None and the reason why there are none.
 
-    With `may_drop`, a few labels that the model does not know are marked to be left out. `ends`
+    With `may_drop`, a few labels that the model does not know are marked to be left out. `tensors`
     describes the model, and `name` is the file's name for messages.
 
     Raises:
@@ -79,7 +79,7 @@ def read_class_labels(
     """
     if chosen.labels is None:
         return None, arrays.unlabelled or chosen.unlabelled
-    outputs, first = ends.outputs, 0
+    outputs, first = tensors.outputs, 0
     whole = arrays.whole if isinstance(arrays, SubsampledArrays) else arrays
     named = chosen.labels.startswith(naming.OF_OUTPUT)
     if named and outputs:
@@ -90,10 +90,10 @@ def read_class_labels(
         array = arrays.get(chosen.labels, rows)
         assert array is not None  # noqa: S101 - it was chosen from the names
         theirs = None if is_text(array) else read_class_names(whole, chosen)
-        if ends.any_labels:
+        if tensors.any_labels:
             found = read_unmatched_labels(array, theirs)
         else:
-            found = _match_classes(array, theirs, outputs, ends.classes, may_drop=may_drop)
+            found = _match_classes(array, theirs, outputs, tensors.classes, may_drop=may_drop)
         return replace(found, output=first + found.output), ""
     except NotClassLabels as error:
         if arrays.unlabelled:  # a table's words, for a model that has no names for its classes
