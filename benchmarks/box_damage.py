@@ -23,7 +23,7 @@ from tinymlaas.evaluate.limits import check_default_limits, main_metrics
 from tinymlaas.evaluate.meanings import Context
 from tinymlaas.frameworks.libraries import import_tensorflow
 from tinymlaas.samples.readers import encode_npz
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 Array = np.ndarray
 SIDE, GRID, CLASSES = 48, 6, 3

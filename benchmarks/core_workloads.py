@@ -18,7 +18,7 @@ import numpy as np
 from onnx import numpy_helper
 
 from tinymlaas.contract.requests.activations import Activations
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 _CALIBRATION_SAMPLES = 24
 _SUPPORT_VECTORS, _FEATURES, _CLASSES = 124, 20, 4

@@ -26,7 +26,7 @@ from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.models.summary import inspect
 from tinymlaas.targets import catalog
-from tinymlaas.workers.build.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 
 
 def list_models(folder: Path, dtln: Path | None) -> Iterator[tuple[str, bytes, StreamRequest]]:

@@ -43,15 +43,15 @@ from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.targets import catalog
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.workers.build.arena_comparison import ArenaView
-from tinymlaas.workers.build.layer_probe import CannotProbe, LayerProbe
-from tinymlaas.workers.build.output_verification import Verifier, promises_exactness
-from tinymlaas.workers.build.reference_outputs import (
+from tinymlaas.workers.build.evaluation.sample_selection import count_user_samples, select_samples
+from tinymlaas.workers.build.verification.arena_comparison import ArenaView
+from tinymlaas.workers.build.verification.layer_probe import CannotProbe, LayerProbe
+from tinymlaas.workers.build.verification.output_verification import Verifier, promises_exactness
+from tinymlaas.workers.build.verification.reference_outputs import (
     Reference,
     make_reference,
     reference_for_user_samples,
 )
-from tinymlaas.workers.build.sample_selection import count_user_samples, select_samples
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.native import plugin
 

@@ -29,7 +29,7 @@ from tinymlaas.module import image
 from tinymlaas.signing import image_signature
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.toolchain.image.linking import ImageRecipe, link
-from tinymlaas.workers.build.device_image import generate_self_test_inputs
+from tinymlaas.workers.build.delivery.device_image import generate_self_test_inputs
 
 EPOCH = 1.7e9
 _SIGNER, _CODES = LocalSigner.generate(), {meaning: at for at, meaning in image.MEANINGS.items()}

@@ -26,7 +26,7 @@ from tinymlaas.contract.results.quantisation import Quantised
 from tinymlaas.evaluate.limits import DAMAGING_NOISE, check_default_limits
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.samples.readers import encode_npz
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 Array = np.ndarray
 UNITS = 16

@@ -30,7 +30,7 @@ CASES: dict[str, tuple[FileRole, Callable[[Path, int], None]]] = {
 # The sandbox shows a job only the installed package, so this travels as text.
 _MEASURE = """
 import resource, shutil, time
-from tinymlaas.workers.build.unpacked_files import read_upload
+from tinymlaas.workers.build.inspection.unpacked_files import read_upload
 read_upload(data, task)
 peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss << 10
 print("measured", time.process_time(), (peak + shutil.disk_usage(".").used) >> 20, flush=True)

@@ -28,10 +28,10 @@ from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.module.variants import variants_to_estimate
 from tinymlaas.contract.requests.race import NEAR
 from tinymlaas.contract.results.report import Objective, name_of
-from tinymlaas.scheduler.race.waiting_variants import count_avoidable_waits, why_slower
 from tinymlaas.scheduler.rules.race_rules import rank
+from tinymlaas.scheduler.rules.waiting_variants import count_avoidable_waits, why_slower
 from tinymlaas.targets import catalog, speed
-from tinymlaas.workers.build.size_estimate import compare_variant
+from tinymlaas.workers.build.compiling.size_estimate import compare_variant
 from tinymlaas.workers.compilers.native import plugin as native
 from tinymlaas.workers.compilers.native.compile_model import estimate_built
 

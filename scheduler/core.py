@@ -57,7 +57,6 @@ from tinymlaas.scheduler.jobs.cancellations import PendingCancellations
 from tinymlaas.scheduler.jobs.deadlines import Deadlines
 from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
 from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob, plan_of
-from tinymlaas.scheduler.jobs.plan import Phase
 from tinymlaas.scheduler.jobs.requests import (
     has_same_order,
     retries_failure,
@@ -77,6 +76,7 @@ from tinymlaas.scheduler.phases.job_status import (
 from tinymlaas.scheduler.phases.lifecycle import Lifecycle
 from tinymlaas.scheduler.phases.outages import Outages
 from tinymlaas.scheduler.ports import ALL_REACHABLE, Boards, Clock, OrderFacts, Unreachable
+from tinymlaas.scheduler.rules.plan import Phase
 from tinymlaas.system.silent_processes import SilentProcesses
 
 _REDELIVERY_SECONDS = 1.0  # enough for most unacknowledged messages to be delivered again

@@ -25,7 +25,6 @@ from tinymlaas.scheduler.jobs.backlog import TakeoverBacklog
 from tinymlaas.scheduler.jobs.cancellations import PendingCancellations
 from tinymlaas.scheduler.jobs.deadlines import Deadlines
 from tinymlaas.scheduler.jobs.job import FarmJob
-from tinymlaas.scheduler.jobs.plan import Phase
 from tinymlaas.scheduler.jobs.requests import (
     has_same_order,
     make_refusal,
@@ -39,6 +38,7 @@ from tinymlaas.scheduler.phases.job_end import (
     refused_event,
 )
 from tinymlaas.scheduler.phases.lifecycle import Lifecycle
+from tinymlaas.scheduler.rules.plan import Phase
 
 _BUSY_REJECTIONS = 10_000
 _TOO_LATE = (

@@ -16,7 +16,7 @@ from tinymlaas.contract.compiler import CompileTask  # type: ignore[import-not-f
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 from tinymlaas.workers.compilers.native import plugin
 
 

@@ -44,6 +44,34 @@ _MOVED = {
     ("client.devices", "client"): "fleet_images",
     ("client", "devices.management"): "fleet",
     ("client", "checks"): "conformance doctor gate",
+    ("workers.build", "workers.build.inspection"): (
+        "framework_check model_inspection stream_inspection sum_overflows unpacked_files"
+    ),
+    ("workers.build", "workers.build.models"): (
+        "compressed_model quantised_model rounded_model rounding_estimate task_keys trained_model"
+    ),
+    ("workers.build", "workers.build.compiling"): (
+        "calibration_samples format_conversion shared_objects size_estimate static_data "
+        "updatable_code vendor_chip weights_section wrapped_network"
+    ),
+    ("workers.build", "workers.build.verification"): (
+        "accelerator_work arena_comparison converted_verification layer_batches layer_probe "
+        "layerwise_verification measured_tolerance output_verification plausible_outputs "
+        "reference_outputs undefined_answers verification_stages weak_checks"
+    ),
+    ("workers.build", "workers.build.evaluation"): (
+        "anomaly_threshold module_loss sample_check sample_selection task_loss"
+    ),
+    ("workers.build", "workers.build.delivery"): (
+        "device_image image_self_test signing stored_image"
+    ),
+    ("workers.build", "workers.build.updates"): "image_of_weights new_weights weights_cost",
+    ("scheduler.race", "scheduler.rules"): (
+        "early_choice fallback_candidates missed_candidates nearest_miss slow_flash unrun_wrapper "
+        "waiting_variants"
+    ),
+    ("scheduler.race", "scheduler.phases"): "compression_goals measured_times skipped_compilers",
+    ("scheduler.jobs", "scheduler.rules"): "plan",
 }
 # The readers' modules, by the subpackage that now has them.
 _READERS = {
@@ -78,6 +106,7 @@ _PRESENT_NAMES = {
     "client.errors": "contract.client_errors",
     "client.reports": "reports",
     "client.devices": "devices.management",
+    "scheduler.race": "scheduler.rules",
 } | {
     f"{former}.{name}": f"{present}.{name}"
     for (former, present), names in _MOVED.items()

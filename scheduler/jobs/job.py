@@ -11,7 +11,7 @@ from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.delivery import AckToken, Reply
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.scheduler.effects import JobKey
-from tinymlaas.scheduler.jobs.plan import Phase, Plan
+from tinymlaas.scheduler.rules.plan import Phase, Plan
 
 _ORDERS = 128  # parsed orders; each has up to `Policy.order_bytes`, and its class names
 _REPLIES = 8  # queues that get one job's result; a client that reconnects has a new one

@@ -20,10 +20,10 @@ from tinymlaas.scheduler.effects import Effect, JobKey
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
 from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob, plan_of
-from tinymlaas.scheduler.jobs.plan import OnTaskEnd, Phase, Plan
 from tinymlaas.scheduler.phases.job_end import JobFinisher
 from tinymlaas.scheduler.phases.job_status import StatusMessages
 from tinymlaas.scheduler.ports import Boards, Clock
+from tinymlaas.scheduler.rules.plan import OnTaskEnd, Phase, Plan
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.system.recent_values import RecentValues
 

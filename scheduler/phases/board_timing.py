@@ -32,9 +32,9 @@ from tinymlaas.contract.module.board_times import (
 from tinymlaas.contract.requests.race import Race
 from tinymlaas.contract.results.report import CandidateStatus, Objective, name_of
 from tinymlaas.scheduler.effects import ReadBoardTimes
-from tinymlaas.scheduler.jobs.plan import Plan
 from tinymlaas.scheduler.phases.base import JobPhase
 from tinymlaas.scheduler.phases.finishing import may_record_time, signing_work_items
+from tinymlaas.scheduler.rules.plan import Plan
 from tinymlaas.scheduler.rules.race_rules import rank
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.targets.cores import record_of

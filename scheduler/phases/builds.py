@@ -20,18 +20,18 @@ from tinymlaas.contract.module.timing import NATIVE_MACHINES
 from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.effects import ReadOutcomes
-from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
 from tinymlaas.scheduler.jobs.requests import retries_failure
 from tinymlaas.scheduler.phases.base import AwaitedTask, JobPhase
-from tinymlaas.scheduler.race.early_choice import can_end_race_early, fallbacks_last_sort_key
-from tinymlaas.scheduler.race.fallback_candidates import (
+from tinymlaas.scheduler.phases.measured_times import apply_measured_times, timing_work_item
+from tinymlaas.scheduler.rules.early_choice import can_end_race_early, fallbacks_last_sort_key
+from tinymlaas.scheduler.rules.fallback_candidates import (
     activate_fallbacks,
     activate_reserve_compilers,
 )
-from tinymlaas.scheduler.race.measured_times import apply_measured_times, timing_work_item
-from tinymlaas.scheduler.race.waiting_variants import release_stored_variants, release_variants
+from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.quality import check_own_arithmetic
 from tinymlaas.scheduler.rules.race_history import core_kind_digest, rank_by_history
+from tinymlaas.scheduler.rules.waiting_variants import release_stored_variants, release_variants
 from tinymlaas.scheduler.work_items import (
     WorkItem,
     candidate_of,

@@ -29,13 +29,13 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.module.compressed_modules import Compression, VariantFigures
 from tinymlaas.contract.module.compression import Form, Student
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.scheduler.jobs.plan import COMPRESS, CandidateRow, OnTaskEnd, Plan
 from tinymlaas.scheduler.phases.base import AwaitedTask
 from tinymlaas.scheduler.phases.builds import BudgetedPhase, candidate_report_of
-from tinymlaas.scheduler.race.compression_goals import next_goal, orders_for_variant
-from tinymlaas.scheduler.race.fallback_candidates import activate_fallbacks, hold_back_fallbacks
-from tinymlaas.scheduler.race.nearest_miss import find_nearest_miss
+from tinymlaas.scheduler.phases.compression_goals import next_goal, orders_for_variant
+from tinymlaas.scheduler.rules.fallback_candidates import activate_fallbacks, hold_back_fallbacks
+from tinymlaas.scheduler.rules.nearest_miss import find_nearest_miss
 from tinymlaas.scheduler.rules.order_builds import make_build_work_items
+from tinymlaas.scheduler.rules.plan import COMPRESS, CandidateRow, OnTaskEnd, Plan
 from tinymlaas.scheduler.rules.race_rules import rank
 from tinymlaas.scheduler.rules.real_time import hops_per_second
 from tinymlaas.scheduler.work_items import (

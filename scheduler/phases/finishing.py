@@ -29,11 +29,11 @@ from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, find_task
 from tinymlaas.scheduler.effects import ReadOutcomes, StoreRaceRecord
-from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
 from tinymlaas.scheduler.jobs.requests import retries_failure
 from tinymlaas.scheduler.phases.base import JobPhase
 from tinymlaas.scheduler.phases.job_end import module_key
 from tinymlaas.scheduler.phases.waking import check_sleeping_pools
+from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.race_history import make_record
 from tinymlaas.scheduler.work_items import (
     WorkItem,

@@ -31,22 +31,22 @@ from tinymlaas.scheduler.effects import Ack, Effect, JobKey, SaveFinalRecord
 from tinymlaas.scheduler.jobs.admission import Admission
 from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
 from tinymlaas.scheduler.jobs.job import FarmJob, read_order
-from tinymlaas.scheduler.jobs.plan import Phase, Plan
 from tinymlaas.scheduler.jobs.requests import retries_failure
+from tinymlaas.scheduler.phases.skipped_compilers import skipped_compilers_note
 from tinymlaas.scheduler.ports import Clock
-from tinymlaas.scheduler.race.missed_candidates import missed_candidate_notes
-from tinymlaas.scheduler.race.nearest_miss import (
+from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes
+from tinymlaas.scheduler.rules.nearest_miss import (
     suggest_int8_weights,
     suggest_max_loss,
     with_loss_or_nearest_miss,
 )
-from tinymlaas.scheduler.race.skipped_compilers import skipped_compilers_note
-from tinymlaas.scheduler.race.slow_flash import slow_flash_notes
-from tinymlaas.scheduler.race.unrun_wrapper import unrun_wrapper_notes
+from tinymlaas.scheduler.rules.plan import Phase, Plan
 from tinymlaas.scheduler.rules.race_rules import make_compile_result
+from tinymlaas.scheduler.rules.slow_flash import slow_flash_notes
 from tinymlaas.scheduler.rules.smaller_modules import smaller_module_notes
 from tinymlaas.scheduler.rules.time_margin import time_limit_notes
 from tinymlaas.scheduler.rules.training import list_shortfalls
+from tinymlaas.scheduler.rules.unrun_wrapper import unrun_wrapper_notes
 from tinymlaas.system.recent_values import RecentValues
 
 _RESULT_BYTES = 8 << 20

@@ -27,8 +27,8 @@ from tinymlaas.scheduler.dispatch.task_state import Action, TaskState
 from tinymlaas.scheduler.effects import Effect, JobKey, PublishStatus
 from tinymlaas.scheduler.jobs.fair_queue import FairQueue, PlanningQueue
 from tinymlaas.scheduler.jobs.job import FarmJob, read_order
-from tinymlaas.scheduler.jobs.plan import CandidateRow, Phase, Plan
 from tinymlaas.scheduler.ports import Clock
+from tinymlaas.scheduler.rules.plan import CandidateRow, Phase, Plan
 from tinymlaas.scheduler.work_items import candidate_of
 
 _PROGRESS_FIELDS = {"stage", "percent", "line", "tail"}

@@ -27,7 +27,6 @@ from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.scheduler.effects import JobKey, StorePool
 from tinymlaas.scheduler.jobs.job import FarmJob, plan_of, read_order
-from tinymlaas.scheduler.jobs.plan import Phase, Plan
 from tinymlaas.scheduler.phases.base import JobPhase, SharedState
 from tinymlaas.scheduler.phases.board_timing import TimeOnBoard
 from tinymlaas.scheduler.phases.builds import BuildCandidates, TimeOnWorker
@@ -43,6 +42,7 @@ from tinymlaas.scheduler.phases.preparation import (
 )
 from tinymlaas.scheduler.phases.waking import wake_pools
 from tinymlaas.scheduler.ports import OrderFacts
+from tinymlaas.scheduler.rules.plan import Phase, Plan
 from tinymlaas.scheduler.rules.unpacking import has_zipped_samples
 from tinymlaas.scheduler.work_items import WorkItem
 

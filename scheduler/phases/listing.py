@@ -12,17 +12,15 @@ from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport
-from tinymlaas.scheduler.jobs.plan import CandidateRow
 from tinymlaas.scheduler.phases.base import JobPhase, ListedCandidates
+from tinymlaas.scheduler.phases.compression_goals import reject_oversized
+from tinymlaas.scheduler.phases.skipped_compilers import drop_skipped_compilers
 from tinymlaas.scheduler.phases.waking import check_sleeping_pools
-from tinymlaas.scheduler.race.compression_goals import reject_oversized
-from tinymlaas.scheduler.race.fallback_candidates import (
+from tinymlaas.scheduler.rules.compiler_choice import unknown_pool_report
+from tinymlaas.scheduler.rules.fallback_candidates import (
     activate_reserve_compilers,
     hold_back_fallbacks,
 )
-from tinymlaas.scheduler.race.skipped_compilers import drop_skipped_compilers
-from tinymlaas.scheduler.race.waiting_variants import hold_back_variants
-from tinymlaas.scheduler.rules.compiler_choice import unknown_pool_report
 from tinymlaas.scheduler.rules.former_names import (
     former_name_note,
     is_integer_only_choice,
@@ -30,8 +28,10 @@ from tinymlaas.scheduler.rules.former_names import (
     required_pools,
 )
 from tinymlaas.scheduler.rules.order_builds import make_build_work_items
+from tinymlaas.scheduler.rules.plan import CandidateRow
 from tinymlaas.scheduler.rules.quality import QualityChecks
 from tinymlaas.scheduler.rules.real_time import hops_per_second, rate_notes
+from tinymlaas.scheduler.rules.waiting_variants import hold_back_variants
 from tinymlaas.scheduler.work_items import (
     WorkItem,
 )

@@ -9,9 +9,9 @@ from itertools import chain
 
 from tinymlaas.scheduler.dispatch.faults import Faults
 from tinymlaas.scheduler.jobs.job import FarmJob
-from tinymlaas.scheduler.jobs.plan import Phase
 from tinymlaas.scheduler.phases.base import SharedState
 from tinymlaas.scheduler.ports import Unreachable
+from tinymlaas.scheduler.rules.plan import Phase
 
 
 class Outages:

@@ -18,11 +18,11 @@ from tinymlaas.contract.job.unpacking import FileRole
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.effects import ReadOrderFacts
-from tinymlaas.scheduler.jobs.plan import PreparedModel
 from tinymlaas.scheduler.phases.base import AwaitedTask, JobPhase
 from tinymlaas.scheduler.phases.compression import failure_reasons
 from tinymlaas.scheduler.ports import OrderFacts
 from tinymlaas.scheduler.rules.int8_weights import explain_int8_weights, should_race_int8_weights
+from tinymlaas.scheduler.rules.plan import PreparedModel
 from tinymlaas.scheduler.rules.training import list_shortfalls, make_training_goal, to_compile_order
 from tinymlaas.scheduler.rules.unpacking import list_unpack_tasks, with_unpacked_file
 from tinymlaas.scheduler.work_items import (

@@ -8,9 +8,9 @@ from datetime import UTC, timedelta
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import predict_compiler
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
-from tinymlaas.scheduler.jobs.plan import Plan
 from tinymlaas.scheduler.phases.base import SharedState
 from tinymlaas.scheduler.rules.former_names import required_pools
+from tinymlaas.scheduler.rules.plan import Plan
 
 _MAX_DESCRIPTION_AGE = timedelta(hours=1)
 

@@ -1,1 +1,1 @@
-"""Functions without state: which candidates an order has, and which of them is the best."""
+"""A job's table of candidates, and the rules that decide what is built and which one wins."""

@@ -26,8 +26,8 @@ from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, is_damaged, parse_stored
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
+from tinymlaas.scheduler.phases.measured_times import with_stored_times
 from tinymlaas.scheduler.ports import CacheMiss, ModuleLost, OrderFacts
-from tinymlaas.scheduler.race.measured_times import with_stored_times
 from tinymlaas.scheduler.runtime.finisher import StoreWriter
 from tinymlaas.scheduler.runtime.finisher_work import (
     Finish,

@@ -25,7 +25,7 @@ from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.progress import Silent
 from tinymlaas.sandbox.step_limits import parse
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
+from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -67,8 +67,8 @@ from tinymlaas.tools.outputs.delivery import check_directory
 from tinymlaas.tools.outputs.side_files import find_headings
 from tinymlaas.verify.replay.other_weights import with_image
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.new_weights import NewWeights, make_new_weights
-from tinymlaas.workers.build.reference_outputs import fetch_model_files
+from tinymlaas.workers.build.updates.new_weights import NewWeights, make_new_weights
+from tinymlaas.workers.build.verification.reference_outputs import fetch_model_files
 from tinymlaas.workers.compilers.registry import Registry, get_pool_compiler
 from tinymlaas.workers.tasks import handlers
 
@@ -337,7 +337,7 @@ def _quantise(
     order: CompileOrder, record: ModuleRecord, tools: BuildTools, inspect: Callable[[], Inspection]
 ) -> QuantisationOutcome | None:
     """Quantise each layer to its type in the module; None if the model is quantised already."""
-    from tinymlaas.workers.build.quantised_model import SECONDS
+    from tinymlaas.workers.build.models.quantised_model import SECONDS
 
     form = {"input_factors": bool(_first_step(record).get("input_factors"))}
     work = make_quantise_task(order).model_copy(update=form)

@@ -45,7 +45,7 @@ from tinymlaas.module.updatable import read_capacity
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
 from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.scheduler.race.nearest_miss import needs_smaller_model
+from tinymlaas.scheduler.rules.nearest_miss import needs_smaller_model
 from tinymlaas.scheduler.rules.training import list_shortfalls, make_training_goal
 from tinymlaas.settings.sandbox import is_disabled
 from tinymlaas.system import guardian, sandbox_choice

@@ -33,7 +33,7 @@ Images = Callable[[str], Runnable]
 
 def link_image_locally(store: ObjectStore, cache: Path, module: str) -> Runnable:
     """Link the image of a module from the user's own store."""
-    from tinymlaas.workers.build.device_image import make_image
+    from tinymlaas.workers.build.delivery.device_image import make_image
 
     archive = read_archive(store.get(keys.module_archive(module)))
     return Runnable(archive, make_image(archive, cache).image)

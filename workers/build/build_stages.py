@@ -70,30 +70,36 @@ from tinymlaas.toolchain.static_library import Library, build_library
 from tinymlaas.verify.chip_run import VendorRunner, run_on_chip
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.run import run_module
-from tinymlaas.workers.build.anomaly_threshold import compute_threshold
-from tinymlaas.workers.build.calibration_samples import attach_calibration, select_calibration
-from tinymlaas.workers.build.format_conversion import (
+from tinymlaas.workers.build.compiling.calibration_samples import (
+    attach_calibration,
+    select_calibration,
+)
+from tinymlaas.workers.build.compiling.format_conversion import (
     check_operators,
     convert_format,
     restore_tensor_names,
     unroll_task_loops,
 )
-from tinymlaas.workers.build.model_inspection import read_graph_scales
-from tinymlaas.workers.build.size_estimate import check_estimate_fits, estimate_with_variants
-from tinymlaas.workers.build.static_data import check_static_data, static_data_remark
-from tinymlaas.workers.build.updatable_code import UpdatableParts, split_off_weights
-from tinymlaas.workers.build.vendor_chip import check_resources, find_chip
-from tinymlaas.workers.build.verification_stages import (
+from tinymlaas.workers.build.compiling.size_estimate import (
+    check_estimate_fits,
+    estimate_with_variants,
+)
+from tinymlaas.workers.build.compiling.static_data import check_static_data, static_data_remark
+from tinymlaas.workers.build.compiling.updatable_code import UpdatableParts, split_off_weights
+from tinymlaas.workers.build.compiling.vendor_chip import check_resources, find_chip
+from tinymlaas.workers.build.compiling.weights_section import place_weights
+from tinymlaas.workers.build.compiling.wrapped_network import (
+    add_features_and_streaming,
+    decline_lost_state,
+    network_only_task,
+)
+from tinymlaas.workers.build.evaluation.anomaly_threshold import compute_threshold
+from tinymlaas.workers.build.inspection.model_inspection import read_graph_scales
+from tinymlaas.workers.build.verification.verification_stages import (
     Evidence,
     VerificationStages,
     archive_members,
     to_utf8,
-)
-from tinymlaas.workers.build.weights_section import place_weights
-from tinymlaas.workers.build.wrapped_network import (
-    add_features_and_streaming,
-    decline_lost_state,
-    network_only_task,
 )
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.interface import CalibratingCompiler, Compiler, Output

@@ -19,7 +19,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectUnusable
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.signing import load_module
+from tinymlaas.workers.build.delivery.signing import load_module
 
 if TYPE_CHECKING:  # the stages and their imports are loaded for a build only
     from tinymlaas.workers.build.build_stages import BuiltModule
@@ -101,9 +101,9 @@ def _try_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] |
 def _run_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] | None) -> Outcome:
     """Run all build stages for a candidate, store its module, and return the outcome."""
     from tinymlaas.workers.build.build_stages import Stages
-    from tinymlaas.workers.build.reference_outputs import fetch_model_files
-    from tinymlaas.workers.build.shared_objects import share_kernel_objects
+    from tinymlaas.workers.build.compiling.shared_objects import share_kernel_objects
     from tinymlaas.workers.build.shared_steps import share_steps
+    from tinymlaas.workers.build.verification.reference_outputs import fetch_model_files
 
     compiler = tools.compilers.get(job.compiler)
     if expected is not None:  # a user's folder of compilers may change while a worker runs
@@ -167,7 +167,7 @@ def _size_report(
     job: CandidateJob, error: DoesNotFit, estimate: Estimate | None
 ) -> CandidateReport:
     from tinymlaas.toolchain.footprint import ModuleDoesNotFit
-    from tinymlaas.workers.build.vendor_chip import ChipTooSmall, find_chip
+    from tinymlaas.workers.build.compiling.vendor_chip import ChipTooSmall, find_chip
 
     numbers = footprint_fields(error.footprint) if isinstance(error, ModuleDoesNotFit) else {}
     if isinstance(error, ChipTooSmall):

@@ -22,8 +22,8 @@ from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectNotAuthentic
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build, load_samples, reuse_outcome
-from tinymlaas.workers.build.signing import load_module
-from tinymlaas.workers.build.stored_image import StoredImage, store_device_image
+from tinymlaas.workers.build.delivery.signing import load_module
+from tinymlaas.workers.build.delivery.stored_image import StoredImage, store_device_image
 
 
 def plan_finishing(work: FinishTask, action: str, tools: BuildTools) -> CachedWork[Outcome]:

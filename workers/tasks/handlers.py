@@ -48,10 +48,10 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import plan_build
-from tinymlaas.workers.build.model_inspection import ModelSource, plan_inspection
-from tinymlaas.workers.build.signing import load_module
-from tinymlaas.workers.build.task_keys import make_result_key
-from tinymlaas.workers.build.unpacked_files import needs_unpacking, unpack_upload
+from tinymlaas.workers.build.delivery.signing import load_module
+from tinymlaas.workers.build.inspection.model_inspection import ModelSource, plan_inspection
+from tinymlaas.workers.build.inspection.unpacked_files import needs_unpacking, unpack_upload
+from tinymlaas.workers.build.models.task_keys import make_result_key
 from tinymlaas.workers.tasks.stored_results import TaskPlan, plan_by_declaration, prefetch, run_plan
 
 Handler = Callable[[Inputs, PoolTask, BuildTools], Result]
@@ -153,7 +153,10 @@ def _compare(work: CompareTask, task: PoolTask, tools: BuildTools) -> TaskPlan[i
 
 def plan_compare_task(work: CompareTask, service: str, tools: BuildTools) -> CachedWork[Any]:
     """Return the work of checking that a Keras model and its conversion agree."""
-    from tinymlaas.workers.build.framework_check import Comparison, compare_with_conversion
+    from tinymlaas.workers.build.inspection.framework_check import (
+        Comparison,
+        compare_with_conversion,
+    )
 
     def compare() -> Comparison:
         return compare_with_conversion(work, lambda file: _load_file(file, tools), tools)
@@ -165,7 +168,7 @@ def plan_compare_task(work: CompareTask, service: str, tools: BuildTools) -> Cac
 @plans(kinds.TRAIN)
 def _train(work: TrainTask, task: PoolTask, tools: BuildTools) -> TaskPlan[TrainingOutcome]:
     from tinymlaas.training.sandboxed import WHO
-    from tinymlaas.workers.build.trained_model import list_library_versions, train_model
+    from tinymlaas.workers.build.models.trained_model import list_library_versions, train_model
 
     def train() -> TrainedModel:
         recordings = _file_bytes(_load_file(work.recordings, tools))
@@ -198,8 +201,8 @@ def plan_quantise_task(
 
     Without samples, only its weights are rounded to int8. See `Request` for `precisions`.
     """
-    from tinymlaas.workers.build.quantised_model import Request, plan_quantisation
-    from tinymlaas.workers.build.rounded_model import plan_rounding
+    from tinymlaas.workers.build.models.quantised_model import Request, plan_quantisation
+    from tinymlaas.workers.build.models.rounded_model import plan_rounding
 
     prefetch(tools, (keys.blob(x.digest) for x in (work.model, work.samples, work.data) if x))
     model = _load_file(work.model, tools)
@@ -235,7 +238,7 @@ def plan_quantise_task(
 @handles(kinds.RUN_ORIGINAL)
 @handles(kinds.COMPRESS)
 def _compress(work: CompressTask, task: PoolTask, tools: BuildTools) -> CompressionOutcome:
-    from tinymlaas.workers.build.compressed_model import compress_model
+    from tinymlaas.workers.build.models.compressed_model import compress_model
 
     asked = work.compressing
     data = _load_file(asked.data, tools) if asked.data else None
@@ -253,18 +256,18 @@ def _evaluate_module(work: JudgeTask, task: PoolTask, tools: BuildTools) -> Task
     prefetch(tools, (keys.blob(each.digest) for each in (comparing.files if comparing else ())))
     files = [_load_file(each, tools) for each in comparing.files] if comparing else []
     if comparing and tools.compilers.get(comparing.job.compiler).describe().can.judged_by_loss:
-        from tinymlaas.workers.build.task_loss import plan_task_loss
+        from tinymlaas.workers.build.evaluation.task_loss import plan_task_loss
 
         parts["check"] = plan_task_loss(work, comparing.job, files, service, tools)
     else:
         if wants_accuracy:
             parts["scores"] = _plan_accuracy(work, service, tools)
         if comparing is not None:
-            from tinymlaas.workers.build.sample_check import plan_sample_check
+            from tinymlaas.workers.build.evaluation.sample_check import plan_sample_check
 
             parts["check"] = plan_sample_check(work.module, comparing.job, files, service, tools)
     if comparing is not None and work.measuring is not None:
-        from tinymlaas.workers.build.module_loss import plan_loss
+        from tinymlaas.workers.build.evaluation.module_loss import plan_loss
 
         criteria = work.criteria or Criteria()
         parts["loss"] = plan_loss(

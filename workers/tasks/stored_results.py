@@ -21,7 +21,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.overlapping import OverlappingStore
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.task_keys import make_result_key
+from tinymlaas.workers.build.models.task_keys import make_result_key
 
 
 @dataclass(frozen=True)

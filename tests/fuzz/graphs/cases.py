@@ -33,9 +33,9 @@ from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.run import run_module
-from tinymlaas.workers.build.output_verification import promises_exactness
-from tinymlaas.workers.build.reference_outputs import make_reference
-from tinymlaas.workers.build.rounded_model import round_without_samples
+from tinymlaas.workers.build.models.rounded_model import round_without_samples
+from tinymlaas.workers.build.verification.output_verification import promises_exactness
+from tinymlaas.workers.build.verification.reference_outputs import make_reference
 from tinymlaas.workers.compilers.native import plugin as native
 
 RIGHT, REFUSED, NO_REFERENCE = "right", "refused", "no reference"

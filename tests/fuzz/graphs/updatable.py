@@ -22,7 +22,7 @@ from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.module.weights_layout import LAYOUT_FILE, WeightsLayout
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.build.output_verification import promises_exactness
+from tinymlaas.workers.build.verification.output_verification import promises_exactness
 from tinymlaas.workers.compilers.native import plugin as native
 from tinymlaas.workers.compilers.native.compile_model import encode_model
 

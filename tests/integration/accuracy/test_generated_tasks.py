@@ -19,7 +19,7 @@ from tinymlaas.contract.module.compression import Goal
 from tinymlaas.samples.user_files.excerpts import Excerpt
 from tinymlaas.targets import catalog
 from tinymlaas.tools.model_tools import compression, quantisation
-from tinymlaas.workers.build import quantised_model
+from tinymlaas.workers.build.models import quantised_model
 
 BOARD = catalog.get("nucleo-l4r5zi")
 WAYS = ("quantised", "compressed", "quantised", "compressed with a limit")

@@ -19,7 +19,7 @@ from tinymlaas.contract.codes import Code, code_of
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.tools.model_tools.quantisation import check_quality_limits
-from tinymlaas.workers.build.quantised_model import Request
+from tinymlaas.workers.build.models.quantised_model import Request
 
 WARNINGS = (Code.DOUBTFUL_LOSS, Code.UNPROVEN_DAMAGE, Code.LIKELY_LOSS, Code.TOO_FEW_SAMPLES)
 

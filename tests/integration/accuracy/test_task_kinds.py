@@ -21,7 +21,7 @@ from tinymlaas.models.onnx.ort import ort
 from tinymlaas.quantise import repair
 from tinymlaas.samples.readers import encode_npz
 from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 HEALTHY, DAMAGED = 0.01, 0.05
 """Losses in the task's metric: up to the first int8 must stay, and the second must not pass."""

@@ -21,7 +21,7 @@ from tinymlaas.quantise.int8_weights import round_weights
 from tinymlaas.quantise.source_model import read_float_model
 from tinymlaas.verify.reference import rounding_tolerance
 from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.workers.build.reference_outputs import make_reference
+from tinymlaas.workers.build.verification.reference_outputs import make_reference
 
 pytestmark = pytest.mark.slow
 

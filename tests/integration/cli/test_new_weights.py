@@ -32,7 +32,7 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
 from tinymlaas.module.updatable import LAYOUT_PATH, read_constants, read_layout
 from tinymlaas.module.weights_image import Threshold, decode_weights
-from tinymlaas.workers.build import image_of_weights
+from tinymlaas.workers.build.updates import image_of_weights
 
 ONE_BUILD = ("--updatable", "--name", "net", "--option", "objective=latency")
 FIRMWARE = """

@@ -16,7 +16,7 @@ from tinymlaas.models.onnx.ort import ort
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.example import build_example
 from tinymlaas.verify.replay.archive_run import may_keep_state, run_archive
-from tinymlaas.workers.build.device_image import make_image
+from tinymlaas.workers.build.delivery.device_image import make_image
 
 BOARD = ("--board", "nucleo-l4r5zi")
 VOTES = np.array([[0, 3, 0], [1, 0, 0], [0, 0, 2], [4, 0, 0]], np.int8)

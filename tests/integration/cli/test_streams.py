@@ -15,7 +15,7 @@ from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.stream.test_state import two_lstms
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.module.archive import read_archive
-from tinymlaas.workers.build.device_image import make_image
+from tinymlaas.workers.build.delivery.device_image import make_image
 
 WINDOW, HOP, CLASSES = 24, 4, ("calm", "up", "down")
 SIGNAL = np.repeat(np.random.default_rng(0).normal(size=(40, 3)), 10, 0).astype("f4")

@@ -11,7 +11,7 @@ from tinymlaas.cli.progress import LineProgress
 from tinymlaas.contract.errors import Failure
 from tinymlaas.reports.progress.condensed import CondensedProgress
 from tinymlaas.verify import run
-from tinymlaas.workers.build import layer_batches
+from tinymlaas.workers.build.verification import layer_batches
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 
 pytestmark = pytest.mark.slow

@@ -28,7 +28,7 @@ from tinymlaas.models.summary import inspect
 from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import run_module
-from tinymlaas.workers.build.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 from tinymlaas.workers.compilers.native import plugin
 
 pytestmark = with_tools

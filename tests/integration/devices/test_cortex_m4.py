@@ -17,7 +17,7 @@ from tests.integration.module.image.test_images import module
 from tests.support.optional import optional
 from tests.unit.devices.images import signed
 from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.workers.build.device_image import make_image
+from tinymlaas.workers.build.delivery.device_image import make_image
 
 
 @pytest.fixture(params=["switcher", "freertos", "threadx"])

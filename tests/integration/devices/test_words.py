@@ -15,7 +15,7 @@ from tests.integration.devices.fleets import Site
 from tests.unit.devices.images import signed
 from tests.unit.project.project import ROOT
 from tinymlaas.module.archive import read_archive
-from tinymlaas.workers.build.device_image import make_image
+from tinymlaas.workers.build.delivery.device_image import make_image
 
 
 @pytest.mark.slow

@@ -22,7 +22,7 @@ from tinymlaas.targets import catalog
 from tinymlaas.toolchain.board_fit import link
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import run_module
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 _SHARE = 0.05
 

@@ -12,7 +12,7 @@ from tinymlaas import sandbox
 from tinymlaas.contract.results.quantisation import Activations, QuantisationOutcome
 from tinymlaas.sandbox import job_files
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.workers.build.quantised_model import Request, quantise_with_cache
+from tinymlaas.workers.build.models.quantised_model import Request, quantise_with_cache
 
 _KERAS = """
 import keras

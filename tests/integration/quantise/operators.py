@@ -16,7 +16,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.frameworks import libraries
 from tinymlaas.models.tflite.model import read_tflite
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 Cases = dict[str, tuple[Callable[..., Any], list[tuple[int, ...]]]]
 IMAGE = (1, 7, 6, 4)

@@ -15,7 +15,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.graph.operators import OPERATORS
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 ROW, DENSE = (1, 7), step("MatMul", normal(7, 5))
 CASES = {

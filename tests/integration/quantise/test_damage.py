@@ -18,7 +18,7 @@ from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.evaluate.limits import check_default_limits
 from tinymlaas.samples.readers import encode_npz
 from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 needs("tflite_micro", "tflm")
 

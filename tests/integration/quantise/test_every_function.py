@@ -18,7 +18,7 @@ from tinymlaas.graph.from_onnx.table import NOT_IN_TFLITE
 from tinymlaas.graph.operators import OPERATORS
 from tinymlaas.models.reference import OnnxReference, TfliteReference
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 from tinymlaas.workers.compilers.native.compile_model import build
 
 FUNCTIONS = [

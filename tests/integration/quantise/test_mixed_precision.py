@@ -22,7 +22,7 @@ from tinymlaas.models import state_pairs
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import summarise
 from tinymlaas.quantise import mixed_precision, repair
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 MODELS = ("detector", "weather", "weather_window", "three_units", "spectrum", "recurrent")
 M4, M0, NPU = "nucleo-l4r5zi", "arduino-zero", "corstone-300-u55-128"

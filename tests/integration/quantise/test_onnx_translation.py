@@ -11,7 +11,7 @@ from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.models.tflite.model import read_tflite
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 IMAGE, SEQUENCE = (1, 4, 8, 6), (1, 4, 12)
 _generator = np.random.default_rng(3)

@@ -9,7 +9,7 @@ import pytest
 from tests.integration.workers.compilers.tvm.node_cases import collect
 from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.results.quantisation import Activations
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 # The result's type and the nodes, from x of 2×3×4, a float s, and k of 2×1×1 with numbers -2 to 1.
 CASES = {

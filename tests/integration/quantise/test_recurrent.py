@@ -33,7 +33,7 @@ from tinymlaas.models.reference import (
     open_reference,
 )
 from tinymlaas.models.summary import summarise
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 DEPTH, UNITS = 6, 32
 CASES = {

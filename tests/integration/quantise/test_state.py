@@ -18,7 +18,7 @@ from tinymlaas.models.onnx.ort import ort
 from tinymlaas.quantise import evaluator, playback
 from tinymlaas.samples.readers import Samples
 from tinymlaas.samples.user_files.excerpts import Excerpt
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 UNITS = 16
 LONG_MEMORY = 6.0  # the bias of the forget gate: about 400 calls

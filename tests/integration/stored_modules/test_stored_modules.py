@@ -25,8 +25,8 @@ from tinymlaas.settings import from_environment
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.tools.audit.recheck import _recheck_archive
-from tinymlaas.workers.build.image_of_weights import run_weights_image
-from tinymlaas.workers.build.output_verification import OutputMismatch
+from tinymlaas.workers.build.updates.image_of_weights import run_weights_image
+from tinymlaas.workers.build.verification.output_verification import OutputMismatch
 
 MODULES = sorted(Path(__file__).parent.glob("*/*.zip"))
 QUICK = ("int8-m4",)

@@ -37,7 +37,7 @@ _SIGNER = "tinymlaas.signer"
 _IMPORTS = {
     "tinymlaas": (
         "tinymlaas.workers.build.build_stages",
-        "tinymlaas.workers.build.quantised_model",
+        "tinymlaas.workers.build.models.quantised_model",
         "tinymlaas.tools.modules",
         "tinymlaas.reports.render.jobs",
         "tinymlaas.reports.render.reports",

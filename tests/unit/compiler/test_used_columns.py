@@ -13,7 +13,7 @@ from tinymlaas.compiler import pipeline
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 
 def sliced_convolutions() -> bytes:

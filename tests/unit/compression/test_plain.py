@@ -8,7 +8,7 @@ import pytest
 from tests.unit.compression.networks import Builder, by_litert, npz
 from tinymlaas.compression import plain
 from tinymlaas.graph import constant, to_tflite
-from tinymlaas.workers.build import quantised_model
+from tinymlaas.workers.build.models import quantised_model
 
 X, OTHERS = np.random.default_rng(0).random((2, 128, 8, 8, 3), np.float32)
 

@@ -33,7 +33,7 @@ from tinymlaas.contract.results.report import CandidateReport, CompileResult, Ob
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.reports.summary import notes_to_show
 from tinymlaas.scheduler.rules.race_rules import make_compile_result
-from tinymlaas.workers.build.size_estimate import check_estimate_fits
+from tinymlaas.workers.build.compiling.size_estimate import check_estimate_fits
 
 
 @pytest.fixture(params=["as written", "reworded"])

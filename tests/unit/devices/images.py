@@ -14,7 +14,7 @@ from tinymlaas.module.image import HEADER_BYTES, Image
 from tinymlaas.signing import image_signature
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.toolchain.image.linking import ImageRecipe, link
-from tinymlaas.workers.build.image_self_test import generate_self_test_inputs
+from tinymlaas.workers.build.delivery.image_self_test import generate_self_test_inputs
 
 _SOURCE = """\
 #include <stdint.h>

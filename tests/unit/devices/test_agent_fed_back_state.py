@@ -15,7 +15,7 @@ from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.module import image
 from tinymlaas.module.image import HEADER_BYTES, Image
-from tinymlaas.workers.build.device_image import generate_self_test_inputs
+from tinymlaas.workers.build.delivery.device_image import generate_self_test_inputs
 
 NO_ROOM, STATE_LOST = 4, 8
 IN_TURN = 48 + 8 + 2 * 5  # an arena, the inputs, and both modules' outputs

@@ -14,7 +14,7 @@ from tinymlaas.devices.linked_code import describe_code
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
 from tinymlaas.module.weights_image import Weights, with_weights
-from tinymlaas.workers.build.image_self_test import generate_self_test_inputs
+from tinymlaas.workers.build.delivery.image_self_test import generate_self_test_inputs
 
 # The constants are a factor, whether inputs that end in 0 fail, and a step of the state.
 _SOURCE = """\

@@ -30,8 +30,8 @@ from tinymlaas.models.quantising import quantised as to_steps
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.models.reference import open_reference
 from tinymlaas.samples.readers import encode_npz
-from tinymlaas.workers.build.quantised_model import Request, quantise
-from tinymlaas.workers.build.sum_overflows import inspect_with_sums
+from tinymlaas.workers.build.inspection.sum_overflows import inspect_with_sums
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 
 def run_onnx(model: bytes, samples) -> np.ndarray:

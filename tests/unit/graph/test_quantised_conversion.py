@@ -22,7 +22,7 @@ from tinymlaas.graph.convert import convert_and_check
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise
 from tinymlaas.verify.reference.stepwise.onnx_stretches import OnnxStretches
-from tinymlaas.workers.build.converted_verification import run_converted_layers
+from tinymlaas.workers.build.verification.converted_verification import run_converted_layers
 
 
 def checked(model: bytes, steps: int = 1) -> Graph:

@@ -12,7 +12,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.models.reference import open_reference
 from tinymlaas.quantise.int8_weights import round_weights
 from tinymlaas.quantise.source_model import read_float_model
-from tinymlaas.workers.build.rounding_estimate import warn_of_rounding_loss
+from tinymlaas.workers.build.models.rounding_estimate import warn_of_rounding_loss
 
 INPUTS = 48
 RANDOM = np.random.default_rng(7)

@@ -26,7 +26,7 @@ from tinymlaas.quantise.int8_weights import round_weights
 from tinymlaas.quantise.source_model import read_float_model
 from tinymlaas.samples.readers import encode_npz
 from tinymlaas.targets import catalog
-from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import Request, quantise
 from tinymlaas.workers.compilers.native.compile_model import build
 
 

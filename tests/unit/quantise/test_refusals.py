@@ -8,7 +8,7 @@ from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.contract.results.quantisation import FloatFormat
 from tinymlaas.frameworks import libraries
 from tinymlaas.frameworks.from_keras import check_keras_file, reject_custom_code
-from tinymlaas.workers.build.quantised_model import detect_format
+from tinymlaas.workers.build.models.quantised_model import detect_format
 
 
 def archive(**members):

@@ -12,8 +12,8 @@ from tests.unit.scheduler.world import Worker, ended
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.module.timing import Work
-from tinymlaas.scheduler.jobs.plan import Phase
 from tinymlaas.scheduler.phases.lifecycle import SEQUENCE
+from tinymlaas.scheduler.rules.plan import Phase
 
 
 class LabWithLosses(Lab, Farm):

@@ -12,7 +12,7 @@ from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerSeen, WorkerS
 from tinymlaas.contract.module.compiler import FIRST_CORES
 from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.race.measured_times import with_stored_times
+from tinymlaas.scheduler.phases.measured_times import with_stored_times
 
 TIMES = Times(milliseconds={"c" * 64: 4.8, "d" * 64: 1.0})
 

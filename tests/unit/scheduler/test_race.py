@@ -19,8 +19,8 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
     error_against_original,
 )
-from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
 from tinymlaas.scheduler.phases.job_end import final_state_and_result
+from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.race_rules import (
     make_compile_result,
     pareto_front,

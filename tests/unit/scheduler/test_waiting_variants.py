@@ -16,8 +16,7 @@ from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateStatus, Objective
 from tinymlaas.contract.tensors import DType
-from tinymlaas.scheduler.jobs import plan
-from tinymlaas.scheduler.race import waiting_variants
+from tinymlaas.scheduler.rules import plan, waiting_variants
 
 SLOW = {"specialise": "off"}
 ACME = compiler(

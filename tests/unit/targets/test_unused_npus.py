@@ -7,8 +7,8 @@ import pytest
 from tests.unit.scheduler.test_requests import order_for
 from tinymlaas.contract.results.report import CandidateReport, CompileResult
 from tinymlaas.reports.render.catalog import unused_npu_lines
-from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
-from tinymlaas.scheduler.race.missed_candidates import missed_candidate_notes
+from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes
+from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.targets import catalog
 from tinymlaas.targets.unused_npus import find_unused_npu
 

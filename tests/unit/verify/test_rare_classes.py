@@ -18,7 +18,7 @@ from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.verify.reference import jobs
 from tinymlaas.verify.reference.decisions import find_decision_output, find_unseen_classes
 from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.workers.build import sample_check, sample_selection
+from tinymlaas.workers.build.evaluation import sample_check, sample_selection
 
 FLOAT = TensorProto.FLOAT
 

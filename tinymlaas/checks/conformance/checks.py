@@ -46,8 +46,8 @@ from tinymlaas.targets import catalog
 from tinymlaas.targets.check import load_file
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
-from tinymlaas.workers.build.format_conversion import convert_format
-from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
+from tinymlaas.workers.build.compiling.format_conversion import convert_format
+from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.compilers import external_compiler, registry
 from tinymlaas.workers.compilers.interface import Compiler
 

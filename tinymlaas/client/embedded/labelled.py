@@ -21,7 +21,7 @@ from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore
-from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
+from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 
 
 class _CachedSampleCheck(Model):

@@ -14,8 +14,8 @@ from tinymlaas.contract.job.pool_messages import PoolDescription
 from tinymlaas.contract.module.board_times import BoardTime, TimingConditions
 from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.results.history import RaceRecord
+from tinymlaas.scheduler.phases.measured_times import with_stored_times
 from tinymlaas.scheduler.ports import OrderFacts
-from tinymlaas.scheduler.race.measured_times import with_stored_times
 from tinymlaas.scheduler.runtime.race_records import read_race_records, store_race_record
 from tinymlaas.scheduler.work_items import inspection_hash
 from tinymlaas.signing.keys import Signer

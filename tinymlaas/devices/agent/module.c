@@ -59,7 +59,7 @@ int32_t tinymlaas_run_on_frame(const struct tinymlaas_code *code, const struct t
 }
 #endif
 
-/* Fills a tensor with what the seed gives (`generate_self_test_inputs` in workers/build/image_self_test.py). */
+/* Fills a tensor with what the seed gives (`generate_self_test_inputs` in workers/build/delivery/image_self_test.py). */
 static uint32_t draw(const struct tinymlaas_tensor *tensor, uint8_t *to, uint32_t word)
 {
     const uint8_t *end = to + tensor->bytes;

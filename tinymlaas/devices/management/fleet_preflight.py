@@ -340,8 +340,8 @@ def _run_image(
 
     An image of weights runs in the updatable module `code`.
     """
-    from tinymlaas.workers.build.device_image import run_image
-    from tinymlaas.workers.build.image_of_weights import run_weights_image
+    from tinymlaas.workers.build.delivery.device_image import run_image
+    from tinymlaas.workers.build.updates.image_of_weights import run_weights_image
 
     specs = [each.spec for each in image.decode_tensors(made)]
     samples = [

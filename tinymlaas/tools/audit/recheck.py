@@ -40,20 +40,20 @@ from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.reference.singularities import Singularity
 from tinymlaas.verify.replay.archive_run import run_archive
 from tinymlaas.verify.run_job import RunFailed, RunTimedOut
-from tinymlaas.workers.build.arena_comparison import ArenaView
-from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
-from tinymlaas.workers.build.output_verification import (
+from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
+from tinymlaas.workers.build.inspection.sum_overflows import name_overflowing_layers
+from tinymlaas.workers.build.verification.arena_comparison import ArenaView
+from tinymlaas.workers.build.verification.output_verification import (
     OutputMismatch,
     Verifier,
     is_its_own_reference,
 )
-from tinymlaas.workers.build.reference_outputs import (
+from tinymlaas.workers.build.verification.reference_outputs import (
     fetch_model_files,
     load_or_make_reference,
     make_reference,
     reference_for_user_samples,
 )
-from tinymlaas.workers.build.sum_overflows import name_overflowing_layers
 
 _OVERLAP = "its outputs share bytes with its inputs: read all outputs before you write an input"
 _OVERFLOW = "some inputs of a layer overflow its 32-bit sums ({layers}): compile the model again"

@@ -59,7 +59,7 @@ def quantise_file(
         Failure: a step of ours broke.
     """
     from tinymlaas.tools.features.extraction import read_features
-    from tinymlaas.workers.build.quantised_model import Request, quantise_with_cache
+    from tinymlaas.workers.build.models.quantised_model import Request, quantise_with_cache
 
     configure_sandbox()
     store = open_local_results(from_environment())
@@ -156,7 +156,7 @@ def write_with_integer_io(
         Failure: the file cannot be written.
     """
     from tinymlaas import sandbox
-    from tinymlaas.workers.build.model_inspection import inspect_with_integer_io
+    from tinymlaas.workers.build.inspection.model_inspection import inspect_with_integer_io
 
     configure_sandbox()
     found = sandbox.call(

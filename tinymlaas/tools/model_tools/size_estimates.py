@@ -20,7 +20,7 @@ from tinymlaas.scheduler.rules.compiler_choice import chosen_compilers
 from tinymlaas.scheduler.rules.fitting import CandidateEstimate, fit
 from tinymlaas.scheduler.rules.rejections import find_rejection
 from tinymlaas.system.sandbox_choice import bind_choice
-from tinymlaas.workers.build.size_estimate import checked_estimates
+from tinymlaas.workers.build.compiling.size_estimate import checked_estimates
 from tinymlaas.workers.compilers.registry import Registry
 
 _THREADS = 2

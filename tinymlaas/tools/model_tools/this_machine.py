@@ -23,7 +23,7 @@ from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.storage import keys
 from tinymlaas.tools.inputs.model_files import read_model
-from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
+from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.compilers.registry import (
     Registry,
     discover,

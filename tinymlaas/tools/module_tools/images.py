@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from tinymlaas.signing.keys import PublicKey
     from tinymlaas.tools.modules import CheckedModule
     from tinymlaas.verify.run import RunResult
-    from tinymlaas.workers.build.device_image import UnsignedImage
+    from tinymlaas.workers.build.delivery.device_image import UnsignedImage
 
 StatedMeaning = tuple[Meaning, TaskName | None]
 _MAX_VERSION = (1 << 32) - 1
@@ -42,7 +42,7 @@ _MAX_VERSION = (1 << 32) - 1
 def link_image(archive: Archive, address: int | None = None) -> UnsignedImage:
     """Link a module into a loadable image on this machine; see `make_image`."""
     configure_sandbox()
-    from tinymlaas.workers.build.device_image import make_image
+    from tinymlaas.workers.build.delivery.device_image import make_image
 
     return make_image(archive, from_environment().toolchain_cache, address)
 
@@ -91,7 +91,7 @@ def find_ota_obstacle(archive: Archive) -> str | None:
     with contextlib.suppress(Failure, ImportError):  # a farm's client may have no toolchain
         if has_job_runner():
             configure_sandbox()
-            from tinymlaas.workers.build.device_image import link_image
+            from tinymlaas.workers.build.delivery.device_image import link_image
 
             try:
                 link_image(archive, cache=from_environment().toolchain_cache)
@@ -154,7 +154,7 @@ def write_image(
         raise UsageError("an image of weights lies at any address: leave --address out")
     else:
         configure_sandbox()
-        from tinymlaas.workers.build.image_of_weights import make_own_weights_image
+        from tinymlaas.workers.build.updates.image_of_weights import make_own_weights_image
 
         unsigned, ran = make_own_weights_image(archive, from_environment().toolchain_cache)
     made = describe_image(unsigned, archive, record.task)

@@ -20,9 +20,9 @@ from tinymlaas.tools.module_tools.module_rebuild import compiler_and_kernels_of,
 from tinymlaas.tools.modules import CheckedModule
 from tinymlaas.verify.replay import archive_run
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.layer_batches import ProbeResult
-from tinymlaas.workers.build.layer_probe import LayerProbe, can_probe
-from tinymlaas.workers.build.output_verification import promises_exactness
+from tinymlaas.workers.build.verification.layer_batches import ProbeResult
+from tinymlaas.workers.build.verification.layer_probe import LayerProbe, can_probe
+from tinymlaas.workers.build.verification.output_verification import promises_exactness
 from tinymlaas.workers.compilers.registry import discover
 
 

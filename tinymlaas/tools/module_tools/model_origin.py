@@ -28,7 +28,7 @@ from tinymlaas.storage.port import ObjectNotFound
 from tinymlaas.tools.inputs.model_files import read_model
 from tinymlaas.tools.inputs.sample_files import read_samples_each_way
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.quantised_model import SECONDS
+from tinymlaas.workers.build.models.quantised_model import SECONDS
 from tinymlaas.workers.tasks.execution import execute_task
 
 

@@ -46,8 +46,8 @@ from tinymlaas.tools.module_tools.model_origin import (
 )
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
-from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
-from tinymlaas.workers.build.signing import load_module
+from tinymlaas.workers.build.delivery.signing import load_module
+from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.compilers.registry import discover
 
 _LISTED = 20

@@ -178,7 +178,7 @@ def _make_micropython_files(archive: Archive, release: Metadata) -> dict[str, by
 
     micropython.check_exportable(archive)
     configure_sandbox()
-    from tinymlaas.workers.build.device_image import link_glue, make_image
+    from tinymlaas.workers.build.delivery.device_image import link_glue, make_image
 
     cache = from_environment().toolchain_cache
     made = make_image(archive, cache).image

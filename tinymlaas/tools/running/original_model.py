@@ -23,8 +23,8 @@ from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.tools.inputs.model_files import read_model
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.replay.unrounded import read_unquantised
-from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
-from tinymlaas.workers.build.reference_outputs import compute_model_outputs
+from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
+from tinymlaas.workers.build.verification.reference_outputs import compute_model_outputs
 
 
 def open_original(path: Path, manifest: ModuleManifest, asked: ExternalParameters) -> ModelFiles:

@@ -25,7 +25,7 @@ from tinymlaas.signing.key_folder import signing_key
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.provenance import LOCAL_BUILDER
 from tinymlaas.storage import keys
-from tinymlaas.workers.build.device_image import make_image
+from tinymlaas.workers.build.delivery.device_image import make_image
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 
 

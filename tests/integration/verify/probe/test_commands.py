@@ -32,7 +32,7 @@ from tinymlaas.signing.trust import Trust
 from tinymlaas.signing.verify import TrustedKey
 from tinymlaas.targets import catalog
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.signing import load_module
+from tinymlaas.workers.build.delivery.signing import load_module
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.registry import Registry
 

@@ -32,7 +32,7 @@ from tinymlaas.verify.reference.runners import FLOAT64
 from tinymlaas.verify.replay.archive_run import replay_golden
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
-from tinymlaas.workers.build.signing import load_module
+from tinymlaas.workers.build.delivery.signing import load_module
 from tinymlaas.workers.compilers.registry import Registry
 
 MODEL = bytes(small_onnx().SerializeToString())

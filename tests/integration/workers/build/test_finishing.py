@@ -23,8 +23,8 @@ from tinymlaas.signing.provenance import LOCAL_BUILDER
 from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotAuthentic
-from tinymlaas.workers.build import device_image
 from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.delivery import device_image
 from tinymlaas.workers.build.finishing import plan_finishing
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.registry import Registry

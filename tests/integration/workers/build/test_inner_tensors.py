@@ -25,7 +25,7 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.reports.report_text import describe_coverage
 from tinymlaas.storage import keys
 from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.workers.build.reference_outputs import make_reference
+from tinymlaas.workers.build.verification.reference_outputs import make_reference
 
 _SHORT = ("digits_int8", "tumour_fp32")
 

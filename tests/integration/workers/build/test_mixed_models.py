@@ -30,9 +30,9 @@ from tinymlaas.storage import keys
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.replay.archive_run import replay_golden, verify_golden
 from tinymlaas.verify.run import RunResult
-from tinymlaas.workers.build import layer_batches
-from tinymlaas.workers.build.reference_outputs import make_reference
-from tinymlaas.workers.build.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.verification import layer_batches
+from tinymlaas.workers.build.verification.reference_outputs import make_reference
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 
 ROWS = 4

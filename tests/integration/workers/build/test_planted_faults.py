@@ -27,9 +27,9 @@ from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.tools.audit import affected, recheck
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.reference_outputs import make_reference
-from tinymlaas.workers.build.sample_check import plan_sample_check
-from tinymlaas.workers.build.verification_stages import Evidence, VerificationStages
+from tinymlaas.workers.build.evaluation.sample_check import plan_sample_check
+from tinymlaas.workers.build.verification.reference_outputs import make_reference
+from tinymlaas.workers.build.verification.verification_stages import Evidence, VerificationStages
 from tinymlaas.workers.compilers.interface import Compiler
 from tinymlaas.workers.compilers.registry import Registry
 

@@ -19,7 +19,7 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.module.golden_vectors import decode_golden
 from tinymlaas.storage import keys
 from tinymlaas.tools.audit import affected, recheck
-from tinymlaas.workers.build import output_verification
+from tinymlaas.workers.build.verification import output_verification
 
 WEIGHTS = np.random.default_rng(0).choice([-1, 1], (6, 512)).astype("f4") / 24
 

@@ -12,7 +12,7 @@ from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
 from tests.unit.compiler.small_graphs import one_operator, tensor
 from tinymlaas.contract.codes import Code
 from tinymlaas.models.reference import IntegerReference
-from tinymlaas.workers.build.sum_overflows import inspect_with_sums
+from tinymlaas.workers.build.inspection.sum_overflows import inspect_with_sums
 
 EVERY = np.arange(-128, 128, dtype=np.int8)
 PAIRS = [EVERY[None], EVERY[:, None]]

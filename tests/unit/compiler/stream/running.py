@@ -16,7 +16,7 @@ from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.summary import inspect
 from tinymlaas.sandbox import job_files
-from tinymlaas.workers.build.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 from tinymlaas.workers.compilers.native import plugin as native
 
 M4 = CapabilityClass(core=Core.CORTEX_M4, dsp=True)

@@ -18,8 +18,8 @@ from tinymlaas.samples.readers.recordings import load_recording_part
 from tinymlaas.samples.user_files.excerpts import Excerpt, UserFile
 from tinymlaas.verify.reference import budget, jobs
 from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.workers.build.stream_inspection import add_stream_summary
-from tinymlaas.workers.build.weak_checks import unfilled_warning
+from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.verification.weak_checks import unfilled_warning
 
 
 def _stream(channels: int, steps: int, hop: int) -> ModelSummary:

@@ -18,7 +18,7 @@ from tinymlaas.contract.front_ends.stream import StreamRequest, window_of
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.build.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 
 HOPS = 1000
 

@@ -15,7 +15,7 @@ from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.build.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 from tinymlaas.workers.compilers.native.compile_model import encode_model
 
 LAYERS = 8

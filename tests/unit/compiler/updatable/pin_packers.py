@@ -38,7 +38,7 @@ from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.weights_layout import WeightsLayout
 from tinymlaas.models.summary import inspect
 from tinymlaas.targets import catalog
-from tinymlaas.workers.build.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 from tinymlaas.workers.compilers.native.compile_model import build
 
 _BOARDS = ("nucleo-l4r5zi", "rpi-pico", "mps3-an547", "esp32-c3-devkitm-1", "esp32-devkitc")

@@ -16,7 +16,7 @@ from tinymlaas.compiler.updatable import encode_constants
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.build.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 
 M4 = CapabilityClass(core=Core.CORTEX_M4, dsp=True)
 

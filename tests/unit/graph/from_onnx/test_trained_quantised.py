@@ -18,7 +18,7 @@ from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph.convert import convert_and_check
 from tinymlaas.models.summary import summarise
-from tinymlaas.workers.build.format_conversion import check_operators
+from tinymlaas.workers.build.compiling.format_conversion import check_operators
 from tinymlaas.workers.compilers.fpga.__main__ import describe
 from tinymlaas.workers.compilers.native.compile_model import build
 

@@ -14,7 +14,7 @@ from tinymlaas.contract.module.timing import CACHE_BYTES, FlashReads, Work
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.report import Objective
 from tinymlaas.contract.wire import MalformedMessage, parse
-from tinymlaas.scheduler.jobs.plan import CandidateRow
+from tinymlaas.scheduler.rules.plan import CandidateRow
 from tinymlaas.scheduler.rules.race_rules import broken_limits, make_compile_result, rank
 from tinymlaas.targets import catalog, speed
 from tinymlaas.verify.board.protocol import BatchTiming

@@ -20,7 +20,7 @@ from tinymlaas.contract.progress import Silent
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.models.summary import InspectedModel, inspect
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
+from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 
 VAST = DEFAULT_LIMITS.activation_bytes
 DATA = tiny_onnx()

@@ -10,7 +10,7 @@ from tinymlaas.compression import judging
 from tinymlaas.contract.models.evaluation import Criteria, Meaning, MetricName
 from tinymlaas.contract.module.compression import Measure
 from tinymlaas.evaluate.meanings import Context, infer_meanings
-from tinymlaas.workers.build.module_loss import decode_outputs, encode_original_outputs
+from tinymlaas.workers.build.evaluation.module_loss import decode_outputs, encode_original_outputs
 
 
 def test_autoencoder_is_evaluated_alike_by_both_pools():

@@ -13,7 +13,7 @@ from tinymlaas.contract.errors import MachineFault, ToolchainError
 from tinymlaas.contract.job.pool_messages import FinishTask
 from tinymlaas.contract.module.module_record import JobFacts
 from tinymlaas.storage.port import ObjectUnusable
-from tinymlaas.workers.build import module_loss
+from tinymlaas.workers.build.evaluation import module_loss
 from tinymlaas.workers.build.finishing import plan_finishing
 
 

@@ -29,7 +29,7 @@ from tinymlaas.targets import catalog
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
 from tinymlaas.verify.reference.jobs import GoldenVectors, ReferenceOutputs
 from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.workers.build.reference_outputs import (
+from tinymlaas.workers.build.verification.reference_outputs import (
     Reference,
     ReferenceInfo,
     load_or_make_reference,

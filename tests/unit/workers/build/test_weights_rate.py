@@ -13,7 +13,7 @@ from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import encode_record
-from tinymlaas.workers.build.new_weights import _check_header_still_holds
+from tinymlaas.workers.build.updates.new_weights import _check_header_still_holds
 
 
 def record_with_rate(rate: float) -> ModuleRecord:

@@ -32,9 +32,9 @@ from tinymlaas.contract.module.compression import Goal
 from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.jobs.plan import Phase
 from tinymlaas.scheduler.phases.base import JobPhase
 from tinymlaas.scheduler.phases.lifecycle import SEQUENCE, Step
+from tinymlaas.scheduler.rules.plan import Phase
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.signing.authenticated_store import AuthenticatedStore
 from tinymlaas.signing.keys import LocalSigner

@@ -20,7 +20,7 @@ from tinymlaas.targets import catalog
 from tinymlaas.toolchain import kernel_objects
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
-from tinymlaas.workers.build.shared_objects import share_kernel_objects
+from tinymlaas.workers.build.compiling.shared_objects import share_kernel_objects
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.registry import Registry
 from tinymlaas.workers.compilers.tflm import plugin, source_tree

@@ -26,7 +26,7 @@ from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.build.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 
 needs("ethosu", "ethos-u")
 NPU = "ethos-u55-128"

@@ -21,7 +21,7 @@ from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.build.wrapped_network import decline_lost_state
+from tinymlaas.workers.build.compiling.wrapped_network import decline_lost_state
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.tflm import plugin, source_tree
 from tinymlaas.workers.compilers.tflm.arm_faults import decline_wrong_layers

@@ -1,0 +1,210 @@
+"""Decides what a ``--max-loss`` job compresses its model for, and which candidates it builds."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.codes import Message
+from tinymlaas.contract.compiler_names import PACKED, RACES
+from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind
+from tinymlaas.contract.errors import ReasonCode
+from tinymlaas.contract.job.order import CompileOrder
+from tinymlaas.contract.job.pool_messages import (
+    CompressedForm,
+)
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.module.compression import Goal
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.tensors import DType
+from tinymlaas.scheduler.dispatch.pools import KnownPools
+from tinymlaas.scheduler.rules.nearest_miss import fails_only_on_limits
+from tinymlaas.scheduler.rules.plan import Plan
+from tinymlaas.scheduler.work_items import (
+    candidate_of,
+)
+
+_WEIGHT_SLACK = 1.25  # as for the board's own flash
+_ROUNDS = 2  # of compressing: another one follows if the estimates were too low
+_ROUNDS_FOR_OWN_MEMORY = 3  # it comes in whole blocks, so a correction may fall short
+_NOMINAL_INSTRUCTIONS = 1_000_000  # stand for the plain module's time where only ratios matter
+
+
+def reject_oversized(plan: Plan) -> None:
+    """Reject, without building, uncompressed candidates whose weights exceed the flash limit.
+
+    A compiler that can drop weights still tries the smallest variant of the model. One that keeps
+    its weights in an accelerator tries all variants.
+    """
+    limit = plan.order.race.limits.flash_bytes
+    given = [row.summary for row in plan.table if row.summary and row.quantisation is None]
+    if given and given[0].dtype is not DType.FLOAT32:  # so a skipped quantisation needs no row
+        plan.table = [row for row in plan.table if row.report is None or row.summary is not None]
+    sizes = [row.summary.weight_bytes for row in plan.table if row.summary]
+    for row in plan.table if limit is not None else ():
+        if row.item is None or row.summary is None or limit is None:
+            continue
+        job = candidate_of(row.item)
+        size = row.summary.weight_bytes
+        can = row.item.abilities
+        may_fit = can.own_memory or (can.drops_weights and size == min(sizes))
+        if size > _WEIGHT_SLACK * limit and not may_fit:
+            row.spare = row.limited = None
+            reason = f"its weights alone take {size:,} B, and {limit:,} B are allowed"
+            row.record(
+                CandidateReport(
+                    compiler=job.compiler,
+                    kernels=job.task.kernels,
+                    options=job.task.options,
+                    status=CandidateStatus.REJECTED,
+                    reasons=(Message(reason, ReasonCode.TOO_LARGE.value),),
+                    reason_code=ReasonCode.TOO_LARGE,
+                    action_digest=job.action_digest,
+                )
+            )
+
+
+def next_goal(
+    plan: Plan,
+    board: DeviceProfile,
+    pools: KnownPools,
+    rounds_done: int,
+    last: CompressedForm | None,
+) -> Goal | None:
+    """Return the limits for the next round of compression; None if no round should follow.
+
+    A later round tightens those limits that `last`, the compressed model built last, has exceeded.
+    """
+    limits = plan.order.race.limits
+    reports = plan.reports()
+    if not rounds_done:
+        needed = any(fails_only_on_limits(each, limits) for each in reports)
+        return _goal(plan, pools) if needed or plan.order.always_compresses else None
+    goal = _goal(plan, pools)
+    rounds = _ROUNDS if goal.own_memory is None else _ROUNDS_FOR_OWN_MEMORY
+    if rounds_done >= rounds or last is None or not last.form.fits:
+        return None
+    digest = last.inspection.source_digest
+    built = [r for r in reports if r.compression and r.compression.model_digest == digest]
+    lower = {
+        name: int(getattr(last.form, name) / excess)
+        for name, excess in _usage_to_limit_ratios(plan, board.capability_class(), built).items()
+        if excess > 1
+    }
+    return goal.model_copy(update=lower) if lower else None
+
+
+def _usage_to_limit_ratios(
+    plan: Plan, target: CapabilityClass, built: list[CandidateReport]
+) -> dict[str, float]:
+    """Return, for flash, RAM and instructions, the best built module's use divided by its limit."""
+    limits = plan.order.race.limits
+    found: dict[str, float] = {}
+    for name, room in (
+        ("flash_bytes", target.capacity(MemoryKind.FLASH)),
+        ("ram_bytes", target.capacity(MemoryKind.RAM)),
+        ("instructions", None),
+    ):
+        limit = min((n for n in (getattr(limits, name), room) if n is not None), default=None)
+        least = min((n for r in built if (n := getattr(r, name)) is not None), default=None)
+        if limit is not None and least is not None:
+            found[name] = least / max(limit, 1)
+    if memories := [r.own_memory for r in built if r.own_memory]:
+        found["flash_bytes"] = min(m.needed_bytes / max(m.available_bytes, 1) for m in memories)
+    if (load := _min_real_time_load(built, limits.seconds)) is not None:
+        found["instructions"] = max(load, found.get("instructions", 0.0))
+    return found
+
+
+def _min_real_time_load(reports: list[CandidateReport], seconds: float | None) -> float | None:
+    """Return the lowest ratio of inference time to available time among `reports`.
+
+    The available time is the limit `seconds`, or the time between two inputs of a stream if that is
+    shorter. The result is None if no report has such a ratio.
+    """
+
+    def load(report: CandidateReport) -> float:
+        of_limit = (report.worst_milliseconds or 0.0) / (1e3 * seconds) if seconds else 0.0
+        return max(of_limit, (report.real_time and report.real_time.load) or 0.0)
+
+    return min(filter(None, map(load, reports)), default=None)
+
+
+def _goal(plan: Plan, pools: KnownPools) -> Goal:
+    """Return the flash, RAM, instruction and loss limits that a compressed model must meet.
+
+    A time limit is converted to instructions, using the job's uncompressed quantised builds.
+    """
+    order = plan.order
+    limits = plan.order.race.limits
+    sized = _sizing_compiler(pools)
+    options = {n: value for n, value in order.options.items() if sized and n in sized.options}
+    plain = [
+        row.report
+        for row in plan.table
+        if row.report and row.summary and row.summary.quantised and row.compression is None
+    ]
+    memories = (r.own_memory for r in plain if r.own_memory)
+    own = min(memories, key=lambda memory: memory.needed_bytes, default=None)
+    if own is not None or not (order.compiler in RACES or _is_named_compiler(order, sized)):
+        options |= dict.fromkeys(PACKED, "none")
+    instructions = limits.instructions
+    measured = None
+    if instructions is not None and sized is not None:
+        counted = (r.instructions for r in plain if r.compiler == sized.name)
+        measured = next(filter(None, counted), None)
+    if (load := _min_real_time_load(plain, limits.seconds)) is not None and (
+        measured or instructions is None
+    ):
+        # To keep up, the module may take 1 / load times as long as the plain one.
+        measured = measured or _NOMINAL_INSTRUCTIONS
+        in_time = int(measured / load)
+        instructions = in_time if instructions is None else min(instructions, in_time)
+    return Goal(
+        flash_bytes=limits.flash_bytes if own is None else own.available_bytes,
+        ram_bytes=limits.ram_bytes if own is None else None,
+        instructions=instructions,
+        max_loss=limits.loss,
+        objective=order.objective.value,
+        options=options,
+        plain_instructions=measured,
+        own_memory=own,
+        fastest=order.wants_fastest,
+    )
+
+
+def _sizing_compiler(pools: KnownPools) -> CompilerDescription | None:
+    """Return the compiler for which the sizes of compressed models are predicted."""
+    return next((each for each in pools.all_compilers() if each.can.sizes_compression), None)
+
+
+def _is_named_compiler(order: CompileOrder, compiler: CompilerDescription | None) -> bool:
+    return compiler is not None and order.compiler.partition("/")[0] == compiler.name
+
+
+def orders_for_variant(
+    order: CompileOrder, form: CompressedForm, device: DeviceProfile, pools: KnownPools
+) -> list[CompileOrder]:
+    """Return the compile orders for one compressed model, with and without packed weights.
+
+    They use the options for which its size was predicted. If the user or the board calls for
+    another compiler, that compiler's candidates compete as usual.
+    """
+    order = order.model_copy(update={"shapes": {}, "signature": None})
+    ours = _sizing_compiler(pools)
+    wanted = _is_named_compiler(order, ours) or (order.compiler in RACES and not device.accelerator)
+    if ours is None or not wanted or not ours.can.packed_weights:
+        return [order]
+    rooms = order.race.limits.flash_bytes, device.capability_class().capacity(MemoryKind.FLASH)
+    room = min((each for each in rooms if each is not None), default=None)
+    sized = form.form.options
+    variants = [sized]
+    if not PACKED.items() <= sized.items():
+        if form.inspection.packable and room is not None:
+            variants.append(sized | PACKED)
+    elif room is None or form.inspection.summary.weight_bytes < room:
+        variants.append(sized | dict.fromkeys(PACKED, "none"))
+    fixed = {name: value for name, value in order.options.items() if name in ours.options}
+    kernels = next((each for each in ours.kernels if each not in ours.can.spare_kernels), None)
+    compiler = ours.name if kernels is None else f"{ours.name}/{kernels}"
+    return [
+        order.model_copy(update={"compiler": compiler, "options": each | fixed})
+        for each in variants
+    ]

@@ -1,0 +1,77 @@
+"""Schedules one timing run for all of a job's candidates that run on the worker's own CPU.
+
+Times of different runs or machines cannot be compared, so they belong to the set of modules, not
+to the outcome of one build.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.pool_messages import TaskEnd, TimeTask
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.module.timing import NATIVE_MACHINES, Times
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.scheduler.dispatch.pools import KnownPools
+from tinymlaas.scheduler.rules.plan import Plan
+from tinymlaas.scheduler.work_items import WorkItem
+from tinymlaas.targets.speed import with_time
+
+
+def _rival_modules(reports: Iterable[CandidateReport], *, limited: bool = False) -> dict[str, str]:
+    """Return the compiler of each module to time, by the module's digest.
+
+    A module without rivals is timed only if the order has a time limit, which `limited` says.
+    """
+    found = {
+        report.module_digest: report.compiler
+        for report in reports
+        if report.status is CandidateStatus.VERIFIED
+        and report.machine in NATIVE_MACHINES
+        and report.module_digest
+    }
+    return dict(sorted(found.items())) if len(found) > 1 or limited else {}
+
+
+def timing_work_item(plan: Plan, pools: KnownPools) -> WorkItem | None:
+    """Return the work of timing the candidates, for a pool that has built one of them."""
+    modules = _rival_modules(plan.reports(), limited=plan.order.race.limits.seconds is not None)
+    if all(r.milliseconds for r in plan.reports() if r.module_digest in modules):
+        return None
+    # Workers from before the added cores do not know this task either.
+    able = {each.name for each in pools.all_compilers() if each.added_cores} & {*modules.values()}
+    if not able:
+        return None
+    return pools.work_item(TimeTask(modules=tuple(modules)), min(able))
+
+
+def apply_measured_times(plan: Plan, end: TaskEnd) -> None:
+    """Add the measured times to the candidates' reports. If timing failed, only add a note."""
+    if end.times is None:
+        plan.notes += (Code.NOT_TIMED(why="; ".join(end.reasons)),)
+        return
+    for place in plan.table:
+        if place.report is not None:
+            place.record(_with_timing(place.report, end.times))
+
+
+def with_stored_times(
+    outcomes: Mapping[str, Outcome | None], stored: Callable[[str, Sequence[str]], Times | None]
+) -> dict[str, Outcome]:
+    """Return the build outcomes that exist, with stored timings of exactly this set of modules."""
+    found = {action: outcome for action, outcome in outcomes.items() if outcome is not None}
+    modules = _rival_modules(each.report for each in found.values())
+    for pool in sorted(set(modules.values())):
+        if (times := stored(pool, list(modules))) is not None:
+            return {
+                action: outcome.model_copy(update={"report": _with_timing(outcome.report, times)})
+                for action, outcome in found.items()
+            }
+    return found
+
+
+def _with_timing(report: CandidateReport, times: Times) -> CandidateReport:
+    took = times.milliseconds.get(report.module_digest or "")
+    return report if took is None else with_time(report, None, took, Level.MEASURED)

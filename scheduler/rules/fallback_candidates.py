@@ -1,0 +1,149 @@
+"""Holds back fallback candidates, which are built only if the usual ones give no module.
+
+A *spare* has a compiler's `spare_kernels`, as ``native/tvm`` does. It takes the place of the usual
+kernels if they refuse the model for a reason that its summary does not show. The *reserve* are
+compilers that say they cannot win this race.
+
+A *limited* candidate is one that is told the job's limit on RAM. It is built only if the same
+without the limit exceeds it, so jobs whose limits are wide enough share their modules.
+"""
+
+from __future__ import annotations
+
+from tinymlaas.contract.compiler_names import RAM_LIMIT
+from tinymlaas.contract.errors import ReasonCode
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
+from tinymlaas.scheduler.rules.race_rules import broken_limits
+from tinymlaas.scheduler.work_items import candidate_of
+
+
+def hold_back_fallbacks(table: list[CandidateRow]) -> list[CandidateRow]:
+    """Return the candidate table without its fallback rows, which are attached to other rows.
+
+    A row with fallback kernels becomes the `spare` of the row that it stands in for. A row with a
+    RAM limit becomes the `limited` of the same candidate without one.
+    """
+    table = _hold_back_ram_limited(table)
+    firsts = [row for row in table if row.item is not None and row.item.abilities.spare_kernels]
+    left = []
+    for row in table:
+        first = next((each for each in firsts if _is_fallback_for(row, each)), None)
+        if first is None:
+            left.append(row)
+        else:
+            first.spare = row
+    return left
+
+
+def _hold_back_ram_limited(table: list[CandidateRow]) -> list[CandidateRow]:
+    """Attach each RAM-limited candidate to its unlimited twin, and return the remaining rows."""
+    plain: dict[object, CandidateRow] = {}
+    left = []
+    for row in table:
+        if row.item is not None:
+            job = candidate_of(row.item)
+            options = dict(job.task.options)
+            limit = options.pop(RAM_LIMIT, None)
+            alike = (id(row.summary), job.compiler, job.task.kernels, *options.items())
+            first = plain.setdefault(alike, row)
+            if limit is not None and first is not row:
+                first.limited = row
+                continue
+        left.append(row)
+    return left
+
+
+def _is_fallback_for(row: CandidateRow, first: CandidateRow) -> bool:
+    """Return whether candidate `row` has the fallback kernels for candidate `first`.
+
+    The options must match too, unless `row` is already rejected.
+    """
+    if first.item is None or row.summary is not first.summary:
+        return False
+    job = candidate_of(first.item)
+    spares = first.item.abilities.spare_kernels
+    if row.item is not None:
+        other = candidate_of(row.item)
+        found = (other.compiler, spares.get(other.task.kernels), other.task.options)
+        return found == (job.compiler, job.task.kernels, job.task.options)
+    if row.report is None:
+        return False
+    return (row.report.compiler, spares.get(row.report.kernels)) == (job.compiler, job.task.kernels)
+
+
+def _has_size(report: CandidateReport) -> bool:
+    """Return whether the candidate has a linked module, or one that was found too large."""
+    if report.status is CandidateStatus.REJECTED:
+        return report.cause is ReasonCode.TOO_LARGE
+    return report.status is CandidateStatus.VERIFIED or (
+        report.status is CandidateStatus.BUILT and report.flash_bytes is not None
+    )
+
+
+def _is_refusal(report: CandidateReport) -> bool:
+    return report.status is CandidateStatus.REJECTED and not _has_size(report)
+
+
+def activate_fallbacks(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
+    """Add to the table, and return, the fallback candidates that a finished candidate calls for."""
+    return [*_activate_ram_limited(plan, place), *_replace_with_fallback(plan, place)]
+
+
+def _activate_ram_limited(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
+    row = place.limited
+    report = place.built or place.report
+    place.limited = None
+    limit = plan.order.race.limits.ram_bytes
+    if row is None or row.item is None or report is None or limit is None:
+        return []
+    if not _has_size(report) or (report.ram_bytes or 0) <= limit:
+        return []
+    flash = plan.order.race.limits.flash_bytes
+    if plan.has_loss_limit and flash is not None and (report.flash_bytes or 0) > flash:
+        return []  # less RAM takes no less flash, and a smaller model follows
+    plan.table.insert(plan.table.index(place) + 1, row)
+    plan.rows_by_build[row.item.digest] = row
+    return [row]
+
+
+def _replace_with_fallback(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
+    """Replace a candidate that rejected the model by its fallback, and return that fallback."""
+    spare = place.spare
+    report = place.report
+    place.spare = None
+    if spare is None or report is None or not _is_refusal(report):
+        return []
+    at = plan.table.index(place)
+    if spare.item is None:  # it says that these kernels are not installed
+        plan.table.insert(at + 1, spare)
+        return []
+    spare.refusal = report.reasons
+    plan.table[at] = plan.rows_by_build[spare.item.digest] = spare
+    return [spare]
+
+
+def activate_reserve_compilers(plan: Plan) -> bool:
+    """Add the compilers held in reserve if no other candidate produced a module of any size.
+
+    Those that `native` outpaces come first, as soon as it has no module within the limits.
+    Return whether any were added.
+    """
+    left_out = plan.left_out
+    if not left_out.reserve or plan.pending_builds():
+        return False
+    sized = [report for report in plan.reports() if _has_size(report)]
+    own = left_out.own_compiler
+    if own and any(report.compiler == own.name and _is_usable(report, plan) for report in sized):
+        return False
+    rows = left_out.outpaced if sized or left_out.outpaced else left_out.reserve
+    plan.table += rows
+    plan.rows_by_build |= {row.item.digest: row for row in rows if row.item is not None}
+    left_out.reserve = [row for row in left_out.reserve if row not in rows]
+    left_out.outpaced = []
+    return bool(rows)
+
+
+def _is_usable(report: CandidateReport, plan: Plan) -> bool:
+    fits = report.status is not CandidateStatus.REJECTED
+    return fits and not broken_limits(report, plan.order.race.limits)

@@ -1,0 +1,60 @@
+"""Adds a note when a job has a module, but not the one that its user may expect.
+
+The table of candidates has the same facts, but a client that reads only the state would not know
+that a better module may exist.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tinymlaas.contract.accelerators import COMPILER_OF
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    CompileResult,
+    name_of,
+)
+from tinymlaas.scheduler.rules.plan import Plan
+from tinymlaas.targets.unused_npus import find_unused_npu
+
+_REASON = 300  # characters; the candidate's report has all of it
+
+
+def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
+    """Yield notes for the user: an option or an accelerator is unused, or candidates failed."""
+    if result.chosen is None:
+        return
+    winner = result.candidates[result.chosen]
+    for name, value in sorted(plan.order.options.items()):
+        if name not in winner.options:
+            yield Code.OPTION_NOT_USED(name=name, value=value, compiler=winner.compiler)
+    board = next((row.board for row in plan.table if row.board), None)
+    if board is not None and (npu := find_unused_npu(board)):
+        yield Code.NPU_NOT_USED(board=board.name, npu=npu)
+    accelerator = board.accelerator if board else ""
+    own = COMPILER_OF.get(accelerator)
+    unusable = [each for each in result.candidates if each.compiler == own and _is_farm_fault(each)]
+    if own and unusable and winner.compiler != own:
+        why = shorten_first_reason(unusable[-1])
+        yield Code.ACCELERATOR_UNUSED(chip=accelerator, compiler=own, why=why)
+    failed: dict[str, list[str]] = {}
+    for each in result.candidates:
+        for_another = each.compiler != own and each.compiler in COMPILER_OF.values()
+        told = each in unusable and winner.compiler != own
+        if each.status is CandidateStatus.FAILED and not for_another and not told:
+            failed.setdefault(shorten_first_reason(each), []).append(name_of(each))
+    for why, names in failed.items():
+        yield Code.CANDIDATES_FAILED(candidates=" and ".join(names), why=why)
+
+
+def _is_farm_fault(report: CandidateReport) -> bool:
+    """Return whether a candidate is missing because of the farm or machine, not the model."""
+    return report.status is CandidateStatus.FAILED or not report.kernels
+
+
+def shorten_first_reason(report: CandidateReport) -> str:
+    """Return the beginning of a candidate's first reason, for a note."""
+    reason = next(iter(report.reasons), "no reason was given")
+    return reason if len(reason) <= _REASON else f"{reason[:_REASON]}…"

@@ -1,0 +1,170 @@
+"""Holds back variants of a compiler until its first one has shown whether they are worth a build.
+
+The build of the first variant also asks the compiler for estimates of the others, which takes a
+small part of a build's time. A variant is not built if it has the same code as the first, or if
+only latency counts, the first is usable, and a bound or an estimate with a wide margin says that
+it is slower. ``--compiler all`` builds all, and ``benchmarks/variants.py`` compares the two.
+
+Waiting costs time where workers are idle, so a variant waits only if it is likely to be needless;
+see `contract.module.variants`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping, Sequence
+
+from tinymlaas.contract.compiler_names import ALL
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.job.jobs import VariantEstimate
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
+from tinymlaas.contract.module.timing import Work
+from tinymlaas.contract.module.variants import is_slow_to_simulate, variants_to_estimate
+from tinymlaas.contract.requests.race import NEAR
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective, name_of
+from tinymlaas.scheduler.rules.early_choice import is_fallback
+from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
+from tinymlaas.scheduler.rules.race_rules import broken_limits
+from tinymlaas.scheduler.rules.smaller_modules import crowded_memories, estimate_report
+from tinymlaas.scheduler.work_items import candidate_of
+from tinymlaas.targets.speed import scale_data_waits, wait_cycles
+
+# Of a variant's estimated extra cycles, only this share counts, less the cycles by which the
+# estimate may be wrong for the smallest layers.
+_TRUSTED_SHARE = 0.5
+_NOISE_CYCLES = 5_000
+
+
+def hold_back_variants(plan: Plan, described: Sequence[CompilerDescription]) -> None:
+    """Make compiler variants that may be unnecessary wait for their compiler's first build.
+
+    Nothing is held back with ``--compiler all``, or with ``--budget``, which builds the most
+    promising candidates first. With ``--first`` only fallback variants are held back, because they
+    could not end the race before the first variant anyway.
+    """
+    if plan.order.compiler == ALL or plan.order.budget is not None:
+        return
+    compilers = {each.name: each for each in described}
+    firsts: dict[object, tuple[CandidateRow, list[dict[str, str]]]] = {}
+    for row in plan.table:
+        if row.item is None or not row.item.abilities.compares_variants:
+            continue
+        job = candidate_of(row.item)
+        family = (id(row.summary), job.compiler, job.task.kernels)
+        if family not in firsts:
+            firsts[family] = row, variants_to_estimate(compilers[job.compiler], job.task)
+        first, waiting = firsts[family]
+        if not plan.order.first:
+            waits = job.task.options in waiting
+        else:
+            waits = row is not first and is_fallback(job.task.options, plan)
+        if waits:
+            row.after = first
+
+
+def release_stored_variants(plan: Plan, stored: Container[str]) -> None:
+    """With ``--first``, stop holding back the variants whose results are already `stored`.
+
+    `stored` holds action digests. Such variants need no build, so they all take part in the race.
+    """
+    for row in plan.table if plan.order.first else ():
+        if row.after is not None and row.item is not None and row.item.digest in stored:
+            row.after = None
+            plan.rows_by_build[row.item.digest] = row
+
+
+def release_variants(plan: Plan) -> list[CandidateRow]:
+    """Return the held-back variants that are worth building now that the first is built.
+
+    A variant that cannot win is removed from the table, and `plan.left_out` records the reason.
+    """
+    wanted = []
+    for row in [*plan.table]:
+        first = row.after
+        if first is None or first.report is None or row.item is None:
+            continue
+        row.after = None
+        task = candidate_of(row.item).task
+        options = task.options
+        estimate = _estimate_for(options, first.variants)
+        waits = None
+        if estimate and first.work and first.board:
+            waits = count_avoidable_waits(estimate, first.report, first.work, first.board)
+        why = _skip_reason(plan, task, first.report, estimate, waits)
+        if why is None:
+            plan.rows_by_build[row.item.digest] = row
+            wanted.append(row)
+        else:
+            plan.table.remove(row)
+            plan.left_out.needless[
+                name_of(first.report.model_copy(update={"options": options}))
+            ] = why
+            if estimate and (report := estimate_report(first.report, estimate)):
+                plan.left_out.estimated.append(report)
+    return wanted
+
+
+def _estimate_for(
+    options: Mapping[str, str], estimates: Sequence[VariantEstimate]
+) -> VariantEstimate | None:
+    return next((each for each in estimates if each.options == options), None)
+
+
+def _skip_reason(
+    plan: Plan,
+    task: CompileTask,
+    first: CandidateReport,
+    variant: VariantEstimate | None,
+    waits: int | None,
+) -> str | None:
+    """Return the reason to skip a variant, or None if it must be built.
+
+    `first` is the report of the compiler's first variant, whose build made the estimate `variant`.
+    """
+    order = plan.order
+    limits = plan.order.race.limits
+    if variant is None:
+        return None
+    # A variant over the RAM limit is recompiled with that limit, and its code may then differ.
+    over_ram = limits.ram_bytes is not None and (first.ram_bytes or 0) > limits.ram_bytes
+    if variant.same_code and not over_ram:
+        return f"the same code as {name_of(first)}"
+    linked = first.status is CandidateStatus.BUILT and not broken_limits(first, limits)
+    if order.first and linked and variant.too_large_to_run:
+        return f"like {name_of(first)}, it is too large for every simulator"
+    by_modelled_cycles = [*order.race.of(order.objective)] == [Objective.LATENCY]
+    if not by_modelled_cycles or order.measure or first.cycles is None:
+        return None
+    # All variants compute the same integers, so none comes nearer to onnxruntime's floats.
+    equally_near = task.summary.format is ModelFormat.ONNX and task.summary.quantised
+    # The loss of accuracy is measured later, and is the same for all bit-exact variants.
+    exact = (first.equal or equally_near) if limits.loss is None else first.bit_exact
+    usable = first.status is CandidateStatus.VERIFIED and not broken_limits(first, limits)
+    if crowded_memories(first) and not is_slow_to_simulate(task):
+        waits = None  # the result is to name a smaller module, so only a bound counts
+    return why_slower(variant, first.cycles, waits) if usable and exact else None
+
+
+def count_avoidable_waits(
+    variant: VariantEstimate, first: CandidateReport, work: Work, board: DeviceProfile
+) -> int:
+    """Return how many cycles of waiting for memory `variant` might save, of the `first` build's."""
+    share = min(variant.flash_bytes / first.flash_bytes, 1) if first.flash_bytes else 0
+    return max(wait_cycles(work, board) - scale_data_waits(work, board, share), 0)
+
+
+def why_slower(variant: VariantEstimate, cycles: int, waits: int | None) -> str | None:
+    """Return why `variant` is too slow to beat a module that takes `cycles`; None if it may.
+
+    `waits` of those cycles are waits for memory that a smaller variant might save. Without
+    that number, only the variant's certain bound counts.
+    """
+    if variant.cycles_at_least > (1 + NEAR) * cycles:
+        return f"at least {variant.cycles_at_least:,} cycles, against {cycles:,}"
+    if waits is None:
+        return None
+    saved = waits if variant.may_wait_less else 0
+    noise = min(_NOISE_CYCLES, cycles)
+    if _TRUSTED_SHARE * variant.extra_cycles - noise - saved > NEAR * cycles:
+        return f"estimated to take roughly {variant.extra_cycles / cycles:.0%} more cycles"
+    return None

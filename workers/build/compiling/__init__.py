@@ -1,0 +1,1 @@
+"""Prepares a compiler's input, and completes and checks its output."""

@@ -1,0 +1,1 @@
+"""Signs a verified module, and makes its image for devices."""

@@ -1,0 +1,1 @@
+"""Measures a module on the user's own samples."""

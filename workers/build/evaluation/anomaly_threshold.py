@@ -1,0 +1,125 @@
+"""Finds the anomaly score that 1% of a user's normal samples exceed with a module.
+
+A simulator has time for few samples, and only the highest scores decide. So the reference scores
+all samples, and the module itself then scores the highest again. A chip with its own arithmetic
+may rank the samples differently, so it scores all of them, and they are fewer.
+
+The reference scores up to 5,000 samples from all over the file, fewer for a large model or a slow
+simulator. Such a chip scores as many as its simulator has time for, and at least 300 if the file
+has them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.module.anomaly import (
+    ENOUGH_SAMPLES,
+    MAX_ANOMALY_SCORE,
+    AnomalyThreshold,
+    find_reconstruction_output,
+)
+from tinymlaas.contract.module.compiler import CompileTask
+from tinymlaas.contract.tensors import DType
+from tinymlaas.evaluate import intervals
+from tinymlaas.evaluate.anomalies import anomaly_scores, threshold_for_false_alarms
+from tinymlaas.models import input_columns
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.float_origin import was_quantised_from_float
+from tinymlaas.models.quantising import quantised, to_real_values
+from tinymlaas.samples.readers import ModelTensors
+from tinymlaas.samples.readers.sandboxed import read_samples
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.verify.reference import budget
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.workers.build.verification.reference_outputs import reference_for_user_samples
+
+Run = Callable[[list[list[Array]]], Sequence[Sequence[Array]]]
+"""Returns a module's outputs for each sample."""
+
+_READ_BYTES, _MAX_SAMPLES_READ = 64 << 20, 50_000
+_MAX_SAMPLES_SCORED = 5000
+_SCORED_PER_RUN = 10  # the module scores the highest tenth, which safely includes its highest 1%
+
+
+def compute_threshold(
+    task: CompileTask,
+    model: ModelFiles,
+    file: UserFile,
+    run: Run | None,
+    sensor: Sensor | None = None,
+    *,
+    own_arithmetic: bool = False,
+) -> AnomalyThreshold:
+    """Compute an autoencoder module's anomaly threshold from the normal samples in `file`.
+
+    `run` executes the module. Without it, the reference runtime's outputs are used.
+
+    Raises:
+        Rejection: `file` has no normal samples for this model, or it has no finite outputs for one.
+        Failure: the module crashed, or a tool failed.
+    """
+    summary, number = task.summary, find_reconstruction_output(task.summary)
+    real, left_out = _normal_samples(model, file, sensor)
+    runs = budget.user_count(task)
+    most = runs if own_arithmetic else _SCORED_PER_RUN * runs
+    count = min(len(real), max(most, ENOUGH_SAMPLES), _MAX_SAMPLES_SCORED)
+    real = real[np.arange(count) * len(real) // count]  # from all over the file: it may be sorted
+    samples = [[each] for each in quantised(real, summary.inputs[0])]
+    vectors = reference_for_user_samples(model, samples).vectors
+    if vectors.samples != count:
+        raise UsageError(
+            f"{file.name}: the model has no finite outputs for {count - vectors.samples:,} of "
+            f"{count:,} samples, so they cannot be normal: remove them"
+        )
+    scores = anomaly_scores(to_real_values(vectors.outputs[number], summary.outputs[number]), real)
+    if run is not None:
+        rescored = count if own_arithmetic else min(runs, count // _SCORED_PER_RUN + 2)
+        highest = np.argsort(-scores, kind="stable")[:rescored]
+        outputs = np.stack([each[number] for each in run([samples[at] for at in highest])])
+        reconstructed = to_real_values(outputs, summary.outputs[number])
+        scores[highest] = anomaly_scores(reconstructed, real[highest])
+    value = min(threshold_for_false_alarms(scores), MAX_ANOMALY_SCORE)
+    return AnomalyThreshold(
+        value=value,
+        output=number,
+        samples=count,
+        false_alarms=intervals.wilson(int((scores > value).sum()), count),
+        left_out=left_out,
+        by_module=run is not None,
+    )
+
+
+def _normal_samples(model: ModelFiles, file: UserFile, sensor: Sensor | None) -> tuple[Array, int]:
+    """Read the samples labelled normal as real numbers; also return how many were left out."""
+    (spec,), outputs = model.summary.inputs, model.summary.outputs
+    limit = max(min(_READ_BYTES // (spec.size * DType.FLOAT32.itemsize), _MAX_SAMPLES_READ), 1)
+    tensors = ModelTensors.of(
+        [spec],
+        outputs,
+        beside_float=was_quantised_from_float(model.static),
+        sensor=sensor,
+        columns=input_columns.read_embedded(model.static),
+    )
+    read = read_samples(file, tensors, limit, spread=True)
+    taken = np.stack([sample[0] for sample in read.samples])
+    real = to_real_values(taken, spec).astype(np.float32)
+    if spec.quantization is not None:
+        # The score includes what quantising rounds and clips, unless the file is quantised too.
+        plain = spec.model_copy(update={"dtype": DType.FLOAT32, "quantization": None})
+        with suppress(UsageError):  # the file says that it is quantised
+            again = read_samples(
+                file, ModelTensors.of([plain], outputs, sensor=sensor), limit, spread=True
+            )
+            given = np.stack([sample[0] for sample in again.samples])
+            if np.abs(quantised(given, spec).astype(np.int32) - taken).max() <= 1:
+                real = given
+    normal = real if read.labels is None else real[read.labels == 0]
+    if not len(normal):
+        raise UsageError(f"{file.name}: no sample has the label 0, which marks the normal ones")
+    return normal, len(real) - len(normal)

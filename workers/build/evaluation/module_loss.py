@@ -1,0 +1,360 @@
+"""Measures how much accuracy a compressed module has lost compared with the original model."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+import numpy as np
+
+from tinymlaas.compression import judging
+from tinymlaas.compression.judging import HeldOutSet
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.errors import Failure, MachineFault, UsageError
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.job.pool_messages import MeasuredLoss, Measuring
+from tinymlaas.contract.models.evaluation import Criteria, OutputMeaning
+from tinymlaas.contract.module.compression import Loss, Measure
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.evaluate.limits import largest_error
+from tinymlaas.evaluate.meanings import Context
+from tinymlaas.evaluate.truth import Truth, TruthKind
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantising import to_real_values
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.record import read_record
+from tinymlaas.samples.readers.labels.class_labels import confusion_counts
+from tinymlaas.samples.readers.network_inputs import history_in_calls
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.storage import keys
+from tinymlaas.storage.accuracies import Accuracy, accuracy_key
+from tinymlaas.storage.finished_work import CachedWork
+from tinymlaas.targets.cores import record_of
+from tinymlaas.verify.reference import budget
+from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
+from tinymlaas.verify.replay.evaluating import is_logit
+from tinymlaas.verify.replay.recordings import load_samples
+from tinymlaas.verify.replay.sources_run import HostLibrary
+from tinymlaas.verify.run import RunResult
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.compiling.calibration_samples import find_unseen
+from tinymlaas.workers.build.evaluation.task_loss import list_seen_samples
+
+_RUNS = 150  # of `budget.user_count` samples each: a few minutes of simulation
+_RUNS_AT_ONCE = 6
+_MIN_SAMPLES = 8  # samples are simulated, however long that takes
+_MAX_CROSS_CHECKED = 50  # samples that both the module's C here and the simulator run
+_FEW_RUNS, _FEW_SLOW_RUNS = 30, 1  # half a minute in QEMU, and in the simulators of small cores
+
+Tensors = Sequence[Sequence[Array]]
+
+
+class _OutputInterpretation(Model):
+    """What is needed to interpret a model's outputs: meanings, class names, window overlap."""
+
+    meanings: tuple[OutputMeaning, ...] = ()
+    classes: tuple[str, ...] = ()
+    overlap: float = 1.0
+    truth: TruthKind | None = None
+    frame: tuple[int, ...] = ()
+    threshold: float | None = None
+
+
+def encode_original_outputs(checking: HeldOutSet) -> bytes:
+    """Serialise the original model's outputs and the sample indices as an .npz file.
+
+    Older workers ignore `understanding`, `signal` and `groups`; only they need the measure.
+    """
+    context, measure = checking.context, list(Measure).index(checking.original_loss.measure)
+    truth = context.truth
+    understanding = _OutputInterpretation(
+        meanings=checking.meanings,
+        classes=tuple(context.classes),
+        overlap=context.overlap,
+        truth=truth and truth.kind,
+        frame=truth.frame if truth else (),
+        threshold=context.original_threshold,
+    )
+    arrays = {
+        "facts": np.array([checking.of_data, measure, context.labelled_output], np.int64),
+        "indices": checking.indices,
+        "overlap": np.array(round(context.overlap)),
+        **{f"output{number}": each for number, each in enumerate(checking.expected)},
+    }
+    for name, array in (
+        ("labels", context.labels),
+        ("signal", context.signal),
+        ("groups", context.groups),
+        ("truth", truth.values if truth else None),
+    ):
+        if array is not None:
+            arrays[name] = array
+    for name, model in (("spec", checking.spec), ("understanding", understanding)):
+        if model is not None:
+            arrays[name] = np.frombuffer(model.model_dump_json().encode(), np.uint8)
+    file = io.BytesIO()
+    np.savez(file, allow_pickle=False, **arrays)
+    return file.getvalue()
+
+
+def decode_outputs(data: bytes, outputs: Sequence[str], criteria: Criteria) -> HeldOutSet:
+    """Load the original model's outputs from the .npz file that `encode_original_outputs` wrote.
+
+    `outputs` are the names of the module's outputs. A file from an older worker has no output
+    meanings; the stated ones are then used, or they are inferred.
+    """
+    with np.load(io.BytesIO(data), allow_pickle=False) as arrays:
+        of_data, _, labelled = arrays["facts"].tolist()
+        known = _OutputInterpretation(overlap=float(arrays.get("overlap", 1)))
+        if (stored := arrays.get("understanding")) is not None:
+            known = _OutputInterpretation.model_validate_json(stored.tobytes(), extra="ignore")
+        context = Context(
+            outputs=outputs,
+            stated=criteria.meanings,
+            labels=arrays.get("labels"),
+            labelled_output=labelled,
+            classes=known.classes,
+            signal=arrays.get("signal"),
+            overlap=known.overlap,
+            groups=arrays.get("groups"),
+            original_threshold=known.threshold,
+            truth=Truth(known.truth, arrays["truth"], known.frame) if known.truth else None,
+        )
+        spec = arrays.get("spec")
+        return HeldOutSet(
+            of_data=bool(of_data),
+            indices=arrays["indices"],
+            expected=[arrays[f"output{number}"] for number in range(len(outputs))],
+            context=context,
+            meanings=known.meanings,
+            spec=None if spec is None else TensorSpec.model_validate_json(spec.tobytes()),
+        )
+
+
+def plan_loss(
+    module: str,
+    job: CandidateJob,
+    files: Sequence[UserFile],
+    asked: Measuring,
+    service: str,
+    tools: BuildTools,
+    criteria: Criteria,
+) -> CachedWork[MeasuredLoss]:
+    """Return the work of measuring a module's accuracy loss against the original model.
+
+    `module` is the digest of what `job` has built.
+
+    The first of `files` has the samples to judge by, and the last the calibration samples.
+
+    The work raises:
+        Failure: the module crashed, or a tool failed.
+        StoreError: the module or the original's outputs are missing from the store.
+    """
+    facts = {"loss": module, "checking": asked.checking, "service": service} | criteria.facts()
+    key = keys.accuracy(tools.pool, digest_of(facts | {"files": [each.digest for each in files]}))
+
+    def measure() -> MeasuredLoss:
+        archive = read_archive(tools.store.get(keys.module_archive(module)))
+        names = [spec.name for spec in get_io_tensors(archive).outputs]
+        checking = decode_outputs(tools.store.get(keys.blob(asked.checking)), names, criteria)
+        if (threshold := read_record(archive).anomaly_threshold) is not None:
+            context = replace(checking.context, header_threshold=threshold.value)
+            checking = replace(checking, context=context)
+        file = files[0 if checking.of_data else -1]
+        if seen := list_seen_samples(job, files[-1], tools):
+            checking = _without_seen_samples(checking, archive, file, seen)
+        return _measure_loss(module, archive, job, file, checking, service, tools, criteria)
+
+    def add_remarks(found: MeasuredLoss) -> MeasuredLoss:
+        doubts = judging.check_limits(found.loss, criteria).doubts
+        remarks = (*found.remarks, *judging.sample_size_warnings(found.loss, asked.most), *doubts)
+        return found.model_copy(update={"remarks": remarks})
+
+    reads = [keys.module_archive(module), keys.blob(asked.checking)]
+    return CachedWork(key, MeasuredLoss, measure, reads=reads, annotate=add_remarks)
+
+
+def _without_seen_samples(
+    checking: HeldOutSet, archive: Archive, file: UserFile, seen: Tensors
+) -> HeldOutSet:
+    """Leave out the samples with which the module's compiler has calibrated."""
+    tensors = get_io_tensors(archive)
+    unseen = find_unseen(
+        load_samples(archive.manifest, file, tensors).samples, seen, tensors.inputs
+    )
+    if not (kept := np.flatnonzero(np.isin(checking.indices, unseen))).size:
+        raise UsageError(
+            f"{archive.manifest.compiler.name} has calibrated with all samples, so none is left to "
+            "measure its loss: give others as --data"
+        )
+    return checking.select_subset(kept)
+
+
+def _measure_loss(
+    module: str,
+    archive: Archive,
+    job: CandidateJob,
+    file: UserFile,
+    whole: HeldOutSet,
+    service: str,
+    tools: BuildTools,
+    criteria: Criteria,
+) -> MeasuredLoss:
+    manifest, tensors, each = archive.manifest, get_io_tensors(archive), budget.user_count(job.task)
+    loaded = load_samples(manifest, file, tensors)
+    if len(loaded.samples) <= whole.indices.max():
+        raise Failure(f"{file.name} has fewer samples for the module than for the original")
+    player = _SampleRunner(archive, loaded.samples, each, tools, loaded.starts)
+    slow = record_of(job.task.target.core).slowness > 1
+    checking, outputs, remarks = whole, None, tuple[str, ...]()
+    if len(player.calls_for(whole.indices)) > (_FEW_SLOW_RUNS if slow else _FEW_RUNS) * each:
+        outputs = player.run_host_build(whole.indices)
+    if outputs is not None:
+        remarks = (
+            f"the loss was measured with the module's C on the machine that compiled; on "
+            f"{len(player.cross_check_samples):,} of the samples the simulator gave the same bytes",
+        )
+    else:
+        checking = whole.select_subset(player.select_within_time_budget(whole.indices))
+        outputs = player.run_in_simulator(checking.indices)
+        if len(outputs) < len(whole.indices):
+            remarks = (
+                f"to keep the simulation short, the loss was measured on {len(outputs):,} of "
+                f"{len(whole.indices):,} samples",
+            )
+    got = [list(map(to_real_values, sample, tensors.outputs)) for sample in outputs]
+    loss = judging.measure_loss(checking, got, criteria.limits)
+    if loss.accuracy is not None and loaded.labels is not None and len(got) == len(loaded.labels):
+        # For the report's confusion matrix, as a job without a limit on the loss stores it.
+        scores = [sample[loaded.output] for sample in outputs]
+        logit = is_logit(loss.evaluation, loaded.output)
+        matrix = confusion_counts(
+            scores, checking.context.labels, tensors.outputs[loaded.output], logit=logit
+        )
+        known = {"module": module, "data": file.digest, "samples": len(got)}
+        found = Accuracy(
+            **known, accuracy=loss.accuracy, confusion=matrix, evaluation=loss.evaluation
+        )
+        key = accuracy_key(
+            module,
+            file.digest,
+            service,
+            tools.pool,
+            meanings=criteria.meanings,
+            limits=criteria.limits,
+        )
+        tools.store.put_if_absent(key, found.model_dump_json().encode())
+    error = _max_relative_error(loss, checking.expected, got)
+    played = manifest.stream is not None or manifest.front_end is not None
+    return MeasuredLoss(loss=loss, max_error=error, remarks=remarks, played=played)
+
+
+@dataclass(frozen=True)
+class _SampleRunner:
+    """Runs a module on chosen samples (`calls`); one simulator run has time for `each`.
+
+    A stream is also given the earlier calls that those outputs depend on. It is reset before the
+    calls in `starts`.
+    """
+
+    archive: Archive
+    calls: Tensors
+    each: int
+    tools: BuildTools
+    starts: Sequence[int] = ()
+
+    @property
+    def _history_size(self) -> int | None:
+        return history_in_calls(self.archive.manifest.stream, self.archive.manifest.front_end)
+
+    def calls_for(self, wanted: Array) -> Array:
+        """Return the inferences to run for the `wanted` outputs, including a stream's history."""
+        if self._history_size is None:
+            return np.arange(wanted.max() + 1)
+        return np.unique(np.maximum(wanted[:, None] - np.arange(self._history_size), 0))
+
+    def select_within_time_budget(self, wanted: Array) -> Array:
+        """Return the positions of those `wanted` samples that the simulator has time to run."""
+        if self._history_size is None:  # its state cannot be carried from one run to the next
+            count = max(int((wanted < _RUNS_AT_ONCE * self.each).sum()), _MIN_SAMPLES)
+            return np.arange(min(count, len(wanted)))
+        if len(self.calls_for(wanted)) <= _RUNS * self.each:
+            return np.arange(len(wanted))
+        return _even_indices(
+            len(wanted), max(_RUNS * self.each // self._history_size, _MIN_SAMPLES)
+        )
+
+    @property
+    def cross_check_samples(self) -> Array:
+        """The samples on which the module's host build is cross-checked against the simulator."""
+        count = min(self.each, _MAX_CROSS_CHECKED)
+        if self._history_size is None:
+            return np.arange(min(count, len(self.calls)))
+        return _even_indices(len(self.calls), max(min(self.each // self._history_size, count), 1))
+
+    def run_in_simulator(self, wanted: Array) -> Tensors:
+        """Run the module in its simulator, and return its outputs for the `wanted` samples."""
+        archive, tools = self.archive, self.tools
+        run = partial(
+            run_archive,
+            archive,
+            cache=tools.toolchain_cache,
+            sequence=archive.manifest.is_streaming,
+            runners=tools.compilers.get,
+        )
+        return self._run_in_batches(run, wanted, _RUNS_AT_ONCE * self.each)
+
+    def run_host_build(self, wanted: Array) -> Tensors | None:
+        """Return the module's outputs from a fast host build of its C sources, or None.
+
+        The host build is used only if it matches the simulator bit for bit on some samples.
+        """
+        manifest, proof = self.archive.manifest, self.archive.manifest.verification
+        if not (proof and proof.numerics.bit_exact) or manifest.target.accelerator or manifest.chip:
+            return None
+        try:
+            if (built := HostLibrary.of(self.archive)) is None:
+                return None
+            run = partial(built.run, cache=self.tools.toolchain_cache)
+            here = self._run_in_batches(run, self.cross_check_samples, _RUNS * self.each)
+            outputs = self._run_in_batches(run, wanted, _RUNS * self.each)
+        except MachineFault:  # or a loss on the simulator's fewer samples would be stored
+            raise
+        except Failure:  # its C is for its own core alone
+            return None
+        pairs = zip(here, self.run_in_simulator(self.cross_check_samples), strict=True)
+        return outputs if all(all(map(np.array_equal, *pair)) for pair in pairs) else None
+
+    def _run_in_batches(self, run: Callable[..., RunResult], wanted: Array, most: int) -> Tensors:
+        """Return the outputs at the `wanted` calls, from runs of up to about `most` calls."""
+        at_once = len(wanted) if self._history_size is None else max(most // self._history_size, 1)
+        outputs: list[Sequence[Array]] = []
+        for first in range(0, len(wanted), at_once):
+            stage = f"measuring the loss: {first:,} of {len(wanted):,}"
+            self.tools.progress.stage(self.archive.digest[:12], stage)
+            part = wanted[first : first + at_once]
+            calls = self.calls_for(part)
+            resets = np.flatnonzero(np.isin(calls, self.starts)).tolist()
+            found = run([self.calls[number] for number in calls], resets=resets).outputs
+            outputs += [found[place] for place in np.searchsorted(calls, part)]
+        return outputs
+
+
+def _even_indices(total: int, most: int) -> Array:
+    """Return up to `most` evenly spaced indices below `total`, since samples may be sorted."""
+    return np.arange(min(most, total)) * total // min(most, total)
+
+
+def _max_relative_error(loss: Loss, expected: Sequence[Array], got: Tensors) -> float:
+    """Return a module's largest output error, as a fraction of the original model's range.
+
+    The evaluation has it for each single value, but not for the outputs of a classifier.
+    """
+    errors = [largest_error(loss.evaluation) if loss.evaluation else 0.0]
+    for number, wanted in enumerate(each.astype(np.float64) for each in expected):
+        actual = np.stack([sample[number] for sample in got]).reshape(wanted.shape)
+        errors.append(float(np.abs(actual - wanted).max() / (np.ptp(wanted) or 1.0)))
+    return max(errors)

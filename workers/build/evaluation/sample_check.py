@@ -1,0 +1,202 @@
+"""Compares a finished module with the reference on the user's own samples.
+
+This is no part of a build: a module is the same whatever samples came with its order, and holds
+none of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import Failure, Rejection
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.module.coverage import SampleCheck
+from tinymlaas.contract.module.timing import SampleWork
+from tinymlaas.contract.module.variants import is_slow_to_simulate
+from tinymlaas.models.arrays import Array
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.golden_vectors import decode_golden
+from tinymlaas.module.image_layers import read_cycle_counts
+from tinymlaas.module.record import read_record
+from tinymlaas.samples.readers.sandboxed import read_samples
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.storage import keys
+from tinymlaas.storage.accuracies import sample_check_key
+from tinymlaas.storage.finished_work import CachedWork
+from tinymlaas.verify.cycles.sample_work import measure_sample_work
+from tinymlaas.verify.harness_streams import Sample
+from tinymlaas.verify.reference.budget import MAX_USER_SAMPLES
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
+from tinymlaas.verify.replay.recordings import load_samples
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.evaluation.sample_selection import count_user_samples, select_samples
+from tinymlaas.workers.build.verification.arena_comparison import ArenaView
+from tinymlaas.workers.build.verification.output_verification import (
+    Verifier,
+    find_rms_error,
+    is_its_own_reference,
+    promises_exactness,
+)
+from tinymlaas.workers.build.verification.reference_outputs import (
+    fetch_model_files,
+    reference_for_user_samples,
+)
+from tinymlaas.workers.build.verification.undefined_answers import lacks_clamps
+from tinymlaas.workers.build.verification.weak_checks import flat_outputs, list_winning_classes
+
+_READ_BYTES, _MAX_SAMPLES_READ = 64 << 20, 50_000
+_FEATURES = (
+    "{}, since that holds features and the module computes its own: give the recordings as --data "
+    "to test it with its front end"
+)
+
+
+def plan_sample_check(
+    module: str, job: CandidateJob, files: Sequence[UserFile], service: str, tools: BuildTools
+) -> CachedWork[SampleCheck]:
+    """Return the work of comparing a module with the reference on the user's samples.
+
+    `module` is the digest of what `job` has built.
+
+    The work raises:
+        Failure: the module crashed or computes wrong numbers, or a tool failed.
+        StoreError: the module or its model is missing from the store.
+    """
+
+    def compare() -> SampleCheck:
+        archive = read_archive(tools.store.get(keys.module_archive(module)))
+        return compare_on_samples(archive, job, files, tools)
+
+    key = sample_check_key(module, [file.digest for file in files], service, tools.pool)
+    return CachedWork(key, SampleCheck, compare, reads=[keys.module_archive(module)])
+
+
+def compare_on_samples(
+    archive: Archive,
+    job: CandidateJob,
+    files: Sequence[UserFile],
+    tools: BuildTools,
+    *,
+    shows_layers: bool = True,
+) -> SampleCheck:
+    """Compare a module on samples. Only if it `shows_layers` may the model be compiled again."""
+
+    def say(what: str) -> None:
+        tools.progress.stage(archive.digest[:12], what)
+
+    model, compiler = fetch_model_files(job, tools.store), tools.compilers.get(job.compiler)
+    samples: list[list[Array]] = []
+    remarks: list[str] = []
+    say("running the reference")
+    for file in files:
+        try:
+            samples += _pick_samples(file, archive, job, model, remarks)
+        except Rejection as error:  # where that is an error, quantising or the accuracy says so
+            why = _FEATURES.format(file.name) if _holds_features(file, archive) else error
+            remarks.append(f"the module was not compared on {why}")
+    try:
+        reference = reference_for_user_samples(model, samples) if samples else None
+    except Rejection as error:
+        reference, remarks = None, [*remarks, f"the module was not compared on samples: {error}"]
+    if reference is None:
+        return SampleCheck(remarks=tuple(remarks))
+    if left := len(samples) - reference.vectors.samples:
+        remarks.append(
+            f"{left:,} of {len(samples):,} samples were not compared: the reference refuses them, "
+            "or its outputs are not finite"
+        )
+    say("running in the simulator")
+    cache = tools.toolchain_cache
+    view = ArenaView.from_members(archive.members)
+    ran = run_archive(
+        archive,
+        reference.samples,
+        cache,
+        sequence=model.summary.stateful,
+        shown=view.samples_to_show(reference.inner, job.task.target),
+        thorough=True,
+        skip_repeats=is_slow_to_simulate(job.task),
+        runners=tools.compilers.get,
+    )
+    exact = promises_exactness(compiler.describe(), model.summary, job.task.kernels)
+    judge = Verifier(
+        job,
+        model,
+        compiler if shows_layers else None,
+        exact,
+        cache,
+        ran.machine,
+        say,
+        without_clamps=lacks_clamps(read_record(archive), model.summary),
+    )
+    golden = decode_golden(archive.members)
+    try:
+        found = judge.verify_user_data(reference, ran.outputs, golden)
+        judge.verify_arenas(reference, view, ran.arenas)
+    except Rejection as error:  # no fault of the samples, so only this candidate is lost
+        raise Failure(*error.reasons) from error
+    if is_its_own_reference(job, reference):
+        remarks.append("on your samples the module was compared with TFLM, whose kernels it uses")
+
+    def trace(chosen: Sequence[Sample]) -> SampleWork | None:
+        return run_archive(archive, chosen, cache, trace_all=True).sample_work
+
+    first, tracer = read_cycle_counts(archive), trace if model.summary.trees else None
+    pairs = zip(golden.outputs, reference.vectors.outputs, strict=True)
+    return SampleCheck(
+        samples=reference.vectors.samples,
+        inconclusive=found.inconclusive,
+        numerics=found.numerics,
+        rms_error=find_rms_error(reference, ran.outputs, found.numerics),
+        unvaried=flat_outputs(model.summary, [np.concatenate(pair) for pair in pairs], exact=exact),
+        remarks=(*remarks, *filter(None, [reference.facts.remark, *found.remarks])),
+        work=measure_sample_work(
+            first=first.total if first else None,
+            samples=reference.samples,
+            costs=ran.costs,
+            tracer=tracer,
+            given=True,
+        ),
+        won=list_winning_classes(
+            model.summary, reference.vectors.outputs, read_record(archive).classes
+        ),
+    )
+
+
+def _holds_features(file: UserFile, archive: Archive) -> bool:
+    """Return whether `file` has samples for the network behind the module's front end."""
+    tensors = get_io_tensors(archive)
+    if tensors.front_end is None:
+        return False
+    inputs = [tensors.front_end.feeds, *tensors.inputs[1:]]
+    if (stream := archive.manifest.stream) is not None:
+        inputs = [stream.inputs[at] for at in stream.given]
+    try:
+        read_samples(file, replace(tensors, inputs=inputs, front_end=None, sensor=None), 1)
+    except Rejection:
+        return False
+    return True
+
+
+def _pick_samples(
+    file: UserFile, archive: Archive, job: CandidateJob, model: ModelFiles, remarks: list[str]
+) -> list[list[Array]]:
+    """Pick as many of a file's samples as the simulator has time for, in their order."""
+    summary = job.task.summary
+    size = max(sum(spec.nbytes for spec in summary.inputs), 1)
+    limit = max(min(_READ_BYTES // size, _MAX_SAMPLES_READ), 1)
+    most = count_user_samples(job.task)
+    if summary.streams:  # hops continue each other
+        samples = load_samples(archive.manifest, file, get_io_tensors(archive), most).samples
+        picked, is_cut = samples[:most], len(samples) >= most
+    else:
+        samples = read_samples(file, get_io_tensors(archive), limit).samples
+        picked, is_cut = select_samples(model, samples, most), len(samples) > most
+    if is_cut and most < MAX_USER_SAMPLES:
+        remarks.append(Code.FEWER_SAMPLES_COMPARED(source=file.name, samples=len(picked)))
+    return picked

@@ -1,0 +1,74 @@
+"""Selects the samples of a user's file that a module is compared on, if there are too many."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tinymlaas.contract.module.compiler import CompileTask
+from tinymlaas.models.arrays import Array
+from tinymlaas.verify.reference import budget
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.workers.build.verification.reference_outputs import classify_samples, rank_samples
+
+_FEW, _MAX_RANKED = 200, 1000  # samples; so few are worth choosing by their channels too
+_PARTS = 16  # of a recording that is too long to be run whole
+_SEARCHED = 10  # times as many samples as are selected, since a fast interpreter runs them
+
+
+def count_user_samples(task: CompileTask) -> int:
+    """Return how many samples from each of the user's files to verify the task's module on."""
+    recording = budget.has_variables(task.summary) and task.summary.stream is None
+    return budget.recording_count(task) if recording else budget.user_count(task)
+
+
+def select_samples(files: ModelFiles, samples: list[list[Array]], most: int) -> list[list[Array]]:
+    """Choose up to `most` of the user's `samples` to verify a module on, keeping their order.
+
+    They are evenly spread, but include those for which the model predicts a rare class or activates
+    rarely used channels. A model with state gets runs of consecutive samples.
+    """
+    if len(samples) <= most:
+        return samples
+    length = max(most // _PARTS, 1) if files.summary.stateful else 1
+    parts = [samples[at : at + length] for at in range(0, len(samples), length)]
+    parts = [parts[number] for number in _spread(len(parts), _SEARCHED * most // length)]
+    chosen = _spread(len(parts), most // length)
+    searched = [sample for part in parts for sample in part]
+    if files.summary.trees is not None:  # their samples also give the mean time
+        needed = []
+    elif most <= _FEW and not files.summary.stateful:
+        needed = _pick_by_activity(files, searched, most // 2)
+    else:
+        classes = classify_samples(files, searched)
+        won = [set(classes[at : at + length]) for at in range(0, len(classes), length)]
+        needed = _find_rare_classes(chosen, won, with_previous=length > 1)[: len(chosen)]
+    rest = sorted(set(chosen) - set(needed))
+    needed += [rest[number] for number in _spread(len(rest), len(chosen) - len(needed))]
+    return [sample for number in sorted(needed) for sample in parts[number]]
+
+
+def _pick_by_activity(files: ModelFiles, samples: list[list[Array]], count: int) -> list[int]:
+    ranked = _spread(len(samples), _MAX_RANKED)
+    return [ranked[n] for n in rank_samples(files, [samples[n] for n in ranked], count)]
+
+
+def _spread(total: int, most: int) -> list[int]:
+    count = min(total, most)
+    return [number * total // count for number in range(count)]
+
+
+def _find_rare_classes(
+    chosen: Sequence[int], won: Sequence[set[int]], *, with_previous: bool
+) -> list[int]:
+    """Pick chunks of samples until every predicted class occurs in one; return their indices.
+
+    `won[i]` has the classes predicted in chunk i. The indices in `chosen` are tried first.
+    `with_previous` adds the chunk before each, because the event may begin there.
+    """
+    needed: dict[int, None] = {}
+    seen: set[int] = set()
+    for number in (*chosen, *range(len(won))) if won else ():
+        if not won[number] <= seen:
+            seen |= won[number]
+            needed |= dict.fromkeys((max(number - with_previous, 0), number))
+    return list(needed)

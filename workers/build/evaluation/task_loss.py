@@ -1,0 +1,156 @@
+"""Measures what a module with its own arithmetic loses in its task, on the user's samples.
+
+It takes the place of `sample_check` and of the accuracy's own run: vendors' simulators are slow.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.compression import judging
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.job.pool_messages import JudgeTask
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.module.coverage import SampleCheck
+from tinymlaas.evaluate.evaluation import stack_outputs
+from tinymlaas.evaluate.truth import take_truth
+from tinymlaas.models.arrays import Array
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.golden_vectors import split_samples
+from tinymlaas.module.record import read_record
+from tinymlaas.samples.readers import Samples
+from tinymlaas.samples.readers.groups import take_groups
+from tinymlaas.samples.readers.network_inputs import real_values
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import CachedWork
+from tinymlaas.verify.reference.budget import MAX_USER_SAMPLES
+from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
+from tinymlaas.verify.replay.evaluating import evaluate_outputs
+from tinymlaas.verify.replay.recordings import load_samples
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.compiling.calibration_samples import find_unseen, select_calibration
+from tinymlaas.workers.build.verification.plausible_outputs import check_plausible
+from tinymlaas.workers.build.verification.reference_outputs import (
+    compute_model_outputs,
+    fetch_model_files,
+)
+from tinymlaas.workers.build.verification.weak_checks import flat_outputs
+
+MAX_SAMPLES_PER_RUN = 200  # so that a slow simulator keeps the sandbox's time limit
+
+
+def plan_task_loss(
+    work: JudgeTask, job: CandidateJob, files: Sequence[UserFile], service: str, tools: BuildTools
+) -> CachedWork[SampleCheck]:
+    """Return the work of measuring a module's loss against the model that `job` has compiled.
+
+    The first of `files` has the samples to judge by, and the last the calibration samples.
+
+    The work raises:
+        UsageError: the samples do not match the module.
+        Failure: the module crashed or computes wrong numbers, or a tool failed.
+    """
+    facts = {"task loss": work.module, "files": [each.digest for each in files], "service": service}
+    asked = work.model_dump(mode="json", include={"sequence", "criteria"})
+    key = keys.accuracy(tools.pool, digest_of(facts | asked | {"all": _uses_test_samples(work)}))
+    reads = [keys.module_archive(work.module)]
+    return CachedWork(
+        key, SampleCheck, lambda: _measure_task_loss(work, job, files, tools), reads=reads
+    )
+
+
+def list_seen_samples(
+    job: CandidateJob, calibration: UserFile, tools: BuildTools
+) -> list[list[Array]]:
+    """Return the samples that the compiler of `job` was given, which must not judge its module."""
+    if job.calibration is None:
+        return []
+    most = tools.compilers.get(job.compiler).describe().can.calibration_samples
+    return select_calibration(calibration, job, tools.store.get(keys.blob(job.static_digest)), most)
+
+
+def _uses_test_samples(work: JudgeTask) -> bool:
+    return work.comparing is not None and not work.comparing.only
+
+
+def _measure_task_loss(
+    work: JudgeTask, job: CandidateJob, files: Sequence[UserFile], tools: BuildTools
+) -> SampleCheck:
+    archive = read_archive(tools.store.get(keys.module_archive(work.module)))
+    manifest, tensors = archive.manifest, get_io_tensors(archive)
+    linked = work.sequence or manifest.is_streaming
+    loaded, remarks = load_samples(manifest, files[0], tensors), list[str]()
+    if manifest.front_end is None and not manifest.is_streaming:
+        rows = find_unseen(loaded.samples, list_seen_samples(job, files[-1], tools), tensors.inputs)
+        if _uses_test_samples(work) and (seen := len(loaded.samples) - len(rows)):
+            remarks.append(
+                f"{seen:,} of {len(loaded.samples):,} samples were left out of the accuracy and "
+                f"the loss, since {job.compiler} has calibrated with them"
+            )
+        if not _uses_test_samples(work) and len(rows) > MAX_USER_SAMPLES:
+            rows = rows[np.arange(MAX_USER_SAMPLES) * len(rows) // MAX_USER_SAMPLES]
+        loaded = _select_samples(loaded, rows)
+    if not loaded.samples:
+        return SampleCheck(remarks=tuple(remarks))
+    model = fetch_model_files(job, tools.store)
+    model_outputs = compute_model_outputs(
+        model, loaded.samples, sequence=linked, resets=loaded.starts
+    )
+    got = _run_module(archive, loaded, tools, linked=linked)
+    expected = split_samples(model_outputs, len(got))
+    criteria = work.criteria or Criteria()
+    numerics = check_plausible(tensors.outputs, expected, got, job.compiler, "the reference")
+    evaluation = evaluate_outputs(
+        manifest,
+        tensors,
+        loaded,
+        got,
+        original=list(map(real_values, stack_outputs(expected), tensors.outputs)),
+        meanings=criteria.meanings,
+        limits=criteria.limits,
+        threshold=read_record(archive).anomaly_threshold,
+    )
+    loss = judging.summarise_loss(evaluation)
+    return SampleCheck(
+        samples=len(got),
+        numerics=numerics,
+        unvaried=flat_outputs(model.summary, model_outputs, exact=False),
+        remarks=(*remarks, *judging.sample_size_warnings(loss, None)),
+        loss=loss,
+    )
+
+
+def _select_samples(loaded: Samples, rows: Array) -> Samples:
+    return replace(
+        loaded,
+        samples=[loaded.samples[row] for row in rows],
+        labels=None if loaded.labels is None else loaded.labels[rows],
+        truth=take_truth(loaded.truth, rows),
+        groups=take_groups(loaded.groups, rows),
+        starts=loaded.starts if len(rows) == len(loaded.samples) else (),
+    )
+
+
+def _run_module(
+    archive: Archive, loaded: Samples, tools: BuildTools, *, linked: bool
+) -> list[Sequence[Array]]:
+    """Return the module's outputs. Samples that are `linked` by state take one run together."""
+    samples, outputs = loaded.samples, list[Sequence[Array]]()
+    at_once = len(samples) if linked else MAX_SAMPLES_PER_RUN
+    for first in range(0, len(samples), at_once):
+        stage = f"measuring the loss: {first:,} of {len(samples):,}"
+        tools.progress.stage(archive.digest[:12], stage)
+        outputs += run_archive(
+            archive,
+            samples[first : first + at_once],
+            tools.toolchain_cache,
+            sequence=linked,
+            runners=tools.compilers.get,
+            resets=loaded.starts if linked else (),
+        ).outputs
+    return outputs

@@ -1,0 +1,1 @@
+"""Makes the model that is built: by training, quantising or compressing."""

@@ -1,0 +1,571 @@
+"""Quantises a float model with the user's samples, and reports on the integer TFLite model.
+
+`quantise` runs in the sandbox. `quantise_with_cache` calls it there, unless the result is stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from tinymlaas import sandbox
+from tinymlaas.compression.plain import improve_for_int8
+from tinymlaas.contract.codes import Code, with_default_code
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.job.pool_messages import ModelFile, QuantiseTask
+from tinymlaas.contract.models.evaluation import Criteria, Meaning, TaskName
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.results.quantisation import (
+    Activations,
+    FloatFormat,
+    QuantisationOutcome,
+    QuantisationReport,
+    Quantised,
+)
+from tinymlaas.contract.tensors import DType
+from tinymlaas.evaluate.scales import warn_of_other_scale
+from tinymlaas.frameworks import libraries
+from tinymlaas.frameworks.from_tensorflow import ConvertedModel
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.column_names import check_same_order
+from tinymlaas.models.state_pairs import (
+    as_original_format,
+    format_pairs,
+    may_declare_state,
+    pair_by_name,
+)
+from tinymlaas.models.summary import READER_MODULES
+from tinymlaas.module.source_digest import service_sources_digest
+from tinymlaas.quantise import deviation, precheck
+from tinymlaas.quantise.calibration import (
+    CalibrationSet,
+    from_recording,
+    has_state_arrays,
+    load_calibration,
+)
+from tinymlaas.quantise.evaluator import Evaluator, damage_warnings, load_data
+from tinymlaas.quantise.from_onnx import OnnxModel
+from tinymlaas.quantise.from_tflite import TfliteModel
+from tinymlaas.quantise.int8_weights import RoundedModel, round_weights
+from tinymlaas.quantise.integer_model import (
+    Samples,
+    name_origins,
+    prepare_and_calibrate,
+    share_state_ranges,
+)
+from tinymlaas.quantise.playback import (
+    Playback,
+    from_single_calls,
+    read_playback,
+    stream_of,
+    warn_of_short_recording,
+)
+from tinymlaas.quantise.precheck import ModelInput, choose_signature, detect_format, inspect_samples
+from tinymlaas.quantise.repair import EvaluatedModel, Judges, evaluate_model, quantise_and_repair
+from tinymlaas.quantise.scales import share_scales_always
+from tinymlaas.quantise.source_model import FloatModel, RunWithVariables, reject_non_finite_outputs
+from tinymlaas.samples.readers import accuracy
+from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
+from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, UserFile
+from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import CachedWork
+from tinymlaas.storage.port import ObjectStore
+from tinymlaas.system import guardian
+from tinymlaas.workers.build.inspection.model_inspection import TENSORFLOW_MODULES
+from tinymlaas.workers.build.models.task_keys import make_result_key
+
+SECONDS = 1800.0
+WHO = "quantise"
+_SILENT = Silent()
+_NOTABLE_ERROR_RATIO = 0.7
+
+
+_SOURCES: Mapping[FloatFormat, Callable[..., FloatModel]] = {
+    FloatFormat.ONNX: OnnxModel,
+    FloatFormat.TFLITE: TfliteModel,
+    FloatFormat.KERAS: ConvertedModel,
+}
+
+
+@dataclass(frozen=True)
+class Request:
+    """A quantisation request: the float model, the calibration samples and the options.
+
+    The files' names are for error messages.
+
+    The samples may be a file that is read in parts; in the sandbox they are the parts needed.
+    `classes` are the user's names for the model's classes, which replace its own.
+    The result is evaluated on `data` if there is any, and otherwise on the calibration samples.
+    `precisions` prescribe the type of each layer, or if empty that all have the plain one.
+    `options` are those of the `QUANTISER_OPTIONS` that are set.
+    For `input_factors`, see `QuantiseTask`.
+    If `calibration_is_test_data`, those samples only measure the loss, and do not shape the model.
+    """
+
+    model: bytes
+    model_name: str
+    calibration: bytes | UserFile | Excerpt
+    calibration_name: str
+    activations: Activations = Activations.INT8
+    shapes: Mapping[str, tuple[int, ...]] | None = None
+    signature: str | None = None
+    features: GivenFeatures | None = None
+    stream: StreamRequest | None = None
+    classes: tuple[str, ...] = ()
+    criteria: Criteria = field(default_factory=Criteria)
+    data: UserFile | Excerpt | None = None
+    data_name: str = "data"
+    sensor: Sensor | None = None
+    precisions: tuple[DType, ...] | None = None
+    options: Mapping[str, Any] = field(default_factory=dict)
+    input_factors: bool = False
+    calibration_is_test_data: bool = False
+
+    @property
+    def updatable(self) -> bool:
+        """Whether the model is for an updatable module; see `share_scales_always`."""
+        return bool(self.options.get("updatable"))
+
+    @property
+    def int8_weights(self) -> bool:
+        """Whether only the weights are rounded."""
+        return bool(self.options.get("int8_weights"))
+
+    @property
+    def calibration_file(self) -> UserFile:
+        """The calibration samples as a `UserFile`; used outside the sandbox."""
+        if isinstance(self.calibration, UserFile):
+            return self.calibration
+        assert isinstance(self.calibration, bytes)  # noqa: S101 - not in the sandbox
+        return UserFile.of(self.calibration, self.calibration_name)
+
+    @property
+    def excerpt(self) -> Excerpt:
+        """The parts of the calibration file that were passed into the sandbox."""
+        if isinstance(self.calibration, Excerpt):
+            return self.calibration
+        assert isinstance(self.calibration, bytes)  # noqa: S101 - a file stays outside
+        return Excerpt.whole(self.calibration)
+
+    def to_task(self) -> QuantiseTask:
+        """Return the task for this request, so that `quantize` and jobs share stored results."""
+        samples = ModelFile(digest=self.calibration_file.digest)
+        data = None
+        if isinstance(self.data, UserFile):  # its name appears in the report
+            data = ModelFile(digest=self.data.digest, filename=ascii(self.data_name))
+        # Not validated: the quantiser explains wrong shapes better than pydantic does.
+        return QuantiseTask.model_construct(
+            model=ModelFile(digest=sha256(self.model)),
+            samples=None if self.calibration_is_test_data else samples,
+            activations=Activations(self.activations),
+            shapes={name: tuple(shape) for name, shape in sorted((self.shapes or {}).items())},
+            signature=self.signature,
+            features=self.features,
+            stream=self.stream,
+            classes=self.classes,
+            criteria=self.criteria.stated(),
+            data=data or (samples if self.calibration_is_test_data else None),
+            sensor=self.sensor,
+            input_factors=self.input_factors,
+            **self.options,
+        )
+
+
+def quantise(request: Request, scratch: Path) -> Quantised:
+    """Quantise a float model to integer TFLite; the same request gives the same bytes.
+
+    This runs inside the sandbox.
+
+    Raises:
+        InvalidModel: the file is damaged or of an unknown format.
+        UnsupportedModel: a part of the model has no integer form here.
+        UsageError: calibration or shapes do not match the model, or a library is missing.
+    """
+    source = detect_format(request.model, request.model_name)
+    converter = libraries.require_libraries(source)
+    data, notes = choose_signature(request.model, source, request.signature)
+    load = _SOURCES[source]
+    if request.int8_weights and source is FloatFormat.TFLITE:
+        load = partial(TfliteModel, needs_graph=False)
+    model = load(data, request.model_name, request.shapes or {}, scratch)
+    model.boundary = model.boundary.with_classes(request.classes)
+    module = _summarise_module_with_state(model, request, scratch)
+    known, playback = _read_calibration(model, module, request)
+    outputs = model.boundary.outputs
+    expected = deviation.run_each(known.samples.samples, model.run)
+    reject_non_finite_outputs(expected, outputs, request.calibration_name, known.places)
+    if not request.int8_weights:
+        known, expected = known.without_glitches(expected, [spec.name for spec in outputs])
+    if playback is None:
+        judged = known.samples
+        evaluator = Evaluator.from_float_model(model, judged, request.criteria, expected)
+        play: deviation.Play = partial(deviation.run_each, judged.samples)
+    else:
+        evaluator = Evaluator.from_playback(model, playback, request.criteria)
+        notes += _note_shortened(playback, evaluator, request.calibration_name)
+        judged = (evaluator.playback or playback).judged
+        outputs = tuple(outputs[at] for at in playback.stream.shown)
+        expected = [list(each) for each in zip(*evaluator.original, strict=True)]
+        play = evaluator.play
+    on_data, data_remarks = _data_evaluator(model, module, request, judged.columns)
+    if on_data and on_data.context.truth and judged.answers is None:
+        evaluator = replace(evaluator, meanings=on_data.meanings)  # the truth shows the task
+    scales = [*warn_of_other_scale(judged.samples, on_data.samples)] if on_data else []
+    if on_data is not None:
+        on_data = on_data.with_threshold_of(evaluator)
+    judges = Judges(play, evaluator, on_data)
+    rounded = None
+    if request.int8_weights:
+        tested, rounded = _quantise_weights(model, request, known.samples.samples, judges, expected)
+        origins = rounded.origins
+    else:
+        tested, origins = _quantise_activations(model, request, known.samples.samples, judges)
+    summary, got, evaluation = tested.summary, tested.outputs, tested.evaluation
+    labelled = evaluator.meanings[judged.output]
+    # An anomaly model's labels mean normal and anomalous, not the class that its output gives.
+    is_anomaly = evaluation.outputs[judged.output].task is TaskName.ANOMALY
+
+    def measure_accuracy(results: deviation.Outputs) -> float | None:
+        if is_anomaly or labelled.task not in (TaskName.BINARY, TaskName.MULTI_CLASS):
+            return None
+        scores = judged.labelled_outputs(results)
+        logit = labelled.meaning is Meaning.LOGITS
+        return accuracy(scores, judged.labels, outputs[judged.output], logit=logit)
+
+    report = QuantisationReport(
+        source=source,
+        activations=request.activations,
+        samples=len(judged.samples),
+        inputs=summary.inputs,
+        outputs=summary.outputs,
+        float_bytes=len(request.model),
+        quantised_bytes=len(tested.model),
+        float_accuracy=measure_accuracy(expected),
+        quantised_accuracy=measure_accuracy(got),
+        errors=deviation.output_errors(expected, got, outputs),
+        float_reference=model.reference,
+        quantised_reference=tested.reference,
+        converter=converter,
+        warnings=with_default_code(
+            (
+                *notes,
+                *model.boundary.notes,
+                *(judged.remarks if request.int8_weights else known.warnings),
+                *model.remarks,
+                *tested.remarks,
+                *data_remarks,
+                *scales,
+                *_warn_of_unseen_drift(model, tested, judges),
+                *([tested.suspicion] if tested.suspicion else []),
+                *damage_warnings(
+                    model,
+                    tested.evaluator,
+                    evaluation,
+                    summary.inputs,
+                    None if request.int8_weights else request.activations,
+                    only_on_data=tested.only_on_data,
+                    other_scale=bool(scales),
+                ),
+            ),
+            "quantisation-note",
+        ),
+        evaluation=evaluation,
+        evaluated_on_data=tested.evaluator is on_data,
+        layers=tested.layers,
+        origins=origins or None,
+        int8_weights=request.int8_weights,
+        fitted_layers=rounded.fitted_layers if rounded else None,
+    )
+    return Quantised(tested.model, report)
+
+
+def _quantise_weights(
+    model: FloatModel,
+    request: Request,
+    samples: Samples,
+    judges: Judges,
+    expected: deviation.Outputs,
+) -> tuple[EvaluatedModel, RoundedModel]:
+    """Return `model` with int8 weights, fitted to the `samples` if its outputs gain from that."""
+    round_with = partial(
+        round_weights,
+        model.file,
+        model.boundary,
+        input_factors=request.input_factors,
+        updatable=request.updatable,
+    )
+    fitted = round_with(samples)
+    with_samples = _evaluate_rounded(model, fitted, judges)
+    if not fitted.fitted_layers:
+        return with_samples, fitted
+    plain = round_with()
+    without = _evaluate_rounded(model, plain, judges)
+    error, plain_error = (
+        deviation.total_error(expected, x.outputs) for x in (with_samples, without)
+    )
+    if error < plain_error and not request.calibration_is_test_data:
+        return with_samples, fitted
+    if error < _NOTABLE_ERROR_RATIO * plain_error:
+        hint = Code.CALIBRATION_WOULD_HELP(share=1 - error / plain_error)
+        without = replace(without, remarks=(*without.remarks, hint))
+    return without, plain
+
+
+def _evaluate_rounded(model: FloatModel, rounded: RoundedModel, judges: Judges) -> EvaluatedModel:
+    runtime = rounded.open_runtime()
+
+    def run_afresh(inputs: Sequence[Array]) -> list[Array]:
+        if rounded.summary.stateful:  # a fused LSTM has variables, though its Keras layer has none
+            runtime.reset()
+        return runtime.run(inputs)
+
+    run_once = RunWithVariables(runtime) if model.boundary.has_variables else run_afresh
+
+    def run(play: deviation.Play) -> tuple[deviation.Outputs, str, tuple[str, ...]]:
+        return play(run_once), runtime.name, rounded.warnings
+
+    return evaluate_model(rounded.model, rounded.summary, run, judges)
+
+
+def _quantise_activations(
+    model: FloatModel, request: Request, samples: Samples, judges: Judges
+) -> tuple[EvaluatedModel, dict[str, str]]:
+    """Return the integer or mixed form of `model`, and the `QuantisationReport.origins` of that."""
+    graph, ranges = prepare_and_calibrate(model, samples, request.activations, floats=True)
+    if request.activations is Activations.INT8:
+        graph, ranges = improve_for_int8(graph, ranges, samples) or (graph, ranges)
+    # Equal scales save a step, which the code of an earlier updatable module may have.
+    if (playback := judges.calibration.playback) is not None and not request.updatable:
+        ranges = share_state_ranges(graph, ranges, playback.stream.state)
+    tested = quantise_and_repair(
+        model, graph, ranges, request.activations, judges, request.precisions
+    )
+    return tested, name_origins(graph, tested.graph) if tested.graph else {}
+
+
+def _warn_of_unseen_drift(
+    model: FloatModel, tested: EvaluatedModel, judges: Judges
+) -> tuple[str, ...]:
+    """Return a warning if errors may build up in a state for longer than the evaluation shows."""
+    if tested.damaged:
+        return ()
+    evaluators = (judges.calibration, judges.data)
+    if playbacks := [each.playback for each in evaluators if each and each.playback]:
+        return warn_of_short_recording(playbacks, model.run)
+    if pairs := pair_by_name(as_original_format(tested.summary, tested.model)):
+        return (Code.STATE_NOT_FED_BACK(pairs=format_pairs(tested.summary, pairs)),)
+    return ()
+
+
+def _note_shortened(whole: Playback, evaluator: Evaluator, name: str) -> tuple[str, ...]:
+    played = (evaluator.playback or whole).length
+    if played == whole.length:
+        return ()
+    return (Code.RECORDING_SHORTENED(name=name, played=played, calls=whole.length),)
+
+
+def _read_calibration(
+    model: FloatModel, module: ModelSummary | None, request: Request
+) -> tuple[CalibrationSet, Playback | None]:
+    """Read the calibration file; for a `module` with state, also as a recording to judge by.
+
+    The file usually has samples for every input. For a model with state it may instead have the
+    signal alone; the state inputs are then computed by running the model over it.
+
+    Raises:
+        UsageError: the file is neither.
+    """
+    boundary, file, name = model.boundary, request.excerpt, request.calibration_name
+    is_whole = file.held >= file.size
+
+    def read_recording(module: ModelSummary) -> Playback:
+        return read_playback(file, name, module, boundary.classes, request.sensor, every_call=True)
+
+    try:
+        known = load_calibration(
+            ExcerptReader(file),
+            name,
+            boundary.inputs,
+            *boundary.outputs,
+            classes=boundary.classes,
+            features=request.features,
+            stream=request.stream,
+            sensor=request.sensor,
+            columns=boundary.columns,
+        )
+    except UsageError:
+        if not (module and is_whole):
+            raise
+        if has_state_arrays(file, name, stream_of(module)):
+            raise
+        playback = read_recording(module)
+        return from_recording(playback, name, model.run), playback
+    if module is None:
+        return known, None
+    if is_whole and not stream_of(module).state:
+        with suppress(UsageError):  # the file may hold features, and not the module's signal
+            return known, read_recording(module)
+    rows = known.samples
+    if is_whole:
+        rows = load_data(file, name, boundary, request.features, request.sensor)
+    playback = from_single_calls(rows, module, model.run)
+    # The playback has its own remarks on the file, since it may leave the labels out.
+    kept = [each for each in known.warnings if each not in rows.remarks]
+    return replace(known, warnings=(*playback.judged.remarks, *kept)), playback
+
+
+def _summarise_module_with_state(
+    model: FloatModel, request: Request, scratch: Path
+) -> ModelSummary | None:
+    """Return the summary of the float model's module, or None if that keeps no state."""
+    stream = request.stream
+    has_variables = model.boundary.has_variables
+    if not (has_variables or (stream and len(model.boundary.inputs) > 1)):
+        return None
+    # These load the compiler, which only the sandbox may.
+    from tinymlaas.compression.source import inspect_as_is
+    from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
+
+    shapes = request.shapes or {}
+    inspected = inspect_as_is(request.model, request.model_name, shapes, request.signature, scratch)
+    inspection = Inspection(
+        source_digest=sha256(request.model),
+        static_digest=sha256(inspected.model),
+        summary=(add_stream_summary(inspected, stream) if stream else inspected).summary,
+    )
+    module = inspection.with_features(request.features).summary
+    played = stream_of(module)
+    # A module resets the variables for each window if the windows overlap.
+    return module if played.state or (has_variables and not played.overlaps) else None
+
+
+def _data_evaluator(
+    model: FloatModel, module: ModelSummary | None, request: Request, columns: Sequence[str]
+) -> tuple[Evaluator | None, Sequence[str]]:
+    """Return the evaluator for the request's `data`, if it has any, and remarks on reading it.
+
+    `columns` are those of the calibration's table. The data of a stream without state is left to
+    its built module.
+    """
+    if request.data is None or (request.stream is not None and module is None):
+        return None, ()
+    file = request.data if isinstance(request.data, Excerpt) else request.data.whole()
+    if module is not None:
+        name = request.data_name
+        try:
+            playback = read_playback(file, name, module, model.boundary.classes, request.sensor)
+        except UsageError as error:  # no refusal, since a built module reads longer recordings
+            return None, (Code.DATA_NOT_PLAYED(why=str(error)),)
+        check_same_order(playback.judged.columns, columns, name, request.calibration_name)
+        evaluator = Evaluator.from_playback(model, playback, request.criteria)
+        return evaluator, _note_shortened(playback, evaluator, name)
+    samples = load_data(file, request.data_name, model.boundary, request.features, request.sensor)
+    check_same_order(samples.columns, columns, request.data_name, request.calibration_name)
+    return Evaluator.from_float_model(model, samples, request.criteria), samples.remarks
+
+
+def quantise_in_working_dir(request: Request) -> Quantised:
+    """Quantise `request` with the working directory for files; see `quantise`."""
+    with share_scales_always(request.updatable):
+        return quantise(request, Path.cwd())
+
+
+def quantise_with_cache(
+    request: Request,
+    store: ObjectStore,
+    seconds: float = SECONDS,
+    progress: Progress = _SILENT,
+) -> QuantisationOutcome:
+    """Return the stored result of `request`, or quantise in the sandbox and store the result.
+
+    Raises:
+        Rejection: see `quantise`.
+        CompilerCrashed: a library crashed or took longer than `seconds`.
+    """
+    return plan_quantisation(request, store, seconds, progress).load_or_compute(store)
+
+
+def _note_unplayed_data(outcome: QuantisationOutcome) -> QuantisationOutcome:
+    note = Code.DATA_NOT_PLAYED(why=f"it is larger than {MAX_OUT_BYTES >> 20} MiB")
+    report = outcome.report.model_copy(update={"warnings": (*outcome.report.warnings, note)})
+    return outcome.model_copy(update={"report": report})
+
+
+def plan_quantisation(
+    request: Request, store: ObjectStore, seconds: float, progress: Progress
+) -> CachedWork[QuantisationOutcome]:
+    """Return the work that `quantise_with_cache` does, after reading the model's format."""
+    if may_declare_state(request.model):
+        request = replace(request, stream=request.stream or StreamRequest())
+    if request.stream and request.data and request.data.size > MAX_OUT_BYTES:
+        # Only a module plays a file in parts.
+        work = plan_quantisation(replace(request, data=None), store, seconds, progress)
+        return replace(work, annotate=_note_unplayed_data)
+    with guardian.scratch_folder("quantise") as scratch:
+        progress.stage(WHO, "reading the model")
+        source = sandbox.call(
+            precheck.detect_format,
+            request.model,
+            request.model_name,
+            step=sandbox.WorkKind.INSPECT,
+            log=scratch / "log",
+            what="reading the model",
+            imports=READER_MODULES,
+        )
+
+    def reuse(stored: QuantisationOutcome) -> QuantisationOutcome:
+        progress.end(WHO, "taken from the store")
+        report = stored.report.model_copy(update={"cached": True})
+        return stored.model_copy(update={"report": report})
+
+    task = request.to_task()
+    used = libraries.require_libraries(source)
+    return CachedWork(
+        make_result_key(task, service_sources_digest(), used, request.precisions),
+        QuantisationOutcome,
+        lambda: _quantise_in_sandbox(request, source, store, seconds, progress),
+        inputs=(task.model.digest, request.calibration_file.digest),
+        reuse=reuse,
+    )
+
+
+def _quantise_in_sandbox(
+    request: Request, source: FloatFormat, store: ObjectStore, seconds: float, progress: Progress
+) -> QuantisationOutcome:
+    with guardian.scratch_folder("quantise") as scratch:
+        given = ModelInput(
+            request.model,
+            request.model_name,
+            request.shapes or {},
+            request.signature,
+            request.features,
+            request.classes,
+            stream=request.stream,
+            sensor=request.sensor,
+        )
+        excerpt = inspect_samples(given, request.calibration_file, scratch / "log")
+        data = request.data.whole() if isinstance(request.data, UserFile) else request.data
+        form = "int8 weights" if request.int8_weights else request.activations
+        progress.stage(WHO, f"quantising to {form}")
+        done = sandbox.call(
+            quantise_in_working_dir,
+            replace(request, calibration=excerpt, data=data),
+            step=sandbox.WorkKind.QUANTISE,
+            seconds=seconds,
+            log=scratch / "log",
+            what="quantising",
+            preload=TENSORFLOW_MODULES if source is FloatFormat.KERAS else (),
+        )
+    progress.end(WHO, "done")
+    store.put(keys.blob_of(done.model), done.model)
+    return QuantisationOutcome(model_digest=sha256(done.model), report=done.report)

@@ -1,0 +1,1 @@
+"""Makes and verifies new weights for an updatable module."""

@@ -1,0 +1,1 @@
+"""Runs a module on generated inputs, and compares it with the reference."""

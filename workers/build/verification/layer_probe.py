@@ -1,0 +1,336 @@
+"""Compares a module with the reference layer by layer.
+
+A probe is the same module, compiled once more so that it keeps the tensors between its layers. It
+runs where the module ran, if there is room for that and the simulation is short.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import chain
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.contract.compiler_names import NATIVE, WEIGHTS_BLOCK, WITH_TVM
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.errors import (
+    CompilerCrashed,
+    Failure,
+    MachineFault,
+    Rejection,
+    ToolchainError,
+)
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.contract.module.compiler import ArenaTensor, Compiled, CompilerDescription, Tap
+from tinymlaas.contract.module.variants import is_slow_to_simulate
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.numerics import compare
+from tinymlaas.models.onnx.quantised import has_quantised_activations
+from tinymlaas.module.golden_vectors import Vectors, split_samples, stack
+from tinymlaas.sandbox import WorkKind
+from tinymlaas.toolchain.firmware import CannotLink
+from tinymlaas.toolchain.static_library import build_library
+from tinymlaas.verify.layer_differences import (
+    compare_layers,
+    describe_tap,
+    relative_rounding_error,
+    summarise,
+    to_tap_layout,
+)
+from tinymlaas.verify.machines import CannotSimulate
+from tinymlaas.verify.reference.front_ends import to_network_inputs
+from tinymlaas.verify.reference.mixed_models import (
+    choose_reference_type,
+    is_mixed_tflite,
+)
+from tinymlaas.verify.reference.stepwise.comparison import compare_stepwise
+from tinymlaas.verify.run import run_module
+from tinymlaas.workers.build.verification.layer_batches import (
+    ProbeResult,
+    group_tensors,
+    join_results,
+    plan_batches,
+)
+from tinymlaas.workers.compilers.interface import Compiler
+
+Outputs = Sequence[Sequence[Array]]
+Run = Callable[[Outputs], Outputs]
+"""Runs a module on a sequence of samples."""
+
+_CANNOT_RUN = (CannotLink, CannotSimulate, Rejection, ToolchainError)
+
+
+class CannotProbe(Failure):
+    """A module cannot be compared with the reference layer by layer; the message says why."""
+
+    leaves_sandbox = True
+
+
+class OutputMismatch(CannotProbe):
+    """A module and its layer-recording debug build give different outputs, so one is wrong."""
+
+
+def can_probe(compiler: Compiler) -> bool:
+    """Return whether `compiler` can build a module that exposes its intermediate tensors."""
+    described = compiler.describe()
+    return described.taps and not described.runs  # its run shows only the outputs
+
+
+def list_exact_operators(
+    compiler: CompilerDescription, form: ModelFormat, kernels: str
+) -> set[tuple[str, str]]:
+    """Return the type and name of each operator for which `compiler` claims bit-exact results."""
+    if (compiler.name, kernels) == (NATIVE, WITH_TVM):  # TVM computes its layers in float
+        return set()
+    return {
+        (support.dtype.value, operator)
+        for support in compiler.operators
+        if support.exact and support.format == form
+        for operator in support.operators
+    }
+
+
+def is_mixed(summary: ModelSummary) -> bool:
+    """Return whether a model has quantised layers, and others that are computed in floats."""
+    if not has_quantised_activations(summary):
+        return is_mixed_tflite(summary)
+    from tinymlaas.compiler.lower.onnx_operators import INTEGER_OPERATORS
+
+    return any(use.name not in INTEGER_OPERATORS.get(use.dtype, ()) for use in summary.operators)
+
+
+def needs_probe(summary: ModelSummary) -> bool:
+    """Return whether even a right module of this model is verified by a second build."""
+    return has_quantised_activations(summary) or is_mixed_tflite(summary)
+
+
+@dataclass(frozen=True)
+class LayerProbe:
+    """Rebuilds a job's module so that it records each layer's output, for comparison.
+
+    `data` is the model with static shapes.
+
+    `exact` means that the compiler promises the same bits as the reference.
+    `stepwise` asks for a comparison in stretches, which mixed models and quantised ONNX always get.
+    """
+
+    job: CandidateJob
+    compiler: Compiler
+    data: bytes
+    exact: bool
+    cache: Path
+    stepwise: bool = False
+
+    @property
+    def can_compare_layers(self) -> bool:
+        """Whether there is a way to see the tensors between the layers."""
+        return can_probe(self.compiler)
+
+    @property
+    def exact_operators(self) -> set[tuple[str, str]]:
+        """The operators for which the module's compiler claims bit-exact results."""
+        task = self.job.task
+        return list_exact_operators(self.compiler.describe(), task.format, task.kernels)
+
+    @property
+    def _is_stepped(self) -> bool:
+        return self.stepwise or needs_probe(self.job.task.summary)
+
+    def compare_by_layer(self, golden: Vectors, outputs: Outputs) -> ProbeResult:
+        """Compare a module with the reference layer by layer, on the `golden` inputs.
+
+        `outputs` are what the ordinary module computed from them.
+
+        Raises:
+            CannotProbe: the module keeps no tensor of the model, or computes something else as a
+                probe.
+            UnsupportedModel: the compiler or the reference cannot keep the tensors.
+            Failure: a tool or simulator failed, or no machine has enough memory for the copies.
+        """
+        task = self.job.task
+        stepped = self._is_stepped
+        if (stream := task.summary.stream) is not None:
+            # Sliding layers keep only their newest results. Behind them, ONNX has no strict rule.
+            onnx_shows = stream.window is None and is_mixed(task.summary)
+            if not stepped or (task.format is ModelFormat.ONNX and not onnx_shows):
+                raise CannotProbe(
+                    "the layers of a streaming module cannot be compared: compile without --stream "
+                    "and --state"
+                )
+        # Integers are the same on every core. So the host saves a second long simulation, if it
+        # gives the outputs that the module gave on its own core.
+        if stepped and is_slow_to_simulate(task) and not is_mixed(task.summary):
+            try:
+                return self._compare_build(golden, outputs, on_host=True)
+            except (OutputMismatch, *_CANNOT_RUN) as error:
+                if isinstance(error, MachineFault):
+                    raise
+        try:
+            return self._compare_build(golden, outputs, on_host=False)
+        except _CANNOT_RUN as error:
+            if not stepped or isinstance(error, MachineFault):
+                raise
+        return self._compare_build(golden, outputs, on_host=True)  # no room for the copies
+
+    def _compare_build(self, vectors: Vectors, outputs: Outputs, *, on_host: bool) -> ProbeResult:
+        """Build the layer-recording module, and compare its tensors in batches of inputs.
+
+        A reference cannot keep its state from batch to batch, so each starts from a reset. One more
+        run, which records no layers, then shows that this build follows the module to the end.
+        """
+        task = self.job.task
+        compiled, link = self._build(CapabilityClass(core=Core.HOST) if on_host else task.target)
+        recorded = (*compiled.outputs, *(tap.tensor for tap in compiled.taps))
+        runs = [*map(link, group_tensors(recorded))]
+        batches = plan_batches(vectors.samples, recorded)
+        samples = split_samples(vectors.inputs, vectors.samples)
+        restarts = task.summary.stateful and len(batches) > 1
+        if restarts:
+            self._check_second_build(link(compiled.outputs)(samples), outputs, on_host=on_host)
+        count = len(compiled.outputs)
+        results = []
+        for batch in batches:
+            parts = zip(*(run(samples[batch]) for run in runs), strict=True)
+            ran = [[*chain.from_iterable(each)] for each in parts]
+            ends: Outputs = [each[:count] for each in ran]
+            if not restarts:
+                self._check_second_build(ends, outputs[batch], on_host=on_host)
+                ends = outputs[batch]
+            tensors = [each[count:] for each in ran]
+            results.append(self._compare_batch(compiled, vectors.select(batch), ends, tensors))
+        found = replace(join_results(results), on_host=on_host)
+        if restarts and (stepwise := found.stepwise):
+            choices = zip(stepwise.loose, vectors.outputs, stack(outputs), strict=False)
+            expected = [theirs if loose else ours for loose, theirs, ours in choices]
+            found = replace(found, stepwise=replace(stepwise, outputs=expected))
+        return found
+
+    def _build(
+        self, target: CapabilityClass
+    ) -> tuple[Compiled, Callable[[tuple[ArenaTensor, ...]], Run]]:
+        """Compile the layer-recording module; return it, and what links it to show some tensors."""
+        task = self.job.task.model_copy(update={"tapped": True, "target": target})
+        output = self.compiler.compile(task, self.data)
+        if not output.compiled.taps:
+            raise CannotProbe(f"{self.job.compiler} keeps no tensor of the model unchanged")
+
+        def link(tensors: tuple[ArenaTensor, ...]) -> Run:
+            shown = output.compiled.model_copy(update={"outputs": tensors})
+            library = build_library(output.files, shown, task.name, target, cache=self.cache)
+            run = partial(run_module, library, task.name, target, shown, cache=self.cache)
+            return lambda samples: run(samples).outputs
+
+        return output.compiled, link
+
+    def _check_second_build(self, probe: Outputs, module: Outputs, *, on_host: bool) -> None:
+        task = self.job.task
+        try:
+            self._check_same_outputs(probe, module)
+        except OutputMismatch:
+            # Floats round differently on the host, and may in the older code that takes weights.
+            updatable = task.options.get(WEIGHTS_BLOCK) == "on"
+            if (on_host and is_mixed(task.summary)) or (
+                updatable and is_mixed_tflite(task.summary)
+            ):
+                raise CannotProbe("a second build does not give the module's outputs") from None
+            raise
+
+    def _compare_batch(
+        self, compiled: Compiled, vectors: Vectors, outputs: Outputs, tensors: Outputs
+    ) -> ProbeResult:
+        if self._is_stepped:
+            return self.compare_stepwise(vectors, outputs, compiled.taps, tensors)
+        samples = split_samples(vectors.inputs, vectors.samples)
+        samples = to_network_inputs(self.job.task.summary.front_end, samples)
+        whole_tensors, count = self._run_reference_layers(compiled, samples)
+        expected = [_to_recorded_layouts(compiled.taps, sample) for sample in whole_tensors]
+        rows = compare_layers(compiled.taps, expected, tensors, exact=self.exact)
+        return ProbeResult(tuple(rows), summarise(rows, count))
+
+    def compare_stepwise(
+        self, vectors: Vectors, outputs: Outputs, taps: Sequence[Tap] = (), tensors: Outputs = ()
+    ) -> ProbeResult:
+        """Compare a module's `outputs`, and the `tensors` of its `taps` if any, in stretches.
+
+        Raises:
+            UnsupportedModel: the reference cannot run the model in stretches.
+        """
+        summary = self.job.task.summary
+        samples = split_samples(vectors.inputs, vectors.samples)
+        pairs = zip(outputs, tensors or [()] * len(outputs), strict=True)
+        found = sandbox.call(
+            compare_stepwise,
+            self.data,
+            summary,
+            sorted(self.exact_operators),
+            taps,
+            to_network_inputs(summary.front_end, samples),
+            [[*ends, *inner] for ends, inner in pairs],
+            step=WorkKind.REFERENCE,
+            what="the reference",
+        )
+        count = len(summary.outputs)
+        if (
+            not len(found.compared) == len(found.numerics) == len(found.loose) >= count
+            or not set(found.compared[count:]) <= set(range(count, count + len(taps)))
+            or [each.shape for each in found.outputs] != [each.shape for each in vectors.outputs]
+        ):
+            raise CompilerCrashed("the reference returned the wrong tensors")
+        inner_errors = zip(found.compared[count:], found.numerics[count:], strict=True)
+        rows = [describe_tap(taps[position - count], each) for position, each in inner_errors]
+        return ProbeResult(tuple(rows), summarise(rows, found.tensors), found)
+
+    def _check_same_outputs(self, probe: Outputs, module: Outputs) -> None:
+        """Raise an error if the layer-recording build's outputs differ from the real module's."""
+        bounds = [relative_rounding_error([s[i] for s in module]) for i in range(len(module[0]))]
+        kinds = [array.dtype.kind for array in module[0]]
+        bounds = [b if k == "f" else 0.0 for b, k in zip(bounds, kinds, strict=True)]
+        found = compare(module, probe, bounds)
+        if found.max_rel_error > found.tolerance:
+            raise OutputMismatch("the module gives different results when it keeps its tensors")
+
+    def _run_reference_layers(self, compiled: Compiled, samples: Outputs) -> tuple[Outputs, int]:
+        places = [(tap.layer, tap.output) for tap in compiled.taps]
+        found = sandbox.call(
+            read_reference_tensors,
+            self.data,
+            self.job,
+            samples,
+            places,
+            step=WorkKind.REFERENCE,
+            what="the reference",
+        )
+        tensors, count = found
+        if count < len(places) or [len(each) for each in tensors] != [len(places)] * len(samples):
+            raise CompilerCrashed("the reference returned the wrong tensors")
+        return tensors, count
+
+
+def _to_recorded_layouts(taps: Sequence[Tap], tensors: Sequence[Array]) -> list[Array]:
+    """Convert the reference's tensors to the layout and channels that the module records.
+
+    Raises:
+        CompilerCrashed: a tap names channels that its tensor does not have.
+    """
+    try:
+        return [to_tap_layout(tap, array) for tap, array in zip(taps, tensors, strict=True)]
+    except (IndexError, ValueError) as error:
+        raise CompilerCrashed(
+            f"the compiler's layer taps name axes or channels that do not exist: {error}"
+        ) from None
+
+
+def read_reference_tensors(
+    data: bytes, job: CandidateJob, samples: Outputs, places: Sequence[tuple[int, int]]
+) -> tuple[list[list[Array]], int]:
+    """Return the reference's tensors at `places` for each sample, and their number in the model."""
+    from tinymlaas.models.reference import count_computed_tensors, open_reference
+
+    task = job.task
+    reference = open_reference(data, task.format, choose_reference_type(task.summary), places)
+    outputs = len(task.summary.outputs)
+    found = [reference.run(sample)[outputs:] for sample in samples]
+    return found, count_computed_tensors(data, task.format)

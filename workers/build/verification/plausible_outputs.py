@@ -1,0 +1,101 @@
+"""Tells a chip's own rounding from wrong outputs, where no tolerance for single values can."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.contract.module.coverage import Coverage
+from tinymlaas.contract.module.manifest import NOT_VERIFIED, Numerics
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models import export_mark
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.numerics import FLOAT32_TOLERANCE, compare, is_discrete, tolerances
+from tinymlaas.module.golden_vectors import split_samples, stack
+from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.workers.build.verification.layer_probe import Outputs
+from tinymlaas.workers.build.verification.output_verification import OutputMismatch, Verdict
+from tinymlaas.workers.build.verification.reference_outputs import Reference
+from tinymlaas.workers.build.verification.weak_checks import flat_outputs
+
+MAX_NOISE = 0.5
+"""The RMS error, as a share of how much the reference's output varies. A constant has 1 or more."""
+MAX_OTHER_CLASSES = 0.5
+"""The share of an output's class numbers that may differ from the reference's."""
+
+
+def check_plausible(
+    specs: Sequence[TensorSpec], expected: Outputs, got: Outputs, module: str, reference: str
+) -> Numerics:
+    """Return the errors of a module's outputs, if these follow the `expected` ones at all.
+
+    `module` and `reference` say in a message what has computed each.
+
+    Raises:
+        OutputMismatch: an output is too far off for any way of rounding.
+    """
+    errors = compare(expected, got, [1.0] * len(specs))
+    bounds = tolerances(specs, expected, stepped=True)
+    for spec, bound, wanted, actual in zip(specs, bounds, stack(expected), stack(got), strict=True):
+        if compare([[wanted]], [[actual]], [bound]).max_rel_error <= bound:
+            continue  # an output that hardly varies has no noise to speak of
+        if why := _describe_mismatch(spec, wanted, actual):
+            raise OutputMismatch(
+                f"{module} gives different results from {reference}: on {len(got):,} inputs, "
+                f"output {spec.name[:60]!r} {why}, which no way of rounding explains"
+            )
+    return errors
+
+
+def _describe_mismatch(spec: TensorSpec, wanted: Array, actual: Array) -> str:
+    """Return how far an output is off, or nothing if it is plausible. Axis 0 counts samples."""
+    if is_discrete(spec):
+        share = float((wanted != actual).mean())
+        return f"differs in {share:.0%} of its values" if share > MAX_OTHER_CLASSES else ""
+    wanted, actual = (each.astype(np.float64) for each in (wanted, actual))
+    finite = np.isfinite(wanted)
+    if not np.isfinite(actual[finite]).all():
+        return "is not finite"
+    wanted, actual = np.where(finite, wanted, 0.0), np.where(finite, actual, 0.0)
+    usual = wanted.mean(axis=0) if len(wanted) >= GOLDEN_SAMPLES else wanted.mean()
+    error, spread = (float(np.sqrt(np.mean(each**2))) for each in (actual - wanted, wanted - usual))
+    if error <= MAX_NOISE * spread:
+        return ""
+    return f"is off by {error:.3g} (RMS) where the reference varies by {spread:.3g}"
+
+
+def check_build(
+    files: ModelFiles, generated: Reference, tried: Reference, outputs: Outputs, module: str
+) -> Verdict:
+    """Check a new module on the inputs of `tried`, whose outputs are the last of `outputs`.
+
+    The first are those for the golden inputs of `generated`. The module stores them, since only it
+    can say what a later run must give.
+
+    Raises:
+        OutputMismatch: see `check_plausible`.
+    """
+    summary, vectors, golden = files.summary, tried.vectors, generated.golden
+    expected, first = split_samples(vectors.outputs, vectors.samples), outputs[: golden.samples]
+    got = outputs[-vectors.samples :]
+    errors = check_plausible(summary.outputs, expected, got, module, tried.name)
+    stored = split_samples(golden.outputs, golden.samples)
+    on_golden = compare(stored, first, [1.0] * len(summary.outputs))
+    tolerance = max(errors.max_rel_error, on_golden.max_rel_error) + FLOAT32_TOLERANCE
+    coverage = Coverage(
+        inputs=vectors.samples,
+        references=(tried.name,),
+        as_given=tried.facts.as_given,
+        unvaried=flat_outputs(summary, vectors.outputs, exact=False),
+        export=export_mark.read_check(files.static, files.source or b""),
+    )
+    exact = errors.bit_exact and on_golden.bit_exact
+    return Verdict(
+        tried.name + NOT_VERIFIED,
+        errors.model_copy(update={"tolerance": tolerance, "bit_exact": exact}),
+        replace(golden, proven=stack(first)),
+        coverage.weighed(),
+    )

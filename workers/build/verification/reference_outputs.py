@@ -1,0 +1,403 @@
+"""Generates test inputs for a model and caches the reference runtime's outputs for them.
+
+All candidates share them. Each pool stores its own copy, since its workers rely on it when they
+sign a module.
+"""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable, Sequence, Sized
+from dataclasses import dataclass, replace
+from typing import Annotated, Any
+
+import numpy as np
+from pydantic import Field, ValidationError
+
+from tinymlaas import sandbox
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.errors import CompilerCrashed, Rejection, UsageError
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.models.arrays import Array
+from tinymlaas.module.golden_vectors import Vectors, split_samples
+from tinymlaas.module.materials import installed_versions
+from tinymlaas.module.source_digest import service_digest
+from tinymlaas.samples.user_files.npz import Npz
+from tinymlaas.samples.user_files.zip_files import ZipLimits
+from tinymlaas.sandbox import WorkKind
+from tinymlaas.sandbox.calls import JobOptions
+from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import discard
+from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
+from tinymlaas.verify.reference import budget, inner_tensors, jobs
+from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.verify.reference.inner_tensors import InnerTensors
+from tinymlaas.verify.reference.jobs import Effort, GoldenVectors
+from tinymlaas.verify.reference.rounding_tolerance import measure_summation_error
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.reference.singularities import find_singularities
+from tinymlaas.workers.build.inspection.model_inspection import check_size_limits
+
+_FACTS = "facts"
+_OVERHEAD_BYTES = (
+    2048  # for each array: its header, its directory entries, and all of `ReferenceInfo`
+)
+_LIBRARIES = ("onnx", "onnxruntime", "ai-edge-litert", "tflite-micro", "numpy")
+
+_Line = Annotated[str, Field(max_length=400, pattern=r"^[ -~]*$")]
+_Name = Annotated[_Line, Field(min_length=1, max_length=100)]
+_ONNX_MODULES = ("numpy.ma", "numpy.random", "onnx.reference.ops", "tinymlaas.models.onnx.ort")
+_TFLITE_MODULES = (
+    "ai_edge_litert.interpreter",
+    "numpy.ma",
+    "numpy.random",
+    "tflite",
+    "tflite_micro",
+)
+
+
+class ReferenceInfo(Model):
+    """Describes the reference runtime that checked a model, and whether bits must match."""
+
+    name: _Name
+    exact: bool = False
+    second: _Name | None = None
+    as_given: bool = True
+    needed: int = 0
+    remark: _Line = ""
+    searched: Annotated[int, Field(ge=0, lt=1 << 32)] = 0
+    inner_places: tuple[tuple[int, int], ...] = ()
+    inner_samples: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True)
+class Reference:
+    """Test inputs with the reference runtime's outputs, and a second runtime's for a few.
+
+    `inner_arrays` are the first one's tensors between layers; see `inner`.
+    """
+
+    facts: ReferenceInfo
+    vectors: Vectors
+    second: tuple[Array, ...] = ()
+    inner_arrays: tuple[Array, ...] = ()
+
+    @property
+    def inner(self) -> InnerTensors:
+        """The reference's intermediate tensors and state, if it is exact."""
+        whole = InnerTensors(self.facts.inner_places, self.facts.inner_samples, self.inner_arrays)
+        return whole.head(self.vectors.samples)
+
+    @property
+    def name(self) -> str:
+        """The name and version of the reference runtime, such as onnxruntime."""
+        return self.facts.name
+
+    @property
+    def golden(self) -> Vectors:
+        """The first few test inputs and outputs, which a module stores as golden vectors."""
+        return self.vectors.select(slice(GOLDEN_SAMPLES))
+
+    @property
+    def samples(self) -> list[list[Array]]:
+        """The test inputs as a list of samples, each with one array per model input."""
+        return split_samples(self.vectors.inputs, self.vectors.samples)
+
+    def head(self, count: int) -> Reference:
+        """Return this reference data cut down to its first `count` test inputs."""
+        second = tuple(each[:count] for each in self.second)
+        return replace(self, vectors=self.vectors.select(slice(count)), second=second)
+
+
+def fetch_model_files(job: CandidateJob, store: ObjectStore) -> ModelFiles:
+    """Fetch a job's model from the store: the static-shape version, and the user's original.
+
+    Raises:
+        ObjectUnusable: one of them is missing or damaged.
+    """
+    static, source = store.get(keys.blob(job.static_digest)), None
+    if job.source_digest != job.static_digest:
+        source = store.get(keys.blob(job.source_digest))
+    return ModelFiles(job.task.summary, static, source, job.signature)
+
+
+def make_reference(files: ModelFiles) -> Reference:
+    """Generate a sequence of test inputs for a model, and run the reference runtime on them.
+
+    Raises:
+        UnsupportedModel: the reference lacks an operator, or refuses the model.
+        CompilerCrashed: it crashed, or returned tensors that are not the model's; or the summary is
+            beyond the limits.
+    """
+    summary = files.summary
+    check_size_limits(summary)
+    found = _with_fallbacks(
+        lambda effort: sandbox.call(jobs.generate_vectors, files, effort, **_sandbox_job(files)),
+        *Effort,
+    )
+    return _validate_reference(found, summary, range(GOLDEN_SAMPLES, _max_samples(summary) + 1))
+
+
+def reference_for_user_samples(files: ModelFiles, samples: Sequence[Sequence[Array]]) -> Reference:
+    """Run the reference runtime on the user's `samples`, keeping those with finite outputs.
+
+    Raises:
+        UnsupportedModel: there are none. For other errors see `make_reference`.
+    """
+    lists, job = [list(sample) for sample in samples], _sandbox_job(files)
+    found = _with_fallbacks(
+        lambda effort: sandbox.call(jobs.vectors_for_samples, files, lists, effort, **job),
+        Effort.BOTH,
+        Effort.ONE_REFERENCE,
+    )
+    return _validate_reference(found, files.summary, range(1, len(samples) + 1))
+
+
+def compute_model_outputs(
+    files: ModelFiles, samples: list[list[Array]], *, sequence: bool, resets: tuple[int, ...] = ()
+) -> list[Array]:
+    """Return each output of the model for all `samples`, which may continue a `sequence`.
+
+    The model's state is reset before each sample whose index is in `resets`.
+
+    Raises:
+        UnsupportedModel, CompilerCrashed: see `make_reference`.
+    """
+    found = sandbox.call(
+        jobs.run_samples, files, samples, sequence, resets, **_sandbox_job(files)
+    ).outputs
+    wanted = [(np.dtype(s.dtype.value), (len(samples), *s.shape)) for s in files.summary.outputs]
+    if [(each.dtype, each.shape) for each in found] != wanted:
+        raise CompilerCrashed("the reference returned tensors that are not the model's")
+    return found
+
+
+def classify_samples(files: ModelFiles, samples: Sequence[Sequence[Array]]) -> list[int]:
+    """Return the class that wins for each of a sequence of `samples`; none if that is unknown."""
+    lists = [list(sample) for sample in samples]
+    try:
+        found = sandbox.call(jobs.classify_samples, files, lists, **_sandbox_job(files))
+    except (Rejection, CompilerCrashed):  # the comparison that follows reports it
+        return []
+    return found if len(found) == len(samples) else []
+
+
+def rank_samples(files: ModelFiles, samples: Sequence[Sequence[Array]], count: int) -> list[int]:
+    """Return the indices of up to `count` samples that together reach most of the model."""
+    lists = [list(sample) for sample in samples]
+    try:
+        found = sandbox.call(jobs.rank_samples, files, lists, count, **_sandbox_job(files))
+    except (Rejection, CompilerCrashed):  # the comparison that follows reports it
+        return []
+    return [number for number in dict.fromkeys(found) if 0 <= number < len(samples)][:count]
+
+
+def rate_singularities(files: ModelFiles, vectors: Vectors) -> list[int]:
+    """Return the `Singularity` of each input; 0 if the reference cannot show its tensors."""
+    samples = split_samples(vectors.inputs, vectors.samples)
+    try:
+        found = sandbox.call(find_singularities, files, samples, **_sandbox_job(files))
+    except (Rejection, CompilerCrashed):
+        found = []
+    return found if len(found) == len(samples) else [0] * len(samples)
+
+
+def measure_tolerance(files: ModelFiles, name: str, vectors: Vectors, *, sequence: bool) -> Array:
+    """Measure, per sample and output, how much rounding alone changes the reference's result."""
+    samples = split_samples(vectors.inputs, vectors.samples)
+    found = sandbox.call(
+        jobs.measure_tolerance, files, samples, name, sequence, **_sandbox_job(files)
+    )
+    return _validate_tolerances(found, vectors)
+
+
+def measure_summation_tolerance(files: ModelFiles, vectors: Vectors) -> Array:
+    """Measure the same as `measure_tolerance` for the rounding of sums inside a float model."""
+    samples = split_samples(vectors.inputs, vectors.samples)
+    found = sandbox.call(measure_summation_error, files, samples, **_sandbox_job(files))
+    return _validate_tolerances(found, vectors)
+
+
+def _validate_tolerances(found: Array, vectors: Vectors) -> Array:
+    if found.shape != (vectors.samples, len(vectors.outputs)) or not (found >= 0).all():
+        raise CompilerCrashed("the reference returned the wrong tolerances")
+    return found
+
+
+def run_in_float64(files: ModelFiles, vectors: Vectors, *, sequence: bool) -> tuple[Array, ...]:
+    """Evaluate the model in float64 on the inputs of `vectors`, and return its outputs.
+
+    Where it cannot, because it lacks an operator or would take too long, they are those of
+    `vectors`.
+    """
+    samples = split_samples(vectors.inputs, vectors.samples)
+    found = sandbox.call(jobs.run_in_float64, files, samples, sequence, **_sandbox_job(files))
+    if not found:
+        return vectors.outputs
+    forms = [[(each.dtype, each.shape[1:]) for each in side] for side in (found, vectors.outputs)]
+    if forms[0] != forms[1] or any(not each.ndim or len(each) > len(samples) for each in found):
+        raise CompilerCrashed("the reference returned tensors that are not the model's")
+    pairs = zip(found, vectors.outputs, strict=True)
+    return tuple(np.concatenate([exact, own[len(exact) :]]) for exact, own in pairs)
+
+
+def _sandbox_job(files: ModelFiles) -> JobOptions:
+    runners = _ONNX_MODULES if files.summary.format is ModelFormat.ONNX else _TFLITE_MODULES
+    return JobOptions(step=WorkKind.REFERENCE, what="the reference", imports=runners)
+
+
+def _with_fallbacks(ask: Callable[[Effort], GoldenVectors], *efforts: Effort) -> GoldenVectors:
+    """Run the reference, retrying with simpler settings each time that it fails.
+
+    The second reference runtime or an unusual input may be to blame.
+    """
+    for effort in efforts[:-1]:
+        try:
+            return ask(effort)
+        except (Rejection, CompilerCrashed):
+            continue
+    return ask(efforts[-1])
+
+
+def _max_samples(summary: ModelSummary) -> int:
+    return GOLDEN_SAMPLES + budget.extra_count(summary)
+
+
+def _validate_reference(found: GoldenVectors, summary: ModelSummary, counts: range) -> Reference:
+    second = found.second
+    try:
+        facts = ReferenceInfo(
+            name=found.answers.name,
+            exact=found.answers.exact,
+            second=second.name if second else None,
+            as_given=found.as_given,
+            needed=found.needed,
+            remark=found.remark,
+            searched=found.searched,
+            inner_places=found.inner.places,
+            inner_samples=found.inner.samples,
+        )
+    except ValidationError:
+        raise CompilerCrashed("the reference returned an invalid name or remark") from None
+    vectors = Vectors(tuple(found.inputs), tuple(found.answers.outputs))
+    reference = Reference(
+        facts, vectors, tuple(second.outputs) if second else (), found.inner.arrays
+    )
+    if (fault := _find_fault(reference, summary, counts)) is not None:
+        raise CompilerCrashed(f"the reference returned {fault}")
+    return reference
+
+
+def _find_fault(reference: Reference, summary: ModelSummary, counts: range) -> str | None:
+    """Say how the reference's arrays mismatch the model's tensors or sample count, if they do."""
+    facts, vectors, second = reference.facts, reference.vectors, reference.second
+    sides = [(vectors.inputs, summary.inputs), (vectors.outputs, summary.outputs)]
+    if reference.facts.second is not None:
+        sides.append((second, summary.outputs))
+    for arrays, specs in sides:
+        forms = [(each.dtype, each.shape[1:]) for each in arrays if each.ndim]
+        if len(arrays) != len(specs) or forms != [
+            (np.dtype(s.dtype.value), s.shape) for s in specs
+        ]:
+            return "tensors that are not the model's"
+    lengths = {len(each) for each in (*vectors.inputs, *vectors.outputs)}
+    seconds = {len(each) for each in second}
+    if len(lengths) != 1 or vectors.samples not in counts or len(seconds) > 1:
+        return "the wrong samples"
+    inner = InnerTensors(facts.inner_places, facts.inner_samples, reference.inner_arrays)
+    if not inner.is_consistent(vectors.samples):
+        return "the wrong intermediate tensors"
+    return None if all(0 < n <= vectors.samples for n in seconds) else "too many samples"
+
+
+def load_or_make_reference(
+    job: CandidateJob, pool: str, store: ObjectStore, compute: Callable[[], Reference]
+) -> Reference:
+    """Return the outputs that `pool` has stored for the job's model, or compute and store them.
+
+    Raises:
+        StoreError: the store fails.
+    """
+    key = _cache_key(job, pool)
+    try:
+        return _load_cached_reference(key, job.task.summary, store)
+    except ObjectNotFound:
+        pass
+    except ObjectDamaged as error:
+        discard(store, key, error)
+    except ValueError as error:
+        discard(store, key, ObjectDamaged(f"{key.path} is damaged: {error}"))
+    found = compute()
+    store.put_if_absent(key, _encode_reference(found))
+    return found
+
+
+def _cache_key(job: CandidateJob, pool: str) -> keys.Key:
+    facts = {
+        "service": service_digest(),
+        "source": job.source_digest,
+        "summary": job.task.summary.model_dump(mode="json"),
+        "libraries": installed_versions(set(_LIBRARIES)),
+    }
+    return keys.model_reference(pool, job.static_digest, digest_of(facts))
+
+
+def _encode_reference(reference: Reference) -> bytes:
+    vectors = reference.vectors
+    sides = {"input": vectors.inputs, "output": vectors.outputs, "second": reference.second}
+    sides["inner"] = reference.inner_arrays
+    arrays: dict[str, Any] = {
+        f"{side}_{i}": each for side, tensors in sides.items() for i, each in enumerate(tensors)
+    }
+    arrays[_FACTS] = np.frombuffer(reference.facts.model_dump_json().encode(), np.uint8)
+    file = io.BytesIO()
+    np.savez(file, **arrays)
+    return file.getvalue()
+
+
+def _load_cached_reference(key: keys.Key, summary: ModelSummary, store: ObjectStore) -> Reference:
+    """Load a model's cached reference outputs, reading no more bytes than they can need.
+
+    Raises:
+        ObjectNotFound: there is none.
+        ValueError: it is damaged, or belongs to another model.
+    """
+    specs = (*summary.inputs, *summary.outputs, *summary.outputs)
+    members = len(specs) + 1
+    bound = _max_samples(summary) * sum(spec.nbytes for spec in specs)
+    if summary.format is ModelFormat.TFLITE:
+        members, bound = members + inner_tensors.MAX_PLACES, bound + inner_tensors.MAX_BYTES
+    bound += members * _OVERHEAD_BYTES
+    found = store.head(key)
+    if found is None:
+        raise ObjectNotFound(f"{key.path} is missing")
+    if found.size > bound:
+        raise ValueError(
+            f"the cached reference outputs are too large for the model: {found.size} bytes"
+        )
+    try:
+        file = Npz(store.get(key), key.path, ZipLimits(members=members, unpacked_bytes=bound))
+        facts = ReferenceInfo.model_validate_json(_read_array(file, _FACTS).tobytes())
+        inputs = _read_tensors(file, "input", summary.inputs)
+        outputs = _read_tensors(file, "output", summary.outputs)
+        second = _read_tensors(file, "second", summary.outputs) if facts.second else ()
+        inner = _read_tensors(file, "inner", facts.inner_places)
+    except UsageError as error:
+        raise ValueError(f"the cached reference outputs cannot be read: {error}") from error
+    reference = Reference(facts, Vectors(inputs, outputs), second, inner)
+    if fault := _find_fault(reference, summary, range(GOLDEN_SAMPLES, _max_samples(summary) + 1)):
+        raise ValueError(f"the cached reference outputs are invalid: they hold {fault}")
+    return reference
+
+
+def _read_tensors(file: Npz, side: str, tensors: Sized) -> tuple[Array, ...]:
+    return tuple(_read_array(file, f"{side}_{i}") for i in range(len(tensors)))
+
+
+def _read_array(file: Npz, name: str) -> Array:
+    array = file.get(name)
+    if array is None:
+        raise ValueError(f"the cached reference outputs lack the array {name}")
+    return array

@@ -1,0 +1,173 @@
+"""Leaves out of a comparison the inputs for which a module cannot give the reference's answer.
+
+For example, 0 / 0 is NaN. A runtime's max pool may drop that NaN, and a module's passes it on.
+Neither is wrong, and they do not agree. Such an input is inconclusive, and the user is told.
+
+An updatable module of an earlier release has no clamps at the largest float, and must still take
+new weights. It is held to the model without clamps wherever those change the answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.contract.module.module_record import ModuleRecord
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.float_limits import has_singular_operators
+from tinymlaas.models.numerics import float_tolerances
+from tinymlaas.module.golden_vectors import Vectors, stack
+from tinymlaas.verify.reference.noisy_models import is_flat
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.reference.singularities import Singularity
+from tinymlaas.verify.sample_errors import find_lost_numbers, sample_errors
+from tinymlaas.workers.build.verification.reference_outputs import (
+    Reference,
+    rate_singularities,
+    run_in_float64,
+)
+
+Outputs = Sequence[Sequence[Array]]
+
+_REMARK = (
+    "{count:,} of {inputs} were not compared: for them {cause}, and the module answers with "
+    "{answer}, unlike the reference; if flat or silent inputs can occur, {advice}"
+)
+_UNDEFINED = {
+    "cause": "the model computes NaN or infinity",
+    "advice": "add a small constant to divisors, and before roots and logarithms",
+}
+_WITHOUT_CLAMPS = {
+    "cause": "the code of an earlier release does not stop at the largest float",
+    "advice": "compile a new module, which needs a firmware update",
+}
+_ENOUGH_DEFINED = 16  # generated inputs; half of them are enough too
+_MIN_KEPT = 2  # for a self-test
+
+
+@dataclass(frozen=True)
+class DefinedAnswers:
+    """What remains to be compared.
+
+    Attributes:
+        reference: The inputs, and the expected outputs.
+        outputs: The module's outputs for these inputs.
+        left_out: The number of inputs that are not compared.
+        unsaturated: The number of flat inputs for which the module gives NaN or infinity, while the
+            reference stops at the largest float. Rounding cannot excuse these.
+        remarks: Notes for the user.
+    """
+
+    reference: Reference
+    outputs: Outputs
+    left_out: int = 0
+    unsaturated: int = 0
+    remarks: tuple[str, ...] = ()
+
+
+def lacks_clamps(record: ModuleRecord, summary: ModelSummary) -> bool:
+    """Return whether a module is updatable, and older than the clamps that its model may need."""
+    code = record.updatable
+    return summary.format is ModelFormat.TFLITE and code is not None and not code.saturates
+
+
+def keep_defined_answers(
+    files: ModelFiles,
+    reference: Reference,
+    outputs: Outputs,
+    *,
+    excused: Singularity,
+    generated: bool,
+    without_clamps: bool,
+) -> DefinedAnswers:
+    """Leave out the inputs on which a module differs, if their singularity is `excused` or worse.
+
+    Of `generated` inputs, many must be free of such a singularity, or it could hide any fault.
+    For `without_clamps`, see `lacks_clamps`.
+    """
+    vectors = reference.vectors
+    got = stack(outputs)
+    if [each.shape for each in got] != [each.shape for each in vectors.outputs]:
+        return DefinedAnswers(reference, outputs)  # the comparison reports that
+    lost = find_lost_numbers(vectors.outputs, got).any(axis=1)
+    if not lost.any() and not has_singular_operators(files.summary):
+        return DefinedAnswers(reference, outputs)
+    differs = _find_differing(files.summary, vectors.outputs, got)
+    if not (differs | lost).any():
+        return DefinedAnswers(reference, outputs)
+
+    levels = np.array(rate_singularities(files, vectors))
+    is_singular = levels > Singularity.NONE
+    undefined = differs & (levels >= excused)
+    if generated and (levels < excused).sum() < min(_ENOUGH_DEFINED, vectors.samples / 2):
+        undefined[:] = False
+    unclamped = np.zeros_like(differs)
+    unsaturated = np.zeros_like(differs)
+    if without_clamps:
+        reached = np.logical_or.accumulate(is_singular) if files.summary.stateful else is_singular
+        unclamped = _match_without_clamps(files, vectors, got, differs & reached)
+    else:
+        unsaturated = lost & is_singular & ~undefined & np.array([*map(is_flat, reference.samples)])
+
+    inputs = f"{vectors.samples:,} {'test inputs' if generated else 'samples'}"
+    # Where the module has lost a number, the comparison either fails or is inconclusive.
+    noted = ((unclamped, _WITHOUT_CLAMPS), ((undefined | lost) & ~unclamped, _UNDEFINED))
+    remarks = tuple(
+        _REMARK.format(
+            count=int(which.sum()),
+            inputs=inputs,
+            answer="NaN or infinity" if (which & lost).any() else "other numbers",
+            **words,
+        )
+        for which, words in noted
+        if which.any()
+    )
+    remaining = _leave_out(files.summary, reference, outputs, undefined | unclamped)
+    return replace(remaining, unsaturated=int(unsaturated.sum()), remarks=remarks)
+
+
+def _find_differing(
+    summary: ModelSummary, expected: Sequence[Array], got: Sequence[Array]
+) -> Array:
+    errors = sample_errors(expected, got, expected, stepped=False)
+    return np.asarray(errors.exceeding(float_tolerances(summary.outputs)).any(axis=1))
+
+
+def _match_without_clamps(
+    files: ModelFiles, vectors: Vectors, got: Sequence[Array], asked: Array
+) -> Array:
+    """Return for which `asked` inputs the model without clamps gives the outputs `got`."""
+    if not asked.any():
+        return asked
+    stateful = files.summary.stateful
+    chosen = np.flatnonzero(asked | stateful)
+    expected = [each.copy() for each in vectors.outputs]
+    unclamped = replace(files, saturates=False)
+    computed = run_in_float64(unclamped, vectors.select(chosen), sequence=stateful)
+    for every, some in zip(expected, computed, strict=True):
+        every[chosen] = some
+    return np.asarray(asked & ~_find_differing(files.summary, expected, got))
+
+
+def _leave_out(
+    summary: ModelSummary, reference: Reference, outputs: Outputs, left_out: Array
+) -> DefinedAnswers:
+    """Remove the inputs that are `left_out`.
+
+    A sequence of calls must stay whole, so there the module's outputs replace the expected ones.
+    They also do if hardly any input would remain.
+    """
+    vectors = reference.vectors
+    kept = np.flatnonzero(~left_out)
+    if summary.stateful or kept.size < _MIN_KEPT:
+        expected = tuple(each.copy() for each in vectors.outputs)
+        for theirs, ours in zip(expected, stack(outputs), strict=True):
+            theirs[left_out] = ours[left_out]
+        vectors = replace(vectors, outputs=expected)
+    else:
+        vectors = vectors.select(kept)
+        outputs = [outputs[number] for number in kept]
+    return DefinedAnswers(replace(reference, vectors=vectors), outputs, int(left_out.sum()))

@@ -1,0 +1,416 @@
+"""Runs the stages of a build that verify its module: link, reference, run and compare."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from weakref import WeakValueDictionary
+
+from tinymlaas import sandbox
+from tinymlaas.contract.accelerators import GPU
+from tinymlaas.contract.compiler_names import FAST_REGION
+from tinymlaas.contract.errors import (
+    CompilerCrashed,
+    Rejection,
+    UnsupportedModel,
+)
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.module.chips import Ran
+from tinymlaas.contract.module.compiler import Compiled, CompileTask
+from tinymlaas.contract.module.coverage import Coverage
+from tinymlaas.contract.module.manifest import (
+    Footprint,
+    Level,
+    Verification,
+)
+from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
+from tinymlaas.contract.module.stand_in import (
+    ON_XTENSA,
+    OTHER_CORE,
+    XTENSA_MACHINE,
+)
+from tinymlaas.contract.module.timing import InputCosts, ModuleWork, SampleWork
+from tinymlaas.contract.module.variants import is_slow_to_simulate
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.tflite import tflm_host
+from tinymlaas.module.archive_layout import (
+    header_path,
+    simulator_library,
+)
+from tinymlaas.module.golden_vectors import Vectors
+from tinymlaas.module.source_list import SOURCE_LIST_PATH
+from tinymlaas.sandbox import WorkKind
+from tinymlaas.storage.port import ObjectStore
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
+from tinymlaas.targets.xtensa import explain_stand_in
+from tinymlaas.toolchain.board_fit import link, object_footprint
+from tinymlaas.toolchain.firmware import CannotLink
+from tinymlaas.toolchain.footprint import with_stack
+from tinymlaas.toolchain.static_library import Library
+from tinymlaas.verify.chip_run import VendorRunner, run_on_chip
+from tinymlaas.verify.cycles.sample_work import measure_sample_work, summarise_costs
+from tinymlaas.verify.harness_streams import Sample
+from tinymlaas.verify.machines import CannotSimulate
+from tinymlaas.verify.reference import budget
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.run import RunResult, run_module
+from tinymlaas.verify.simulators import mspdebug
+from tinymlaas.workers.build.compiling.vendor_chip import reported_footprint
+from tinymlaas.workers.build.verification.accelerator_work import add_accelerator_cycles
+from tinymlaas.workers.build.verification.arena_comparison import ArenaView
+from tinymlaas.workers.build.verification.output_verification import (
+    Verdict,
+    Verifier,
+    is_its_own_reference,
+    promises_exactness,
+    recheck_with_second,
+)
+from tinymlaas.workers.build.verification.plausible_outputs import check_build
+from tinymlaas.workers.build.verification.reference_outputs import (
+    Reference,
+    load_or_make_reference,
+    make_reference,
+    reference_for_user_samples,
+)
+from tinymlaas.workers.compilers.interface import Compiler
+from tinymlaas.workers.compilers.plugin_progress import relay_progress_to
+
+_NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
+_ONLY_ITSELF = "its outputs are not verified: only its own interpreter runs this model"
+_REFERENCE_LOCKS: WeakValueDictionary[tuple[str, str], threading.Lock] = WeakValueDictionary()
+
+
+@dataclass(frozen=True)
+class Evidence:
+    """The results of linking and running a module: its footprint, and its verification if any."""
+
+    footprint: Footprint
+    verification: Verification | None = None
+    golden: Vectors | None = None
+    remark: str = ""
+    work: ModuleWork | None = None
+    coverage: Coverage | None = None
+    by_vendor: Ran | None = None
+    own_arithmetic: OwnArithmetic | None = None
+    sample_work: SampleWork | None = None
+    view: ArenaView | None = None
+    stack_is_bound: bool | None = None
+    input_costs: InputCosts | None = None
+
+
+class VerificationStages:
+    """Links one candidate's module, runs it where it can be run, and compares its outputs."""
+
+    def __init__(
+        self,
+        job: CandidateJob,
+        compiler: Compiler,
+        store: ObjectStore,
+        cache: Path,
+        announce: Callable[[str], None],
+        pool: str,
+    ) -> None:
+        """Prepare to verify the module of `job`; `announce` is called with each stage's name.
+
+        `store` keeps reference outputs for the `pool`, and the folder `cache` compiled objects.
+        """
+        self._job = job
+        self._task = job.task
+        self._compiler = compiler
+        self._description = compiler.describe()
+        self._store = store
+        self._cache = cache
+        self._announce = announce
+        self._pool = pool
+        self._classes: tuple[str, ...] = ()
+        self._calibration_samples = 0  # how many the compiler is given
+        self._calibrated: Reference | None = None  # the reference's outputs for some of them
+        # On a laptop, candidates are built in threads. One of them runs the reference for all.
+        own = threading.Lock()
+        self._reference_lock = _REFERENCE_LOCKS.setdefault((pool, job.static_digest), own)
+        self._joined = self._reference_lock is not own
+
+    def use_calibration(self, files: ModelFiles, samples: list[list[Array]]) -> None:
+        """Compute reference outputs for some calibration `samples`, for `run` to verify on."""
+        self._calibration_samples = len(samples)
+        tried = samples[: budget.user_count(self._task)]
+        self._calibrated = reference_for_user_samples(files, tried)
+
+    def run_reference_early(self, files: ModelFiles) -> None:
+        """Compute the reference outputs now, while another candidate's thread is compiling.
+
+        Both candidates need these outputs, so later one thread would have to wait for the other.
+        """
+        if self._joined and not self._reference_lock.locked():
+            with suppress(Rejection, CompilerCrashed):  # raised again if the outputs are needed
+                self._get_reference_outputs(files)
+
+    def run(
+        self,
+        files: ModelFiles,
+        compiled: Compiled,
+        library: Library,
+        unlinkable: str | None,
+        classes: tuple[str, ...],
+    ) -> Evidence:
+        """Link the module, run it and compare it with the reference, as far as its target allows.
+
+        `unlinkable` says why it cannot be linked, if so. `classes` are the names of its classes.
+
+        Raises:
+            DoesNotFit, Failure, UnsupportedModel: see `Stages.run`.
+        """
+        task, self._classes = self._task, classes
+        if compiled.unlinked:
+            return self._verify_on_host(files, compiled, library)
+        if self._description.runs_on(task.target):
+            footprint = None if unlinkable else self._link(compiled, library)
+            return self._verify_in_vendor_simulator(files, compiled, library, footprint)
+        try:
+            if unlinkable:
+                raise CannotLink(unlinkable)
+            footprint = self._link(compiled, library)
+        except CannotLink as error:
+            footprint = object_footprint(library, compiled, task.target)
+            return Evidence(footprint, remark=str(error))
+        return self._simulate_and_verify(files, compiled, library, footprint)
+
+    def _test_inputs(self, reference: Reference) -> list[list[Array]]:
+        """Return the inputs to run the module on: normally all generated samples of `reference`.
+
+        If the compiler has calibrated the model itself, those may lie far outside its ranges. The
+        result is then the first few, whose outputs are only stored, followed by calibration
+        samples.
+        """
+        if self._calibrated is None:
+            return reference.samples
+        return reference.head(budget.GOLDEN_SAMPLES).samples + self._calibrated.samples
+
+    def _link(self, compiled: Compiled, library: Library) -> Footprint:
+        self._announce("linking for the board")
+        task, driver = self._task, compiled.driver_symbols
+        fast = task.options.get(FAST_REGION, "")
+        return link(
+            library,
+            task.name,
+            task.target,
+            cache=self._cache,
+            driver_symbols=driver,
+            fast_region=fast,
+        )
+
+    def _verify_in_vendor_simulator(
+        self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint | None
+    ) -> Evidence:
+        """Run a module in the vendor compiler's simulator, and check its outputs as usual."""
+        task, runner, reference = self._task, self._compiler, self._get_reference_outputs(files)
+        if not isinstance(runner, VendorRunner):
+            raise CompilerCrashed(f"{compiled.compiler} says that it runs modules, but cannot")
+        self._announce("running in the compiler's simulator")
+        samples = self._test_inputs(reference)
+        with relay_progress_to(self._announce):
+            result, ran = run_on_chip(
+                runner=runner,
+                members=archive_members(library, task),
+                name=task.name,
+                target=task.target,
+                options=compiled.options,
+                boundary=compiled,
+                samples=samples,
+            )
+        footprint = footprint or reported_footprint(library, compiled, task.target, ran)
+        proof = Evidence(footprint, golden=reference.golden, by_vendor=ran)
+        proof = self._compare_with_reference(proof, files, reference, result)
+        if ran.stack_bytes is None:
+            return proof
+        return replace(proof, footprint=with_stack(footprint, ran.stack_bytes, task.target))
+
+    def _verify_on_host(self, files: ModelFiles, compiled: Compiled, library: Library) -> Evidence:
+        """Verify a module that stays source code by running its interpreter on the host."""
+        unlinked = compiled.unlinked
+        assert unlinked is not None  # noqa: S101 - for the type checker
+        reference = self._get_reference_outputs(files)
+        self._announce("running on the host")
+        outputs = sandbox.call(
+            tflm_host.run_samples,
+            files.static,
+            reference.samples,
+            len(files.summary.outputs),
+            unlinked.arena,
+            step=WorkKind.REFERENCE,
+            what=unlinked.interpreter,
+        )
+        ran = RunResult(
+            outputs=tuple(tuple(sample) for sample in outputs),
+            instructions=None,
+            instructions_by_sample=(),
+            stack_bytes=None,
+            machine="host",
+            simulator=tflm_host.name(),
+            level=Level.HOST,
+        )
+        footprint = object_footprint(library, compiled, self._task.target)
+        proof = Evidence(footprint, golden=reference.golden, remark=unlinked.reason)
+        return self._compare_with_reference(proof, files, reference, ran)
+
+    def _simulate_and_verify(
+        self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint
+    ) -> Evidence:
+        """Run the module in a simulator, if there is one, and check its outputs and stack use."""
+        reference, target = self._get_reference_outputs(files), self._task.target
+        try:
+            if compiled.driver_symbols:
+                raise CannotSimulate("it calls a driver, and its compiler does not answer 'run'")
+            view = self._make_arena_view(compiled)
+            shown = view.samples_to_show(reference.inner, target)
+            ran = self._simulate(compiled, library, reference, shown)
+        except CannotSimulate as error:
+            if compiled.accelerator is not None:
+                raise UnsupportedModel(f"its command streams cannot be verified: {error}") from None
+            return Evidence(
+                footprint, golden=reference.golden, remark=f"linked but not run: {error}"
+            )
+        remark = _NO_GPU if target.accelerator == GPU else ""
+        if ran.machine == OTHER_CORE:
+            remark = explain_stand_in(target)
+        elif ran.machine == XTENSA_MACHINE:
+            remark = ON_XTENSA
+        work = add_accelerator_cycles(ran.work, compiled.accelerator)
+
+        def trace(samples: Sequence[Sample]) -> SampleWork | None:
+            slow = FAST_REGION in self._task.options
+            ran = run_module(
+                library,
+                self._task.name,
+                target,
+                compiled,
+                samples,
+                cache=self._cache,
+                slow_arena=slow,
+                trace_all=True,
+            )
+            return ran.sample_work
+
+        varied = measure_sample_work(
+            first=work.total if work else None,
+            samples=reference.samples,
+            costs=ran.costs,
+            tracer=trace if files.summary.trees else None,
+            given=False,
+        )
+        proof = Evidence(footprint, None, reference.golden, remark, work, sample_work=varied)
+        proof = replace(proof, view=view if shown else None)
+        proof = self._compare_with_reference(proof, files, reference, ran)
+        proof = replace(proof, input_costs=summarise_costs(work, ran.costs, varied))
+        if ran.stack is None:
+            return proof
+        return replace(
+            proof,
+            footprint=with_stack(footprint, ran.stack.stated, target),
+            stack_is_bound=ran.stack.bound is not None,
+        )
+
+    def _make_arena_view(self, compiled: Compiled) -> ArenaView:
+        """Return the intermediate tensors to compare bit for bit; none for an inexact module."""
+        exact = promises_exactness(self._description, self._task.summary, self._task.kernels)
+        if not exact or self._description.can.judged_by_loss or self._calibrated is not None:
+            return ArenaView()
+        return ArenaView(tensors=compiled.visible, size=compiled.arena.size)
+
+    def _get_reference_outputs(self, files: ModelFiles) -> Reference:
+        """Return test inputs and reference outputs, as many as the simulator has time to run."""
+        self._announce("running the reference")
+        with self._reference_lock:
+            found = load_or_make_reference(
+                self._job, self._pool, self._store, lambda: make_reference(files)
+            )
+        further = budget.extra_count(self._task.summary, self._task.target)
+        return found.head(budget.GOLDEN_SAMPLES + further)
+
+    def _simulate(
+        self, compiled: Compiled, library: Library, reference: Reference, shown: Sequence[int]
+    ) -> RunResult:
+        if family_of(self._task.target.core) is CoreFamily.MSP430:
+            mspdebug.check_duration(self._task.summary)
+        self._announce("running in the simulator")
+        renamed = library.renamed
+        return run_module(
+            library,
+            self._task.name,
+            self._task.target,
+            compiled,
+            self._test_inputs(reference),
+            cache=self._cache,
+            layers=tuple(
+                each.model_copy(update={"function": renamed.get(each.function, each.function)})
+                for each in compiled.layers
+            ),
+            thorough=True,
+            bound_stack=True,
+            skip_repeats=is_slow_to_simulate(self._task),
+            shown=shown,
+            slow_arena=FAST_REGION in self._task.options,
+        )
+
+    def _compare_with_reference(
+        self, proof: Evidence, files: ModelFiles, reference: Reference, ran: RunResult
+    ) -> Evidence:
+        """Compare a simulator run with the reference, and record the result; raise if wrong."""
+        job = self._job
+        exact = promises_exactness(self._description, files.summary, job.task.kernels)
+        names = tuple(map(to_utf8, self._classes))
+        judge = Verifier(
+            job, files, self._compiler, exact, self._cache, ran.machine, self._announce, names
+        )
+        verdict: Verdict | None
+        if self._description.can.judged_by_loss:
+            tried, module = self._calibrated or reference, f"{job.compiler} on {ran.machine}"
+            verdict = check_build(files, reference, tried, ran.outputs, module)
+            seen = {
+                "calibration": job.calibration,
+                "calibration_samples": self._calibration_samples,
+            }
+            own = OwnArithmetic.model_validate({"reference": tried.name, **seen})
+            proof = replace(proof, own_arithmetic=own)
+        else:
+            verdict = judge.verify_generated_inputs(reference, ran.outputs)
+            if proof.view is not None:
+                compared = {"tensors": judge.verify_arenas(reference, proof.view, ran.arenas)}
+                verdict = replace(verdict, coverage=verdict.coverage.model_copy(update=compared))
+            if is_its_own_reference(job, reference):
+                verdict = recheck_with_second(verdict, reference, ran.outputs)
+        if verdict is None:
+            return replace(proof, remark="; ".join(filter(None, (proof.remark, _ONLY_ITSELF))))
+        verification = Verification(
+            level=ran.level,
+            machine=ran.machine,
+            simulator=ran.simulator,
+            reference=verdict.reference,
+            samples=verdict.golden.samples,
+            instructions=ran.instructions,
+            stack_bytes=ran.stack_bytes,
+            numerics=verdict.numerics,
+            layers=verdict.layers,
+        )
+        return replace(
+            proof, verification=verification, golden=verdict.golden, coverage=verdict.coverage
+        )
+
+
+def to_utf8(name: str) -> str:
+    """Replace the lone surrogates that a name from a model's JSON may have."""
+    return name.encode(errors="replace").decode()
+
+
+def archive_members(library: Library, task: CompileTask) -> dict[str, bytes]:
+    """Return a module's sources, header and compiled library, by their paths in its archive."""
+    members = {f"src/{path}": content for path, content in library.sources.items()}
+    members[header_path(task.name)] = library.header
+    members[simulator_library(task.name, task.target.core)] = library.library
+    if library.listed is not None:
+        members[SOURCE_LIST_PATH] = library.listed.model_dump_json().encode()
+    return members
