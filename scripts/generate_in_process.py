@@ -1,54 +1,107 @@
-"""Compile and quantise the ONNX models of a folder, all in this process and without a C compiler.
+"""Compile and quantise the models of a folder, all in this process and without a C compiler.
 
 `generated_c` runs this file with the package of either tree, so it calls only functions that both
-have. Usage: ``generate_in_process.py MODELS RESULTS``. A model that has samples beside it, in a
-file NAME.npz, is quantised too.
+have. Usage: ``generate_in_process.py CASES RESULTS``. CASES has a folder for each model, as
+`generated_c.write_case` writes it.
 """
 
 from __future__ import annotations
 
+import hashlib
+import json
 import sys
 from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import jinja2
 
 # The former name, which earlier trees have too.
 from tinymlaas.contract.compiler import CompileTask  # type: ignore[import-not-found]
 
-from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.targets import catalog, xtensa
+from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.stream_inspection import add_stream_summary
 from tinymlaas.workers.compilers.native import plugin
 
-
-def _compile(model: Path, out: Path) -> None:
-    found = inspect(model.read_bytes(), model.name)
-    task = CompileTask(
-        name="model",
-        model=model.name,
-        format=found.format,
-        summary=found.summary,
-        target=CapabilityClass(core=Core.CORTEX_M4),
-        kernels="portable",
-    )
-    plugin.compile(task, found.model, out)
+LOADED_TEMPLATES = "loaded templates.txt"
 
 
-def _quantise(model: Path, out: Path) -> None:
-    samples = model.with_suffix(".npz")
-    if samples.exists():
-        request = Request(model.read_bytes(), model.name, samples.read_bytes(), samples.name)
+def _run_case(folder: Path, out: Path) -> None:
+    case = json.loads((folder / "case.json").read_text())
+    file = (folder / "model").read_bytes()
+    inspected = inspect(file, "model")
+    if case["stream"]:
+        inspected = add_stream_summary(inspected, StreamRequest(**case["stream"]))
+    summary = inspected.summary
+    if case["front_end"]:
+        fields = summary.model_dump(mode="json") | {"front_end": case["front_end"]}
+        summary = summary.model_validate_json(json.dumps(fields))
+        summary = summary.behind(summary.front_end) if summary.front_end else summary
+    (out / "inspected.sha256").write_text(hashlib.sha256(inspected.model).hexdigest())
+    for board, options in case["builds"]:
+        task = CompileTask(
+            name="model",
+            model="model",
+            format=inspected.format,
+            summary=summary,
+            target=catalog.get(board).capability_class(),
+            kernels="portable",
+            options=dict(option.split("=") for option in options.split()),
+        )
+        _compile(task, inspected.model, out / f"{board} {options}".strip())
+    if (samples := folder / "samples.npz").exists():
+        _quantise(Request(file, "model.onnx", samples.read_bytes(), samples.name), out)
+
+
+def _compile(task: CompileTask, model: bytes, stem: Path) -> None:
+    """Write a module's C, and beside it the record, the estimate and a digest of its weights."""
+    try:
+        built = plugin.build_model(task, model)
+    except Rejection as error:
+        Path(f"{stem}.refused").write_text(f"{error}\n")
+        return
+    assert built is not None  # noqa: S101 - only TVM's kernels give None
+    block = built.module.block
+    facts = {
+        "record": built.to_record(task, "native", "0").model_dump(mode="json"),
+        "estimate": plugin.estimate_model(task, model, built).model_dump(mode="json"),
+        "block layout": block and block.layout.model_dump(mode="json"),
+        "block digest": block and hashlib.sha256(block.content).hexdigest(),
+    }
+    Path(f"{stem}.c").write_text(built.source)
+    Path(f"{stem}.json").write_text(json.dumps(facts).replace(', "', ',\n"'))
+
+
+def _quantise(request: Request, out: Path) -> None:
+    try:
         (out / "int8.tflite").write_bytes(quantise(request, out).model)
+    except Rejection as error:
+        (out / "int8.refused").write_text(f"{error}\n")
 
 
-def main(models: Path, results: Path) -> None:
-    """Write a folder for each model. A refusal is a result too."""
-    for model in sorted(models.glob("*.onnx")):
-        (out := results / model.stem).mkdir(parents=True)
-        for name, step in (("compiler", _compile), ("quantiser", _quantise)):
-            try:
-                step(model, out)
-            except Rejection as error:
-                (out / f"refused by the {name}.txt").write_text(f"{error}\n")
+def main(cases: Path, results: Path) -> None:
+    """Write a folder for each model, and a list of the templates. A refusal is a result too."""
+    loaded = set[str]()
+    get_source = jinja2.FileSystemLoader.get_source
+
+    def record_template(loader: Any, environment: jinja2.Environment, name: str) -> Any:
+        loaded.add(name)
+        return get_source(loader, environment, name)
+
+    with (
+        patch.object(jinja2.FileSystemLoader, "get_source", record_template),
+        # A machine without Xtensa's tools would write no kernel for it.
+        patch.object(xtensa, "tools_installed", lambda: True),
+    ):
+        for folder in sorted(cases.iterdir()):
+            (out := results / folder.name).mkdir(parents=True)
+            with plugin.batch():
+                _run_case(folder, out)
+    (results / LOADED_TEMPLATES).write_text("\n".join(sorted(loaded)))
 
 
 if __name__ == "__main__":
