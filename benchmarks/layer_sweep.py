@@ -33,7 +33,7 @@ import numpy as np
 from module_batch import Batches, Run
 
 from tinymlaas.compiler.built_module import BuiltModule
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
 from tinymlaas.compiler.switches import Switches
@@ -177,8 +177,8 @@ def build_with_arms_kernels(
             graph = to_graph(case.data, ModelFormat.TFLITE, switches)
             programs[case] = to_program(graph, switches, lowerings=lowerings)
     layers = [step.layer for program in programs.values() for step in program.steps]
-    machine = CoreTraits.of(target, switches)
-    codes = iter(arm_kernels.generate(layers, "arm", target, machine, tree).codes)
+    context = KernelContext(target, switches)
+    codes = iter(arm_kernels.generate(layers, "arm", context, tree).codes)
     for number, (case, program) in enumerate(programs.items()):
         own = [next(codes) for _ in program.steps]
         if any(code.external for code in own):

@@ -10,14 +10,13 @@ from tinymlaas.compiler.board_memory import available_bytes
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.emit.source import Module
 from tinymlaas.compiler.kernels.chain.rows import fuse_into_row_chains
+from tinymlaas.compiler.kernels.choice.table import (
+    generic_kernel,
+)
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import without_vector_unit
-from tinymlaas.compiler.kernels.common.updatable import if_usable, updatable_kernels
-from tinymlaas.compiler.kernels.convolution import esp_nn, small_cores
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
-from tinymlaas.compiler.kernels.tables.generic import generic_kernel
-from tinymlaas.compiler.kernels.tables.soft_float import use_soft_float_kernels
-from tinymlaas.compiler.kernels.tables.vector import use_simd_kernels
+from tinymlaas.compiler.kernels.convolution import small_cores
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.finite_checks import find_checked_inputs
 from tinymlaas.compiler.layers.loop import LoopLayer
@@ -27,7 +26,7 @@ from tinymlaas.compiler.loop_body import loop_kernel
 from tinymlaas.compiler.memory import taps
 from tinymlaas.compiler.memory.arena import Layout, live_bytes, plan_arena
 from tinymlaas.compiler.memory.fetched_constants import with_ram_copy
-from tinymlaas.compiler.memory.kernel_choice import KernelChooser
+from tinymlaas.compiler.memory.kernel_choice import KernelChooser, with_overriding_kernels
 from tinymlaas.compiler.memory.layout_check import check_layout
 from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.switches import Switches
@@ -52,11 +51,11 @@ def generic_kernels(
     program: Program, entry: str, target: CapabilityClass, switches: Switches
 ) -> list[KernelCode]:
     """Return the C of each step, without the kernels that are specialised for one int8 layer."""
-    machine = CoreTraits.of(target, switches)
+    context = KernelContext(target, switches)
 
     def kernel(layer: Layer, function: str) -> KernelCode:
         if not isinstance(layer, LoopLayer):
-            return generic_kernel(layer, function, machine)
+            return generic_kernel(layer, function, context)
         inner = replace(switches, off=switches.off | {"separate-io"}, resident=False)
         inner = replace(inner, in_steps=False, fast_ram=0, turns=switches.turns * layer.turns)
         if switches.updatable:  # the passes have run on the body, as they do for new weights
@@ -87,11 +86,10 @@ def assemble(
     """
     if conflicts := list(find_conflicts(target, switches)):
         raise UnsupportedModel(*conflicts)
-    with updatable_kernels(switches.updatable):
-        if not switches.updatable:
-            return _assemble(program, entry, target, switches, codes, tapped=tapped)
-        program = renumber(program)
-        built = _assemble(program, entry, target, switches, codes, tapped=tapped)
+    if not switches.updatable:
+        return _assemble(program, entry, target, switches, codes, tapped=tapped)
+    program = renumber(program)
+    built = _assemble(program, entry, target, switches, codes, tapped=tapped)
     block = lay_out_block(program, entry, built.module.constants(), switches.lowering_options())
     return replace(built, module=replace(built.module, block=block))
 
@@ -110,23 +108,10 @@ def _assemble(
     target = target if switches.vector_unit else without_vector_unit(target)
     small = own and record_of(target.core).small
     if codes is None:
-        codes = generic = generic_kernels(program, entry, target, switches)
-        if switches.is_on("specialise"):
-            codes = KernelChooser(program, codes, target, switches).choose()
-            codes = use_simd_kernels(program, codes, target, switches)
-            codes = use_soft_float_kernels(program, codes, target, switches)
-        if switches.esp_nn:
-            codes = [
-                esp_nn.with_esp_nn(step.layer, plain) if esp_nn.is_supported(step.layer) else code
-                for step, plain, code in zip(program.steps, generic, codes, strict=True)
-            ]
-        if small:
-            far = family_of(target.core) is CoreFamily.AVR
-            codes = [
-                if_usable(small_cores.kernel(step.layer, code.function, far=far), step.layer)
-                or code
-                for step, code in zip(program.steps, codes, strict=True)
-            ]
+        context = KernelContext(target, switches)
+        codes = generic_kernels(program, entry, target, switches)
+        codes = KernelChooser(program, codes, context).choose()
+        codes = with_overriding_kernels(program, codes, context)
     if small:
         program, codes = _min_ram_variant(program, codes, target, switches)
     elif own:
@@ -190,9 +175,10 @@ def _lay_out_arena(
     """
 
     def copying(positions: Iterable[int]) -> tuple[Program, Sequence[KernelCode], Layout]:
-        longer, machine = program.with_output_copies(positions), CoreTraits.of(target, switches)
+        longer = program.with_output_copies(positions)
+        context = KernelContext(target, switches)
         added = enumerate(longer.steps[len(codes) :])
-        more = [*codes, *(generic_kernel(s.layer, f"{entry}_out{i}", machine) for i, s in added)]
+        more = [*codes, *(generic_kernel(s.layer, f"{entry}_out{i}", context) for i, s in added)]
         return longer, more, plan_arena(longer, more, switches)
 
     if switches.overlap:
@@ -245,11 +231,9 @@ def _fastest_fitting_schedule(
     if room > 0 and (fitting := scheduler.fastest_schedule(room)):
         return fitting
     if switches.is_on("specialise") and switches.for_speed:
-        frugal, plain = (
-            replace(switches, least_ram=True),
-            generic_kernels(program, entry, target, switches),
-        )
-        codes = KernelChooser(program, plain, target, frugal).choose()
+        frugal = replace(switches, least_ram=True)
+        plain = generic_kernels(program, entry, target, switches)
+        codes = KernelChooser(program, plain, KernelContext(target, frugal)).choose()
     smallest = scheduler.min_ram_schedule()
     saved = plan_arena(program, codes, switches).size - plan_arena(*smallest, switches).size
     return smallest if saved > _STRIPS_STACK else (program, codes)

@@ -10,7 +10,6 @@ from pathlib import Path
 from tinymlaas.compiler.emit.layer_list import layer_list
 from tinymlaas.compiler.emit.source import Module, emit, emit_weights
 from tinymlaas.compiler.kernels.common.pie.assembly import uses_vector_unit
-from tinymlaas.compiler.kernels.common.updatable import updatable_kernels
 from tinymlaas.compiler.kernels.common.vectors import simd_set_for_core
 from tinymlaas.compiler.kernels.convolution import esp_nn
 from tinymlaas.compiler.layers import DepthwiseLayer, ExternalCallLayer, Layer
@@ -178,8 +177,8 @@ class BuiltModule:
 
     def code_digest(self) -> str:
         """Return a SHA-256 of the module's C, flags, constants and input and output offsets."""
-        ends = [self.layout.values[n] for n in (*self.program.inputs, *self.program.outputs)]
-        facts = (self.source, self.cflags, self.optimises_for_size, self.arena_bytes, ends)
+        offsets = [self.layout.values[n] for n in (*self.program.inputs, *self.program.outputs)]
+        facts = (self.source, self.cflags, self.optimises_for_size, self.arena_bytes, offsets)
         digest = hashlib.sha256(repr(facts).encode())
         for each in self.module.constants():
             form = (each.name, each.ctype, each.data.size, each.far, each.lined, each.paired)
@@ -211,8 +210,7 @@ class BuiltModule:
                 "outputs"
             )
         whole = task.format is ModelFormat.TFLITE and task.summary.stream is None
-        with updatable_kernels(updatable := self.module.updatable):
-            layers = layer_list(self.module, self.switches, self.chosen_for)
+        updatable = self.module.updatable
         return Compiled(
             compiler=compiler,
             version=version,
@@ -226,7 +224,7 @@ class BuiltModule:
             weight_bytes=self.weight_bytes,
             options=dict(task.options),
             taps=tuple(taps.describe_debug_copies(self.module.kept, self.program)),
-            layers=layers,
+            layers=layer_list(self.module, self.switches, self.chosen_for),
             stateful=self.state is not None,
             state=self.state,
             checked_inputs=tuple(map(self.program.inputs.index, find_checked_inputs(self.program))),

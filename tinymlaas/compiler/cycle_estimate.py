@@ -17,11 +17,12 @@ from typing import NamedTuple
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.estimate import sizes
+from tinymlaas.compiler.kernels.choice.cycles import cycles_of
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
 from tinymlaas.compiler.kernels.common.isa import Family, isa_of, without_vector_unit
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.convolution.grouped import count_groups
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
-from tinymlaas.compiler.kernels.tables.cycles import cycles_of
 from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.compiler.layers.features import FrontEndLayer
 from tinymlaas.compiler.layers.float32 import (
@@ -153,7 +154,9 @@ def _estimate_missed_bytes(weights: float, read: float, timing: Timing) -> float
 def _guess_cycles(layer: layers.Layer, counts: LayerCounts, target: CapabilityClass) -> float:
     """Estimate the cycles of a layer that has no fitted prices."""
     reduces = isinstance(layer, PoolF32Layer | ReduceF32Layer)
-    guess = cycles_of(layer, round(counts.reads if reduces else counts.results), target)
+    guess = cycles_of(
+        layer, round(counts.reads if reduces else counts.results), KernelContext(target)
+    )
     if isinstance(layer, ConvF32Layer) and runs_on_xtensa(target):
         guess *= _XTENSA_FLOATS
     if isinstance(layer, ConvF32Layer) and layer.input_shape[2:] == (1, 1):

@@ -17,7 +17,8 @@ from tinymlaas.compiler.cycle_estimate import (
     find_prices,
     list_priced_layers,
 )
-from tinymlaas.compiler.kernels.tables.soft_float import has_soft_float_kernel
+from tinymlaas.compiler.kernels.choice.conditions import has_soft_float_kernel
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers import Convolution
 from tinymlaas.compiler.layers.float32 import DepthwiseF32Layer, FloatLayer
 from tinymlaas.compiler.layers.tiers import Tier
@@ -50,7 +51,7 @@ def comparable_cycles(built: BuiltModule, target: CapabilityClass) -> int:
 
 def _price_float_mac(layer: FloatLayer, built: BuiltModule, target: CapabilityClass) -> int:
     """Return the cycles that a multiply-add takes more than in the fastest variant."""
-    if not built.switches.for_speed and has_soft_float_kernel(layer, target):
+    if not built.switches.for_speed and has_soft_float_kernel(layer, KernelContext(target)):
         is_depthwise = isinstance(layer, DepthwiseF32Layer)
         return _LIBRARY_DEPTHWISE_MAC if is_depthwise else _LIBRARY_MAC
     return FLOAT_MAC_FOR_SIZE if built.optimises_for_size else 0

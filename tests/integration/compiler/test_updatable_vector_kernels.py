@@ -14,7 +14,7 @@ from tests.unit.compiler.kernels import random_layers, reference, windows
 from tests.unit.compiler.kernels import test_any_weights as any_weights
 from tests.unit.compiler.kernels import test_unusual_weights as unusual
 from tests.unit.compiler.operators.running import HOST
-from tinymlaas.compiler.kernels.tables import vector
+from tinymlaas.compiler.kernels.choice import worth
 from tinymlaas.compiler.layers import PoolLayer
 from tinymlaas.compiler.memory import kernel_choice
 
@@ -83,8 +83,8 @@ def make_cases(layers, rng):
 def check(chip, makers, trainings, seed, monkeypatch, runner=None):
     """Build layers for `chip`, and run that code with the values of each of the `trainings`."""
     monkeypatch.setattr(kernel_choice, "is_worth_fast_kernel", lambda *_: True)
-    monkeypatch.setattr(vector, "_MIN_MACS_ON_HOST", 0)
-    monkeypatch.setattr(vector, "_MIN_MACS", 0)
+    monkeypatch.setattr(worth, "_MIN_SIMD_MACS_ON_HOST", 0)
+    monkeypatch.setattr(worth, "_MIN_SIMD_MACS", 0)
     rng = np.random.default_rng(seed)
     layers = [retrain(make(rng), after_relu, rng) for make in makers]
     built = build_updatable(program_of(make_cases(layers, rng)), CHIPS[chip])

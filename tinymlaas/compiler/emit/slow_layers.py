@@ -2,26 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from math import prod
 from typing import NamedTuple
 
 from tinymlaas.compiler.emit.source import Module
-from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.common.declines import collect_declines
-from tinymlaas.compiler.kernels.common.isa import Family, isa_of, without_vector_unit
-from tinymlaas.compiler.kernels.common.vector_code import has_vector_code
-from tinymlaas.compiler.kernels.common.vectors import simd_set_for_core
-from tinymlaas.compiler.kernels.convolution.esp_nn import has_esp_nn_call
-from tinymlaas.compiler.kernels.convolution.grouped import count_groups
-from tinymlaas.compiler.kernels.convolution.transposed import Transposed
-from tinymlaas.compiler.kernels.tables import fast_pie
-from tinymlaas.compiler.kernels.tables.fast import (
-    ScratchBudget,
+from tinymlaas.compiler.kernels.choice.families import KernelFamily
+from tinymlaas.compiler.kernels.choice.table import (
     fast_kernel,
+    find_kernel,
+)
+from tinymlaas.compiler.kernels.choice.worth import (
     is_worth_fast_kernel,
     small_layer_factor,
 )
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.isa import Family
+from tinymlaas.compiler.kernels.common.vector_code import has_vector_code
+from tinymlaas.compiler.kernels.convolution.esp_nn import has_esp_nn_call
+from tinymlaas.compiler.kernels.convolution.grouped import count_groups
+from tinymlaas.compiler.kernels.convolution.transposed import Transposed
 from tinymlaas.compiler.layers import (
     Convolution,
     ConvolutionS16,
@@ -41,7 +41,6 @@ from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, Mve
 
-_ANY = 1 << 30
 _FAST = (Tier.FAST, Tier.WINOGRAD)
 _WEIGHTED = Convolution | ConvolutionS16 | DenseLayer | Transposed
 _NO_RAM = "its scratch memory would take too much RAM"
@@ -67,21 +66,21 @@ def explain_slow_layers(
     The result is empty if the options ask for no fast kernels. A layer is left out if the core has
     no fast kernel for its kind, and no vector unit either.
     """
-    wanted = switches.objective == "latency" and switches.is_on("specialise")
-    if not wanted or simd_set_for_core(target.core):
+    context = KernelContext(target, switches)
+    if not KernelFamily.FAST.is_wanted(switches) or KernelFamily.SIMD.runs_on(context):
         return {}
     layers = [step.layer for step in module.program.steps]
-    times = small_layer_factor(layers, target, switches.turns)
-    isa = isa_of(target)
+    times = small_layer_factor(layers, context, switches.turns)
+    isa = context.isa
     reasons: dict[str, str] = {}
     for kernel in _list_kernels(module):
         layer, reason = kernel.step.layer, ""
-        large = is_worth_fast_kernel(layer, target, times)
+        large = is_worth_fast_kernel(layer, context, times)
         if large and isinstance(layer, _WEIGHTED) and not (isa.pie and kernel.vector):
-            reason = _explain(kernel.part, target, fast=kernel.tier in _FAST)
+            reason = _explain(kernel.part, context, fast=kernel.tier in _FAST)
         scalar = (isa.pie or isa.family is Family.MVE) and not kernel.vector
         if scalar and not reason and _computes_much(module, kernel.step):
-            reason = f"no vector kernel: {_explain_scalar(kernel, target, switches, large=large)}"
+            reason = f"no vector kernel: {_explain_scalar(kernel, context, large=large)}"
         if reason:
             reasons[kernel.function] = reason
     return reasons
@@ -112,43 +111,43 @@ def _computes_much(module: Module, step: Step) -> bool:
     return max([macs_of(step.layer), *sizes]) >= _MIN_SCALAR_WORK
 
 
-def _explain_scalar(
-    kernel: _Kernel, target: CapabilityClass, switches: Switches, *, large: bool
-) -> str:
+def _explain_scalar(kernel: _Kernel, context: KernelContext, *, large: bool) -> str:
     """Return why a layer is scalar code on a core that has a vector unit."""
-
-    def write_vector_kernel() -> KernelCode | None:
-        code = fast_kernel(kernel.part, target, "probe", ScratchBudget(0, _ANY))
-        return code if code and has_vector_code(code) else None
-
-    if isinstance(kernel.part, FloatLayer) and target.mve is not Mve.FLOAT:
+    if isinstance(kernel.part, FloatLayer) and context.target.mve is not Mve.FLOAT:
         return "this core's vector unit has no floats"
-    if isinstance(kernel.part, ConvF32Layer) and switches.fma is False:
+    if isinstance(kernel.part, ConvF32Layer) and context.switches.fma is False:
         return "fma=off forbids it"
-    # This also holds in strips, which may be too short for a vector kernel.
-    reason = _ask(write_vector_kernel, if_written="the module saves RAM instead") if large else ""
-    return reason or "there is none for this operator with this type and shape"
+    if large:  # this also holds in strips, which may be too short for a vector kernel
+        probe = context.with_no_reasons()
+        code = fast_kernel(kernel.part, "probe", probe)
+        if code and has_vector_code(code):
+            return "the module saves RAM instead"
+        if probe.reasons:
+            return probe.reasons[0]
+    return "there is none for this operator with this type and shape"
 
 
-def _explain(layer: Layer, target: CapabilityClass, *, fast: bool) -> str:
-    ample = ScratchBudget(0, _ANY)
+def _explain(layer: Layer, context: KernelContext, *, fast: bool) -> str:
     if isinstance(layer, Transposed) or count_groups(layer) > 1:  # it is made of plain convolutions
-        with collect_declines() as reasons:
-            code = fast_kernel(layer, target, "probe", ample)
-        if reasons:
-            return f"no fast kernel for its parts: {reasons[0]}"
+        probe = context.with_no_reasons()
+        code = fast_kernel(layer, "probe", probe)
+        if probe.reasons:
+            return f"no fast kernel for its parts: {probe.reasons[0]}"
         return f"no fast kernel: {_NO_RAM}" if code and not fast else ""
-    if isa_of(target).pie and (why := _ask(lambda: fast_pie.kernel(layer, "probe", 0, _ANY))):
+    if why := _explain_absence(layer, context, KernelFamily.VECTOR_UNIT):
         return f"no vector kernel: {why}"
-    scalar = without_vector_unit(target)
-    why = "" if fast else _ask(lambda: fast_kernel(layer, scalar, "probe", ample))
+    if fast:
+        return ""
+    why = _explain_absence(layer, context.without_vector_unit(), KernelFamily.FAST)
     return why and f"no fast kernel: {why}"
 
 
-def _ask(write_kernel: Callable[[], KernelCode | None], if_written: str = _NO_RAM) -> str:
-    """Return why a layer has no fast kernel, by calling `write_kernel` with unlimited scratch.
+def _explain_absence(layer: Layer, context: KernelContext, family: KernelFamily) -> str:
+    """Return why a layer got no kernel of `family`; empty if there is none for its kind.
 
-    If that call succeeds, the reason is a lack of RAM.
+    The budget of `context` is unlimited. So if the table has a kernel, the reason is a lack of RAM.
     """
-    with collect_declines() as reasons:
-        return if_written if write_kernel() else next(iter(reasons), "")
+    probe = context.with_no_reasons()
+    if find_kernel(layer, "probe", probe, family):
+        return _NO_RAM
+    return next(iter(probe.reasons), "")

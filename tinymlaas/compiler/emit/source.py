@@ -11,7 +11,7 @@ import numpy as np
 from tinymlaas.compiler.emit.large_arrays import PREAMBLE, define_large, is_large
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, define_c_array
 from tinymlaas.compiler.kernels.common.library import inline_library_files, library_file_paths
-from tinymlaas.compiler.kernels.common.updatable import packed_constants, updatable_kernels
+from tinymlaas.compiler.kernels.common.updatable import updatable_constants
 from tinymlaas.compiler.layers.finite_checks import (
     find_checked_inputs,
     find_checked_states,
@@ -115,14 +115,13 @@ class Module:
 
     def _packed_tensor(self, number: int, field: str) -> Constant:
         value = self.program.values[number]
-        with updatable_kernels():
-            if field == "idle":
-                (made,) = packed_constants("", pack_scalars, value, paths=[field], dtype="uint8")
-            elif field == "initial" and value.uniform:
-                (made,) = packed_constants("", pack_fill_byte, value)
-            else:
-                count = getattr(value, field).size
-                (made,) = packed_constants("", pack_array, value, path=field, count=count)
+        if field == "idle":
+            (made,) = updatable_constants("", pack_scalars, value, paths=[field], dtype="uint8")
+        elif field == "initial" and value.uniform:
+            (made,) = updatable_constants("", pack_fill_byte, value)
+        else:
+            count = getattr(value, field).size
+            (made,) = updatable_constants("", pack_array, value, path=field, count=count)
         return replace(made, name=self.tensor_name(number, field))
 
     def tensor_name(self, number: int, field: str) -> str:

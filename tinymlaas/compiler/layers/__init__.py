@@ -2,6 +2,10 @@
 
 A layer whose name has ``S16`` computes int16 activations (TFLite's "16x8"): its weights are int8,
 its zero points 0. Where TFLite computes int8 and int16 alike there is one layer for both.
+
+The names of the layers' classes and fields in this package are a stored format: an updatable module
+records them, and compares them with those of each later model. So never rename one, and give a new
+field a default.
 """
 
 from __future__ import annotations

@@ -15,22 +15,30 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from tinymlaas.compiler.board_memory import available_bytes
-from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.common.pack import round_up
-from tinymlaas.compiler.kernels.convolution.transposed import Transposed
-from tinymlaas.compiler.kernels.tables.fast import (
-    ScratchBudget,
+from tinymlaas.compiler.kernels.choice.families import KernelFamily
+from tinymlaas.compiler.kernels.choice.table import (
     fast_kernel,
+    find_kernel,
+    specialised_kernels,
+)
+from tinymlaas.compiler.kernels.choice.worth import (
     is_worth_fast_kernel,
+    is_worth_simd,
+    is_worth_simd_kernel,
+    is_worth_soft_float,
     small_layer_factor,
 )
-from tinymlaas.compiler.kernels.tables.specialised import specialise
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
+from tinymlaas.compiler.kernels.common.pack import round_up
+from tinymlaas.compiler.kernels.convolution.transposed import Transposed
 from tinymlaas.compiler.layers import ConvLayer, ConvS16Layer, DenseLayer, Layer
+from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.compiler.memory.arena import live_bytes, plan_arena
 from tinymlaas.compiler.switches import Switches
-from tinymlaas.contract.device import CapabilityClass, MemoryKind
+from tinymlaas.contract.device import MemoryKind
 
 _BUDGETS = (64, 128, 256, 512, 1024, 2048, 4096)
 _GROWTH = 0.1  # of the arena, for scratch and the deeper stack together
@@ -42,6 +50,12 @@ _FREE_SHARES = (4, 8, 16)  # long tiles take a quarter of the free RAM, or less 
 _MAX_LONG_TILE_GROWTH = 64 << 10
 # For a tile of 20 pixels of int16, the arena grows only if that makes it over three times as long.
 _FAIR_TILE_BYTES_PER_TAP, _WORTH_GROWTH = 40, 3
+_OVERRIDING = (
+    KernelFamily.SMALL_CORE,
+    KernelFamily.ESP_NN,
+    KernelFamily.SOFT_FLOAT,
+    KernelFamily.SIMD,
+)
 _Tiled = ConvLayer | ConvS16Layer | DenseLayer | Transposed
 
 
@@ -51,11 +65,17 @@ class KernelChooser:
 
     program: Program
     plain: Sequence[KernelCode]
-    target: CapabilityClass
-    switches: Switches
+    context: KernelContext
+
+    @property
+    def switches(self) -> Switches:
+        """The compiler's options."""
+        return self.context.switches
 
     def choose(self) -> list[KernelCode]:
         """Return the best kernel for each step that the objective and the arena's size allow."""
+        if not KernelFamily.SPECIALISED.is_wanted(self.switches):
+            return list(self.plain)
         codes = self._choose_low_ram_kernels()
         if not self.switches.for_speed:
             return codes
@@ -63,9 +83,11 @@ class KernelChooser:
 
     def _choose_fast_kernels(self, codes: list[KernelCode]) -> list[KernelCode]:
         steps = self.program.steps
-        times = small_layer_factor([step.layer for step in steps], self.target, self.switches.turns)
+        times = small_layer_factor(
+            [step.layer for step in steps], self.context, self.switches.turns
+        )
         large = [
-            i for i, s in enumerate(steps) if is_worth_fast_kernel(s.layer, self.target, times)
+            i for i, s in enumerate(steps) if is_worth_fast_kernel(s.layer, self.context, times)
         ]
         if not large:
             return codes
@@ -78,12 +100,18 @@ class KernelChooser:
 
         def first_fitting(i: int, rooms: Sequence[int]) -> KernelCode:
             name, winograd = codes[i].function, self.switches.winograd
-            allowances = (
-                ScratchBudget(size - live[i], room - live[i], winograd, final=room == rooms[-1])
+            budgets = (
+                ScratchBudget(
+                    free_bytes=size - live[i],
+                    max_bytes=room - live[i],
+                    winograd=winograd,
+                    final=room == rooms[-1],
+                )
                 for room in rooms
             )
-            found = (fast_kernel(steps[i].layer, self.target, name, each) for each in allowances)
-            return next(filter(None, found), codes[i])
+            contexts = map(self.context.with_budget, budgets)
+            kernels = (fast_kernel(steps[i].layer, name, each) for each in contexts)
+            return next(filter(None, kernels), codes[i])
 
         # A tenth of a small arena may not hold the least scratch of a layer's fast kernel.
         beyond = [min(size + more, utmost) for more in _STEPS if size + more > limit < utmost]
@@ -110,7 +138,7 @@ class KernelChooser:
         """Return `codes` with shorter tiles than those `refused` for a step, if any such fit."""
         layer, most = self.program.steps[index].layer, refused.scratch_bytes // 2
         while most and (
-            code := fast_kernel(layer, self.target, refused.function, ScratchBudget(most, most))
+            code := fast_kernel(layer, refused.function, self.context.with_free_scratch(most))
         ):
             code = replace(code, in_place=code.in_place and refused.in_place)
             if self._fits_arena(tried := _replace(codes, [(index, code)]), limit):
@@ -135,8 +163,8 @@ class KernelChooser:
 
         def lengthen(i: int, old: KernelCode, limit: int) -> KernelCode:
             room = limit - live[i] - _ALIGNING
-            allowed = ScratchBudget(room, room, long_tiles=True)
-            new = fast_kernel(heavy[i], self.target, old.function, allowed)
+            budget = ScratchBudget(free_bytes=room, max_bytes=room, long_tiles=True)
+            new = fast_kernel(heavy[i], old.function, self.context.with_budget(budget))
             fair = old.scratch_bytes >= _FAIR_TILE_BYTES_PER_TAP * heavy[i].weights[0].size
             enough = old.scratch_bytes * (_WORTH_GROWTH if fair and limit > size else 1)
             if new is None or (old.tier is Tier.FAST and new.scratch_bytes <= enough):
@@ -176,7 +204,7 @@ class KernelChooser:
     def _enlarged_arena_limit(self, size: int, more: float) -> int:
         """Return the arena size `size` plus `more` bytes, capped by the board's RAM."""
         wanted = size + int(more) + _BESIDE_ARENA
-        room = available_bytes(self.target.memory, MemoryKind.RAM, wanted)
+        room = available_bytes(self.context.target.memory, MemoryKind.RAM, wanted)
         return max(size, room - _BESIDE_ARENA)
 
     def _choose_low_ram_kernels(self) -> list[KernelCode]:
@@ -200,8 +228,8 @@ class KernelChooser:
         return next(fitting, self.plain[index])
 
     def _special_kernels(self, index: int) -> Iterator[KernelCode]:
-        layer, small = self.program.steps[index].layer, self.switches.objective == "flash"
-        return specialise(layer, self.target, self.plain[index].function, small=small)
+        layer = self.program.steps[index].layer
+        return specialised_kernels(layer, self.plain[index].function, self.context)
 
     def _cmsis_nn_arena_bytes(self) -> int:
         """Return the size of the arena if all layers used CMSIS-NN with its own scratch."""
@@ -212,6 +240,29 @@ class KernelChooser:
         return max([size, *(a + b for a, b in zip(live, scratch, strict=True))])
 
 
+def with_overriding_kernels(
+    program: Program, codes: Sequence[KernelCode], context: KernelContext
+) -> list[KernelCode]:
+    """Return `codes` with the kernels of those families that are used whatever their scratch."""
+    layers = [step.layer for step in program.steps]
+    switches = context.switches
+    families = [each for each in _OVERRIDING if each.runs_on(context) and each.is_wanted(switches)]
+    if KernelFamily.SOFT_FLOAT in families and not is_worth_soft_float(layers, context):
+        families.remove(KernelFamily.SOFT_FLOAT)
+    if KernelFamily.SIMD in families and not is_worth_simd(layers, context):
+        families.remove(KernelFamily.SIMD)
+    # A dynamic-range layer rounds its inputs, so the last bit of every earlier float matters.
+    rounds = any(isinstance(layer, QuantizeRowsLayer) for layer in layers)
+    may_fuse = switches.allows_fused_multiply_add(context.target.core)
+    context = replace(context, fused_simd=may_fuse and not rounds)
+
+    def override(layer: Layer, code: KernelCode) -> KernelCode:
+        own = [f for f in families if f is not KernelFamily.SIMD or is_worth_simd_kernel(layer)]
+        return find_kernel(layer, code.function, context, *own) or code
+
+    return [override(layer, code) for layer, code in zip(layers, codes, strict=True)]
+
+
 def _replace(
     codes: Sequence[KernelCode], new: Iterable[tuple[int, KernelCode]]
 ) -> list[KernelCode]:
@@ -219,10 +270,16 @@ def _replace(
 
 
 def _two_column_bytes(layer: Layer) -> int:
-    """Return CMSIS-NN's im2col bytes, or what our two columns need if channels are no words."""
-    theirs = im2col_buffer_bytes(layer)
-    ragged = isinstance(layer, ConvLayer) and layer.weights.shape[3] % 4
-    return 5 * round_up(theirs // 4, 4) if ragged else theirs
+    """Return the scratch that our specialised convolution needs for two pixels at a time.
+
+    That is CMSIS-NN's im2col buffer, unless the input channels are no multiple of four. Then the
+    taps are padded to whole words, and each takes a fifth byte in which the window is collected.
+    """
+    im2col_bytes = im2col_buffer_bytes(layer)
+    if isinstance(layer, ConvLayer) and layer.weights.shape[3] % 4:
+        taps = im2col_bytes // 4
+        return 5 * round_up(taps, 4)
+    return im2col_bytes
 
 
 def im2col_buffer_bytes(layer: Layer) -> int:

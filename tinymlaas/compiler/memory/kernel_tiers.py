@@ -6,18 +6,19 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from math import prod
 
+from tinymlaas.compiler.kernels.choice.families import KernelFamily
+from tinymlaas.compiler.kernels.choice.table import (
+    fast_kernel,
+    find_kernel,
+    generic_kernel,
+    specialised_kernels,
+)
+from tinymlaas.compiler.kernels.choice.worth import (
+    is_worth_fast_kernel,
+)
 from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.common.isa import isa_of, without_vector_unit
+from tinymlaas.compiler.kernels.common.context import UNLIMITED_BYTES, KernelContext, ScratchBudget
 from tinymlaas.compiler.kernels.common.pie.assembly import uses_vector_unit
-from tinymlaas.compiler.kernels.common.updatable import if_usable
-from tinymlaas.compiler.kernels.common.vectors import simd_set_for_core
-from tinymlaas.compiler.kernels.convolution import small_cores
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
-from tinymlaas.compiler.kernels.tables.fast import ScratchBudget, fast_kernel, is_worth_fast_kernel
-from tinymlaas.compiler.kernels.tables.generic import generic_kernel
-from tinymlaas.compiler.kernels.tables.soft_float import soft_float_kernel
-from tinymlaas.compiler.kernels.tables.specialised import specialise
-from tinymlaas.compiler.kernels.tables.vector import vector_kernel
 from tinymlaas.compiler.layers import (
     AddLayer,
     Convolution,
@@ -27,12 +28,7 @@ from tinymlaas.compiler.layers import (
     TransposeConvLayer,
 )
 from tinymlaas.compiler.memory.kernel_choice import im2col_buffer_bytes
-from tinymlaas.compiler.switches import Switches
-from tinymlaas.contract.device import CapabilityClass
-from tinymlaas.targets.core_record import CoreFamily
-from tinymlaas.targets.cores import family_of, record_of
 
-_ANY = 1 << 30
 _LITTLE = 256  # bytes of scratch; a slower kernel is not worth what it saves of these
 # Cycles, in those of the fast kernel.
 _VECTORS, _WINOGRAD, _CRAMPED, _SPECIALISED, _GENERIC = 0.3, 0.7, 1.08, 1.35, 3.0
@@ -57,12 +53,9 @@ class KernelTier:
 
 @dataclass(frozen=True)
 class KernelTiers:
-    """Lists a layer's kernel options on `target`, from fast with much scratch to slow
-    with little.
-    """
+    """Lists a layer's kernel options, from fast with much scratch to slow with little."""
 
-    target: CapabilityClass
-    switches: Switches
+    context: KernelContext
 
     def tiers(self, layer: Layer, function: str, *, large: bool, strip: bool) -> list[KernelTier]:
         """Return the kernel options of `layer`, the fastest first.
@@ -73,23 +66,20 @@ class KernelTiers:
         A strip of many pixels has no kernel slower than a fast one, whose scratch is a small part
         of the arena.
         """
-        if record_of(self.target.core).small:
-            far = family_of(self.target.core) is CoreFamily.AVR
-            if code := if_usable(small_cores.kernel(layer, function, far=far), layer):
-                return [KernelTier(code, 1)]
-        quick = self.switches.for_speed and self.switches.is_on("specialise")
-        capacity = self.switches.capacity
-        if quick and (code := soft_float_kernel(layer, self.target, function, capacity)):
-            plain = generic_kernel(layer, function, CoreTraits.of(self.target, self.switches))
+        context = self.context
+        if code := self._find_wanted(layer, function, KernelFamily.SMALL_CORE):
+            return [KernelTier(code, 1)]
+        if code := self._find_wanted(layer, function, KernelFamily.SOFT_FLOAT):
+            plain = generic_kernel(layer, function, context)
             return [KernelTier(code, 1), KernelTier(plain, _LIBRARY_FLOATS)]
         found: list[KernelTier] = []
-        if self.switches.is_on("specialise"):
+        if KernelFamily.SPECIALISED.is_wanted(context.switches):
             found += self._fast_tiers(layer, function) if large else ()
             many = not isinstance(layer, Convolution) or prod(layer.output_shape[:3]) >= _FEW
             if not (strip and many and any(tier.fast for tier in found)):
                 found += self._specialised_tiers(layer, function)
         if strip and not any(tier.slowness >= 1 for tier in found):
-            code = generic_kernel(layer, function, CoreTraits.of(self.target, self.switches))
+            code = generic_kernel(layer, function, context)
             found.append(KernelTier(code, _GENERIC if found else 1))
         return [*self._vector_unit_tiers(layer, function, strip=strip), *found]
 
@@ -99,11 +89,21 @@ class KernelTiers:
         """
         if not (tier.fast and 0 < tier.code.scratch_bytes < spare):
             return tier.code
-        long_tiles = self.switches.outgrows_flash_cache(tier.code.constant_bytes)
-        allowed = ScratchBudget(spare, spare, tier.slowness == _WINOGRAD, long_tiles=long_tiles)
-        code = fast_kernel(layer, self.target, tier.code.function, allowed)
+        long_tiles = self.context.switches.outgrows_flash_cache(tier.code.constant_bytes)
+        budget = ScratchBudget(
+            free_bytes=spare,
+            max_bytes=spare,
+            winograd=tier.slowness == _WINOGRAD,
+            long_tiles=long_tiles,
+        )
+        code = fast_kernel(layer, tier.code.function, self.context.with_budget(budget))
         fits = code and code.scratch_bytes <= spare and code.in_place == tier.code.in_place
         return code if code and fits else tier.code
+
+    def _find_wanted(self, layer: Layer, function: str, family: KernelFamily) -> KernelCode | None:
+        if not family.is_wanted(self.context.switches):
+            return None
+        return find_kernel(layer, function, self.context, family)
 
     def _vector_unit_tiers(
         self, layer: Layer, function: str, *, strip: bool
@@ -111,35 +111,39 @@ class KernelTiers:
         """Yield the ESP32-S3's kernels. They only add to the others, so the least RAM stays."""
 
         def within(most: int) -> KernelCode | None:
-            code = fast_kernel(layer, self.target, function, ScratchBudget(0, most))
+            context = self.context.with_budget(ScratchBudget(max_bytes=most))
+            # A convolution in groups, or a transposed one, is a fast kernel with vector parts.
+            code = fast_kernel(layer, function, context)
             if code is None or not uses_vector_unit(code) or code.scratch_bytes > most:
                 return None
             return replace(code, alignment=4) if strip else code  # more only makes it faster
 
-        wanted = self.switches.objective == "latency" and self.switches.is_on("specialise")
-        wanted = wanted and isa_of(self.target).pie and is_worth_fast_kernel(layer, self.target)
-        wanted = wanted and (self.switches.for_speed or isinstance(layer, _VECTORS_IN_LEAST_RAM))
-        if wanted and (first := within(_ANY)):
+        family = KernelFamily.VECTOR_UNIT
+        wanted = family.is_wanted(self.context.switches) and family.runs_on(self.context)
+        wanted = wanted and is_worth_fast_kernel(layer, self.context)
+        wanted = wanted and (
+            self.context.switches.for_speed or isinstance(layer, _VECTORS_IN_LEAST_RAM)
+        )
+        if wanted and (first := within(UNLIMITED_BYTES)):
             yield KernelTier(first, _VECTOR_UNIT, fast=True)
             if (least := _shrink_scratch(first, within)) is not first:
                 yield KernelTier(least, _CRAMPED_VECTOR_UNIT, fast=True)
 
     def _fast_tiers(self, layer: Layer, function: str) -> Iterator[KernelTier]:
-        scalar = without_vector_unit(self.target)
+        scalar = self.context.without_vector_unit()
 
         def within(most: int, *, winograd: bool = False) -> KernelCode | None:
-            allowed = ScratchBudget(0, most, winograd)
-            code = fast_kernel(layer, scalar, function, allowed) if most >= 0 else None
+            budget = ScratchBudget(max_bytes=most, winograd=winograd)
+            code = fast_kernel(layer, function, scalar.with_budget(budget)) if most >= 0 else None
             return code if code and code.scratch_bytes <= most else None
 
-        if self.switches.objective != "latency":
+        if not KernelFamily.FAST.is_wanted(self.context.switches):
             return
-        vectors = simd_set_for_core(self.target.core) if self.switches.for_speed else None
-        if vectors and (code := vector_kernel(layer, vectors, function, fused=False)):
+        if code := self._find_wanted(layer, function, KernelFamily.SIMD):
             yield KernelTier(code, _VECTORS)
-        if (first := within(_ANY)) is None:
+        if (first := within(UNLIMITED_BYTES)) is None:
             return
-        other = within(_ANY, winograd=True) if self.switches.winograd else None
+        other = within(UNLIMITED_BYTES, winograd=True) if self.context.switches.winograd else None
         if other and other.snippets != first.snippets:
             yield KernelTier(other, _WINOGRAD, fast=True)
         yield KernelTier(first, 1, fast=True)
@@ -147,9 +151,8 @@ class KernelTiers:
             yield KernelTier(least, _CRAMPED, fast=True)
 
     def _specialised_tiers(self, layer: Layer, function: str) -> Iterator[KernelTier]:
-        slowness, most = _SPECIALISED, _ANY
-        small = self.switches.objective == "flash"
-        for code in specialise(layer, self.target, function, small=small):
+        slowness, most = _SPECIALISED, UNLIMITED_BYTES
+        for code in specialised_kernels(layer, function, self.context):
             if code.scratch_bytes < most:
                 yield KernelTier(code, slowness)
                 slowness, most = slowness * _SMALLER_TILE, code.scratch_bytes

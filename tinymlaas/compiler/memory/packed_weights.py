@@ -13,8 +13,18 @@ from functools import cached_property
 
 import numpy as np
 
+from tinymlaas.compiler.kernels.choice.families import KernelFamily
+from tinymlaas.compiler.kernels.choice.table import (
+    fast_kernel,
+    find_kernel,
+    generic_kernel,
+    specialised_kernels,
+)
+from tinymlaas.compiler.kernels.choice.worth import (
+    is_worth_fast_kernel,
+)
 from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.convolution import small_cores
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.packing import unpacking
 from tinymlaas.compiler.kernels.packing.prefix_code import PrefixCode, build_optimal_code
 from tinymlaas.compiler.kernels.packing.unpacking import (
@@ -24,10 +34,6 @@ from tinymlaas.compiler.kernels.packing.unpacking import (
     output_channels_per_group,
     slice_output_channels,
 )
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
-from tinymlaas.compiler.kernels.tables.fast import ScratchBudget, fast_kernel, is_worth_fast_kernel
-from tinymlaas.compiler.kernels.tables.generic import generic_kernel
-from tinymlaas.compiler.kernels.tables.specialised import specialise
 from tinymlaas.compiler.layers import Layer, TransposeConvLayer
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.memory.arena import live_bytes, plan_arena
@@ -127,20 +133,23 @@ class _LayerPacking:
         """Return the kernel for a slice of a layer's channels, with no more scratch than
         the whole.
         """
-        target, switches, most = self.target, self.switches, self.unpacked.kernel.scratch_bytes
-        if record_of(target.core).small and (code := small_cores.kernel(part, function, far=False)):
-            return code
+        most = self.unpacked.kernel.scratch_bytes
+        context = KernelContext(self.target, self.switches).with_free_scratch(most)
+        if code := find_kernel(part, function, context, KernelFamily.SMALL_CORE):
+            # It will read its constants from scratch, and not from an AVR's flash.
+            return replace(code, constants=tuple(replace(c, far=False) for c in code.constants))
         # The fast kernel of a transposed convolution reads constants that cannot be moved.
-        if switches.is_on("specialise") and not isinstance(part, TransposeConvLayer):
-            fast = switches.objective == "latency" and not switches.least_ram
-            if fast and is_worth_fast_kernel(self.program.steps[self.index].layer, target):
-                code = fast_kernel(part, target, function, ScratchBudget(most, most))
-                if code is not None:
-                    return code
-            for code in specialise(part, target, function, small=switches.objective == "flash"):
+        if KernelFamily.SPECIALISED.is_wanted(self.switches) and not isinstance(
+            part, TransposeConvLayer
+        ):
+            whole = self.program.steps[self.index].layer
+            fast = self.switches.for_speed and is_worth_fast_kernel(whole, context)
+            if fast and (code := fast_kernel(part, function, context)):
+                return code
+            for code in specialised_kernels(part, function, context):
                 if code.scratch_bytes <= most:
                     return code
-        return generic_kernel(part, function, CoreTraits.of(target, switches))
+        return generic_kernel(part, function, context)
 
     def best_within(self, bound: int) -> KernelCode:
         """Return the kernel that decodes as many channels at once as an arena of `bound` bytes
@@ -151,8 +160,16 @@ class _LayerPacking:
         count = next(count for count, need in self.arena_needs.items() if need <= bound)
         if not count or not isinstance(layer, Divisible):
             return unpacking.unpack_all_kernel(self.unpacked, self.code, far=far)
-        asked = (layer, kernel.function, count, self._slice_kernel, self.code, self.core.alignment)
-        return unpacking.unpack_in_slices_kernel(*asked, far=far) or kernel
+        in_slices = unpacking.unpack_in_slices_kernel(
+            layer,
+            kernel.function,
+            count=count,
+            write=self._slice_kernel,
+            code=self.code,
+            alignment=self.core.alignment,
+            far=far,
+        )
+        return in_slices or kernel
 
 
 def with_packed_weights(

@@ -13,10 +13,12 @@ from math import inf, prod
 
 from tinymlaas.compiler.kernels.chain.strips import fuse_strip_chain
 from tinymlaas.compiler.kernels.chain.timetable import StripSchedule, plan_strip_schedule
+from tinymlaas.compiler.kernels.choice.cycles import cycles_of
+from tinymlaas.compiler.kernels.choice.worth import (
+    is_worth_fast_kernel,
+)
 from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.common.isa import without_vector_unit
-from tinymlaas.compiler.kernels.tables.cycles import cycles_of
-from tinymlaas.compiler.kernels.tables.fast import is_worth_fast_kernel
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers import Layer, ReshapeLayer
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.layers.strips import (
@@ -100,7 +102,9 @@ class MemoryScheduler:
     ) -> None:
         """Work out the memory and the kernel options of each step when it runs unfused."""
         self._program, self._codes, self._target, self._switches = program, codes, target, switches
-        self._kernel_tiers, steps = KernelTiers(target, switches), program.steps
+        self._context = KernelContext(target, switches)
+        self._kernel_tiers = KernelTiers(self._context)
+        steps = program.steps
         apart = replace(switches, off=switches.off | {"in-place"})
         self._carried = carried_bytes(program, codes, apart)
         live = zip(*(live_bytes(program, codes, each) for each in (switches, apart)), strict=True)
@@ -139,11 +143,11 @@ class MemoryScheduler:
     def min_ram_schedule(self) -> Form:
         """Return the fastest of the schedules that need the smallest arena."""
         values, program = self._program.values, self._program
-        ends = [
+        io_bytes = [
             sum(values[n].nbytes for n in {*side} if not values[n].last)
             for side in (program.inputs, program.outputs)
         ]
-        floor = max(ends) if self._switches.overlap else sum(ends)
+        floor = max(io_bytes) if self._switches.overlap else sum(io_bytes)
         runs = self._candidate_units(floor, max(run.least for run in self._whole))
         peaks = [floor]
         for ending in runs:
@@ -188,22 +192,29 @@ class MemoryScheduler:
         if run.table is None:
             return self._program.steps[run.start], kernels[run.start]
         names = [code.function for code in self._codes]
-        how = {"in_place": run.in_place, "by_tick": self._switches.in_steps}
-        return fuse_strip_chain(self._program, run.table, names, kernels, **how)
+        return fuse_strip_chain(
+            self._program,
+            run.table,
+            names,
+            kernels,
+            self._context,
+            in_place=run.in_place,
+            by_tick=self._switches.in_steps,
+        )
 
     def _root(self, number: int) -> int:
         return self._same.get(number, number)
 
     def _cycles(self, layer: Layer, step: Step, share: float = 1) -> float:
         elements = max(prod(self._program.values[n].shape) for n in (*step.inputs, *step.outputs))
-        return cycles_of(layer, round(share * elements), self._target)
+        return cycles_of(layer, round(share * elements), self._context)
 
     def _unfused_unit(self, index: int, together: int, apart: int) -> _ScheduledUnit:
         """Return step `index` as an unfused unit, needing `together` bytes in place or else
         `apart`.
         """
         step, code = self._program.steps[index], self._codes[index]
-        large, tiers = is_worth_fast_kernel(step.layer, without_vector_unit(self._target)), []
+        large, tiers = is_worth_fast_kernel(step.layer, self._context.without_vector_unit()), []
         if (code.scratch_bytes or large) and not record_of(self._target.core).small:
             tiers = self._kernel_tiers.tiers(step.layer, code.function, large=large, strip=False)
         slower = [tier.slowness for tier in tiers if tier.code.scratch_bytes <= code.scratch_bytes]
@@ -308,7 +319,7 @@ class MemoryScheduler:
             step, function = self._program.steps[index], self._codes[index].function
             height = num_rows(self._program.values[step.outputs[0]])
             layer = to_strip(step.layer, rows, height)
-            large = is_worth_fast_kernel(step.layer, without_vector_unit(self._target))
+            large = is_worth_fast_kernel(step.layer, self._context.without_vector_unit())
             tiers = self._kernel_tiers.tiers(layer, function, large=large, strip=True)
             tiers = [tier for tier in tiers if tier.code.alignment <= 4]
             if family_of(self._target.core) is CoreFamily.AVR:

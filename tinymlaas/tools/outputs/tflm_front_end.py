@@ -7,9 +7,11 @@ from os import PathLike
 from typing import Any
 
 from tinymlaas.compiler.kernels.common.code import define_c_array, float_literal
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.library import inline_library_files
 from tinymlaas.compiler.kernels.features.generic import front_end_kernel
 from tinymlaas.compiler.layers.features import FrontEndLayer
+from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.feature_keys import Features
 from tinymlaas.contract.front_ends.features import front_end
@@ -70,7 +72,8 @@ def generate_front_end_kernel(source: FeatureSource) -> str:
         quantization=Quantization(scale=1, zero_point=0),
     )
     layer = FrontEndLayer(front_end(unscaled, result, continuous=True, fpu=False))
-    code = front_end_kernel(layer, "micro_features")
+    plain_c = KernelContext(CapabilityClass(core=Core.HOST))  # it has no unit that kernels use
+    code = front_end_kernel(layer, "micro_features", plain_c)
 
     macros = {key: str(int(keys[key])) for key in _INTEGER_KEYS}
     macros |= {key: float_literal(float(keys[key])) for key in _FLOAT_KEYS}

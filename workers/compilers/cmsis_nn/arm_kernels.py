@@ -8,12 +8,13 @@ from itertools import islice
 from typing import Any
 
 from tinymlaas.compiler import layers
+from tinymlaas.compiler.kernels.choice.table import (
+    generic_kernel,
+    specialised_kernels,
+)
 from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
-from tinymlaas.compiler.kernels.tables.generic import generic_kernel
-from tinymlaas.compiler.kernels.tables.specialised import specialise
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers.matmul import MatMulLayer
-from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.cmsis_nn.calls import (
     batch_matmul,
@@ -63,8 +64,7 @@ class Kernels:
 def generate(
     each: Sequence[layers.Layer],
     entry: str,
-    target: CapabilityClass,
-    machine: CoreTraits,
+    context: KernelContext,
     tree: CmsisNnTree,
 ) -> Kernels:
     """Generate each layer's CMSIS-NN call, with scratch sizes from Arm's own size functions.
@@ -72,13 +72,13 @@ def generate(
     Raises:
         ToolchainError: these do not compile or run here.
     """
-    sites = [CallSite(f"{entry}_l{number}", tree, target) for number in range(len(each))]
+    sites = [CallSite(f"{entry}_l{number}", tree, context.target) for number in range(len(each))]
     calls, codes, ours = dict[int, Call](), dict[int, KernelCode](), dict[str, str]()
     for number, (layer, site) in enumerate(zip(each, sites, strict=True)):
         try:
             calls[number] = _CALLS.get(type(layer), _raise_no_kernel)(layer, site)
         except NoKernel as lack:
-            codes[number], ours[site.function] = _fallback(layer, site, machine, lack), str(lack)
+            codes[number], ours[site.function] = _fallback(layer, site, context, lack), str(lack)
     wanted = [Buffer(size, c.structs) for c in calls.values() for size in c.buffers.values()]
     found = iter(compute_sizes(wanted, tree))
     for number, call in calls.items():
@@ -91,16 +91,17 @@ def _raise_no_kernel(layer: layers.Layer, site: CallSite) -> Call:
 
 
 def _fallback(
-    layer: layers.Layer, site: CallSite, machine: CoreTraits, lack: NoKernel
+    layer: layers.Layer, site: CallSite, context: KernelContext, lack: NoKernel
 ) -> KernelCode:
     """Return one of our own kernels for a layer that CMSIS-NN cannot compute.
 
     Our generic kernels that have Arm's names cannot be linked beside Arm's, so they are not used.
     """
-    code = generic_kernel(layer, site.function, machine)
+    code = generic_kernel(layer, site.function, context)
     if not any(name.startswith("arm_") for name in code.library):
         return code
-    for other in specialise(layer, site.target, site.function):
+    # Like Arm's kernels, this one is the same for every objective.
+    for other in specialised_kernels(layer, site.function, KernelContext(site.target)):
         return other
     raise UnsupportedModel(f"{lack}: name a newer release, or use --compiler native")
 

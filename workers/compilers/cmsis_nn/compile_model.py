@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas.compiler.built_module import BuiltModule
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.pipeline import to_c, to_graph, to_program, unroll_while_loops
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
@@ -38,8 +38,8 @@ def build(
     lowerings = {batch_matmul.OPERATOR: batch_matmul.lower_matmul}
     graph = unroll_while_loops(to_graph(data, fmt, switches))
     program = to_program(graph, switches, summary, lowerings=lowerings)
-    machine = CoreTraits.of(target, switches)
-    kernels = arm_kernels.generate([s.layer for s in program.steps], entry, target, machine, tree)
+    context = KernelContext(target, switches)
+    kernels = arm_kernels.generate([s.layer for s in program.steps], entry, context, tree)
     built = to_c(program, entry, target, switches, kernels.codes, tapped=tapped)
     live, ours = built.module.live_steps(), kernels.ours
     notes = arm_kernels.fallback_notes(

@@ -16,8 +16,11 @@ from tests.support.optional import optional
 from tests.unit.compiler.kernels import random_layers, reference, windows
 from tests.unit.compiler.operators.running import HOST, Module, assert_equal
 from tinymlaas.compiler.build import assemble, generic_kernels
-from tinymlaas.compiler.kernels.common.vectors import simd_set_for_core
-from tinymlaas.compiler.kernels.tables.vector import vector_kernel
+from tinymlaas.compiler.kernels.choice.families import KernelFamily
+from tinymlaas.compiler.kernels.choice.table import (
+    find_kernel,
+)
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers import ConvLayer, Requantisation
 from tinymlaas.compiler.layers.float32 import (
     ConvF32Layer,
@@ -57,6 +60,11 @@ const given = fs.readFileSync(0);
 const arena = new Uint8Array(exports.memory.buffer, exports.arena.value, given.length);
 arena.set(given), exports.m_run(arena.byteOffset), process.stdout.write(arena);
 """
+
+
+def simd_kernel(layer, function, core):
+    context = KernelContext(CapabilityClass(core=core))
+    return find_kernel(layer, function, context, KernelFamily.SIMD)
 
 
 def _has(extension: str) -> bool:
@@ -119,8 +127,7 @@ class Layers:
         codes = generic_kernels(program, "m_run", HOST, Switches())
         if core is not None:
             codes = [
-                vector_kernel(step.layer, simd_set_for_core(core), code.function, fused=False)
-                or code
+                simd_kernel(step.layer, code.function, core) or code
                 for step, code in zip(self.steps, codes, strict=True)
             ]
         return assemble(program, "m_run", HOST, Switches(), codes)
@@ -162,7 +169,7 @@ def drawn(seed: int, turns: int) -> Layers:
         turn = 0
         while turn < turns:
             layer = random_layers.MAKERS[kind](layers.rng)
-            if vector_kernel(layer, simd_set_for_core(Core.X86_64), "f") is not None:
+            if simd_kernel(layer, "f", Core.X86_64) is not None:
                 layers.integer(layer)
                 if kind in ("conv", "depthwise"):
                     layers.real(layer, turn)

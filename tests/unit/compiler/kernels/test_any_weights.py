@@ -10,14 +10,17 @@ import pytest
 
 from tests.unit.compiler.kernels import firmware, random_layers, reference, windows
 from tests.unit.compiler.kernels import test_unusual_weights as unusual
-from tinymlaas.compiler.kernels.common.updatable import updatable_kernels
-from tinymlaas.compiler.kernels.tables.fast import ScratchBudget, fast_kernel
-from tinymlaas.compiler.kernels.tables.specialised import specialise
+from tinymlaas.compiler.kernels.choice.table import (
+    fast_kernel,
+    specialised_kernels,
+)
+from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import DepthwiseLayer, ElementwiseLayer, PoolLayer
 from tinymlaas.compiler.layers.arithmetic import quantize_multiplier
 from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.compiler.packers.registry import all_packers
+from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.tensors import DType
 
 
@@ -84,8 +87,8 @@ def depthwise_3x3(rng):
 def list_kernels(layer, target, name, long_tiles=False):
     """Return the specialised and the fast kernels that an updatable module has for `layer`."""
     budget = ScratchBudget(2500, 5000 if target.dsp else 2500, winograd=True, long_tiles=long_tiles)
-    with updatable_kernels():
-        return [*specialise(layer, target, name), fast_kernel(layer, target, name, budget)]
+    context = KernelContext(target, Switches(updatable=True), budget)
+    return [*specialised_kernels(layer, name, context), fast_kernel(layer, name, context)]
 
 
 def with_constants_of(kernel, layer):

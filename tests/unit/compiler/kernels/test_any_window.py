@@ -8,8 +8,11 @@ import numpy as np
 import pytest
 
 from tests.unit.compiler.kernels import firmware, random_layers, reference, windows
-from tinymlaas.compiler.kernels.tables.fast import ScratchBudget, fast_kernel
-from tinymlaas.compiler.kernels.tables.specialised import specialise
+from tinymlaas.compiler.kernels.choice.table import (
+    fast_kernel,
+    specialised_kernels,
+)
+from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import ConvLayer, DepthwiseLayer
 
 _EVERYWHERE = (windows.depthwise, windows.dilated, windows.transposed, windows.matrix)
@@ -33,7 +36,9 @@ def _cases(board, turns):
         while kernel is None:
             layer, most = make(rng), int(rng.choice([400, 1000, 3500]))
             kernel = fast_kernel(
-                layer, target, f"{make.__name__}_{number}", ScratchBudget(most, most)
+                layer,
+                f"{make.__name__}_{number}",
+                KernelContext(target, budget=ScratchBudget(most, most)),
             )
         assert kernel.scratch_bytes <= most
         given = windows.inputs(rng, layer)
@@ -72,7 +77,9 @@ def test_the_hop_of_a_stream_needs_no_scratch(board, tmp_path):
     rng, cases = np.random.default_rng(0), []
     for number in range(12):
         layer = windows.hop(rng)
-        (kernel,) = specialise(layer, firmware.BOARDS[board].target, f"k{number}")
+        (kernel,) = specialised_kernels(
+            layer, f"k{number}", KernelContext(firmware.BOARDS[board].target)
+        )
         assert (kernel.scratch_bytes, kernel.in_place) == (0, True)
         given = windows.inputs(rng, layer)
         cases.append(firmware.Case(kernel, (given,), reference.evaluate(layer, given), number < 8))
@@ -90,7 +97,9 @@ def test_temporal_network_layers_share_their_gather_code(tmp_path):
         numbers = windows.scaled(rng, weights, 7)
         layer = ConvLayer(*shapes, weights, *numbers, (1, stride), (1, dilation))
         kernel = fast_kernel(
-            layer, firmware.BOARDS["m4"].target, f"k{len(cases)}", ScratchBudget(0, 800)
+            layer,
+            f"k{len(cases)}",
+            KernelContext(firmware.BOARDS["m4"].target, budget=ScratchBudget(0, 800)),
         )
         given = windows.inputs(rng, layer)
         cases.append(firmware.Case(kernel, (given,), reference.evaluate(layer, given)))
@@ -106,7 +115,9 @@ def test_a_bounded_3x3_depthwise_layer_keeps_its_weights_in_registers(stride):
     quant = replace(quant, activation_min=-128, activation_max=90)
     shapes = (1, 11 * stride + 3, 11 * stride + 3, 8), (1, 12, 12, 8)
     layer = DepthwiseLayer(*shapes, weights, bias, quant, (stride, stride))
-    kernel = fast_kernel(layer, firmware.BOARDS["m4"].target, "k", ScratchBudget(4000, 4000))
+    kernel = fast_kernel(
+        layer, "k", KernelContext(firmware.BOARDS["m4"].target, budget=ScratchBudget(4000, 4000))
+    )
     assert kernel.snippets[-1].name.startswith("tk_depthwise_3x3_stride_")
 
 
@@ -119,7 +130,9 @@ def test_int16_sums_beyond_32_bits_are_exact(tmp_path):
     shapes = {"input_shape": (1, 1, 2, 1100), "output_shape": (1, 1, 2, 5)}
     layer = type(layer)(**shapes, weights=weights, scaling=scaling)
     given = np.repeat(np.int16([-32768, 32767]), 1100).reshape(layer.input_shape)
-    kernel = fast_kernel(layer, firmware.BOARDS["m55"].target, "k", ScratchBudget(9000, 9000))
+    kernel = fast_kernel(
+        layer, "k", KernelContext(firmware.BOARDS["m55"].target, budget=ScratchBudget(9000, 9000))
+    )
     expected = reference.evaluate(layer, given)
     assert len(np.unique(expected)) == 10
     _check([firmware.Case(kernel, (given.view(np.int8),), expected.view(np.int8))], "m55", tmp_path)
@@ -131,4 +144,4 @@ def test_a_tall_image_needs_no_more_scratch_on_helium():
     shape = 1, 4000, 20, len(layer.bias)
     steps = {"stride": (1, 1), "dilation": (1, 1), "padding": (2, 2, 2, 2)}
     layer = replace(layer, input_shape=shape, output_shape=shape, weights=weights, **steps)
-    assert fast_kernel(layer, target, "k", ScratchBudget(0, 2000)).in_place
+    assert fast_kernel(layer, "k", KernelContext(target, budget=ScratchBudget(0, 2000))).in_place

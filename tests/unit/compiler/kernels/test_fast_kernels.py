@@ -9,7 +9,10 @@ import pytest
 
 from tests.unit.compiler.kernels import firmware, random_layers, reference
 from tests.unit.compiler.kernels.windows import scaled
-from tinymlaas.compiler.kernels.tables.fast import ScratchBudget, fast_kernel
+from tinymlaas.compiler.kernels.choice.table import (
+    fast_kernel,
+)
+from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer, Requantisation
 
 M4 = firmware.BOARDS["m4"].target
@@ -66,7 +69,9 @@ def _cases(target, each):
         while kernel is None or (make is winograd) != ("Winograd" in kernel.source()):
             layer, most = make(rng), int(rng.choice([300, 2000, 8000 if target.dsp else 4000]))
             allowed = ScratchBudget(most, most, winograd=make is winograd)
-            kernel = fast_kernel(layer, target, f"{make.__name__}{number}", allowed)
+            kernel = fast_kernel(
+                layer, f"{make.__name__}{number}", KernelContext(target, budget=allowed)
+            )
         assert kernel.scratch_bytes <= most
         yield _case(rng, layer, kernel)
 
@@ -109,6 +114,6 @@ def test_fast_kernels_handle_the_largest_sums_rows_and_offsets(tmp_path):
     for number, sizes in enumerate([*limits, (517, 4, 127), (992, 4, -127), (8, 1024, 1)]):
         layer = _pointwise(*sizes)
         given = np.repeat(np.array([-128, 127, 0, 50, -128], np.int8), sizes[0])
-        kernel = fast_kernel(layer, M4, f"k{number}", AMPLE)
+        kernel = fast_kernel(layer, f"k{number}", KernelContext(M4, budget=AMPLE))
         cases.append(_case(rng, layer, kernel, (given.reshape(layer.input_shape),)))
     _check(cases, "m4", tmp_path)

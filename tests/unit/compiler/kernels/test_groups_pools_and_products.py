@@ -6,10 +6,14 @@ import numpy as np
 import pytest
 
 from tests.unit.compiler.kernels import firmware, reference, windows
-from tinymlaas.compiler.kernels.tables.fast import ScratchBudget, fast_kernel
-from tinymlaas.compiler.kernels.tables.specialised import specialise
+from tinymlaas.compiler.kernels.choice.table import (
+    fast_kernel,
+    specialised_kernels,
+)
+from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import ConvLayer, PoolLayer, PoolS16Layer
 from tinymlaas.compiler.layers.matmul import MatMulLayer
+from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.tensors import DType
 
 _FAST = (
@@ -43,9 +47,11 @@ def _cases(board, turns):
         while kernel is None:
             layer, most = make(rng), int(rng.choice([400, 1000, 3000]))
             if fast:
-                kernel = fast_kernel(layer, target, name, ScratchBudget(most, most))
+                kernel = fast_kernel(
+                    layer, name, KernelContext(target, budget=ScratchBudget(most, most))
+                )
             else:
-                kernels = specialise(layer, target, name)
+                kernels = specialised_kernels(layer, name, KernelContext(target))
                 kernel = next((each for each in kernels if each.scratch_bytes <= most), None)
         assert kernel.scratch_bytes <= most
         yield _case(kernel, layer, *_draw_inputs(rng, layer))
@@ -93,7 +99,13 @@ def test_averages_round_exactly_on_both_sides_of_each_factors_limit(board, tmp_p
         layer = PoolLayer("average", *shapes, (1, count), (1, 1), (0, 0, 0, 0), *bounds)
         layer = layer if dtype is np.int8 else PoolS16Layer(layer)
         target, name = firmware.BOARDS[board].target, f"k{len(cases)}"
-        cases.append(_case(fast_kernel(layer, target, name, ScratchBudget(0, 0)), layer, given))
+        cases.append(
+            _case(
+                fast_kernel(layer, name, KernelContext(target, budget=ScratchBudget(0, 0))),
+                layer,
+                given,
+            )
+        )
     _check(cases, board, tmp_path, "-O1")
 
 
@@ -101,7 +113,7 @@ def test_averages_round_exactly_on_both_sides_of_each_factors_limit(board, tmp_p
 def test_int16_products_of_the_largest_values_do_not_overflow(board, tmp_path):
     layer = MatMulLayer((), ((), ()), 2, 2, 600, (False, False), DType.INT16, factor=(1 << 30, -24))
     given = np.repeat(np.int16([-32768, 32767]), 600).reshape(2, 600)
-    (kernel,) = specialise(layer, firmware.BOARDS[board].target, "k")
+    (kernel,) = specialised_kernels(layer, "k", KernelContext(firmware.BOARDS[board].target))
     assert kernel.scratch_bytes == 0
     _check([_case(kernel, layer, given, given)], board, tmp_path, "-O1")
 
@@ -110,7 +122,9 @@ def test_many_groups_share_one_function():
     rng, shape = np.random.default_rng(0), (1, 6, 6, 128)
     weights = rng.integers(-127, 128, (128, 3, 3, 4)).astype(np.int8)
     layer = ConvLayer(shape, shape, weights, *windows.scaled(rng, weights, 128), padding=(1,) * 4)
-    kernel = fast_kernel(layer, firmware.BOARDS["m4"].target, "k", ScratchBudget(2000, 2000))
+    kernel = fast_kernel(
+        layer, "k", KernelContext(firmware.BOARDS["m4"].target, budget=ScratchBudget(2000, 2000))
+    )
     assert kernel.source().count("void k_group0(") == kernel.source().count("void k_group") - 1 == 1
 
 
@@ -118,6 +132,10 @@ def test_narrow_groups_store_no_zeros_for_each_other_if_flash_is_the_objective(t
     rng, shapes = np.random.default_rng(0), ((1, 4, 4, 32), (1, 4, 4, 8))
     weights = rng.integers(-127, 128, (8, 3, 3, 4)).astype(np.int8)
     layer = ConvLayer(*shapes, weights, *windows.scaled(rng, weights, 8), padding=(1,) * 4)
-    kernel = next(specialise(layer, firmware.BOARDS["m4"].target, "k", small=True))
+    kernel = next(
+        specialised_kernels(
+            layer, "k", KernelContext(firmware.BOARDS["m4"].target, Switches("flash"))
+        )
+    )
     assert sum(each.data.nbytes for each in kernel.constants) < 2 * weights.nbytes
     _check([_case(kernel, layer, windows.inputs(rng, layer))], "m4", tmp_path, "-Os")

@@ -9,7 +9,10 @@ import pytest
 
 from tests.unit.compiler.kernels import firmware, random_layers, reference
 from tests.unit.compiler.kernels.windows import scaled
-from tinymlaas.compiler.kernels.tables.fast import ScratchBudget, fast_kernel
+from tinymlaas.compiler.kernels.choice.table import (
+    fast_kernel,
+)
+from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import ConvLayer, Requantisation
 
 RV32 = firmware.BOARDS["rv32"].target
@@ -51,7 +54,9 @@ def test_packed_pixel_kernels_are_exact_on_random_layers(
     while len(cases) < 30:
         make, wanted = (sequence, "tk_packed_sequence") if len(cases) % 2 else (image, "packed")
         layer, most = make(rng), int(rng.choice([300, 2000]))
-        kernel = fast_kernel(layer, RV32, f"k{len(cases)}", ScratchBudget(most, most))
+        kernel = fast_kernel(
+            layer, f"k{len(cases)}", KernelContext(RV32, budget=ScratchBudget(most, most))
+        )
         if kernel is not None and wanted in kernel.source():
             assert kernel.scratch_bytes <= most
             given = random_layers.inputs(rng, layer)
@@ -69,7 +74,7 @@ def test_the_largest_products_do_not_spill_into_the_other_pixel(tmp_path) -> Non
     layer = ConvLayer((1, 1, 8, 32), (1, 1, 8, 5), weights, np.zeros(5, np.int32), quant)
     pixels = np.array([-128, -128, 127, 127, -128, 127, -128, 127], np.int8)
     given = (np.repeat(pixels, 32).reshape(layer.input_shape),)
-    kernel = fast_kernel(layer, RV32, "k", ScratchBudget(4096, 4096))
+    kernel = fast_kernel(layer, "k", KernelContext(RV32, budget=ScratchBudget(4096, 4096)))
     assert "tk_product_packed" in kernel.source()
     case = firmware.Case(kernel, given, reference.evaluate(layer, *given), False)
     assert_exact([case], "rv32", tmp_path)

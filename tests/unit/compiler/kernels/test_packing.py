@@ -8,12 +8,15 @@ import numpy as np
 import pytest
 
 from tests.unit.compiler.kernels import firmware, random_layers, reference
+from tinymlaas.compiler.kernels.choice.table import (
+    fast_kernel,
+    specialised_kernels,
+)
 from tinymlaas.compiler.kernels.common.code import Snippet
+from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.kernels.common.library import inline_library_files
 from tinymlaas.compiler.kernels.packing import unpacking
 from tinymlaas.compiler.kernels.packing.prefix_code import build_optimal_code
-from tinymlaas.compiler.kernels.tables.fast import ScratchBudget, fast_kernel
-from tinymlaas.compiler.kernels.tables.specialised import specialise
 from tinymlaas.compiler.layers import DepthwiseLayer, Requantisation
 from tinymlaas.models.weight_entropy import entropy
 
@@ -41,8 +44,8 @@ def _cases(target, each):
         fast = bool(rng.integers(2))
 
         def write(layer, name, fast=fast):
-            quick = fast_kernel(layer, target, name, room) if fast else None
-            return quick or next(specialise(layer, target, name), None)
+            quick = fast_kernel(layer, name, KernelContext(target, budget=room)) if fast else None
+            return quick or next(specialised_kernels(layer, name, KernelContext(target)), None)
 
         kernel = None
         while kernel is None or len(unpacking.UnpackingKernel(kernel, 16).movable) < len(

@@ -9,7 +9,11 @@ import numpy as np
 import pytest
 
 from tests.unit.compiler.kernels import firmware, random_layers, reference
-from tinymlaas.compiler.kernels.tables.specialised import specialise
+from tinymlaas.compiler.kernels.choice.table import (
+    specialised_kernels,
+)
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.switches import Switches
 
 FEW, MANY = 30, 200
 
@@ -22,7 +26,11 @@ def _cases(kind: str, board: str, count: int) -> list[firmware.Case]:
         given = random_layers.inputs(rng, layer)
         limit = int(rng.choice([0, 64, 300])) if rng.random() < 0.2 else None
         target = firmware.BOARDS[board].target
-        kernels = specialise(layer, target, f"k{index}", small=rng.random() < 0.3)
+        kernels = specialised_kernels(
+            layer,
+            f"k{index}",
+            KernelContext(target, Switches("flash" if rng.random() < 0.3 else "latency")),
+        )
         kernel = next((k for k in kernels if limit is None or k.scratch_bytes <= limit), None)
         if kernel is None:
             assert limit is not None or kind in ("pool", "add"), layer

@@ -6,7 +6,11 @@ import numpy as np
 import pytest
 
 from tests.unit.compiler.kernels import firmware, windows
-from tinymlaas.compiler.kernels.tables.fast import is_worth_fast_kernel, small_layer_factor
+from tinymlaas.compiler.kernels.choice.worth import (
+    is_worth_fast_kernel,
+    small_layer_factor,
+)
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers import ConvLayer, DepthwiseLayer, TransposeConvLayer
 
 
@@ -22,8 +26,8 @@ def _separable(steps, channels):
 
 def _count_fast(network, board="m4", turns=1):
     target = firmware.BOARDS[board].target
-    times = small_layer_factor(network, target, turns)
-    return sum(is_worth_fast_kernel(layer, target, times) for layer in network)
+    times = small_layer_factor(network, KernelContext(target), turns)
+    return sum(is_worth_fast_kernel(layer, KernelContext(target), times) for layer in network)
 
 
 @pytest.mark.parametrize(("board", "fast"), [("m4", 6), ("rv32", 6), ("m0plus", 0)])

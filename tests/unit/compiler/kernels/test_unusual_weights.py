@@ -9,7 +9,10 @@ import pytest
 
 from tests.unit.compiler.kernels import firmware, random_layers, reference
 from tests.unit.compiler.kernels.windows import scaled
-from tinymlaas.compiler.kernels.tables.fast import ScratchBudget, fast_kernel
+from tinymlaas.compiler.kernels.choice.table import (
+    fast_kernel,
+)
+from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer
 
 M4 = firmware.BOARDS["m4"].target
@@ -106,7 +109,7 @@ def _check(board, makers, rounds, folder, runner=None, optimise="-O2"):
     for number, layer in enumerate(layers):
         most = 3000 if board == "m0plus" else 20_000
         allowed = ScratchBudget(most, most, long_tiles=bool(rng.integers(2)))
-        kernel = fast_kernel(layer, target, f"k{number}", allowed)
+        kernel = fast_kernel(layer, f"k{number}", KernelContext(target, budget=allowed))
         assert kernel is not None, number
         given = random_layers.inputs(rng, layer)
         in_place = kernel.in_place and bool(rng.integers(2))

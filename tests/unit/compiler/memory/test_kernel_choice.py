@@ -7,6 +7,7 @@ from tests.integration.module.exports.kernel_models import int16
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.passes.test_passes import conv
 from tinymlaas.compiler.kernels.common.code import Body, KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.memory.kernel_choice import KernelChooser
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion, Mve
@@ -63,5 +64,5 @@ def test_kernel_needing_more_arena_does_not_block_other_fast_kernels():
 )
 def test_kernel_scratch_size_follows_the_spare_arena_bytes(depth, taken):
     program, m4 = built(4, depth=depth).program, CapabilityClass(core=Core.CORTEX_M4, dsp=True)
-    chooser = KernelChooser(program, [KernelCode("generic", Body())], m4, parse({}))
+    chooser = KernelChooser(program, [KernelCode("generic", Body())], KernelContext(m4))
     assert {spare: chooser._fastest_within(0, spare).scratch_bytes for spare in taken} == taken

@@ -13,7 +13,9 @@ from tests.support.updatable import Training, build_updatable, stored_layout
 from tests.unit.compiler.operators.running import Oracle, assert_equal
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.updatable.running import M4, Updated, lowered, updatable
-from tinymlaas.compiler.kernels.tables import generic
+from tinymlaas.compiler.kernels.choice.table import GENERIC, KERNELS, Kernel
+from tinymlaas.compiler.kernels.softmax.generic import softmax_s8
+from tinymlaas.compiler.layers import SoftmaxLayer
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.layers.trained import is_within, trained_fields
 from tinymlaas.compiler.pipeline import to_c
@@ -138,9 +140,9 @@ def test_what_cannot_be_updatable_is_refused(core, options, reason):
 
 
 def test_a_kernel_that_looks_at_a_trained_value_is_refused(monkeypatch):
-    def by_value(layer, prefix):
-        return generic.softmax_s8(layer, prefix) if layer.shift > 0 else None
+    def by_value(layer, function, context):
+        return softmax_s8(layer, function, context) if layer.shift > 0 else None
 
-    monkeypatch.setitem(generic._WRITERS, generic.layers.SoftmaxLayer, by_value)
+    monkeypatch.setitem(KERNELS, SoftmaxLayer, [Kernel(GENERIC, by_value)])
     with pytest.raises(UnsupportedModel, match="Softmax cannot take new weights"):
         build_updatable(lowered(_network(0).file()), M4)

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from tinymlaas.compiler.kernels.common import curves
 from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.rescale.requant import HELIUM
 from tinymlaas.compiler.kernels.common.templates import render_kernel
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
 from tinymlaas.compiler.layers.float32 import UNBOUNDED, ActivationF32Layer
 
 _MIN_VECTOR_SIZE = 8  # elements
@@ -16,15 +16,15 @@ _VECTOR_KINDS = ("abs", "clamp")
 _FAST_VECTOR_KINDS = (*_VECTOR_KINDS, "affine", "hard_swish", "leaky_relu", "neg", "square")
 
 
-def activation_f32(layer: ActivationF32Layer, prefix: str, machine: CoreTraits) -> KernelCode:
+def activation_f32(layer: ActivationF32Layer, prefix: str, context: KernelContext) -> KernelCode:
     """Return the C of a float activation: its own loop, or a call of a shared function."""
     if layer.kind not in curves.KINDS or layer.bounds != UNBOUNDED:
-        kinds = _FAST_VECTOR_KINDS if machine.for_speed else _VECTOR_KINDS
-        vectors = machine.helium and layer.kind in kinds and layer.size >= _MIN_VECTOR_SIZE
+        kinds = _FAST_VECTOR_KINDS if context.traits.for_speed else _VECTOR_KINDS
+        vectors = context.traits.helium and layer.kind in kinds and layer.size >= _MIN_VECTOR_SIZE
         template = "activation/activation_f32"
         code = render_kernel(template, layer, prefix, in_place=True, vectors=vectors)
         return replace(code, includes=HELIUM) if vectors else code
-    each = curves.curve_snippet(layer.kind, helium=machine.helium)
+    each = curves.curve_snippet(layer.kind, helium=context.traits.helium)
     call = body_of([f"{each.name}((const float *)in, (float *)out, {layer.size});"])
-    library = curves.activation_headers(helium=machine.helium)
+    library = curves.activation_headers(helium=context.traits.helium)
     return KernelCode(prefix, call, snippets=(each,), in_place=True, library=library)

@@ -5,8 +5,9 @@ from __future__ import annotations
 from functools import cache
 from itertools import product
 
+from tinymlaas.compiler.kernels.activation.table import skip_if_identity
 from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet, body_of
-from tinymlaas.compiler.kernels.common.declines import FEW_ELEMENTS, decline
+from tinymlaas.compiler.kernels.common.context import FEW_ELEMENTS, KernelContext
 from tinymlaas.compiler.kernels.common.pie.assembly import (
     base_snippets,
     load_unaligned,
@@ -32,14 +33,14 @@ _FIND_BASE = (
 )
 
 
-def look_up(layer: LutLayer, function: str, most: int) -> KernelCode | None:
-    """Return the kernel, or None; it takes at most `most` bytes of scratch."""
+def look_up(layer: LutLayer, function: str, context: KernelContext) -> KernelCode | None:
+    """Return the kernel, or None if it is unsuited or over the budget."""
     if layer.size < _MIN_SIZE:
-        return decline(FEW_ELEMENTS)
-    if most < _SCRATCH_BYTES:
+        return context.decline(FEW_ELEMENTS)
+    if context.budget.max_bytes < _SCRATCH_BYTES:
         return None
-    (table,) = vector_constants(function, pack_table_by_byte, layer)
-    return KernelCode(
+    (table,) = vector_constants(function, pack_table_by_byte, layer, context)
+    code = KernelCode(
         function,
         body_of([f"tk_pie_look_up(in, out, {layer.size}, {table.name}, scratch);"]),
         (table,),
@@ -47,6 +48,7 @@ def look_up(layer: LutLayer, function: str, most: int) -> KernelCode | None:
         snippets=(*base_snippets(), _look_up_snippet()),
         in_place=True,
     )
+    return skip_if_identity(code, layer, context)
 
 
 @cache

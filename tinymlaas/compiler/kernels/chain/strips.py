@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from tinymlaas.compiler.kernels.chain.timetable import StripSchedule
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.masked_fields import mask_fields
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
@@ -21,6 +22,7 @@ def fuse_strip_chain(
     table: StripSchedule,
     names: Sequence[str],
     kernels: Mapping[int, KernelCode],
+    context: KernelContext,
     *,
     in_place: bool,
     by_tick: bool = False,
@@ -34,7 +36,9 @@ def fuse_strip_chain(
     steps, codes = tuple(program.steps[index] for index in indices), [*kernels.values()]
     name, first, last = f"{names[indices[0]]}_strips", steps[0], steps[-1]
     slide = render_shared("chain/slide", "tk_slide")
-    summing, numbers = mask_fields(last.layer, names[indices[-1]]) if table.total else (None, ())
+    summing, numbers = (
+        mask_fields(last.layer, names[indices[-1]], context) if table.total else (None, ())
+    )
     constants = [*numbers]
 
     def fill_byte(fill: Fill) -> object:
@@ -42,7 +46,7 @@ def fuse_strip_chain(
             return fill or 0
         prefix = f"{names[program.steps.index(fill.step)]}_fill"
         how = {"paths": [fill.path], "dtype": "int16"}
-        constants.extend(packed_constants(prefix, pack_scalars, fill.step.layer, **how))
+        constants.extend(packed_constants(prefix, pack_scalars, fill.step.layer, context, **how))
         return f"*{constants[-1].name}"
 
     source = render_body(
@@ -52,6 +56,7 @@ def fuse_strip_chain(
         kernels=kernels,
         in_place=in_place,
         by_tick=by_tick,
+        updatable=context.updatable,
         layer=summing,
         fill_byte=fill_byte,
         depth=program.values[last.outputs[0]].depth,

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from tinymlaas.compiler.kernels.common.code import Constant
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.updatable import packed_constants
 from tinymlaas.compiler.packers.registry import DoesNotFit, Packer
 from tinymlaas.contract.errors import UnsupportedModel
@@ -34,6 +35,7 @@ def pack_with_capacity(
     layer: object,
     capacity: int | None,
     key: str,
+    context: KernelContext,
     parameters: Callable[[int], Mapping[str, object]] = lambda _: {},
 ) -> Stored:
     """Pack `layer` with `packer`, and pad the array named `key` to `capacity` bytes.
@@ -52,7 +54,7 @@ def pack_with_capacity(
         needed = packer(layer, capacity=None, **parameters(0))[key].nbytes
         capacity = capacity or -(-3 * needed // (2 * _KIB)) * _KIB
         constants = packed_constants(
-            prefix, packer, layer, capacity=capacity, **parameters(capacity)
+            prefix, packer, layer, context, capacity=capacity, **parameters(capacity)
         )
     except DoesNotFit as error:
         raise UnsupportedModel(f"{error}: {error.remedy}") from error

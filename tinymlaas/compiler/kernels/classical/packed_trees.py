@@ -29,7 +29,7 @@ from tinymlaas.compiler.kernels.classical.tree_form import (
     nan_directions,
     sort_keys,
 )
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
+from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
 from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.compiler.packers.tree_leaves import to_bits
 from tinymlaas.contract.errors import UnsupportedModel
@@ -169,7 +169,7 @@ def _encode_by_weight(ensemble: Ensemble) -> _LeafEncoding:
     return _LeafEncoding(codes, values, {"weights": pool.entries})
 
 
-def _encode_leaves_by_count(ensemble: Ensemble, machine: CoreTraits) -> _LeafEncoding | None:
+def _encode_leaves_by_count(ensemble: Ensemble, traits: CoreTraits) -> _LeafEncoding | None:
     """Encode a random forest's leaves by the number of training samples in each class.
 
     A forest's leaf weight is ``class count / (samples in the leaf * trees)``. The kernel repeats
@@ -196,7 +196,7 @@ def _encode_leaves_by_count(ensemble: Ensemble, machine: CoreTraits) -> _LeafEnc
             for leaf, each in counts.items()
         }
         values = {"kind": "counts", "classes": classes, "class_width": _index_bits(classes)}
-        division = _DIVISION_BYTES if machine.soft_float else 0
+        division = _DIVISION_BYTES if traits.soft_float else 0
         return _LeafEncoding(codes, values | {"order": order, "divisor": trees}, {}, division)
 
     return min(map(coded, range(5)), key=lambda leaves: leaves.nbytes(ensemble))
@@ -229,14 +229,14 @@ def _leaf_counts(leaf: Leaf, ensemble: Ensemble) -> list[int] | None:
     return None
 
 
-def build_packed_ensemble(layer: TreesLayer, machine: CoreTraits) -> TreeCode:
+def build_packed_ensemble(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
     """Return the ensemble encoded as a bit stream.
 
     Raises:
         UnsupportedModel: one tree is too large for the stream's length field (8 MB).
     """
     ensemble, sides = layer.ensemble, nan_directions(layer.ensemble)
-    ways = filter(None, (_encode_by_weight(ensemble), _encode_leaves_by_count(ensemble, machine)))
+    ways = filter(None, (_encode_by_weight(ensemble), _encode_leaves_by_count(ensemble, traits)))
     leaves = min(ways, key=lambda each: each.nbytes(ensemble))
     compared = [value for branch in ensemble.branches for value in _compared_values(branch)]
     thresholds, value = _make_encoder(compared, sort_keys(compared))
@@ -268,7 +268,7 @@ def build_packed_ensemble(layer: TreesLayer, machine: CoreTraits) -> TreeCode:
         bits = concat(column, Bits(isinstance(tree, Leaf), 1), subtree(tree))
         return concat(exp_golomb_code(bits.length, LENGTH_ORDER), bits)
 
-    parts = _into_streams((whole(*each) for each in enumerate(ensemble.trees)), small=machine.small)
+    parts = _into_streams((whole(*each) for each in enumerate(ensemble.trees)), small=traits.small)
     streams = {f"stream{at}": _bits_to_byte_array(part) for at, part in enumerate(parts)}
     values = {
         **leaves.values,
@@ -282,7 +282,7 @@ def build_packed_ensemble(layer: TreesLayer, machine: CoreTraits) -> TreeCode:
         "length_order": LENGTH_ORDER,
     }
     arrays = {"thresholds": thresholds.entries, **leaves.arrays, **streams}
-    code_bytes = leaves.code_bytes + (_SMALL_CODE_BYTES if machine.small else _CODE_BYTES)
+    code_bytes = leaves.code_bytes + (_SMALL_CODE_BYTES if traits.small else _CODE_BYTES)
     return TreeCode("packed_trees", values, arrays, 0, code_bytes)
 
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 from tinymlaas.compiler.kernels.classical.capacity import pack_with_capacity
 from tinymlaas.compiler.kernels.classical.tree_table import adds_in_integers
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.templates import render_body
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
 from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.compiler.packers import trees
 from tinymlaas.compiler.packers.tree_leaves import MAX_ROW
@@ -22,21 +22,21 @@ _ROUNDED = (
 )
 
 
-def kernel(layer: TreesLayer, prefix: str, machine: CoreTraits) -> KernelCode:
+def kernel(layer: TreesLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return a tree ensemble's kernel, whose C depends on the capacity but not on the trees."""
     ensemble, several = layer.ensemble, layer.ensemble.columns > 1
-    rounds = machine.rounds_votes and machine.tiled and layer.labelled and several
+    rounds = context.traits.rounds_votes and context.traits.tiled and layer.labelled and several
     rounds &= not ensemble.counts_absence
 
     def count_keys(capacity: int) -> int:
         return layer.features * min(2, capacity // (_BYTES_PER_KEY * layer.features))
 
     def parameters(capacity: int) -> dict[str, object]:
-        form = {"soft_float": machine.soft_float, "rounds": rounds}
+        form = {"soft_float": context.traits.soft_float, "rounds": rounds}
         return {"scores": trees.describe_scores(ensemble), "key_room": count_keys(capacity), **form}
 
     stored = pack_with_capacity(
-        prefix, trees.pack_trees, layer, machine.capacity, "trees", parameters
+        prefix, trees.pack_trees, layer, context.switches.capacity, "trees", context, parameters
     )
     feature_bits, child_bits = trees.link_fields(layer.features)
     body = render_body(
@@ -44,11 +44,11 @@ def kernel(layer: TreesLayer, prefix: str, machine: CoreTraits) -> KernelCode:
         name=prefix,
         layer=layer,
         ensemble=ensemble,
-        machine=machine,
+        traits=context.traits,
         key_room=count_keys(stored.capacity),
         rounds=rounds,
         has_rows=ensemble.columns <= MAX_ROW,
-        in_integers=adds_in_integers(ensemble, machine),
+        in_integers=adds_in_integers(ensemble, context.traits),
         feature_bits=feature_bits,
         child_bits=child_bits,
         together=_TOGETHER,

@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 
 from tinymlaas.compiler.kernels.classical.tree_form import TreeCode, nan_directions
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
+from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
 from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.compiler.packers.tree_leaves import (
     LeafCoding,
@@ -34,17 +34,17 @@ _CODE_BYTES, _SMALL_CODE_BYTES = 450, 1300
 _VISITS_PER_KEY = 2
 
 
-def build_ensemble_table(layer: TreesLayer, machine: CoreTraits) -> TreeCode:
+def build_ensemble_table(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
     """Return the ensemble as a table, with the numbering of leaves that takes the least flash."""
-    coding = choose_leaf_coding(layer, soft_float=machine.soft_float, rounds=machine.rounds_votes)
+    coding = choose_leaf_coding(layer, soft_float=traits.soft_float, rounds=traits.rounds_votes)
     trees = [_list_branches(tree) for tree in layer.ensemble.trees]
-    ways = (_build_table(layer, machine, trees, coding, shared=each) for each in (True, False))
+    ways = (_build_table(layer, traits, trees, coding, shared=each) for each in (True, False))
     return min(ways, key=lambda table: table.nbytes)
 
 
 def _build_table(
     layer: TreesLayer,
-    machine: CoreTraits,
+    traits: CoreTraits,
     trees: Sequence[Sequence[Branch]],
     coding: LeafCoding,
     *,
@@ -86,22 +86,22 @@ def _build_table(
     }
     visits = sum(len(tree).bit_length() for tree in trees)
     key_count = layer.features * len(sides)
-    key_count = 0 if machine.small or key_count * _VISITS_PER_KEY > visits else key_count
+    key_count = 0 if traits.small or key_count * _VISITS_PER_KEY > visits else key_count
     values = {
         **{"link_bits": bits, "child_bits": child_bits, "feature_bits": feature_bits},
         **{"sides": sides, "has_sets": has_sets, "key_count": key_count, "shared_leaves": shared},
         "order": "nn_order" if moved else "nn_order_positive",
-        "adds_in_integers": adds_in_integers(ensemble, machine) and has_ordinary_votes(ensemble),
-        **{"coding": coding, "machine": machine, "arrays": arrays},
+        "adds_in_integers": adds_in_integers(ensemble, traits) and has_ordinary_votes(ensemble),
+        **{"coding": coding, "traits": traits, "arrays": arrays},
     }
     scratch = 4 * (key_count + (len(trees) if coding.kind == "row" else 0))
-    code_bytes = _SMALL_CODE_BYTES if machine.small else _CODE_BYTES
+    code_bytes = _SMALL_CODE_BYTES if traits.small else _CODE_BYTES
     return TreeCode("tree_table", values, arrays, scratch, code_bytes, coding.rounding_error)
 
 
-def adds_in_integers(ensemble: Ensemble, machine: CoreTraits) -> bool:
+def adds_in_integers(ensemble: Ensemble, traits: CoreTraits) -> bool:
     """Return whether nn_trees.h adds and averages ordinary votes faster than the C library."""
-    return machine.soft_float and not (machine.small or ensemble.counts_absence)
+    return traits.soft_float and not (traits.small or ensemble.counts_absence)
 
 
 def _list_branches(tree: Tree) -> list[Branch]:

@@ -14,9 +14,10 @@ from tinymlaas.compiler.board_memory import has_room
 from tinymlaas.compiler.kernels.classical import packed_trees, tree_block, tree_table
 from tinymlaas.compiler.kernels.classical.tree_form import TreeCode
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
 from tinymlaas.compiler.kernels.common.templates import render_body
-from tinymlaas.compiler.kernels.common.updatable import is_updatable, unmasked
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
+from tinymlaas.compiler.kernels.common.updatable import unmasked
 from tinymlaas.compiler.layers.classical import TreesLayer
 
 _FLASH_SHARE = 0.5
@@ -27,11 +28,11 @@ _ROUNDED = (
 )
 
 
-def tree_ensemble_kernel(layer: TreesLayer, prefix: str, machine: CoreTraits) -> KernelCode:
-    """Return the kernel of `layer`, in the form that suits `machine` and its objective."""
-    if is_updatable():
-        return tree_block.kernel(unmasked(layer), prefix, machine)
-    form, far = _choose_representation(layer, machine), bool(machine.flash)
+def tree_ensemble_kernel(layer: TreesLayer, prefix: str, context: KernelContext) -> KernelCode:
+    """Return the kernel of `layer`, in the form that suits the core and the objective."""
+    if context.updatable:
+        return tree_block.kernel(unmasked(layer), prefix, context)
+    form, far = _choose_representation(layer, context.traits), bool(context.traits.flash)
     values = {"name": prefix, "layer": layer, "ensemble": layer.ensemble, **form.values}
     return KernelCode(
         prefix,
@@ -50,11 +51,11 @@ def tree_ensemble_kernel(layer: TreesLayer, prefix: str, machine: CoreTraits) ->
     )
 
 
-def _choose_representation(layer: TreesLayer, machine: CoreTraits) -> TreeCode:
-    if machine.tiled:
-        table = tree_table.build_ensemble_table(layer, machine)
+def _choose_representation(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
+    if traits.tiled:
+        table = tree_table.build_ensemble_table(layer, traits)
         largest = max(array.nbytes for array in table.arrays.values())
-        addressable = not machine.small or largest <= packed_trees.MAX_SMALL_ARRAY
-        if addressable and has_room(machine.memory, flash=ceil(table.nbytes / _FLASH_SHARE)):
+        addressable = not traits.small or largest <= packed_trees.MAX_SMALL_ARRAY
+        if addressable and has_room(traits.memory, flash=ceil(table.nbytes / _FLASH_SHARE)):
             return table
-    return packed_trees.build_packed_ensemble(layer, machine)
+    return packed_trees.build_packed_ensemble(layer, traits)

@@ -23,13 +23,18 @@ from tinymlaas.compiler.kernels.common.code import (
     parameter_names,
     signed_name,
 )
+from tinymlaas.compiler.kernels.common.context import GenericWriter, KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
-from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.masked_fields import RuntimeNumber, with_masked_fields
 from tinymlaas.compiler.kernels.common.rescale.scale import bounds_name_suffix
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_shared
-from tinymlaas.compiler.kernels.common.updatable import is_updatable, packed_constants, unmasked
+from tinymlaas.compiler.kernels.common.updatable import (
+    packed_constants,
+    unmasked,
+    updatable_constants,
+)
 from tinymlaas.compiler.layers import DenseLayer, DepthwiseLayer, Layer
 from tinymlaas.compiler.packers.fields import pack_scalars
 from tinymlaas.compiler.packers.fold import FoldedLayer, fold_bias
@@ -87,19 +92,23 @@ class StandIn(FoldedLayer):
         return False
 
 
-def fold_layer(layer: Weighted, isa: Isa, g: Geometry | None = None) -> FoldedLayer:
+def fold_layer(
+    layer: Weighted, context: KernelContext, g: Geometry | None = None, *, clamps: bool = False
+) -> FoldedLayer:
     """Fold the input's zero point into the bias. For an updatable module, return a `StandIn`.
 
-    `g` is the geometry that the kernel computes, if that differs from the layer's.
+    `g` is the geometry that the kernel computes, if that differs from the layer's. A kernel that
+    `clamps` applies any activation itself, on every core.
     """
     rows = rows_of(layer)
-    if not is_updatable():
+    if not context.updatable:
         return fold_bias(rows, layer.bias, layer.quant)
     if isinstance(layer, DenseLayer):
         g = Geometry.for_dense_layer(layer.batch, rows.shape[1], len(rows))
-    names = NUMBERS[: 4 if isa.family is Family.PLAIN else 2]
+    family = Family.PLAIN if clamps else context.isa.family
+    names = NUMBERS[: 4 if family is Family.PLAIN else 2]
     fields: dict[str, Any] = vars(blank_layer(*rows.shape)) | {n: RuntimeNumber(n) for n in names}
-    return StandIn(**fields, layer=layer, g=g or geometry_of(layer), family=isa.family)  # type: ignore[arg-type]
+    return StandIn(**fields, layer=layer, g=g or geometry_of(layer), family=family)  # type: ignore[arg-type]
 
 
 def store(
@@ -111,7 +120,7 @@ def store(
     cannot represent the layer and the module is not updatable.
     """
     if isinstance(folded, StandIn):
-        return packed_constants(function, packer, folded.layer, **parameters)
+        return updatable_constants(function, packer, folded.layer, **parameters)
     arrays = packer.lay_out(folded, **parameters) or {}
     return tuple(Constant(f"{function}_{key}", array) for key, array in arrays.items())
 
@@ -164,7 +173,7 @@ def declare_numbers(code: KernelCode, names: Sequence[str]) -> KernelCode:
 
 
 def with_general_kernel(
-    code: KernelCode, layer: Layer, write: Callable[[Any, str], KernelCode], condition: str
+    code: KernelCode, layer: Layer, write: GenericWriter, condition: str, context: KernelContext
 ) -> KernelCode:
     """Add a fallback to a kernel: if the C `condition` is true, it calls a generic kernel.
 
@@ -172,7 +181,7 @@ def with_general_kernel(
     must work in place if `code` does.
     """
     name = f"{code.function}_general"
-    general = with_masked_fields(lambda masked: write(masked, name), layer, name)
+    general = with_masked_fields(write, layer, name, context)
     sources, targets = parameter_names(code.body.inputs, code.body.outputs)
     code = _return_early(code, condition, f"{name}({', '.join(sources + targets)}, scratch);")
     return replace(
@@ -228,17 +237,21 @@ def as_part_of(constant: Constant, layer: Layer, packer: Packer, **parameters: o
     return replace(constant, packing=Packing(unmasked(layer), name_of(packer), text, inner.key))
 
 
-def with_input_zero(write: Callable[[Any], KernelCode], layer: Any) -> KernelCode:
+def with_input_zero(
+    write: Callable[[Any], KernelCode], layer: Any, context: KernelContext
+) -> KernelCode:
     """Return the kernel ``write(zero)``, where `zero` is the input's zero point, used for padding.
 
     In an updatable module, `zero` is a C variable that is read from the constants.
     """
     if not hasattr(layer, "quant"):  # int16
         return write(0)
-    if not is_updatable():
+    if not context.updatable:
         return write(layer.quant.input_zero_point)
     code, paths = write(RuntimeNumber("input_zero")), ["quant.input_zero_point"]
-    (zero,) = packed_constants(code.function, pack_scalars, layer, paths=paths, dtype="int32")
+    (zero,) = packed_constants(
+        code.function, pack_scalars, layer, context, paths=paths, dtype="int32"
+    )
     constants = *code.constants, replace(zero, name=f"{code.function}_numbers")
     return declare_numbers(replace(code, constants=constants), ["input_zero"])
 

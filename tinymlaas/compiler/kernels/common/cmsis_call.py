@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.kernels.common.code import KernelCode, braces, library_call
 from tinymlaas.compiler.kernels.common.masked_fields import repeated
-from tinymlaas.compiler.kernels.common.updatable import const_qualifiers, is_updatable
+from tinymlaas.compiler.kernels.common.updatable import const_qualifiers
 from tinymlaas.compiler.strides import Shape
 from tinymlaas.models.arrays import Array
 
@@ -55,11 +55,13 @@ def weighted_call(
     call: str,
     params: str,
     shapes: Sequence[Shape],
+    *,
+    updatable: bool = False,
 ) -> CmsisCall:
     """Return the CMSIS-NN call of a layer with weights; `shapes` are input, filter and output."""
     quant, arrays = channel_quant_params(prefix), channel_constants(layer.quant, len(layer.bias))
     if call == "arm_fully_connected_s8":
-        if is_updatable():
+        if updatable:
             factors, arrays = f"{{*{prefix}_m, *{prefix}_s}}", channel_constants(layer.quant, 1)
         else:
             factors, arrays = braces(*layer.quant.multipliers, *layer.quant.shifts), {}
@@ -79,11 +81,15 @@ def weighted_call(
 
 
 def params_struct(
-    kind: str, ranged: layers.Requantisation | layers.ScalingS16 | layers.PoolLayer, *fields: object
+    kind: str,
+    ranged: layers.Requantisation | layers.ScalingS16 | layers.PoolLayer,
+    *fields: object,
+    updatable: bool = False,
 ) -> str:
     """Return the declaration of ``params``: the `fields`, then the activation's bounds."""
     clamp = braces(ranged.activation_min, ranged.activation_max)
-    return f"{const_qualifiers()} cmsis_nn_{kind}_params params = {braces(*fields, clamp)};"
+    values = braces(*fields, clamp)
+    return f"{const_qualifiers(updatable)} cmsis_nn_{kind}_params params = {values};"
 
 
 def dims_structs(**shapes: Shape) -> list[str]:
@@ -102,7 +108,12 @@ def channel_constants(quant: layers.Requantisation, channels: int) -> dict[str, 
 
 
 def conv_call(
-    layer: layers.Convolution, prefix: str, call: str, kind: str, *more: int
+    layer: layers.Convolution,
+    prefix: str,
+    call: str,
+    kind: str,
+    *more: int,
+    updatable: bool = False,
 ) -> CmsisCall:
     """Return the CMSIS-NN call of a convolution.
 
@@ -110,6 +121,6 @@ def conv_call(
     """
     offsets = -layer.quant.input_zero_point, layer.quant.output_zero_point
     steps = map(tile_of, (layer.stride, layer.padding, layer.dilation))
-    params = params_struct(kind, layer.quant, *offsets, *more, *steps)
+    params = params_struct(kind, layer.quant, *offsets, *more, *steps, updatable=updatable)
     shapes = layer.input_shape, layer.weights.shape, layer.output_shape
-    return weighted_call(layer, prefix, call, params, shapes)
+    return weighted_call(layer, prefix, call, params, shapes, updatable=updatable)

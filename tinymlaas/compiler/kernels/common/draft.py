@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from tinymlaas.compiler.kernels.common.any_weights import finish, fold_layer, store
+from tinymlaas.compiler.kernels.common.any_weights import StandIn, finish, fold_layer, store
 from tinymlaas.compiler.kernels.common.code import Body, KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
 from tinymlaas.compiler.kernels.common.rescale import requant
@@ -32,10 +33,18 @@ class KernelBuilder:
 
     @staticmethod
     def from_layer(
-        layer: Convolution | DenseLayer, isa: Isa, function: str, g: Geometry | None = None
+        layer: Convolution | DenseLayer,
+        function: str,
+        context: KernelContext,
+        g: Geometry | None = None,
     ) -> KernelBuilder:
         """Start the kernel of `layer`, or of its image `g`, with a row of weights a channel."""
-        return KernelBuilder(function, isa, fold_layer(layer, isa, g))
+        return KernelBuilder(function, context.isa, fold_layer(layer, context, g))
+
+    @property
+    def updatable(self) -> bool:
+        """Whether the kernel is for an updatable module."""
+        return isinstance(self.folded, StandIn)
 
     def kernel(self, template: str, name: str, /, **values: object) -> Snippet:
         """Return a shared kernel that requantises as the layer needs it.

@@ -19,13 +19,13 @@ from tinymlaas.compiler.kernels.common.code import (
     braces,
     library_call,
 )
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.masked_fields import (
     RuntimeNumber,
     mask_fields,
     with_masked_fields,
 )
 from tinymlaas.compiler.kernels.common.updatable import (
-    is_updatable,
     packed_constants,
     unmasked,
 )
@@ -39,49 +39,51 @@ from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.compiler.packers import int16 as packers
 from tinymlaas.compiler.strides import Shape
 
-ENDS = "(const int16_t *)in, (int16_t *)out"
+INT16_IN_AND_OUT = "(const int16_t *)in, (int16_t *)out"
 _MAX_NARROW_TAPS = 1024  # the sizes of trained weights average less than 64
 
 
-def is_narrow(layer: ConvolutionS16) -> bool:
+def is_narrow(layer: ConvolutionS16, context: KernelContext) -> bool:
     """Return whether a layer gets a kernel with sums of 32 bits."""
-    if not is_updatable():
+    if not context.updatable:
         return packers.sums_fit_int32(layer)
     taps = layer.weights.size // layer.output_shape[3]
     return not layer.scaling.short and taps <= _MAX_NARROW_TAPS
 
 
-def usual_scaling(layer: ConvolutionS16) -> ScalingS16:
+def usual_scaling(layer: ConvolutionS16, context: KernelContext) -> ScalingS16:
     """Return a layer's scaling with the bounds that its kernel has as constants.
 
     Calibration makes a ReLU6 end with int16 itself, and a ReLU begins at 0 for any scale.
     """
     scaling = unmasked(layer).scaling
-    if not is_updatable():
+    if not context.updatable:
         return scaling
     low = 0 if scaling.activation_min == 0 else -32768
     return replace(scaling, activation_min=low, activation_max=32767)
 
 
 def store_s16(
-    prefix: str, layer: ConvolutionS16, layout: str, **options: object
+    prefix: str, layer: ConvolutionS16, layout: str, context: KernelContext, **options: object
 ) -> tuple[Constant, ...]:
     """Return a layer's constants in a `layout` of `packers.int16`. The first has the weights."""
-    if is_updatable():
-        low = usual_scaling(layer).activation_min
+    if context.updatable:
+        low = usual_scaling(layer, context).activation_min
         return packed_constants(
-            prefix, packers.pack_layer, layer, layout=layout, low=low, **options
+            prefix, packers.pack_layer, layer, context, layout=layout, low=low, **options
         )
     arrays = packers.LAYOUTS[layout](layer, **options)
     return tuple(Constant(f"{prefix}_{key}", array) for key, array in arrays.items())
 
 
-def finish_s16(code: KernelCode, layer: ConvolutionS16) -> KernelCode:
+def finish_s16(code: KernelCode, layer: ConvolutionS16, context: KernelContext) -> KernelCode:
     """Return a kernel that reads `store_s16`; if updatable, with the wide one beside it."""
-    if not is_updatable():
+    if not context.updatable:
         return code
-    masked, numbers = mask_fields(layer, code.function)
-    general = _call_wide_kernel(masked, code.function, f"(const int8_t *){code.constants[0].name}")
+    masked, numbers = mask_fields(layer, code.function, context)
+    general = _call_wide_kernel(
+        masked, code.function, context, f"(const int8_t *){code.constants[0].name}"
+    )
     branch = indent(f"{general.body.statements}  return;\n", "  ")
     statements = f"  if (*{code.function}_general) {{\n{branch}  }}\n{code.body.statements}"
     return replace(
@@ -94,37 +96,51 @@ def finish_s16(code: KernelCode, layer: ConvolutionS16) -> KernelCode:
 
 
 def acc32_call(
-    layer: ConvolutionS16, prefix: str, layout: str, shape: Shape, more: str = ""
+    layer: ConvolutionS16,
+    prefix: str,
+    layout: str,
+    shape: Shape,
+    context: KernelContext,
+    more: str = "",
 ) -> KernelCode:
     """Return the call of ``nn_<layout>_s16``, which has 32-bit accumulators."""
-    scaling, call = usual_scaling(layer), f"nn_{layout}_s16"
+    scaling, call = usual_scaling(layer, context), f"nn_{layout}_s16"
     numbers = braces(*shape, scaling.activation_min, scaling.activation_max)
     body = [
         f"static const {call}_shape shape = {numbers};",
-        f"{call}(&shape, {more}{prefix}_w, {prefix}_p, {ENDS}, (int16_t *)scratch);",
+        f"{call}(&shape, {more}{prefix}_w, {prefix}_p, {INT16_IN_AND_OUT}, (int16_t *)scratch);",
     ]
-    constants = store_s16(prefix, layer, layout)
-    return finish_s16(KernelCode(prefix, body_of(body), constants, library=(f"{call}.c",)), layer)
+    constants = store_s16(prefix, layer, layout, context)
+    return finish_s16(
+        KernelCode(prefix, body_of(body), constants, library=(f"{call}.c",)), layer, context
+    )
 
 
-def short_factor(layer: MatMulLayer, prefix: str) -> tuple[list[Any], tuple[Constant, ...]]:
+def short_factor(
+    layer: MatMulLayer, prefix: str, context: KernelContext
+) -> tuple[list[Any], tuple[Constant, ...]]:
     """Return the multiplier and right shift of a product of int16, and their constants."""
-    (short,) = packed_constants(prefix, packers.pack_short_factor, layer)
-    if is_updatable():
+    (short,) = packed_constants(prefix, packers.pack_short_factor, layer, context)
+    if context.updatable:
         return [RuntimeNumber(f"{short.name}[{at}]") for at in (0, 1)], (short,)
     return short.data.tolist(), ()
 
 
-def acc64_call(layer: ConvolutionS16, prefix: str) -> KernelCode:
+def acc64_call(layer: ConvolutionS16, prefix: str, context: KernelContext) -> KernelCode:
     """Return the call of the kernel with 64-bit accumulators, which takes any values."""
-    return with_masked_fields(lambda masked: _call_wide_kernel(masked, prefix), layer, prefix)
+    return with_masked_fields(_call_wide_kernel, layer, prefix, context)
 
 
-def _call_wide_kernel(layer: ConvolutionS16, prefix: str, weights: str = "") -> KernelCode:
+def _call_wide_kernel(
+    layer: ConvolutionS16, prefix: str, context: KernelContext, weights: str = ""
+) -> KernelCode:
     """Write the call. `weights` is the C of their address, if they are stored already."""
     call, shape = _describe_wide_kernel(layer)
-    scaling, (bias, *scales) = layer.scaling, packed_constants(prefix, packers.pack_scaling, layer)
-    if not is_updatable() and (bias.data.astype(np.int32) == scaling.bias).all():
+    scaling, (bias, *scales) = (
+        layer.scaling,
+        packed_constants(prefix, packers.pack_scaling, layer, context),
+    )
+    if not context.updatable and (bias.data.astype(np.int32) == scaling.bias).all():
         bias = replace(bias, data=bias.data.astype(np.int32))
     biases = f"{bias.name}, 0" if bias.data.dtype == np.int32 else f"0, {bias.name}"
     factors = f"{prefix}_m, {f'{prefix}_s' if scaling.short else 0}"
@@ -132,7 +148,7 @@ def _call_wide_kernel(layer: ConvolutionS16, prefix: str, weights: str = "") -> 
     body = [
         f"static const {call}_shape shape = {braces(*shape)};",
         f"const nn_scaling_s16 scaling = {numbers};",
-        f"{call}(&shape, &scaling, {weights or f'{prefix}_w'}, {ENDS});",
+        f"{call}(&shape, &scaling, {weights or f'{prefix}_w'}, {INT16_IN_AND_OUT});",
     ]
     code = library_call(prefix, call, body, **({} if weights else {"w": layer.weights}))
     return replace(code, constants=(*code.constants, bias, *scales))

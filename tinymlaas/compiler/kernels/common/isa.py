@@ -44,7 +44,14 @@ def isa_of(target: CapabilityClass) -> Isa:
     rv32 = core.family is CoreFamily.RV32 and not mac16
     pie = mac16 and bool(core.without_pie)
     return Isa(
-        family, core.long_multiply, core.loop_registers, core.signed_loads, paired, mac16, rv32, pie
+        family=family,
+        long_multiply=core.long_multiply,
+        registers=core.loop_registers,
+        signed_loads=core.signed_loads,
+        dual_issue=paired,
+        mac16=mac16,
+        rv32=rv32,
+        pie=pie,
     )
 
 

@@ -15,9 +15,8 @@ from typing import Any, NoReturn, TypeVar
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.updatable import (
-    ORIGINAL,
-    is_updatable,
     packed_constants,
     unmasked,
 )
@@ -102,20 +101,25 @@ def repeated(array: Any, count: int) -> Any:
 
 
 def runtime_numbers(
-    prefix: str, packer: Packer, layer: object
+    prefix: str, packer: Packer, layer: object, context: KernelContext
 ) -> tuple[tuple[Constant, ...], list[Any]]:
     """Pack a layer's scalars, and return the constants and the values for a C template.
 
     `packer` must return one array. In an updatable module, the values are C expressions that read
     that array. In other modules they are literals, and there are no constants.
     """
-    (constant,) = packed_constants(prefix, packer, layer)
-    if not is_updatable():
+    (constant,) = packed_constants(prefix, packer, layer, context)
+    if not context.updatable:
         return (), constant.data.tolist()
     return (constant,), [RuntimeNumber(f"{constant.name}[{n}]") for n in range(constant.data.size)]
 
 
-def with_masked_fields(write: Callable[[_Layer], _Code], layer: _Layer, prefix: str) -> _Code:
+def with_masked_fields(
+    write: Callable[[Any, str, KernelContext], _Code],
+    layer: Layer,
+    prefix: str,
+    context: KernelContext,
+) -> _Code:
     """Generate a layer's kernel with `write`; for an updatable module, hide the trained values.
 
     The kernel then reads those values at run time. It may use them in the layer's own C function,
@@ -124,14 +128,16 @@ def with_masked_fields(write: Callable[[_Layer], _Code], layer: _Layer, prefix: 
     Raises:
         ValueNeeded: `write` depends on a trained value.
     """
-    hidden, numbers = mask_fields(layer, prefix)
-    code = write(hidden)
-    if code is None or not is_updatable() or unmasked(layer) is not layer:
+    hidden, numbers = mask_fields(layer, prefix, context)
+    code = write(hidden, prefix, context)
+    if code is None or not context.updatable or unmasked(layer) is not layer:
         return code
-    return _store_arrays(code, layer, numbers)
+    return _store_arrays(code, layer, numbers, context)
 
 
-def _store_arrays(code: KernelCode, layer: Layer, numbers: tuple[Constant, ...]) -> KernelCode:
+def _store_arrays(
+    code: KernelCode, layer: Layer, numbers: tuple[Constant, ...], context: KernelContext
+) -> KernelCode:
     """Replace a kernel's masked arrays by their real data, and add the constants `numbers`.
 
     Constants that come from no packer are marked as fixed: an update does not change them.
@@ -141,20 +147,31 @@ def _store_arrays(code: KernelCode, layer: Layer, numbers: tuple[Constant, ...])
         array: object = constant.data
         if not isinstance(array, MaskedArray):
             return constant if constant.packing else replace(constant, fixed=True)
-        (made,) = packed_constants("", pack_array, layer, path=array.path, count=array.size)
+        (made,) = packed_constants(
+            "", pack_array, layer, context, path=array.path, count=array.size
+        )
         return replace(constant, data=made.data, packing=made.packing)
 
     return replace(code, constants=(*map(resolve, code.constants), *numbers))
 
 
-def mask_fields(layer: _Layer, prefix: str) -> tuple[_Layer, tuple[Constant, ...]]:
+def _copy_with(value: Any, attributes: dict[str, Any]) -> Any:
+    """Return a copy of a frozen dataclass with `attributes`, which its constructor never sees."""
+    changed = copy(value)
+    vars(changed).update(attributes)
+    return changed
+
+
+def mask_fields(
+    layer: _Layer, prefix: str, context: KernelContext
+) -> tuple[_Layer, tuple[Constant, ...]]:
     """Return a copy of `layer` with placeholders for trained values, and constants for its scalars.
 
     Each scalar becomes a C expression that reads a constant whose name begins with `prefix`. Unless
     the module is updatable, the result is the layer itself and no constant.
     """
     trained = trained_fields(layer)
-    if not is_updatable() or not trained or unmasked(layer) is not layer:
+    if not context.updatable or not trained or unmasked(layer) is not layer:
         return layer, ()
     scalars: dict[str, list[str]] = {dtype: [] for dtype in _SUFFIXES}
 
@@ -165,8 +182,7 @@ def mask_fields(layer: _Layer, prefix: str) -> tuple[_Layer, tuple[Constant, ...
         if isinstance(value, tuple):
             return tuple(parts.values())
         if parts:
-            vars(masked := copy(value)).update(parts)
-            return masked
+            return _copy_with(value, parts)
         if value is None or not is_within(path, trained):
             return value
         if isinstance(value, np.ndarray):
@@ -177,10 +193,14 @@ def mask_fields(layer: _Layer, prefix: str) -> tuple[_Layer, tuple[Constant, ...
         scalars[dtype].append(path)
         return RuntimeNumber(f"{prefix}_{_SUFFIXES[dtype]}[{len(scalars[dtype]) - 1}]")
 
-    vars(hidden := mask(layer, ""))[ORIGINAL] = layer
+    hidden = mask(layer, "")
+    # For `unmasked`. It is no field of the layers' classes, since those are a stored format.
+    hidden = _copy_with(hidden, {"original": layer})
     return hidden, tuple(
         replace(constant, name=f"{prefix}_{_SUFFIXES[dtype]}")
         for dtype, paths in scalars.items()
         if paths
-        for constant in packed_constants(prefix, pack_scalars, layer, paths=paths, dtype=dtype)
+        for constant in packed_constants(
+            prefix, pack_scalars, layer, context, paths=paths, dtype=dtype
+        )
     )

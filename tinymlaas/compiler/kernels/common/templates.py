@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from tinymlaas.compiler import strides
 from tinymlaas.compiler.kernels.common.code import (
@@ -22,8 +22,9 @@ from tinymlaas.compiler.kernels.common.code import (
     braces,
     float_literal,
 )
+from tinymlaas.compiler.kernels.common.context import GenericWriter, KernelContext
 from tinymlaas.compiler.kernels.common.library import FOLDER
-from tinymlaas.compiler.kernels.common.updatable import const_qualifiers, is_updatable
+from tinymlaas.compiler.kernels.common.updatable import const_qualifiers
 from tinymlaas.compiler.layers.scales import RANGES
 from tinymlaas.models.arrays import Array
 
@@ -103,6 +104,18 @@ def render_kernel(
     return replace(code, snippets=tuple(snippets), library=tuple(library))
 
 
+def from_template(template: str, /, **values: Any) -> GenericWriter:
+    """Return a writer whose kernel is wholly that of `render_kernel` with these arguments.
+
+    The template also gets `updatable`.
+    """
+
+    def write(layer: object, function: str, context: KernelContext) -> KernelCode:
+        return render_kernel(template, layer, function, updatable=context.updatable, **values)
+
+    return write
+
+
 def load() -> None:
     """Compile the kernels' Jinja templates in advance, since that is slower than rendering them."""
     for name in _environment().list_templates(extensions=["j2"]):
@@ -145,9 +158,9 @@ def _environment() -> Environment:
     )
     environment.filters["f32"] = float_literal
     environment.globals.update(braces=braces, strides=strides, C_TYPES=C_TYPES, RANGES=RANGES)
-    environment.globals.update(const_qualifiers=const_qualifiers, is_updatable=is_updatable)
+    environment.globals.update(const_qualifiers=const_qualifiers)
     environment.globals.update(  # for helpers that read an updatable module's constants
-        block_parameter=lambda: BLOCK_PARAMETER if is_updatable() else "",
-        pass_block=lambda function: block_macro(function) if is_updatable() else "",
+        block_parameter=lambda updatable: BLOCK_PARAMETER if updatable else "",
+        pass_block=lambda function, updatable: block_macro(function) if updatable else "",
     )
     return environment

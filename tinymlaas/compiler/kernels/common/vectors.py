@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.contract.device import Core
 from tinymlaas.targets.cores import record_of
 
@@ -102,3 +103,10 @@ def simd_set_for_core(core: Core) -> SimdSet | None:
     if not record.vectors:
         return None
     return SimdSet(record.vectors, _LANES[record.vectors], record.tiles, _DOTS.get(record.dots))
+
+
+def simd_set_of(context: KernelContext) -> SimdSet:
+    """Return the SIMD instruction set for which a kernel of the SIMD family is written."""
+    vectors = simd_set_for_core(context.target.core)
+    assert vectors is not None  # noqa: S101 - the table asks no SIMD kernel on other cores
+    return vectors

@@ -11,6 +11,7 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.any_weights import name_outputs, output_arguments, store
 from tinymlaas.compiler.kernels.common.code import Constant, Snippet
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Isa
 from tinymlaas.compiler.kernels.common.pack import round_up, unroll_factor
 from tinymlaas.compiler.kernels.common.rescale import requant
@@ -21,7 +22,6 @@ from tinymlaas.compiler.kernels.common.rescale.scale import (
 )
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
 from tinymlaas.compiler.kernels.common.templates import render_shared
-from tinymlaas.compiler.kernels.common.updatable import is_updatable
 from tinymlaas.compiler.packers import weight_pairs as pairs
 from tinymlaas.compiler.packers.fold import FoldedLayer
 from tinymlaas.compiler.packers.int8_dual_mac import (
@@ -39,7 +39,7 @@ _MAX_CHANNELS = 0xFFFF  # one instruction loads their number
 
 
 def write_product(
-    folded: FoldedLayer, run: int, isa: Isa, function: str, *, brief: bool
+    folded: FoldedLayer, run: int, function: str, context: KernelContext, *, brief: bool
 ) -> Product | None:
     """Return the constants and the C of a convolution's matrix product for the dual MAC.
 
@@ -48,8 +48,8 @@ def write_product(
     `run` is the number of a window's inputs that are contiguous in memory. `brief` asks for a
     shorter loop, for layers with few weights and at most eight pixels per call.
     """
-    if is_updatable():
-        return _write_for_any_weights(folded, run, isa, function, brief)
+    if context.updatable:
+        return _write_for_any_weights(folded, run, context.isa, function, brief)
     weights = order_taps(folded.weights, run)
     wrapped = pairs.find_wrapped_weights(weights)
     if pairs.is_mostly_wrapped(wrapped):
@@ -61,11 +61,11 @@ def write_product(
         bias, numbers = (folded.bias, scale.numbers) if scale else (0 * folded.bias, late)
         words = pairs.pack_weight_pairs(weights, bias)
         stream = lay_out_conv(words, numbers, wrapped if corrected else None)
-        snippets = _write_in_assembly(folded, scale, isa, corrected=corrected, brief=brief)
+        snippets = _write_in_assembly(folded, scale, context.isa, corrected=corrected, brief=brief)
     else:
         parts = pairs.split_into_parts(weights)
         stream = lay_out_conv(parts.words, folded.params(), wrapped)
-        snippets = _write_in_parts(folded, parts, isa)
+        snippets = _write_in_parts(folded, parts, context.isa)
     return (Constant(f"{function}_weights", stream),), snippets, ()
 
 

@@ -14,7 +14,7 @@ from tinymlaas.compiler.kernels.common.any_weights import (
     store,
 )
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet, signed_name
-from tinymlaas.compiler.kernels.common.declines import EXTREME_SCALE, decline
+from tinymlaas.compiler.kernels.common.context import EXTREME_SCALE, KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
 from tinymlaas.compiler.kernels.common.int16 import finish_s16, is_narrow, store_s16, usual_scaling
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
@@ -22,7 +22,6 @@ from tinymlaas.compiler.kernels.common.pack import copy_unroll_factor, round_up,
 from tinymlaas.compiler.kernels.common.rescale import requant
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
-from tinymlaas.compiler.kernels.common.updatable import is_updatable
 from tinymlaas.compiler.kernels.convolution import dual_mac
 from tinymlaas.compiler.layers import ConvLayer, ConvS16Layer
 from tinymlaas.compiler.packers import packed_pixels
@@ -80,30 +79,32 @@ class _Matmul:
         return 2 if self.layout == "packed" else 4
 
 
-def conv(
-    layer: ConvLayer, isa: Isa, function: str, free: int, most: int, *, long_tiles: bool = False
-) -> KernelCode | None:
-    """Return the fast int8 convolution kernel, or None if none suits the layer and the core.
-
-    It uses at most `most` bytes of scratch, of which `free` do not enlarge the arena. `long_tiles`
-    are for weights that each tile has to read from serial flash again.
-    """
+def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode | None:
+    """Return the fast int8 convolution kernel, or None if none suits the layer and the core."""
     g = _normalised_geometry(layer)
     rows = layer.weights.reshape(g.out_channels, -1)
-    if reason := _find_unsuited_shape(g, isa):
-        return decline(reason)
-    folded = fold_layer(layer, isa)
-    brief = rows.size < _BRIEF and min(most, max(free, _WORTH_RAM)) < 3 * 8 * rows.shape[1]
-    if isa.family is Family.MVE and not folded.narrow:
-        return decline(EXTREME_SCALE)
-    made = _choose_matmul(folded, g, isa, function, brief=brief, long_tiles=long_tiles)
+    if reason := _find_unsuited_shape(g, context.isa):
+        return context.decline(reason)
+    folded = fold_layer(layer, context)
+    brief = rows.size < _BRIEF and context.budget.bytes_to_use(_WORTH_RAM) < 3 * 8 * rows.shape[1]
+    if context.isa.family is Family.MVE and not folded.narrow:
+        return context.decline(EXTREME_SCALE)
+    made = _choose_matmul(folded, g, function, context, brief=brief)
     if made is None:
         return None
-    packed = _packed_pixels_matmul(folded, function) if isa.rv32 and folded.narrow else None
-    choices = [_lengthen_tiles(each) if long_tiles else each for each in (packed, made) if each]
+    packed = (
+        _packed_pixels_matmul(folded, function, context)
+        if context.isa.rv32 and folded.narrow
+        else None
+    )
+    choices = [
+        _lengthen_tiles(each) if context.budget.long_tiles else each
+        for each in (packed, made)
+        if each
+    ]
     if packed:
-        choices.sort(key=lambda each: _estimate_rv32_cycles(each, g, isa, free, most))
-    kernel = _quad_kernel(choices[0], g, folded.input_zero, isa, function, (free, most))
+        choices.sort(key=lambda each: _estimate_rv32_cycles(each, g, context))
+    kernel = _quad_kernel(choices[0], g, folded.input_zero, function, context)
     return kernel and finish(kernel, folded)
 
 
@@ -122,19 +123,15 @@ def _lengthen_tiles(made: _Matmul) -> _Matmul:
     return replace(made, max_quads=_MAX_LONG_QUADS[made.layout])
 
 
-def conv_s16(
-    layer: ConvS16Layer, isa: Isa, function: str, free: int, most: int, *, long_tiles: bool = False
-) -> KernelCode | None:
-    """Return the fast int16 convolution kernel for Helium, or None; scratch limits as
-    for `conv`.
-    """
-    g, scaling = _normalised_geometry(layer), usual_scaling(layer)
+def conv_s16(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCode | None:
+    """Return the fast int16 convolution kernel for Helium, or None."""
+    g, scaling = _normalised_geometry(layer), usual_scaling(layer, context)
     rows = layer.weights.reshape(g.out_channels, -1)
-    if isa.family is not Family.MVE:
+    if context.isa.family is not Family.MVE:
         return None
-    if reason := _find_unsuited_shape(g, isa):
-        return decline(reason)
-    narrow, vectors = is_narrow(layer), pad_taps(rows, 8).reshape(len(rows), -1, 8)
+    if reason := _find_unsuited_shape(g, context.isa):
+        return context.decline(reason)
+    narrow, vectors = is_narrow(layer, context), pad_taps(rows, 8).reshape(len(rows), -1, 8)
     bounds = "_".join(map(signed_name, (scaling.activation_min, scaling.activation_max)))
     kind = "" if narrow else "_short" if scaling.short else "_wide"
     code = render_shared(
@@ -145,13 +142,15 @@ def conv_s16(
         scaling=scaling,
         narrow=narrow,
     )
-    constants = store_s16(function, layer, "vectors", wide=not narrow)
+    constants = store_s16(function, layer, "vectors", context, wide=not narrow)
     made = _Matmul("vectors", 2 * vectors[0].size, constants[:1], (types_snippet(), code))
-    made = _lengthen_tiles(made) if long_tiles else made
+    made = _lengthen_tiles(made) if context.budget.long_tiles else made
     as_bytes = replace(g, channels=2 * g.channels, out_channels=2 * g.out_channels)
-    kernel = _quad_kernel(made, as_bytes, 0, isa, function, (free, most))
+    kernel = _quad_kernel(made, as_bytes, 0, function, context)
     library = () if narrow else ("nn_scaling_s16.h",)
-    return kernel and finish_s16(replace(kernel, constants=constants, library=library), layer)
+    return kernel and finish_s16(
+        replace(kernel, constants=constants, library=library), layer, context
+    )
 
 
 def _normalised_geometry(layer: ConvLayer | ConvS16Layer) -> Geometry:
@@ -160,17 +159,17 @@ def _normalised_geometry(layer: ConvLayer | ConvS16Layer) -> Geometry:
     return replace(g, dilation_x=1) if g.window_width == 1 else g
 
 
-def _choose_tile(made: _Matmul, g: Geometry, isa: Isa, free: int, most: int) -> tuple[int, int]:
+def _choose_tile(made: _Matmul, g: Geometry, context: KernelContext) -> tuple[int, int]:
     """Return how many output pixels a convolution computes at a time, and its scratch bytes."""
-    quad, room = 4 * made.quad_words, min(most, max(free, _WORTH_RAM))
+    quad, room = 4 * made.quad_words, context.budget.bytes_to_use(_WORTH_RAM)
     if made.layout == "vectors":  # a column is the window itself, and the product takes any count
         tile = max(1, min(4 * room // quad, g.pixels, 4 * made.max_quads))
         return tile, tile * quad // 4
     taps = g.window_height * g.window_width * g.channels
     # Loads that run ahead read a word beyond the columns.
-    window = round_up(taps, 4) if g.padded else 4 * isa.dual_issue
+    window = round_up(taps, 4) if g.padded else 4 * context.isa.dual_issue
     if made.layout == "packed":
-        return _packed_tile(made, g, room, free, window)
+        return _packed_tile(made, g, room, context.budget.free_bytes, window)
     quads = max(1, min((room - window) // quad, g.pixels // 4, made.max_quads))
     if quads > _MAX_QUADS:  # as many tiles, in less RAM
         quads = ceil(g.pixels // 4 / ceil(g.pixels // 4 / quads))
@@ -201,10 +200,10 @@ def _packed_tile(made: _Matmul, g: Geometry, room: int, free: int, window: int) 
     return 2 * pairs, pairs * pair + beyond
 
 
-def _estimate_rv32_cycles(made: _Matmul, g: Geometry, isa: Isa, free: int, most: int) -> float:
+def _estimate_rv32_cycles(made: _Matmul, g: Geometry, context: KernelContext) -> float:
     """Estimate the RV32 cycles per weight, including flash reads; inf if scratch is too small."""
-    tile, scratch = _choose_tile(made, g, isa, free, most)
-    if scratch > most:
+    tile, scratch = _choose_tile(made, g, context)
+    if scratch > context.budget.max_bytes:
         return inf
     rest = g.pixels % 4 if made.layout == "bytes" else 0  # these pixels are a tile of their own
     tiles = ceil((g.pixels - rest) / tile) + min(rest, 1)
@@ -213,11 +212,10 @@ def _estimate_rv32_cycles(made: _Matmul, g: Geometry, isa: Isa, free: int, most:
 
 
 def _quad_kernel(
-    made: _Matmul, g: Geometry, zero: int, isa: Isa, function: str, scratches: tuple[int, int]
+    made: _Matmul, g: Geometry, zero: int, function: str, context: KernelContext
 ) -> KernelCode | None:
-    free, most = scratches
-    tile, scratch = _choose_tile(made, g, isa, free, most)
-    if scratch > most:
+    tile, scratch = _choose_tile(made, g, context)
+    if scratch > context.budget.max_bytes:
         return None
     if made.layout == "packed" and _is_1d_convolution(g):
         return _conv_1d_kernel(made, g, zero, function, tile, scratch)
@@ -253,7 +251,7 @@ def _quad_kernel(
         body=source,
         constants=made.constants,
         scratch_bytes=scratch,
-        includes=("<stdint.h>", *(["<arm_mve.h>"] if isa.family is Family.MVE else [])),
+        includes=("<stdint.h>", *(["<arm_mve.h>"] if context.isa.family is Family.MVE else [])),
         snippets=(*made.snippets[:-1], *filter(None, [gather]), made.snippets[-1]),
         in_place=g.pointwise,
     )
@@ -292,15 +290,19 @@ def _conv_1d_kernel(
 
 
 def _choose_matmul(
-    folded: FoldedLayer, g: Geometry, isa: Isa, function: str, *, brief: bool, long_tiles: bool
+    folded: FoldedLayer, g: Geometry, function: str, context: KernelContext, *, brief: bool
 ) -> _Matmul | None:
-    if isa.family is Family.DSP:
-        return _dsp_matmul_2x4(folded, g, isa, function, brief=brief)
-    if isa.family is Family.MVE:
-        return _helium_matmul(folded, function)
-    if not isa.signed_loads:
-        return _matmul_1x4(folded, isa, function, _MAX_LONG_QUADS["halves"] if long_tiles else 1)
-    return _matmul_4x4(folded, isa, function) if isa.registers >= _MANY_REGISTERS else None
+    if context.isa.family is Family.DSP:
+        return _dsp_matmul_2x4(folded, g, function, context, brief=brief)
+    if context.isa.family is Family.MVE:
+        return _helium_matmul(folded, function, context)
+    if not context.isa.signed_loads:
+        return _matmul_1x4(
+            folded, function, _MAX_LONG_QUADS["halves"] if context.budget.long_tiles else 1, context
+        )
+    return (
+        _matmul_4x4(folded, function, context) if context.isa.registers >= _MANY_REGISTERS else None
+    )
 
 
 def _gather_unroll(layout: str, run: int) -> int:
@@ -326,43 +328,45 @@ def _leftover_window_elements(g: Geometry) -> list[list[tuple[int, int, int]]]:
 
 
 def _dsp_matmul_2x4(
-    folded: FoldedLayer, g: Geometry, isa: Isa, function: str, *, brief: bool
+    folded: FoldedLayer, g: Geometry, function: str, context: KernelContext, *, brief: bool
 ) -> _Matmul | None:
     run = _contiguous_window_elements(g)
-    made = dual_mac.write_product(folded, run, isa, function, brief=brief)
+    made = dual_mac.write_product(folded, run, function, context, brief=brief)
     if made is None:
-        decline(MOSTLY_WRAPPED)
+        context.decline(MOSTLY_WRAPPED)
         return None
     return _Matmul("pairs", 2 * round_up(folded.weights.shape[1], 4), *made)
 
 
-def _matmul_1x4(folded: FoldedLayer, isa: Isa, function: str, quads: int) -> _Matmul:
+def _matmul_1x4(folded: FoldedLayer, function: str, quads: int, context: KernelContext) -> _Matmul:
     taps, constants = folded.weights.shape[1], store(function, pack_1x4, folded)
     unroll = unroll_factor(taps, 12)  # as far as a conditional branch reaches
     sums = render_shared(
         "convolution/fast_sums_1x4_s8", f"tk_sums_1x4_{taps}", taps=taps, unroll=unroll
     )
     tile, row = "1x4" if quads == 1 else "1x4_tiles", 3 + round_up(taps, 4) // 4
-    code = _matmul_snippet(tile, folded, unroll=unroll, row=row, quads=quads)
-    snippets = (*requant.snippets(folded.narrow, isa), sums, code)
+    code = _matmul_snippet(tile, folded, context, unroll=unroll, row=row, quads=quads)
+    snippets = (*requant.snippets(folded.narrow, context.isa), sums, code)
     return _Matmul("halves", 2 * taps, constants, snippets, output_arguments(folded), quads)
 
 
-def _matmul_4x4(folded: FoldedLayer, isa: Isa, function: str) -> _Matmul:
+def _matmul_4x4(folded: FoldedLayer, function: str, context: KernelContext) -> _Matmul:
     taps, constants = folded.weights.shape[1], store(function, pack_4x4, folded)
     unroll = next(n for n in (4, 3, 2, 1) if taps % n == 0)
     sums = render_shared("convolution/fast_sums_4x4_s8", f"tk_sums_4x4_by_{unroll}", unroll=unroll)
-    code = _matmul_snippet("4x4", folded, unroll=unroll)
-    snippets = (*requant.snippets(folded.narrow, isa), sums, code)
+    code = _matmul_snippet("4x4", folded, context, unroll=unroll)
+    snippets = (*requant.snippets(folded.narrow, context.isa), sums, code)
     return _Matmul("bytes", taps, constants, snippets, output_arguments(folded))
 
 
-def _packed_pixels_matmul(folded: FoldedLayer, function: str) -> _Matmul | None:
+def _packed_pixels_matmul(
+    folded: FoldedLayer, function: str, context: KernelContext
+) -> _Matmul | None:
     channels, taps = pad_taps(folded.weights, packed_pixels.GROUP).shape
     if taps > packed_pixels.MAX_TAPS:
         return None
     # Trained rows of 16 taps need about one correction, and long ones one for every 40 taps.
-    room = channels * (2 + taps // 16) if is_updatable() else None
+    room = channels * (2 + taps // 16) if context.updatable else None
     if not (constants := store(function, packed_pixels.pack_weights, folded, corrections=room)):
         return None
     code = render_shared(
@@ -377,13 +381,15 @@ def _packed_pixels_matmul(folded: FoldedLayer, function: str) -> _Matmul | None:
     return _Matmul("packed", taps, constants, snippets, arguments, spare_bytes=spare)
 
 
-def _helium_matmul(folded: FoldedLayer, function: str) -> _Matmul:
+def _helium_matmul(folded: FoldedLayer, function: str, context: KernelContext) -> _Matmul:
     taps, constants = round_up(folded.weights.shape[1], 16), store(function, pack_vectors, folded)
-    code = _matmul_snippet("vectors", folded, vectors=taps // 16)
+    code = _matmul_snippet("vectors", folded, context, vectors=taps // 16)
     return _Matmul("vectors", taps, constants, (types_snippet(), code), output_arguments(folded))
 
 
-def _matmul_snippet(tile: str, folded: FoldedLayer, **values: int) -> Snippet:
+def _matmul_snippet(
+    tile: str, folded: FoldedLayer, context: KernelContext, **values: int
+) -> Snippet:
     channels, taps = folded.weights.shape
     ending = name_outputs(folded) + ("" if folded.narrow else "_wide")
     return render_shared(
@@ -394,5 +400,6 @@ def _matmul_snippet(tile: str, folded: FoldedLayer, **values: int) -> Snippet:
         folded=folded,
         low=folded.low,
         high=folded.high,
+        updatable=context.updatable,
         **values,
     )

@@ -6,12 +6,13 @@ from dataclasses import replace
 from math import prod
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
 from tinymlaas.compiler.kernels.common.templates import render_body
-from tinymlaas.compiler.kernels.common.updatable import is_updatable, unmasked
+from tinymlaas.compiler.kernels.common.updatable import unmasked
 from tinymlaas.compiler.kernels.convolution import sliding
 from tinymlaas.compiler.kernels.int8_weights.product import dense_kernel
 from tinymlaas.compiler.kernels.product.float32 import (
-    CoreTraits,
     Matmul,
     activation_for_bounds,
     as_float16,
@@ -71,8 +72,8 @@ def _has_adjacent_windows(layer: ConvF32Layer | GroupedConvF32Layer) -> bool:
     return not any(layer.padding) and (points or window == layer.input_shape[1:3])
 
 
-def _list_headers(tile: Matmul, machine: CoreTraits) -> tuple[str, ...]:
-    library = machine.library_headers
+def _list_headers(tile: Matmul, traits: CoreTraits) -> tuple[str, ...]:
+    library = traits.library_headers
     if tile.half:
         library += (compact.HALF_LIBRARY,)
     if tile.pairwise_taps:
@@ -83,7 +84,7 @@ def _list_headers(tile: Matmul, machine: CoreTraits) -> tuple[str, ...]:
 
 
 def conv_f32(
-    layer: ConvF32Layer | GroupedConvF32Layer, prefix: str, machine: CoreTraits
+    layer: ConvF32Layer | GroupedConvF32Layer, prefix: str, context: KernelContext
 ) -> KernelCode:
     """Return the C of a float convolution, computed as a matrix product over its input windows.
 
@@ -92,10 +93,10 @@ def conv_f32(
     """
     layer = unmasked(layer)
     if (
-        machine.scalar_arm
+        context.traits.scalar_arm
         and isinstance(layer, ConvF32Layer)
         and not layer.int8_weights
-        and (code := sliding.kernel(layer, prefix, machine))
+        and (code := sliding.kernel(layer, prefix, context))
     ):
         return code
     groups = layer.input_shape[3] // layer.weights.shape[3]
@@ -106,13 +107,13 @@ def conv_f32(
     )
     direct = groups == 1 and _has_adjacent_windows(layer)
     if direct and layer.int16_inputs:
-        return dense_kernel(layer, prefix, machine)
+        return dense_kernel(layer, prefix, context)
     images, pixels = layer.output_shape[0], prod(layer.output_shape[1:3])
     if direct and not integer:
         images, pixels = 1, images * pixels
     depth = layer.weights.shape[3]
-    rows, pairwise = layer.weights.reshape(-1, taps), sums_pairwise(layer)
-    compacts = not (machine.tiled or integer or is_updatable())
+    rows, pairwise = layer.weights.reshape(-1, taps), sums_pairwise(layer, context)
+    compacts = not (context.traits.tiled or integer or context.updatable)
     # Scaling the sum instead of each weight may change the last bit.
     may_scale = (compacts or layer.int8_weights) and not (pairwise or layer.in_order)
     int8 = compact.factor_int8(rows) if may_scale else None
@@ -123,7 +124,7 @@ def conv_f32(
         compact.encode_sparse(rows, itemsize) if compacts and groups == 1 and not pairwise else None
     )
     indirect = _suits_pointers(layer, groups) and not (direct or integer or sparse or pairwise)
-    tile = choose_tile(machine, pixels, depth if indirect else taps, integer=integer)
+    tile = choose_tile(context.traits, pixels, depth if indirect else taps, integer=integer)
     if pairwise:
         tile = Matmul(1, min(tile.channels, _MAX_PAIRWISE_CHANNELS), 1, 0, pairwise_taps=taps)
     tile = replace(
@@ -133,19 +134,19 @@ def conv_f32(
         residual=layer.residual,
         int8=int8 is not None,
         half=half,
-        in_order=layer.in_order and machine.multiply_add == "fused" and not integer,
+        in_order=layer.in_order and context.traits.multiply_add == "fused" and not integer,
         sparse=sparse is not None,
         zero_points=layer.zero_points is not None,
         scaling=("scaled_twice" if layer.in_turn else "scaled") if integer else "",
     )
     plain = not (integer or int8 or pairwise or layer.in_order)
-    if machine.helium and machine.may_fuse and plain and channels >= 4:
+    if context.traits.helium and context.traits.may_fuse and plain and channels >= 4:
         run = depth if indirect else taps
         unroll = min(run, _VECTOR_UNROLL)
         tile = replace(tile, vectors=True, unroll=unroll, odd=run % unroll)
-    if machine.xtensa_fpu and not (integer or int8 or pairwise):
-        tile = fit_xtensa_registers(tile, machine, in_order=layer.in_order)
-    tuned = bool(machine.multiply_add) and not (integer or int8 or pairwise or tile.in_order)
+    if context.traits.xtensa_fpu and not (integer or int8 or pairwise):
+        tile = fit_xtensa_registers(tile, context.traits, in_order=layer.in_order)
+    tuned = bool(context.traits.multiply_add) and not (integer or int8 or pairwise or tile.in_order)
     if tuned and direct and pixels * rows.size >= _LARGE:
         tiles = _split_into_assembly_tiles(tile, pixels, taps, channels)
     else:
@@ -162,11 +163,11 @@ def conv_f32(
         "groups": groups,
     }
     stored = {"block": tile.channels, "groups": groups, "int8": int8 is not None}
-    weights, bias = weight_arrays(prefix, machine, pack_conv, layer, **stored)
+    weights, bias = weight_arrays(prefix, pack_conv, layer, context, **stored)
     weights = replace(weights, data=sparse[0]) if sparse else weights
     constants = [as_float16(weights) if half else weights, bias]
     if sparse:
-        constants.append(Constant(f"{prefix}_gaps", sparse[1], far=bool(machine.flash)))
+        constants.append(Constant(f"{prefix}_gaps", sparse[1], far=bool(context.traits.flash)))
     if indirect and any(layer.padding):
         constants.append(padding_pixel(prefix, depth * groups))
     return KernelCode(
@@ -176,13 +177,13 @@ def conv_f32(
             name=prefix,
             layer=layer,
             runs=runs,
-            unrolled=machine.vfp,
+            unrolled=context.traits.vfp,
             **facts,
         ),
         tuple(constants),
         scratch_bytes=0 if direct or indirect else tile.pixels * taps * (2 if integer else 4),
-        snippets=snippets_of([part for _, _, parts in runs for part in parts], machine),
+        snippets=snippets_of([part for _, _, parts in runs for part in parts], context.traits),
         in_place=layer.residual,
         preserved=(0,),
-        library=_list_headers(tile, machine),
+        library=_list_headers(tile, context.traits),
     )

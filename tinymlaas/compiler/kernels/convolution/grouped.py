@@ -17,6 +17,7 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.any_weights import as_part_of, with_input_zero
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
 from tinymlaas.compiler.kernels.common.pack import round_up
@@ -56,22 +57,14 @@ def count_groups(layer: Layer) -> int:
 
 
 def kernel(
-    layer: Grouped,
-    isa: Isa,
-    function: str,
-    inner: Inner,
-    free: int,
-    most: int,
-    *,
-    small: bool = False,
+    layer: Grouped, function: str, inner: Inner, context: KernelContext
 ) -> KernelCode | None:
     """Return the kernel of a convolution in groups, built from those of `inner`; None if none fit.
 
-    It uses at most `most` bytes of scratch, of which `free` do not enlarge the arena.
-    If it has to be `small`, it spends no flash on merging groups.
+    If the objective is flash, it spends none on merging groups.
     """
     whole = layer
-    if isa.family is not Family.PLAIN and not small:
+    if context.isa.family is not Family.PLAIN and not context.saves_flash:
         layer = _with_narrow_groups_merged(layer)
     g, itemsize = geometry_of(layer), 1 + isinstance(layer, ConvS16Layer)
     depth, channels = layer.weights.shape[3], g.out_channels // count_groups(layer)
@@ -87,7 +80,7 @@ def kernel(
 
     rows, columns = (range(1, min(side, _MAX_SIDE) + 1) for side in (g.out_height, g.out_width))
     tiles = sorted((t for t in product(rows, columns) if prod(t) >= min(g.pixels, 4)), key=cost)
-    for room in dict.fromkeys((min(most, max(free, _WORTH_RAM)), most)):
+    for room in dict.fromkeys((context.budget.bytes_to_use(_WORTH_RAM), context.budget.max_bytes)):
         # The tile takes a half of the room or less; the rest is left to the inner kernel.
         fitting = (next((t for t in tiles if sum(sizes(t)) <= room // n), None) for n in (2, 3, 5))
         for tile in dict.fromkeys(
@@ -96,8 +89,8 @@ def kernel(
             left = room - sum(sizes(tile))
             parts = list(_split_into_groups(layer, tile))
             if left >= 0 and (runs := _write_groups(parts, function, inner, left)):
-                join = partial(_join_groups, layer, isa, function, runs, tile, sizes(tile))
-                code, groups = with_input_zero(join, whole), count_groups(layer)
+                join = partial(_join_groups, layer, context.isa, function, runs, tile, sizes(tile))
+                code, groups = with_input_zero(join, whole, context), count_groups(layer)
                 stacked = {each.name for run in runs for each in run.constants}
                 constants = (
                     as_part_of(c, whole, pack_groups, groups=groups) if c.name in stacked else c

@@ -18,14 +18,12 @@ from tinymlaas.compiler.kernels.common.any_weights import (
     store,
 )
 from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
-from tinymlaas.compiler.kernels.common.declines import decline
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
-from tinymlaas.compiler.kernels.common.isa import Isa
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.rescale.scale import UNSUITED_SCALE, scale_of
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
-from tinymlaas.compiler.kernels.common.updatable import is_updatable
 from tinymlaas.compiler.layers import ConvLayer
 from tinymlaas.compiler.packers.fold import FoldedLayer
 from tinymlaas.compiler.packers.mac16 import BITS, pack_mac16
@@ -35,18 +33,17 @@ _LONG_TAPS = 96  # from here on, a shorter rescaling for ReLUs is not worth a se
 _MAX_ACCUMULATOR = 1 << 23  # 256 times as much fits the accumulator's low word
 
 
-def conv(layer: ConvLayer, isa: Isa, function: str, most: int) -> KernelCode | None:
-    """Return the Xtensa MAC16 convolution with the largest pixel tile that fits `most` scratch
-    bytes.
+def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode | None:
+    """Return the Xtensa MAC16 convolution with the largest pixel tile that fits the budget.
 
     Return None if not even one pixel fits, or if some input could overflow a sum.
     """
-    g, folded = geometry_of(layer), fold_layer(layer, isa)
+    g, folded = geometry_of(layer), fold_layer(layer, context)
     taps = round_up(folded.weights.shape[1], 4)
-    if isinstance(product := _product_snippet(folded, taps), str):
-        return decline(product)
+    if isinstance(product := _product_snippet(folded, taps, context), str):
+        return context.decline(product)
     # A row of weights follows the columns, and the unit reads one word beyond it.
-    room = min((most - 4) // (2 * taps) - 1, _MAX_TILE_PIXELS)
+    room = min((context.budget.max_bytes - 4) // (2 * taps) - 1, _MAX_TILE_PIXELS)
     if room < 1:
         return None
     tiles = -(-g.pixels // room)
@@ -66,7 +63,7 @@ def conv(layer: ConvLayer, isa: Isa, function: str, most: int) -> KernelCode | N
         outputs=output_arguments(folded),
         suffix=suffix,
         flip=0,
-        zero=folded.input_zero if is_updatable() else folded.input_zero & 0xFF,
+        zero=folded.input_zero if context.updatable else folded.input_zero & 0xFF,
     )
     code = KernelCode(
         function,
@@ -84,10 +81,10 @@ def conv(layer: ConvLayer, isa: Isa, function: str, most: int) -> KernelCode | N
     return finish(code, folded)
 
 
-def _product_snippet(folded: FoldedLayer, taps: int) -> Snippet | str:
+def _product_snippet(folded: FoldedLayer, taps: int, context: KernelContext) -> Snippet | str:
     """Return the function that multiplies and rescales, or why the layer does not suit it."""
     render = partial(render_shared, "convolution/fast_mac16_product", taps=taps)
-    if is_updatable():
+    if context.updatable:
         long_sums, both = 255 * 128 * taps >= _MAX_ACCUMULATOR, taps < _LONG_TAPS
         return render(f"tk_mac16_{taps}_any", scale=None, long_sums=long_sums, both=both)
     if (scale := scale_of(folded, BITS)) is None:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import cache
 
 from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.pie.assembly import (
     base_snippets,
@@ -20,21 +21,30 @@ from tinymlaas.compiler.kernels.common.pie.assembly import (
 from tinymlaas.compiler.kernels.common.pie.dot import count_spare_bytes, pad_column
 from tinymlaas.compiler.kernels.common.pie.rescale import SUM_BYTES, int16_rescale_snippet
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
-from tinymlaas.compiler.kernels.convolution.pie import choose_tile, dot_snippets, plan_gather
+from tinymlaas.compiler.kernels.convolution.pie import (
+    choose_tile,
+    dot_snippets,
+    find_unsuited_shape,
+    plan_gather,
+)
 from tinymlaas.compiler.layers import ConvS16Layer
 from tinymlaas.compiler.packers.pie import LANES, VECTOR_BYTES
 from tinymlaas.compiler.packers.pie_int16 import pack_conv_s16
 
 
-def conv(layer: ConvS16Layer, function: str, free: int, most: int) -> KernelCode | None:
-    """Return the kernel; None if its scratch is too large. `free` and `most` are as for int8."""
+def conv(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCode | None:
+    """Return the kernel; None if its scratch is too large."""
+    if reason := find_unsuited_shape(layer):
+        return context.decline(reason)
     g, taps = geometry_of(layer), layer.weights[0].size
     row = pad_column(taps)
     window, sums = 2 * row, 2 * SUM_BYTES
     fixed = max(0, window - sums) + VECTOR_BYTES  # the split needs room for one more window
-    if window + sums + fixed > most:
+    if window + sums + fixed > context.budget.max_bytes:
         return None
-    tile = choose_tile(g, row, window + sums, free - fixed, most - fixed)
+    tile = choose_tile(
+        g, row, window + sums, context.budget.free_bytes - fixed, context.budget.max_bytes - fixed
+    )
     windows_at = max(0, tile * sums - window)
     in_bytes = replace(g, channels=2 * g.channels)
     copies, gather = plan_gather(in_bytes)
@@ -56,7 +66,7 @@ def conv(layer: ConvS16Layer, function: str, free: int, most: int) -> KernelCode
     return KernelCode(
         function,
         body,
-        vector_constants(function, pack_conv_s16, layer, column=row, spare=spare),
+        vector_constants(function, pack_conv_s16, layer, context, column=row, spare=spare),
         # The dot products of long columns load a vector beyond the last.
         scratch_bytes=windows_at + (tile + 1) * window + VECTOR_BYTES,
         snippets=(*base_snippets(), *copies, _split_snippet(), int16_rescale_snippet(), *dots),

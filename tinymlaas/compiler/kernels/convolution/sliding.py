@@ -10,11 +10,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.templates import render_body
 from tinymlaas.compiler.kernels.product.float32 import (
     ChannelRange,
-    CoreTraits,
     Matmul,
     activation_for_bounds,
     padding_pixel,
@@ -36,11 +36,11 @@ _MAX_ITERATION_MACS = 84  # MACs in one iteration, so that the function fits a c
 _PLAIN_CYCLES, _SINGLE_CYCLES = 3.5, 6.5
 
 
-def kernel(layer: ConvF32Layer, prefix: str, machine: CoreTraits) -> KernelCode | None:
+def kernel(layer: ConvF32Layer, prefix: str, context: KernelContext) -> KernelCode | None:
     """Return the sliding-window float convolution kernel; None if it does not apply or is no
     faster.
     """
-    if layer.scales is not None or layer.in_order or sums_pairwise(layer):
+    if layer.scales is not None or layer.in_order or sums_pairwise(layer, context):
         return None
     given, layer = layer, _transpose_column_to_row(layer)
     channels, _, columns, depth = layer.weights.shape
@@ -50,17 +50,17 @@ def kernel(layer: ConvF32Layer, prefix: str, machine: CoreTraits) -> KernelCode 
     if tile is None or _cycles_per_mac(layer, tile) > _non_sliding_cycles_per_mac(layer):
         return None
     stored = {"block": tile.channels, "columns": columns}
-    constants = weight_arrays(prefix, machine, pack_sliding_conv, given, **stored)
+    constants = weight_arrays(prefix, pack_sliding_conv, given, context, **stored)
     if any(layer.padding):
         constants += (padding_pixel(prefix, depth),)
     return KernelCode(
         prefix,
         render_body("convolution/sliding_f32", name=prefix, layer=layer, p=tile),
         constants,
-        snippets=snippets_of([ChannelRange(tile, 0, channels // tile.channels)], machine),
+        snippets=snippets_of([ChannelRange(tile, 0, channels // tile.channels)], context.traits),
         in_place=layer.residual,
         preserved=(0,),
-        library=machine.library_headers,
+        library=context.traits.library_headers,
     )
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.masked_fields import mask_fields
 from tinymlaas.compiler.kernels.common.templates import render_body, render_kernel
 from tinymlaas.compiler.kernels.common.updatable import packed_constants
-from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer, Layer, LutLayer
+from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer, LutLayer
 from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer
 from tinymlaas.compiler.packers.small_cores import pack_filters
 
@@ -17,23 +18,31 @@ MAX_OBJECT_BYTES = 32_767  # bytes, in 16-bit C; no AVR has more internal RAM
 _NUMBER_BYTES = 9  # a filter's bias, multiplier and shift
 
 
-def kernel(layer: Layer, prefix: str, *, far: bool) -> KernelCode | None:
-    """Return a layer's kernel for an 8- or 16-bit core, or None; `far` keeps constants in AVR
-    flash.
-    """
-    if isinstance(layer, LutLayer):
-        code = render_kernel("activation/table_s8", layer, prefix, in_place=True)
-        return replace(code, constants=tuple(replace(c, far=far) for c in code.constants))
-    if isinstance(layer, DistanceLayer | SvmLayer):
-        return _flash_samples_kernel(layer, prefix) if far else None
-    if not isinstance(layer, ConvLayer | DepthwiseLayer | DenseLayer):
-        return None
-    masked, numbers = mask_fields(layer, prefix)
-    if isinstance(layer, DenseLayer):
-        shapes = [(layer.batch, 1, 1, size) for size in layer.weights.shape]
-        g = geometry_of(
-            ConvLayer(shapes[1], shapes[0], layer.weights[:, None, None], layer.bias, layer.quant)
+def look_up(layer: LutLayer, prefix: str, context: KernelContext) -> KernelCode:
+    """Return the generic kernel of a lookup table, which on an AVR stays in flash."""
+    far = bool(context.traits.flash)
+    code = render_kernel(
+        "activation/table_s8", layer, prefix, in_place=True, updatable=context.updatable
+    )
+    return replace(code, constants=tuple(replace(c, far=far) for c in code.constants))
+
+
+def weighted_kernel(
+    layer: ConvLayer | DepthwiseLayer | DenseLayer, prefix: str, context: KernelContext
+) -> KernelCode | None:
+    """Return the kernel of an int8 layer with weights; None for a convolution in groups."""
+    far = bool(context.traits.flash)
+    masked, numbers = mask_fields(layer, prefix, context)
+    if isinstance(layer, DenseLayer):  # each row of inputs is an image of one pixel
+        channels, depth = layer.weights.shape
+        convolution = ConvLayer(
+            input_shape=(layer.batch, 1, 1, depth),
+            output_shape=(layer.batch, 1, 1, channels),
+            weights=layer.weights[:, None, None],
+            bias=layer.bias,
+            quant=layer.quant,
         )
+        g = geometry_of(convolution)
     else:
         g = geometry_of(layer)
     depthwise, taps = isinstance(layer, DepthwiseLayer), layer.weights.size // g.out_channels
@@ -41,7 +50,7 @@ def kernel(layer: Layer, prefix: str, *, far: bool) -> KernelCode | None:
         return None  # grouped
     direct = g.whole and not depthwise
     each = g.out_channels if depthwise else max(1, MAX_OBJECT_BYTES // (taps + _NUMBER_BYTES))
-    parts = packed_constants(prefix, pack_filters, layer, each=each)
+    parts = packed_constants(prefix, pack_filters, layer, context, each=each)
     facts = {"depthwise": depthwise, "direct": direct, "counts": [len(p.data) for p in parts]}
     return KernelCode(
         prefix,
@@ -53,8 +62,12 @@ def kernel(layer: Layer, prefix: str, *, far: bool) -> KernelCode | None:
     )
 
 
-def _flash_samples_kernel(layer: DistanceLayer | SvmLayer, prefix: str) -> KernelCode | None:
+def stored_points_kernel(
+    layer: DistanceLayer | SvmLayer, prefix: str, context: KernelContext
+) -> KernelCode | None:
     """Return the SVM or nearest-neighbour kernel with its training vectors kept in AVR flash."""
+    if not context.traits.flash:
+        return None
     if isinstance(layer, SvmLayer):
         code = replace(
             render_kernel("classical/svm", layer, prefix, grows=False),

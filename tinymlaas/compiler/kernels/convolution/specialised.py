@@ -16,7 +16,6 @@ from tinymlaas.compiler.kernels.common.geometry import Geometry
 from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
-from tinymlaas.compiler.kernels.common.updatable import is_updatable
 from tinymlaas.compiler.kernels.product import plain
 from tinymlaas.compiler.packers.layouts import pad_taps
 
@@ -56,7 +55,7 @@ def _byte_im2col_kernel(draft: KernelBuilder, g: Geometry, pixels: int) -> Kerne
         n: product(draft, n, step, "to" if g.pointwise else "out") for n in _tile_sizes(g, pixels)
     }
     calls, zero = {n: call for n, (_, call) in tiles.items()}, draft.folded.input_zero
-    zero = zero if is_updatable() else zero & 0xFF ^ flip
+    zero = zero if draft.updatable else zero & 0xFF ^ flip
     source = _loop(draft, g, calls, pairs=False, suffix=suffix, flip=flip, zero=zero, step=step)
     copy = render_shared("convolution/copy_s8", f"tk_copy{suffix}", suffix=suffix)
     snippets = [copy, *(kernel for kernel, _ in tiles.values())]

@@ -16,6 +16,8 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.any_weights import as_part_of, with_input_zero
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_body
@@ -75,23 +77,21 @@ class SubConvolution:
 
 
 def kernel(
-    layer: Transposed, function: str, inner: Inner, free: int, most: int, *, helium: bool = False
+    layer: Transposed, function: str, inner: Inner, context: KernelContext
 ) -> KernelCode | None:
-    """Return a transposed convolution's kernel, built from plain convolutions; None if none fit.
-
-    It uses at most `most` bytes of scratch, of which `free` do not enlarge the arena.
-    """
+    """Return a transposed convolution's kernel, built from plain convolutions; None if none fit."""
     apart = len(layer.weights) >= _MIN_FAST_CHANNELS
     rows = _stride_phases(layer, 0, apart=apart)
     columns = _stride_phases(layer, 1, apart=apart and layer.weights.size >= _WORTH_CODE)
+    helium = context.isa.family is Family.MVE
     parts = []
     for number, phases in enumerate(product(rows, columns)):
-        rooms = dict.fromkeys((min(most, max(free, _WORTH_RAM)), most))
+        rooms = dict.fromkeys((context.budget.bytes_to_use(_WORTH_RAM), context.budget.max_bytes))
         found = (_phase_conv(layer, phases, f"{function}_part{number}", inner, n) for n in rooms)
         if (part := next(filter(None, found), None)) is None:
             return None
         parts.append(part)
-    return with_input_zero(partial(_join_parts, layer, function, parts, helium), layer)
+    return with_input_zero(partial(_join_parts, layer, function, parts, helium), layer, context)
 
 
 def _join_parts(

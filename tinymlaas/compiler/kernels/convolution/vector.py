@@ -13,13 +13,14 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.any_weights import finish, fold_layer, store
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet, float_literal
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
-from tinymlaas.compiler.kernels.common.isa import Family, Isa
 from tinymlaas.compiler.kernels.common.templates import render, render_body
-from tinymlaas.compiler.kernels.common.updatable import is_updatable, packed_constants
-from tinymlaas.compiler.kernels.common.vectors import SimdSet
+from tinymlaas.compiler.kernels.common.updatable import packed_constants
+from tinymlaas.compiler.kernels.common.vectors import simd_set_of
+from tinymlaas.compiler.kernels.product.float32 import sums_pairwise
 from tinymlaas.compiler.layers import Convolution, DenseLayer, DepthwiseLayer
-from tinymlaas.compiler.layers.float32 import ConvolutionF32, DepthwiseF32Layer
+from tinymlaas.compiler.layers.float32 import ConvF32Layer, ConvolutionF32, DepthwiseF32Layer
 from tinymlaas.compiler.packers.fold import FoldedLayer
 from tinymlaas.compiler.packers.simd import pack_floats, pack_int8, simd_requantisation
 
@@ -28,7 +29,6 @@ Numbers = Literal["s8", "f32", "scaled"]  # the last is dynamic range: integer s
 
 ALIGNING = 48  # bytes from scratch to a cache line, at most
 _PARAMS = {"f32": 1, "scaled": 2, "s8": 3}  # of each channel
-_CLAMPING_ISA = Isa(Family.PLAIN, True, 16, True, False)  # these kernels apply any bounds
 _SHARE_MACS = 250_000  # a thread's part of a layer: several times what it costs to wake one
 
 
@@ -77,20 +77,22 @@ class _PaddedInput:
     begin: int
 
 
-def weighted_kernel(
-    layer: Weighted, vectors: SimdSet, function: str, *, fused: bool
-) -> KernelCode | None:
+def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> KernelCode | None:
     """Return the SIMD kernel of a convolution or dense layer.
 
-    Returns None for grouped layers, depth multipliers, and requantisation factors of 0.5 or more.
+    Returns None for grouped layers, depth multipliers, requantisation factors of 0.5 or more, and
+    floats that are summed pairwise or have int8 weights.
     """
+    if isinstance(layer, ConvF32Layer) and (sums_pairwise(layer, context) or layer.int8_weights):
+        return None
+    vectors = simd_set_of(context)
     depthwise = isinstance(layer, DepthwiseLayer | DepthwiseF32Layer)
     g = vector_geometry(layer)
-    folded = None if isinstance(layer, ConvolutionF32) else fold_for_simd(layer, g)
+    folded = None if isinstance(layer, ConvolutionF32) else fold_for_simd(layer, g, context)
     if (found := _describe_scaling(layer, folded)) is None or layer.weights.shape[-1] != g.channels:
         return None
     pixels, width = vectors.tile(g.pixels, g.out_channels)
-    modest = folded is not None and (is_updatable() or simd_requantisation(folded) is not None)
+    modest = folded is not None and (context.updatable or simd_requantisation(folded) is not None)
     dots = vectors.dots is not None and depthwise and modest
     wide = dots and vectors.wide and width % 16 == 0
     kernel = ConvKernel(depthwise, found.numbers, pixels, width, _PARAMS[found.numbers], dots, wide)
@@ -107,15 +109,23 @@ def weighted_kernel(
     plane = padded_input_layout(g, beyond, copied=found.numbers == "s8")
     facts = {"runs": len(offsets), "depth": depth + odd, "plane": plane, "g": g, "k": kernel}
     facts["share"] = pixels_per_thread_chunk(g, layer.weights.size, pixels)
-    shared = render("convolution/vector_windows", k=kernel, lanes=vectors.lanes, fused=fused)
+    shared = render(
+        "convolution/vector_windows", k=kernel, lanes=vectors.lanes, fused=context.fused_simd
+    )
     form = {"depthwise": depthwise, "runs": len(offsets), "width": width}
     if folded is None:
-        constants = packed_constants(function, pack_floats, layer, **form)
+        constants = packed_constants(function, pack_floats, layer, context, **form)
     else:
         constants = store(function, pack_int8, folded, **form, modest=modest)
     code = KernelCode(
         function,
-        render_body("convolution/vector_layer", name=function, layer=found, **facts),
+        render_body(
+            "convolution/vector_layer",
+            name=function,
+            layer=found,
+            updatable=context.updatable,
+            **facts,
+        ),
         (*constants, Constant(f"{function}_offsets", np.array(offsets, np.int32), fixed=True)),
         scratch_bytes=plane.size * (2 if integer else 4) + ALIGNING if plane.copied else 0,
         snippets=(Snippet(f"vec_{kernel.name}", shared),),
@@ -123,17 +133,19 @@ def weighted_kernel(
         preserved=(1,) if found.residual or found.numbers == "scaled" else (),
         library=vectors.integer_library if dots else vectors.library,
     )
-    return code if folded is None else finish_for_simd(code, folded)
+    return code if folded is None else finish_for_simd(code, folded, context)
 
 
-def fold_for_simd(layer: Convolution | DenseLayer, g: Geometry) -> FoldedLayer | None:
+def fold_for_simd(
+    layer: Convolution | DenseLayer, g: Geometry, context: KernelContext
+) -> FoldedLayer | None:
     """Return a folded layer; None for an updatable batch, which the general routine cannot take."""
-    return None if is_updatable() and g.batch > 1 else fold_layer(layer, _CLAMPING_ISA, g)
+    return None if context.updatable and g.batch > 1 else fold_layer(layer, context, g, clamps=True)
 
 
-def finish_for_simd(code: KernelCode, folded: FoldedLayer) -> KernelCode:
+def finish_for_simd(code: KernelCode, folded: FoldedLayer, context: KernelContext) -> KernelCode:
     """Finish an int8 kernel. An updatable one has a general routine, which copies no plane."""
-    return finish(replace(code, in_place=code.in_place and not is_updatable()), folded)
+    return finish(replace(code, in_place=code.in_place and not context.updatable), folded)
 
 
 def write_bounds(low: float, high: float) -> tuple[str, ...]:

@@ -12,9 +12,10 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.any_weights import store
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
-from tinymlaas.compiler.kernels.common.vectors import DotProductSet, Tier
+from tinymlaas.compiler.kernels.common.vectors import Tier, simd_set_of
 from tinymlaas.compiler.kernels.convolution.vector import (
     ALIGNING,
     finish_for_simd,
@@ -65,12 +66,19 @@ def _choose_dot_product_tile(tier: Tier, pixels: int, channels: int) -> DotProdu
     return DotProductKernel(tier, *min(tiles, key=cost))
 
 
-def kernel(layer: ConvLayer | DenseLayer, dots: DotProductSet, function: str) -> KernelCode | None:
+def kernel(
+    layer: ConvLayer | DenseLayer, function: str, context: KernelContext
+) -> KernelCode | None:
     """Return the int8 dot-product kernel of a layer; None for groups or too large sums
     or scales.
     """
+    if (dots := simd_set_of(context).dots) is None:
+        return None
     g = vector_geometry(layer)
-    if layer.weights.shape[-1] != g.channels or (folded := fold_for_simd(layer, g)) is None:
+    if (
+        layer.weights.shape[-1] != g.channels
+        or (folded := fold_for_simd(layer, g, context)) is None
+    ):
         return None
     parts = g.window_width if g.dilation_x > 1 else 1
     runs = g.window_height * parts
@@ -90,7 +98,9 @@ def kernel(layer: ConvLayer | DenseLayer, dots: DotProductSet, function: str) ->
     facts["share"] = pixels_per_thread_chunk(g, folded.weights.size, _WHOLE_TILES)
     code = KernelCode(
         function,
-        render_body("convolution/vector_quads_layer", name=function, **facts),
+        render_body(
+            "convolution/vector_quads_layer", name=function, updatable=context.updatable, **facts
+        ),
         (
             *(replace(each, lined=each.name.endswith("_weights")) for each in stored),
             Constant(f"{function}_offsets", np.array(offsets, np.int32), fixed=True),
@@ -100,4 +110,4 @@ def kernel(layer: ConvLayer | DenseLayer, dots: DotProductSet, function: str) ->
         in_place=True,
         library=(dots.header, "nn_vector.h"),
     )
-    return finish_for_simd(code, folded)
+    return finish_for_simd(code, folded, context)

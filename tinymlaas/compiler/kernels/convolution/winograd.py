@@ -8,33 +8,36 @@ from __future__ import annotations
 
 from tinymlaas.compiler.kernels.common.any_weights import finish, fold_layer, store
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
-from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.pack import unroll_factor
 from tinymlaas.compiler.kernels.common.rescale.scale import any_scale, scale_of
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
-from tinymlaas.compiler.kernels.common.updatable import is_updatable
 from tinymlaas.compiler.layers import ConvLayer
+from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.compiler.packers.int8_dual_mac import lay_out_winograd, pack_winograd
 
 _CHANNELS = range(12, 1024, 4)  # with fewer, the transforms cost what the products save
 _SUMS_BYTES = 16 * 8 * 4
 
 
-def conv(layer: ConvLayer, isa: Isa, function: str, most: int) -> KernelCode | None:
-    """Return the Winograd kernel of a 3×3 convolution; None if unsuited or over `most` scratch
-    bytes.
-    """
+def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode | None:
+    """Return the Winograd kernel of a 3×3 convolution; None if unsuited or over the budget."""
     g = geometry_of(layer)
     scratch = 128 * g.channels + max(_SUMS_BYTES, 16 * g.channels)
-    if isa.family is not Family.DSP or not _is_supported(g) or scratch > most:
+    if (
+        context.isa.family is not Family.DSP
+        or not _is_supported(g)
+        or scratch > context.budget.max_bytes
+    ):
         return None
-    folded = fold_layer(layer, isa)
-    scale = any_scale(2, signed=True) if is_updatable() else scale_of(folded, 2)
+    folded = fold_layer(layer, context)
+    scale = any_scale(2, signed=True) if context.updatable else scale_of(folded, 2)
     if scale is None:
         return None
-    if is_updatable():
+    if context.updatable:
         constants = store(function, pack_winograd, folded)
     else:
         stream = lay_out_winograd(folded.weights, folded.bias, scale.numbers)
@@ -45,7 +48,7 @@ def conv(layer: ConvLayer, isa: Isa, function: str, most: int) -> KernelCode | N
         f"tk_winograd_sums_{g.channels}",
         groups=groups,
         unroll=unroll_factor(groups, 4),
-        paired=isa.dual_issue,
+        paired=context.isa.dual_issue,
     )
     source = render_body(
         "convolution/winograd_3x3_s8",
@@ -58,7 +61,8 @@ def conv(layer: ConvLayer, isa: Isa, function: str, most: int) -> KernelCode | N
         product=sums.name,
     )
     snippets = (*dsp_snippets(), sums)
-    return finish(KernelCode(function, source, constants, scratch, snippets=snippets), folded)
+    code = KernelCode(function, source, constants, scratch, snippets=snippets, tier=Tier.WINOGRAD)
+    return finish(code, folded)
 
 
 def _is_supported(g: Geometry) -> bool:

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from tinymlaas.compiler.kernels.common.any_weights import finish, fold_layer, store
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
-from tinymlaas.compiler.kernels.common.declines import decline
-from tinymlaas.compiler.kernels.common.isa import Isa
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.rescale import requant
 from tinymlaas.compiler.kernels.common.rescale.scale import Scale, any_scale, scale_of
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
-from tinymlaas.compiler.kernels.common.updatable import is_updatable
 from tinymlaas.compiler.layers import DenseLayer
 from tinymlaas.compiler.packers import weight_pairs as pairs
 from tinymlaas.compiler.packers.fold import FoldedLayer
@@ -20,20 +18,22 @@ from tinymlaas.compiler.packers.layouts import as_words, interleave
 _MIN_TAPS = 32  # with fewer, saving all registers costs more than they gain
 
 
-def dense(layer: DenseLayer, isa: Isa, function: str) -> KernelCode | None:
+def dense(layer: DenseLayer, function: str, context: KernelContext) -> KernelCode | None:
     """Return the fast kernel of a one-row int8 dense layer, or None if the layer is unsuited."""
     channels, taps = layer.weights.shape
     if taps % 4 or taps < _MIN_TAPS:
-        return decline(f"its {taps:,} inputs are fewer than {_MIN_TAPS}, or no multiple of 4")
+        return context.decline(
+            f"its {taps:,} inputs are fewer than {_MIN_TAPS}, or no multiple of 4"
+        )
     if (
         DENSE_BLOCK * (-channels % DENSE_BLOCK) > channels
     ):  # those of the last block are computed again
-        return decline(f"its {channels} outputs are few, and no multiple of {DENSE_BLOCK}")
-    folded = fold_layer(layer, isa)
+        return context.decline(f"its {channels} outputs are few, and no multiple of {DENSE_BLOCK}")
+    folded = fold_layer(layer, context)
     wrapped = pairs.find_wrapped_weights(folded.weights)
     if pairs.is_mostly_wrapped(wrapped):
-        return decline(pairs.MOSTLY_WRAPPED)
-    if updatable := is_updatable():
+        return context.decline(pairs.MOSTLY_WRAPPED)
+    if updatable := context.updatable:
         scale = any_scale(8, signed=True) if taps <= pairs.MAX_WHOLE_TAPS else None
     else:
         scale = scale_of(folded, 8)
@@ -62,8 +62,8 @@ def dense(layer: DenseLayer, isa: Isa, function: str) -> KernelCode | None:
     )
     snippets = (
         *dsp_snippets(),
-        *(() if scale else requant.snippets(folded.narrow, isa)),
-        render_shared("dense/fast_sums_8x1_s8", name, unroll=unroll, paired=isa.dual_issue),
+        *(() if scale else requant.snippets(folded.narrow, context.isa)),
+        render_shared("dense/fast_sums_8x1_s8", name, unroll=unroll, paired=context.isa.dual_issue),
     )
     return finish(KernelCode(function, body, constants, snippets=snippets), folded)
 

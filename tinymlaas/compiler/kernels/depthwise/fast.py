@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from tinymlaas.compiler.kernels.common.any_weights import finish, fold_layer, store
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
-from tinymlaas.compiler.kernels.common.declines import decline
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
-from tinymlaas.compiler.kernels.common.isa import Isa
 from tinymlaas.compiler.kernels.common.pack import copy_unroll_factor
 from tinymlaas.compiler.kernels.common.rescale.scale import UNSUITED_SCALE, any_scale, scale_of
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
-from tinymlaas.compiler.kernels.common.updatable import is_updatable
 from tinymlaas.compiler.kernels.depthwise.plane import PaddedChannel
 from tinymlaas.compiler.layers import DepthwiseLayer
 from tinymlaas.compiler.packers.int8_dual_mac import lay_out_depthwise, pack_depthwise
@@ -20,26 +18,28 @@ from tinymlaas.compiler.packers.int8_dual_mac import lay_out_depthwise, pack_dep
 _MAX_WIDTH, _MAX_NEAR_CHANNELS, _MAX_CHANNELS = 512, 512, 4095
 
 
-def dsp_3x3_kernel(layer: DepthwiseLayer, isa: Isa, function: str, most: int) -> KernelCode | None:
-    """Return the 3×3 depthwise kernel for Arm DSP; None if unsuited or over `most`
-    scratch bytes.
-    """
+def dsp_3x3_kernel(
+    layer: DepthwiseLayer, function: str, context: KernelContext
+) -> KernelCode | None:
+    """Return the 3×3 depthwise kernel for Arm DSP; None if unsuited or over the budget."""
     g = geometry_of(layer)
     plane = PaddedChannel(g, align=2)
     scratch = 2 * plane.width * plane.height
     window = (g.window_height, g.window_width) == (3, 3) and max(layer.stride) <= 2
     window &= layer.dilation == (1, 1)
-    if not window or scratch > most:
+    if not window or scratch > context.budget.max_bytes:
         return None
     if g.channels != g.out_channels:
-        return decline("it has a depth multiplier")
+        return context.decline("it has a depth multiplier")
     if g.channels > _MAX_CHANNELS or plane.width > _MAX_WIDTH:
-        return decline(f"it has over {_MAX_CHANNELS:,} channels, or is over {_MAX_WIDTH} wide")
-    folded = fold_layer(layer, isa)
-    scale = any_scale(2, signed=None) if is_updatable() else scale_of(folded, 2)
+        return context.decline(
+            f"it has over {_MAX_CHANNELS:,} channels, or is over {_MAX_WIDTH} wide"
+        )
+    folded = fold_layer(layer, context)
+    scale = any_scale(2, signed=None) if context.updatable else scale_of(folded, 2)
     if scale is None:
-        return decline(UNSUITED_SCALE)
-    if is_updatable():
+        return context.decline(UNSUITED_SCALE)
+    if context.updatable:
         constants = store(function, pack_depthwise, folded)
     else:
         stream = lay_out_depthwise(folded.weights, folded.bias, scale.numbers)

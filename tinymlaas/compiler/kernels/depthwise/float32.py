@@ -5,11 +5,11 @@ from __future__ import annotations
 from math import ceil, prod
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.rescale.requant import HELIUM
 from tinymlaas.compiler.kernels.common.templates import render_body
 from tinymlaas.compiler.kernels.common.updatable import unmasked
 from tinymlaas.compiler.kernels.product.float32 import (
-    CoreTraits,
     weight_arrays,
 )
 from tinymlaas.compiler.layers.float32 import DepthwiseF32Layer
@@ -20,42 +20,44 @@ _LANES, _MAX_VECTORS = 4, 4  # of Helium; the sums leave half of its registers f
 _MIN_OUTPUT_PIXELS = 9  # with fewer output pixels, keeping the weights in registers does not pay
 
 
-def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, machine: CoreTraits) -> KernelCode:
+def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, context: KernelContext) -> KernelCode:
     """Return a depthwise convolution that computes neighbouring channels together."""
     layer = unmasked(layer)
     channels, integer = layer.output_shape[3], layer.scales is not None
-    together = machine.tiled and channels == layer.input_shape[3]
-    if together and not integer and (code := _weights_in_registers_kernel(layer, prefix, machine)):
+    together = context.traits.tiled and channels == layer.input_shape[3]
+    if together and not integer and (code := _weights_in_registers_kernel(layer, prefix, context)):
         return code
-    if together and not integer and machine.helium and channels >= _LANES:
-        return _helium_kernel(layer, prefix, machine)
-    most = 1 if not together else 4 if integer or machine.soft_float else 8
+    if together and not integer and context.traits.helium and channels >= _LANES:
+        return _helium_kernel(layer, prefix, context)
+    most = 1 if not together else 4 if integer or context.traits.soft_float else 8
     width = next(n for n in range(most, 0, -1) if channels % n == 0)
     facts: dict[str, object] = {
         "integer": integer,
         "width": width,
-        "vfp": machine.vfp and not integer,
+        "vfp": context.traits.vfp and not integer,
     }
     # The compiler flags decide on fused multiply-add: a later dynamic-range layer may forbid it.
-    unfused = machine.multiply_add == "unfused" and not integer and width > 1
+    unfused = context.traits.multiply_add == "unfused" and not integer and width > 1
     facts["assembly"] = "unfused" if unfused else ""
     source = render_body(
-        "depthwise/depthwise_f32", name=prefix, layer=layer, flash=machine.flash, **facts
+        "depthwise/depthwise_f32", name=prefix, layer=layer, flash=context.traits.flash, **facts
     )
-    constants = weight_arrays(prefix, machine, pack_depthwise, layer, block=width)
-    return KernelCode(prefix, source, constants, library=machine.library_headers)
+    constants = weight_arrays(prefix, pack_depthwise, layer, context, block=width)
+    return KernelCode(prefix, source, constants, library=context.traits.library_headers)
 
 
-def _helium_kernel(layer: DepthwiseF32Layer, prefix: str, machine: CoreTraits) -> KernelCode:
+def _helium_kernel(layer: DepthwiseF32Layer, prefix: str, context: KernelContext) -> KernelCode:
     channels = layer.output_shape[3]
     width = ceil(channels / ceil(channels / (_MAX_VECTORS * _LANES)))  # blocks overlap least
     source = render_body("depthwise/helium_f32", name=prefix, layer=layer, width=width)
-    constants = weight_arrays(prefix, machine, pack_depthwise, layer, block=channels)
-    return KernelCode(prefix, source, constants, includes=HELIUM, library=machine.library_headers)
+    constants = weight_arrays(prefix, pack_depthwise, layer, context, block=channels)
+    return KernelCode(
+        prefix, source, constants, includes=HELIUM, library=context.traits.library_headers
+    )
 
 
 def _weights_in_registers_kernel(
-    layer: DepthwiseF32Layer, prefix: str, machine: CoreTraits
+    layer: DepthwiseF32Layer, prefix: str, context: KernelContext
 ) -> KernelCode | None:
     """Return a kernel that keeps the weights of two or four channels in FPU registers.
 
@@ -65,8 +67,8 @@ def _weights_in_registers_kernel(
     channels, taps = layer.output_shape[3], prod(layer.weights.shape[1:3])
     widths = [n for n in (4, 2) if channels % n == 0 and n * (taps + 3) <= _REGISTERS]
     few = prod(layer.output_shape[1:3]) < _MIN_OUTPUT_PIXELS
-    if machine.multiply_add != "unfused" or few or not widths:
+    if context.traits.multiply_add != "unfused" or few or not widths:
         return None
     source = render_body("depthwise/resident_f32", name=prefix, layer=layer, width=widths[0])
-    constants = weight_arrays(prefix, machine, pack_depthwise, layer, block=widths[0])
-    return KernelCode(prefix, source, constants, library=machine.library_headers)
+    constants = weight_arrays(prefix, pack_depthwise, layer, context, block=widths[0])
+    return KernelCode(prefix, source, constants, library=context.traits.library_headers)

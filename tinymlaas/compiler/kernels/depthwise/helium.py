@@ -14,14 +14,15 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.any_weights import finish, store
 from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
-from tinymlaas.compiler.kernels.common.declines import decline
-from tinymlaas.compiler.kernels.common.int16 import ENDS, finish_s16, store_s16
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.int16 import INT16_IN_AND_OUT, finish_s16, store_s16
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.rescale import requant
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_shared
 from tinymlaas.compiler.kernels.depthwise.plane import PaddedChannel
 from tinymlaas.compiler.kernels.depthwise.sweep import DepthwiseView
+from tinymlaas.compiler.layers import DepthwiseLayer, DepthwiseS16Layer
 from tinymlaas.compiler.packers.fold import FoldedLayer
 from tinymlaas.compiler.packers.int8_plain import pack_depthwise_vectors
 
@@ -144,32 +145,41 @@ def _choose_band(sweep: DepthwiseView, room: int) -> RowBand:
     return RowBand(sweep, -(-height // -(-height // rows)))
 
 
-def kernel(sweep: DepthwiseView, function: str, free: int, most: int) -> KernelCode | None:
-    """Return the Helium kernel of a depthwise convolution, or None if it is unsuited.
-
-    It uses at most `most` bytes of scratch, of which `free` do not enlarge the arena.
-    """
-    room = min(most, max(free, _WORTH_RAM))
+def kernel(
+    layer: DepthwiseLayer | DepthwiseS16Layer, function: str, context: KernelContext
+) -> KernelCode | None:
+    """Return the Helium kernel of a depthwise convolution, or None if it is unsuited."""
+    if (sweep := DepthwiseView.from_layer(layer, context)) is None:
+        return None
+    room = context.budget.bytes_to_use(_WORTH_RAM)
     bands = [
         b
         for b in (_choose_band(sweep, room), _choose_band(sweep.transpose(), room))
-        if b.scratch <= most
+        if b.scratch <= context.budget.max_bytes
     ]
     band = min((b for b in bands if b.is_supported), key=lambda b: b.cycles, default=None)
     if band is None:
-        return decline("its window or its rows are too large")
+        return context.decline("its window or its rows are too large")
     n, g, span = sweep.numbers, sweep.g, band.runs[-1].first + band.runs[-1].length
     starts = np.searchsorted([run.offset for run in band.runs], band.plane.taps, "right") - 1
     places = np.array([run.first - run.offset for run in band.runs])[starts] + band.plane.taps
     if isinstance(n, FoldedLayer):
         layout = {"places": places.tolist(), "turned": band.sweep.turned_rows}
-        constants, ends = store(function, pack_depthwise_vectors, n, **layout), "in, out"
+        constants, in_and_out = store(function, pack_depthwise_vectors, n, **layout), "in, out"
     elif sweep.layer:
         layout = {"places": places.tolist(), "turned": band.sweep.turned}
-        constants, ends = store_s16(function, sweep.layer, "runs", **layout), ENDS
+        constants, in_and_out = (
+            store_s16(function, sweep.layer, "runs", context, **layout),
+            INT16_IN_AND_OUT,
+        )
     name = f"tk_depthwise_{band.sweep.name}_by_{band.rows}"
     routine = render_shared("depthwise/fast_helium", name, band=band, span=span)
-    arguments = ends, "scratch", f"(const int32_t *){function}_weights", *sweep.runtime_numbers
+    arguments = (
+        in_and_out,
+        "scratch",
+        f"(const int32_t *){function}_weights",
+        *sweep.runtime_numbers,
+    )
     code = KernelCode(
         function,
         body_of([f"{name}({', '.join(arguments)});"]),
@@ -179,5 +189,5 @@ def kernel(sweep: DepthwiseView, function: str, free: int, most: int) -> KernelC
         snippets=(types_snippet(), routine),
         in_place=g.output_fits,
     )
-    code = finish_s16(code, sweep.layer) if sweep.layer else code
+    code = finish_s16(code, sweep.layer, context) if sweep.layer else code
     return finish(code, n) if isinstance(n, FoldedLayer) else code

@@ -8,9 +8,9 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.any_weights import StandIn, fold_layer, output_arguments
 from tinymlaas.compiler.kernels.common.code import signed_name
+from tinymlaas.compiler.kernels.common.context import EXTREME_SCALE, KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
 from tinymlaas.compiler.kernels.common.int16 import is_narrow, usual_scaling
-from tinymlaas.compiler.kernels.common.isa import Isa
 from tinymlaas.compiler.kernels.depthwise.plane import shape_suffix
 from tinymlaas.compiler.layers import DepthwiseLayer, DepthwiseS16Layer, ScalingS16
 from tinymlaas.compiler.packers.fold import FoldedLayer
@@ -28,20 +28,24 @@ class DepthwiseView:
     layer: DepthwiseS16Layer | None = None  # if it is of int16
 
     @staticmethod
-    def from_layer(layer: DepthwiseLayer | DepthwiseS16Layer, isa: Isa) -> DepthwiseView | None:
+    def from_layer(
+        layer: DepthwiseLayer | DepthwiseS16Layer, context: KernelContext
+    ) -> DepthwiseView | None:
         """Describe a depthwise layer, untransposed; None if its sums or scales need over
         32 bits.
         """
         g, weights = geometry_of(layer), np.moveaxis(layer.weights[0], 2, 0)
         if isinstance(layer, DepthwiseS16Layer):
-            view = DepthwiseView(g, weights, usual_scaling(layer), layer=layer)
-            return view if is_narrow(layer) else None
-        folded = fold_layer(layer, isa)
-        return (
-            DepthwiseView(g, folded.weights.reshape(weights.shape), folded)
-            if folded.narrow
-            else None
-        )
+            view = DepthwiseView(g, weights, usual_scaling(layer, context), layer=layer)
+            if is_narrow(layer, context):
+                return view
+            context.decline("its sums need more than 32 bits")
+            return None
+        folded = fold_layer(layer, context)
+        if folded.narrow:
+            return DepthwiseView(g, folded.weights.reshape(weights.shape), folded)
+        context.decline(EXTREME_SCALE)
+        return None
 
     def transpose(self) -> DepthwiseView:
         """Return the same depthwise layer with its height and width exchanged."""
@@ -89,10 +93,10 @@ class DepthwiseView:
         """
         n = self.numbers
         if isinstance(n, StandIn):
-            ends = ["any"]
+            numbers = ["any"]
         elif isinstance(n, FoldedLayer):
-            ends = [*map(signed_name, (n.input_zero, n.output_zero, n.low, n.high))]
+            numbers = [*map(signed_name, (n.input_zero, n.output_zero, n.low, n.high))]
         else:
-            ends = [*map(signed_name, (n.activation_min, n.activation_max))]
+            numbers = [*map(signed_name, (n.activation_min, n.activation_max))]
         shape = shape_suffix(self.g, f"s{8 * self.itemsize}") + ("_turned" if self.turned else "")
-        return f"{shape}_of_{self.g.channels}_{'_'.join(ends)}"
+        return f"{shape}_of_{self.g.channels}_{'_'.join(numbers)}"

@@ -14,8 +14,8 @@ from typing import Literal, NamedTuple
 
 from tinymlaas.compiler.kernels.common.any_weights import finish, store
 from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
-from tinymlaas.compiler.kernels.common.declines import decline
-from tinymlaas.compiler.kernels.common.int16 import ENDS, finish_s16, store_s16
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.int16 import INT16_IN_AND_OUT, finish_s16, store_s16
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
 from tinymlaas.compiler.kernels.common.pack import copy_unroll_factor, round_up
 from tinymlaas.compiler.kernels.common.rescale import requant
@@ -23,6 +23,7 @@ from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
 from tinymlaas.compiler.kernels.common.templates import render_shared
 from tinymlaas.compiler.kernels.depthwise.plane import PaddedChannel
 from tinymlaas.compiler.kernels.depthwise.sweep import DepthwiseView
+from tinymlaas.compiler.layers import DepthwiseLayer, DepthwiseS16Layer
 from tinymlaas.compiler.packers.fold import FoldedLayer
 from tinymlaas.compiler.packers.int8_plain import pack_compact
 
@@ -165,30 +166,38 @@ def _candidate_tiles(sweep: DepthwiseView, isa: Isa) -> Iterator[Tile]:
             yield tile
 
 
-def kernel(sweep: DepthwiseView, isa: Isa, function: str, most: int) -> KernelCode | None:
-    """Return the tiled depthwise kernel for scalar cores; None if unsuited or over `most` scratch
-    bytes.
-    """
-    tiles = [*_candidate_tiles(sweep, isa), *_candidate_tiles(sweep.transpose(), isa)]
+def kernel(
+    layer: DepthwiseLayer | DepthwiseS16Layer, function: str, context: KernelContext
+) -> KernelCode | None:
+    """Return the tiled depthwise kernel for scalar cores; None if unsuited or over the budget."""
+    if (sweep := DepthwiseView.from_layer(layer, context)) is None:
+        return None
+    tiles = [
+        *_candidate_tiles(sweep, context.isa),
+        *_candidate_tiles(sweep.transpose(), context.isa),
+    ]
     small = sweep.itemsize == 1 and sweep.weights[0].size <= _MIN_TAPS
-    if small and not isa.long_multiply:
+    if small and not context.isa.long_multiply:
         return None
     if not tiles:
-        return decline("its window is too wide")
+        return context.decline("its window is too wide")
     tile = min(tiles, key=lambda each: each.cycles)
     g, plane, numbers = tile.sweep.g, tile.plane, sweep.numbers
     # The last tile of a row computes outputs that are not there, and reads on into the next.
     size = plane.width * plane.height + (-g.out_width % tile.outputs) * g.step_x + tile.pairs
     size = round_up(size * (2 if tile.pairs else sweep.itemsize), 4)
     scratch = size + (4 * g.window_height * len(tile.words) if tile.pairs else 0)
-    if scratch > most:
+    if scratch > context.budget.max_bytes:
         return None
-    flipped = sweep.itemsize == 1 and not isa.signed_loads
+    flipped = sweep.itemsize == 1 and not context.isa.signed_loads
     if isinstance(numbers, FoldedLayer):
         layout = {"turned": tile.sweep.turned_rows, "unsigned_input": flipped}
-        constants, ends = store(function, pack_compact, numbers, **layout), "in, out"
+        constants, in_and_out = store(function, pack_compact, numbers, **layout), "in, out"
     elif sweep.layer:
-        constants, ends = store_s16(function, sweep.layer, "tiles", turned=tile.sweep.turned), ENDS
+        constants, in_and_out = (
+            store_s16(function, sweep.layer, "tiles", context, turned=tile.sweep.turned),
+            INT16_IN_AND_OUT,
+        )
     routine = render_shared(
         "depthwise/fast_tiles",
         f"tk_depthwise_{tile.sweep.name}",
@@ -197,15 +206,25 @@ def kernel(sweep: DepthwiseView, isa: Isa, function: str, most: int) -> KernelCo
         flipped=flipped,
         unroll=copy_unroll_factor(g.width),
     )
-    arguments = ends, "scratch", f"{function}_weights", f"{function}_params", *sweep.runtime_numbers
+    arguments = (
+        in_and_out,
+        "scratch",
+        f"{function}_weights",
+        f"{function}_params",
+        *sweep.runtime_numbers,
+    )
     code = KernelCode(
         function,
         body_of([f"{routine.name}({', '.join(arguments)});"]),
         constants,
         scratch_bytes=scratch,
-        snippets=(*(dsp_snippets() if tile.pairs else ()), *requant.snippets(True, isa), routine),
+        snippets=(
+            *(dsp_snippets() if tile.pairs else ()),
+            *requant.snippets(True, context.isa),
+            routine,
+        ),
         in_place=g.output_fits,
         library=("nn_narrow_s16.h",) if sweep.itemsize == 2 else (),
     )
-    code = finish_s16(code, sweep.layer) if sweep.layer else code
+    code = finish_s16(code, sweep.layer, context) if sweep.layer else code
     return finish(code, numbers) if isinstance(numbers, FoldedLayer) else code

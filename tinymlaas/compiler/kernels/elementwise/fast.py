@@ -7,7 +7,6 @@ result for all inputs.
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
 from math import prod
 from typing import Any
 
@@ -17,12 +16,13 @@ from tinymlaas.compiler.kernels.common.any_weights import (
     with_general_kernel,
 )
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
 from tinymlaas.compiler.kernels.common.masked_fields import RuntimeNumber, with_masked_fields
 from tinymlaas.compiler.kernels.common.rescale import requant
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
-from tinymlaas.compiler.kernels.common.templates import render_kernel
-from tinymlaas.compiler.kernels.common.updatable import is_updatable, packed_constants
+from tinymlaas.compiler.kernels.common.templates import from_template, render_kernel
+from tinymlaas.compiler.kernels.common.updatable import packed_constants
 from tinymlaas.compiler.kernels.elementwise.generic import add_s8
 from tinymlaas.compiler.layers import AddLayer, ElementwiseLayer
 from tinymlaas.compiler.packers.int8_elements import (
@@ -41,28 +41,39 @@ _EXTREMES = ("minimum", "maximum")
 KINDS = ("add", "sub", "mul", "squared_difference", *_EXTREMES)
 
 
-def binary(layer: AddLayer | ElementwiseLayer, isa: Isa, function: str) -> KernelCode | None:
+def binary(
+    layer: AddLayer | ElementwiseLayer, function: str, context: KernelContext
+) -> KernelCode | None:
     """Return the fast kernel of an element-wise operation on two tensors.
 
     Returns None if the output's rescaling factor is 1/2 or more, or another kernel is as fast.
     """
     if layer.kind in _EXTREMES:
-        write = partial(_extreme, function=function)
-        return with_masked_fields(write, layer, function) if isa.family is Family.MVE else None
+        return (
+            with_masked_fields(_extreme, layer, function, context)
+            if context.isa.family is Family.MVE
+            else None
+        )
     same_shapes, given, layer = isinstance(layer, AddLayer), layer, as_elementwise_layer(layer)
     wide, linear = layer.dtypes[0] is DType.INT16, layer.kind in ("add", "sub")
-    if is_updatable():
+    if context.updatable:
         if wide:
-            return _for_any_scales(given, isa, function, pack_sum_s16) if linear else None
-        return _for_any_scales(given, isa, function, pack_weighted_sum if linear else pack_product)
+            return _for_any_scales(given, function, pack_sum_s16, context) if linear else None
+        return _for_any_scales(
+            given, function, pack_weighted_sum if linear else pack_product, context
+        )
     if layer.shifts[-1] >= 0:
         return None
     # Scalar kernels double what they scale, and twice a product of int16 may not fit.
     usual = max(layer.shifts) <= 0 and not any(layer.input_zero_points)
-    if wide and not (usual and (linear or isa.family is Family.MVE)):
+    if wide and not (usual and (linear or context.isa.family is Family.MVE)):
         return None
     weighted = weighted_sum_factors(layer) if linear and not wide else None
-    return None if same_shapes and weighted is None else _render(layer, isa, function, weighted)
+    return (
+        None
+        if same_shapes and weighted is None
+        else _render(layer, context.isa, function, weighted)
+    )
 
 
 def _render(
@@ -78,7 +89,7 @@ def _render(
 
 
 def _for_any_scales(
-    layer: AddLayer | ElementwiseLayer, isa: Isa, function: str, packer: Packer
+    layer: AddLayer | ElementwiseLayer, function: str, packer: Packer, context: KernelContext
 ) -> KernelCode:
     """Return the kernel of an updatable module, which leaves odd scales to the generic one."""
     weighted, shape = packer is pack_weighted_sum, as_elementwise_layer(layer)
@@ -86,7 +97,7 @@ def _for_any_scales(
     n: dict[str, Any] = {name: RuntimeNumber(name) for name in (*WEIGHTED_SUM, *PRODUCT)}
     if wide := packer is pack_sum_s16:
         n |= {"zero0": 0, "zero1": 0, "output_zero": 0}
-    clamps = wide or isa.family is Family.PLAIN
+    clamps = wide or context.isa.family is Family.PLAIN
     stand_in = replace(
         shape,
         input_zero_points=(n["zero0"], n["zero1"]),
@@ -96,16 +107,21 @@ def _for_any_scales(
         activation_min=n["low"] if clamps else -128,
         activation_max=n["high"] if clamps else 127,
     )
-    code = _render(stand_in, isa, function, n if weighted else None, (n["unit0"], n["unit1"]))
-    (numbers,) = packed_constants(function, packer, layer)
+    code = _render(
+        stand_in, context.isa, function, n if weighted else None, (n["unit0"], n["unit1"])
+    )
+    (numbers,) = packed_constants(function, packer, layer, context)
     code = declare_numbers(replace(code, constants=(numbers,)), names)
     if not clamps:
-        code = with_clamp_pass(code, isa.family, prod(shape.shape), numbers.name)
-    generic = partial(render_kernel, "elementwise/binary")
-    write: Any = add_s8 if isinstance(layer, AddLayer) else generic
-    return with_general_kernel(code, layer, write, f"{numbers.name}[{names.index('general')}]")
+        code = with_clamp_pass(code, context.isa.family, prod(shape.shape), numbers.name)
+    write = add_s8 if isinstance(layer, AddLayer) else from_template("elementwise/binary")
+    return with_general_kernel(
+        code, layer, write, f"{numbers.name}[{names.index('general')}]", context
+    )
 
 
-def _extreme(layer: AddLayer | ElementwiseLayer, function: str) -> KernelCode:
+def _extreme(
+    layer: AddLayer | ElementwiseLayer, function: str, context: KernelContext
+) -> KernelCode:
     code = render_kernel("elementwise/fast_extreme", layer, function, in_place=True)
     return replace(code, includes=requant.HELIUM)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
+from tinymlaas.compiler.kernels.common.context import KernelContext
 
 
-def add_s8(layer: layers.AddLayer, prefix: str) -> KernelCode:
+def add_s8(layer: layers.AddLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return `layer` as a call of ``arm_elementwise_add_s8``."""
     offsets = (*(-zero for zero in layer.input_zero_points), layer.output_zero_point)
     one, two, result = map("{}, {}, {}".format, offsets, layer.multipliers, layer.shifts)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.rescale import requant
 from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.layers import AddLayer
@@ -22,10 +23,14 @@ def has_typical_multipliers(layer: AddLayer) -> bool:
     return inputs and -32 < layer.shifts[2] < 0 and layer.left_shift <= 20
 
 
-def add(layer: AddLayer, isa: Isa, function: str) -> KernelCode:
+def add(layer: AddLayer, function: str, context: KernelContext) -> KernelCode | None:
     """Return the specialised int8 ADD kernel; with Helium it handles four elements at a time."""
-    if isa.family is Family.MVE:
+    if not has_typical_multipliers(layer):
+        return None
+    if context.isa.family is Family.MVE:
         code = render_kernel("elementwise/mve_add_s8", layer, function, in_place=True)
-        return replace(code, includes=requant.HELIUM, snippets=requant.vector_snippets(True, isa))
+        return replace(
+            code, includes=requant.HELIUM, snippets=requant.vector_snippets(True, context.isa)
+        )
     code = render_kernel("elementwise/add_s8", layer, function, in_place=True)
-    return replace(code, snippets=requant.snippets(True, isa))
+    return replace(code, snippets=requant.snippets(True, context.isa))

@@ -13,9 +13,9 @@ from typing import Literal
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.pie.assembly import base_snippets
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
 from tinymlaas.compiler.packers.pie import VECTOR_BYTES
 from tinymlaas.contract.front_ends.feature_keys import Definition
 from tinymlaas.models.arrays import Array
@@ -30,19 +30,19 @@ _RADIX = 4
 _MIN_FLOAT_FFT = 16  # a shorter one gains nothing
 
 
-def choose_unit(found: Definition, machine: CoreTraits | None) -> Unit:
+def choose_unit(found: Definition, traits: CoreTraits) -> Unit:
     """Return the fastest unit for a front end. A quarter of its FFT must fill a vector."""
-    if machine is None or not machine.for_speed:
+    if not traits.for_speed:
         return ""
     if found.kind != "micro":
         floats = found.arithmetic == "float" and found.fft >= _MIN_FLOAT_FFT
-        return "mve" if machine.helium and floats else ""
+        return "mve" if traits.helium and floats else ""
     quarter = found.fft // 2 // _RADIX
-    if machine.integer_helium and quarter >= _LANES:
+    if traits.integer_helium and quarter >= _LANES:
         return "mve"
-    if machine.pie and quarter >= _PIE_LANES:
+    if traits.pie and quarter >= _PIE_LANES:
         return "pie"
-    return "dsp" if machine.dsp and quarter else ""
+    return "dsp" if traits.dsp and quarter else ""
 
 
 def add_requirements(code: KernelCode, unit: Unit) -> KernelCode:

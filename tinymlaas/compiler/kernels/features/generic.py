@@ -15,11 +15,11 @@ from tinymlaas.compiler.kernels.common.code import (
     braces,
     float_literal,
 )
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.pie.assembly import write_statement
 from tinymlaas.compiler.kernels.common.templates import render_kernel
-from tinymlaas.compiler.kernels.common.updatable import is_updatable, packed_constants
+from tinymlaas.compiler.kernels.common.updatable import packed_constants
 from tinymlaas.compiler.kernels.features import core_units
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
 from tinymlaas.compiler.layers.features import FourierLayer, FrontEndLayer
 from tinymlaas.compiler.packers.features import pack_conversion
 from tinymlaas.contract.tensors import DType
@@ -46,18 +46,16 @@ class _StoredConversion:
         return self.column == "column"
 
 
-def front_end_kernel(
-    layer: FrontEndLayer, prefix: str, machine: CoreTraits | None = None
-) -> KernelCode:
+def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return the C that turns raw sensor samples into the network's input features, frame
-    by frame. Without a `machine` it is plain C.
+    by frame.
     """
     end = layer.front_end
     found = end.features.definition
     plan, fixed = make_plan(found), found.arithmetic == "fixed"
     along, between, across = end.strides
     template, scratch, library = _choose_template(plan, end.frames)
-    core_unit = core_units.choose_unit(found, machine)
+    core_unit = core_units.choose_unit(found, context.traits)
 
     def number(value: float) -> str:
         return str(int(value)) if fixed else float_literal(float(value))
@@ -71,7 +69,7 @@ def front_end_kernel(
     packed = list[Constant]()
 
     def stored(name: str, units: Array, column: object) -> _StoredConversion:
-        arrays = packed_constants(name, pack_conversion, layer, units=units.tolist())
+        arrays = packed_constants(name, pack_conversion, layer, context, units=units.tolist())
         packed.extend(arrays)
         return _StoredConversion(name, end.feeds.dtype, arrays[0].data.dtype.kind == "i", column)
 
@@ -79,7 +77,7 @@ def front_end_kernel(
         if not isinstance(plan, MotionPlan):
             return []
         units = plan.units.reshape(found.axes, -1)[axis, :3]
-        if is_updatable():
+        if context.updatable:
             first = stored(f"{prefix}_axis{axis}", units, 0)
             return [replace(first, column=column) for column in range(len(units))]
         return [Conversion.for_input(found, unit, end.feeds) for unit in units]
@@ -93,7 +91,7 @@ def front_end_kernel(
         "outputs": 1 + len(layer.state_buffers),
         "conversions": conversions(0),
         "conversion": stored(prefix, plan.units, "column")
-        if is_updatable() and not isinstance(plan, MotionPlan)
+        if context.updatable and not isinstance(plan, MotionPlan)
         else for_frames(found, tuple(plan.units.tolist()), end.feeds),
         # The distances in the result between frames, orders of deltas, and features of a frame.
         "along": along,
@@ -104,6 +102,7 @@ def front_end_kernel(
         "result": C_TYPES[end.feeds.dtype],
         "unroll": "" if fixed else "NN_UNROLL ",
         "unit": core_unit,
+        "updatable": context.updatable,
         "core_units": core_units,
         "write_statement": write_statement,
     }
@@ -142,7 +141,7 @@ def _choose_template(plan: Plan, frames: int) -> tuple[str, int, tuple[str, ...]
     return "features/micro", 4 * (found.fft + (0 if found.continuous else found.bands)), ()
 
 
-def fourier_f32(layer: FourierLayer, prefix: str) -> KernelCode:
+def fourier_f32(layer: FourierLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return the kernel that computes the float FFT of each frame of a signal."""
     f = Fourier(layer.points, ARITHMETICS["float"], real=layer.input_shape[2] == 1)
     window = None if layer.window is None else layer.window / np.float32(1 + f.halved)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tinymlaas.compiler.kernels.common.code import C_TYPES, KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.kernels.common.updatable import packed_constants
 from tinymlaas.compiler.layers.features import CameraLayer
@@ -12,14 +13,16 @@ from tinymlaas.compiler.packers.features import pack_pixel_tables
 from tinymlaas.samples.features.image import LUMA, WEIGHT_BITS, ImagePlan, YuvFactors
 
 
-def camera_preprocessing_kernel(layer: CameraLayer, prefix: str) -> KernelCode:
+def camera_preprocessing_kernel(
+    layer: CameraLayer, prefix: str, context: KernelContext
+) -> KernelCode:
     """Return the camera preprocessing kernel, which decodes only the needed pixels, without a
     buffer.
     """
     keys, feeds = layer.front_end.features, layer.front_end.feeds
     plan, planar = ImagePlan(keys, feeds), keys.layout == "channels-first"
     down, along = keys.spans
-    tables = packed_constants(prefix, pack_pixel_tables, layer)
+    tables = packed_constants(prefix, pack_pixel_tables, layer, context)
     code = render_kernel(
         "features/image",
         layer,

@@ -10,12 +10,14 @@ from dataclasses import dataclass, replace
 from math import prod
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.pie.assembly import base_snippets
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
 from tinymlaas.compiler.kernels.int8_weights import pie
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits, weight_arrays
+from tinymlaas.compiler.kernels.product.float32 import weight_arrays
 from tinymlaas.compiler.layers.float32 import ConvolutionF32
 from tinymlaas.compiler.packers.int8_weights import (
     MAX_INT32_TAPS,
@@ -49,43 +51,43 @@ class Product:
     library: tuple[str, ...]
 
 
-def _name_family(machine: CoreTraits) -> str:
-    if machine.integer_helium:
+def _name_family(traits: CoreTraits) -> str:
+    if traits.integer_helium:
         return "mve"
-    if machine.pie:
+    if traits.pie:
         return "pie"
-    if machine.hosted:
+    if traits.hosted:
         return "hosted"
-    return "dsp" if machine.dsp else "plain"
+    return "dsp" if traits.dsp else "plain"
 
 
 def tiled_arrays(
-    prefix: str, machine: CoreTraits, packer: Packer, layer: object, /, **parameters: object
+    prefix: str, packer: Packer, layer: object, context: KernelContext, /, **parameters: object
 ) -> tuple[Constant, ...]:
     """Return a layer's int8 weights and other arrays as C constants, tiled to suit the core."""
-    tile = _TILES[_name_family(machine)]
-    arrays = weight_arrays(prefix, machine, packer, layer, tile=tile, **parameters)
-    if machine.pie:
+    tile = _TILES[_name_family(context.traits)]
+    arrays = weight_arrays(prefix, packer, layer, context, tile=tile, **parameters)
+    if context.traits.pie:
         return tuple(replace(each, alignment=VECTOR_BYTES) for each in arrays)
     return arrays
 
 
-def write_product(machine: CoreTraits, shape: tuple[int, ...], calls: int) -> Product:
+def write_product(traits: CoreTraits, shape: tuple[int, ...], calls: int) -> Product:
     """Generate the C function that multiplies an int8 matrix of `shape` by a float vector.
 
     `calls` is how often an inference calls it. With more work, its loops are unrolled further.
     """
     rows, taps = shape
-    family = _name_family(machine)
+    family = _name_family(traits)
     tile = _TILES[family]
     tiles = -(-taps // tile.taps)
-    is_large = machine.tiled and calls * rows * taps >= _LARGE_MACS
+    is_large = traits.tiled and calls * rows * taps >= _LARGE_MACS
     # The assembly computes `leading` tiles of a row, and the others in a loop of `unroll` tiles.
     unroll = 1
     leading = 0
     statement = ""
     shift = count_dropped_bits(taps)
-    if family == "dsp" and machine.tiled:
+    if family == "dsp" and traits.tiled:
         unroll = min(tiles, 8 if is_large else 2)
         leading = tiles % unroll
     elif family == "mve":
@@ -96,7 +98,7 @@ def write_product(machine: CoreTraits, shape: tuple[int, ...], calls: int) -> Pr
         unroll = 2 if tiles > 1 else 0
         leading = tiles % 2
         statement = pie.write_sums(has_pairs=bool(unroll), has_odd_tile=bool(leading), shift=shift)
-    shared = {"family": family, "tile": tile, "machine": machine, "peak_steps": PEAK_STEPS}
+    shared = {"family": family, "tile": tile, "traits": traits, "peak_steps": PEAK_STEPS}
     product = render_shared(
         "int8_weights/product",
         f"nn_product_w8_{unroll}plus{leading}" + (f"_shift{shift}" if shift else ""),
@@ -108,24 +110,24 @@ def write_product(machine: CoreTraits, shape: tuple[int, ...], calls: int) -> Pr
         **shared,
     )
     conversions = render_shared("int8_weights/conversions", "nn_conversions_w8", **shared)
-    base = base_snippets() if machine.pie else (types_snippet(),)
+    base = base_snippets() if traits.pie else (types_snippet(),)
     read_ahead_bytes = max(tile.spare_bytes, 16)  # what the assembly loads beyond the inputs
     return Product(
         function=product.name,
         snippets=(*base, conversions, product),
         scratch_bytes=2 * tiles * tile.taps + max(4 * round_up(rows, tile.rows), read_ahead_bytes),
-        library=("nn_functions_mve.h",) if machine.helium else ("nn_f32.h",),
+        library=("nn_functions_mve.h",) if traits.helium else ("nn_f32.h",),
     )
 
 
-def dense_kernel(layer: ConvolutionF32, prefix: str, machine: CoreTraits) -> KernelCode:
+def dense_kernel(layer: ConvolutionF32, prefix: str, context: KernelContext) -> KernelCode:
     """Return the kernel of a dense layer, or of any layer whose input windows are consecutive."""
     pixels = prod(layer.output_shape[:3])
-    product = write_product(machine, (len(layer.weights), layer.weights[0].size), pixels)
+    product = write_product(context.traits, (len(layer.weights), layer.weights[0].size), pixels)
     return KernelCode(
         prefix,
         render_body("int8_weights/dense", name=prefix, layer=layer, pixels=pixels, product=product),
-        tiled_arrays(prefix, machine, pack_dense, layer),
+        tiled_arrays(prefix, pack_dense, layer, context),
         scratch_bytes=product.scratch_bytes,
         snippets=product.snippets,
         library=product.library,

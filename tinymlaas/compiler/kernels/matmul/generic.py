@@ -5,23 +5,29 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.int16 import short_factor
 from tinymlaas.compiler.kernels.common.pack import unroll_factor
 from tinymlaas.compiler.kernels.common.templates import render_kernel
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
 from tinymlaas.contract.tensors import DType
 
 
-def matmul(layer: MatMulLayer, prefix: str, machine: CoreTraits) -> KernelCode:
+def matmul(layer: MatMulLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return the generic BATCH_MATMUL kernel, for int8, int16 or float32."""
     if isinstance(layer, MatMulF32Layer) and layer.pairwise:
         return render_kernel("matmul/pairwise_f32", layer, prefix)
-    most = 4 if layer.dtype is DType.FLOAT32 and machine.tiled and not machine.soft_float else 1
+    most = (
+        4
+        if layer.dtype is DType.FLOAT32 and context.traits.tiled and not context.traits.soft_float
+        else 1
+    )
     tile = unroll_factor(layer.rows, most), unroll_factor(layer.columns, most)
-    vectors = machine.helium and most > 1 and layer.columns >= 4
+    vectors = context.traits.helium and most > 1 and layer.columns >= 4
     if vectors:
         tile = unroll_factor(layer.rows, 6), 4
-    short, constants = short_factor(layer, prefix) if layer.dtype is DType.INT16 else ((), ())
+    short, constants = (
+        short_factor(layer, prefix, context) if layer.dtype is DType.INT16 else ((), ())
+    )
     code = render_kernel("matmul/matmul", layer, prefix, tile=tile, short=short, vectors=vectors)
     return replace(code, constants=constants)

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import cache
 
 from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
-from tinymlaas.compiler.kernels.common.declines import decline
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.masked_fields import mask_fields
 from tinymlaas.compiler.kernels.common.pie.assembly import (
     base_snippets,
@@ -30,22 +30,25 @@ _MIN_ROW_MACS, _MIN_BAND_MACS = 16, 128  # with eight columns; fewer do not repa
 _WORTH_RAM_ROWS = 16
 
 
-def matmul(layer: MatMulLayer, function: str, free: int, most: int) -> KernelCode | None:
-    """Return the kernel, with at most `most` bytes of scratch, of which `free` cost no RAM."""
+def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelCode | None:
+    """Return the kernel, or None if it is unsuited or over the budget."""
     row_macs = min(layer.columns, LANES) * layer.depth
     if row_macs < _MIN_ROW_MACS or layer.rows * row_macs < _MIN_BAND_MACS:
-        return decline("its matrices are too small")
+        return context.decline("its matrices are too small")
     if layer.depth > _MAX_DEPTH:
-        return decline(f"a result has over {_MAX_DEPTH:,} inputs")
+        return context.decline(f"a result has over {_MAX_DEPTH:,} inputs")
     line = pad_column(2 * layer.depth)
     band, each = LANES * line, line + SUM_BYTES
-    room = min(most - band, max(free - band, _WORTH_RAM_ROWS * each))
+    room = min(
+        context.budget.max_bytes - band,
+        max(context.budget.free_bytes - band, _WORTH_RAM_ROWS * each),
+    )
     if room < each or room // each * row_macs < _MIN_BAND_MACS:
         return None
     tiles = -(-layer.rows // (room // each))
     tile = -(-layer.rows // tiles)
-    rescale, dot = rescale_snippets(requantisation_of(layer)), _dot_snippet(line)
-    masked, numbers = mask_fields(layer, function)
+    rescale, dot = rescale_snippets(requantisation_of(layer), context), _dot_snippet(line)
+    masked, numbers = mask_fields(layer, function, context)
     code = render_kernel(
         "matmul/fast_pie",
         masked,
@@ -58,7 +61,7 @@ def matmul(layer: MatMulLayer, function: str, free: int, most: int) -> KernelCod
     contiguous = any(layer.steps(position)[1] == 1 for position in (0, 1))
     return replace(
         code,
-        constants=(*vector_constants(function, pack_scale, layer), *numbers),
+        constants=(*vector_constants(function, pack_scale, layer, context), *numbers),
         scratch_bytes=band + tile * each,
         snippets=(*base_snippets(), *([_centre_snippet()] if contiguous else []), *rescale, dot),
         alignment=4 if layer.columns % LANES else LANES,

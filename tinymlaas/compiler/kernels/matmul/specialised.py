@@ -8,19 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
 from tinymlaas.compiler.kernels.common.any_weights import with_general_kernel
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.int16 import short_factor
-from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.masked_fields import mask_fields
 from tinymlaas.compiler.kernels.common.pack import round_up, unroll_factor
 from tinymlaas.compiler.kernels.common.rescale import requant
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
-from tinymlaas.compiler.kernels.common.templates import render_kernel
-from tinymlaas.compiler.kernels.common.updatable import is_updatable
+from tinymlaas.compiler.kernels.common.templates import from_template, render_kernel
 from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.contract.tensors import DType
 
@@ -30,17 +29,17 @@ _MIN_REGISTERS, _MANY_REGISTERS = 8, 24
 _TAPS = {Family.PLAIN: 1, Family.DSP: 2, Family.MVE: 8}  # of one instruction
 
 
-def kernels(layer: MatMulLayer, isa: Isa, function: str) -> Iterator[KernelCode]:
+def kernels(layer: MatMulLayer, function: str, context: KernelContext) -> Iterator[KernelCode]:
     """Yield BATCH_MATMUL kernels with a large and a small scratch buffer, if the layer suits."""
-    if isa.registers < _MIN_REGISTERS:
+    if context.isa.registers < _MIN_REGISTERS or context.saves_flash:
         return
-    width = round_up(layer.depth, _TAPS[isa.family])
-    includes = requant.HELIUM if isa.family is Family.MVE else ("<stdint.h>",)
-    usual = is_updatable() or layer.factor[1] < 0
+    width = round_up(layer.depth, _TAPS[context.isa.family])
+    includes = requant.HELIUM if context.isa.family is Family.MVE else ("<stdint.h>",)
+    usual = context.updatable or layer.factor[1] < 0
     if layer.dtype is DType.INT8 and usual and layer.depth <= _MAX_INNER_DIM:
-        yield from (replace(k, includes=includes) for k in _int8(layer, isa, function, width))
+        yield from (replace(k, includes=includes) for k in _int8(layer, function, width, context))
     if layer.dtype is DType.INT16 and layer.depth <= _MAX_INNER_DIM and not any(layer.zero_points):
-        yield from (replace(k, includes=includes) for k in _int16(layer, isa, function, width))
+        yield from (replace(k, includes=includes) for k in _int16(layer, function, width, context))
 
 
 def _choose_bands(layer: MatMulLayer, width: int, columns: int) -> Iterable[int]:
@@ -49,37 +48,45 @@ def _choose_bands(layer: MatMulLayer, width: int, columns: int) -> Iterable[int]
     return dict.fromkeys(widest)
 
 
-def _int8(layer: MatMulLayer, isa: Isa, function: str, width: int) -> Iterator[KernelCode]:
+def _int8(
+    layer: MatMulLayer, function: str, width: int, context: KernelContext
+) -> Iterator[KernelCode]:
     rows, columns = min(layer.rows, 2), min(layer.columns, 2)
-    if isa.family is Family.MVE:
+    if context.isa.family is Family.MVE:
         rows, columns = 1, min(layer.columns, 4)
-    needed = (*(dsp_snippets() if isa.family is Family.DSP else ()), *requant.snippets(True, isa))
-    values: dict[str, Any] = {"family": isa.family, "tile": (rows, columns), "width": width}
-    masked, numbers = mask_fields(layer, function)
-    generic = partial(render_kernel, "matmul/matmul", tile=(1, 1), short=(), vectors=False)
+    needed = (
+        *(dsp_snippets() if context.isa.family is Family.DSP else ()),
+        *requant.snippets(True, context.isa),
+    )
+    values: dict[str, Any] = {"family": context.isa.family, "tile": (rows, columns), "width": width}
+    masked, numbers = mask_fields(layer, function, context)
+    generic = from_template("matmul/matmul", tile=(1, 1), short=(), vectors=False)
     for band in _choose_bands(layer, width, columns):
         code = render_kernel("matmul/matmul_s8", masked, function, band=band, **values)
         scratch = 2 * width * (band + rows)
         code = replace(code, constants=numbers, snippets=needed, scratch_bytes=scratch)
         large_scale = f"{masked.factor[1]} >= 0"
-        yield with_general_kernel(code, layer, generic, large_scale) if numbers else code
+        yield with_general_kernel(code, layer, generic, large_scale, context) if numbers else code
 
 
-def _int16(layer: MatMulLayer, isa: Isa, function: str, width: int) -> Iterator[KernelCode]:
+def _int16(
+    layer: MatMulLayer, function: str, width: int, context: KernelContext
+) -> Iterator[KernelCode]:
     # A sum takes two registers.
-    rows, columns = (2, 2) if isa.registers >= _MANY_REGISTERS else (1, 2)
-    if not isa.long_multiply:
+    rows, columns = (2, 2) if context.isa.registers >= _MANY_REGISTERS else (1, 2)
+    if not context.isa.long_multiply:
         columns = 1
     rows, columns = min(layer.rows, rows), min(layer.columns, columns)
-    short, constants = short_factor(layer, function)
+    short, constants = short_factor(layer, function, context)
     copied = [width > layer.depth or layer.steps(n)[1] > 1 for n in (0, 1)]
     values: dict[str, Any] = {
-        "family": isa.family,
+        "family": context.isa.family,
         "tile": (rows, columns),
         "width": width,
         "copied": copied,
-        "long_multiply": isa.long_multiply,
+        "long_multiply": context.isa.long_multiply,
         "short": short,
+        "updatable": context.updatable,
     }
     for band in _choose_bands(layer, width, columns) if copied[1] else (layer.columns,):
         code = render_kernel("matmul/matmul_s16", layer, function, band=band, **values)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
 from tinymlaas.compiler.kernels.common.rescale.requant import HELIUM
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
@@ -35,11 +36,11 @@ def has_own_copy(layer: MoveLayer, isa: Isa) -> bool:
     return isa.family is Family.MVE or (isa.rv32 and long) or (short and not isa.long_multiply)
 
 
-def move(layer: MoveLayer, isa: Isa, function: str) -> KernelCode:
+def move(layer: MoveLayer, function: str, context: KernelContext) -> KernelCode:
     """Return the fast kernel of a layer that `is_strided` or `has_own_copy`."""
     if not is_strided(layer):
-        helium = isa.family is Family.MVE
-        own_copy, short = helium or isa.rv32, 0 if helium else _MAX_SHORT_ROW
+        helium = context.isa.family is Family.MVE
+        own_copy, short = helium or context.isa.rv32, 0 if helium else _MAX_SHORT_ROW
         code = render_kernel("movement/move", layer, function, own_copy=own_copy, short=short)
         template = f"movement/fast_{'vectors' if helium else 'words'}"
         called = (name for name in ("tk_copy_bytes", "tk_fill_bytes") if name in code.source())
@@ -48,7 +49,7 @@ def move(layer: MoveLayer, isa: Isa, function: str) -> KernelCode:
         return replace(code, includes=includes, snippets=(types_snippet(), *copies))
     region = layer.regions[0]
     counts, (reads, writes) = merge(region.counts, region.source_strides, region.target_strides)
-    vectors = isa.family is Family.MVE and layer.itemsize == writes[-1] == 1
+    vectors = context.isa.family is Family.MVE and layer.itemsize == writes[-1] == 1
     vectors &= counts[-1] >= _LANES and 0 < reads[-1] < _MAX_GATHERED_STEP
     code = render_kernel("movement/fast_move", layer, function, vectors=vectors)
     return replace(code, includes=HELIUM) if vectors else code

@@ -8,19 +8,20 @@ quotient changes as long as the largest sum is below 2^n / 2c.
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from math import prod
 
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.any_weights import with_general_kernel
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
 from tinymlaas.compiler.kernels.common.rescale import requant
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets, types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_kernel, render_shared
-from tinymlaas.compiler.kernels.common.updatable import is_updatable
 from tinymlaas.compiler.kernels.pooling.generic import pool_s16
-from tinymlaas.compiler.kernels.pooling.specialised import has_empty_windows
+from tinymlaas.compiler.kernels.pooling.specialised import has_empty_windows, with_any_bounds
 from tinymlaas.compiler.layers import PoolLayer, PoolS16Layer
 
 _MAX_UNROLLED_TAPS = 9
@@ -40,17 +41,22 @@ def is_worth_fast_kernel(layer: PoolLayer | PoolS16Layer, isa: Isa, times: int) 
     return reads >= _MIN_READS or taps > 4  # gcc unrolls the compact kernel's tiny windows
 
 
-def pool(given: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> KernelCode | None:
+def pool(
+    given: PoolLayer | PoolS16Layer, function: str, context: KernelContext
+) -> KernelCode | None:
     """Return the fast kernel of a pool; None if a window lies wholly in the padding."""
-    if not (is_updatable() and isinstance(given, PoolS16Layer)):
-        return _write(given, isa, function)
+    if isinstance(given, PoolLayer):
+        write = partial(_write, isa=context.isa, function=function)
+        return with_any_bounds(write, given, context)
+    if not context.updatable:
+        return _write(given, context.isa, function)
     unclamped = PoolS16Layer(replace(given.pool, activation_min=-32768, activation_max=32767))
-    if (code := _write(unclamped, isa, function)) is None:
+    if (code := _write(unclamped, context.isa, function)) is None:
         return None
     code = replace(code, constants=tuple(replace(each, fixed=True) for each in code.constants))
     bounds = f"{function}_general_ints"  # an activation is rare here, and takes the generic kernel
     return with_general_kernel(
-        code, given, pool_s16, f"{bounds}[0] > -32768 || {bounds}[1] < 32767"
+        code, given, pool_s16, f"{bounds}[0] > -32768 || {bounds}[1] < 32767", context
     )
 
 

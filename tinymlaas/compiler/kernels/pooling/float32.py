@@ -5,15 +5,15 @@ from __future__ import annotations
 from math import prod
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.templates import render_kernel
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
 from tinymlaas.compiler.layers.float32 import PoolF32Layer
 
 _MAX_UNROLLED_INPUTS = 8  # inputs in one turn of the loop over the channels
 _MAX_ACCUMULATORS = 4
 
 
-def pool_f32(layer: PoolF32Layer, prefix: str, machine: CoreTraits) -> KernelCode:
+def pool_f32(layer: PoolF32Layer, prefix: str, context: KernelContext) -> KernelCode:
     """Return a pooling kernel. With an FPU it may unroll channels and small windows."""
     sides = zip(
         layer.input_shape[1:3], layer.output_shape[1:3], layer.window, layer.stride, strict=True
@@ -22,13 +22,13 @@ def pool_f32(layer: PoolF32Layer, prefix: str, machine: CoreTraits) -> KernelCod
         (results - 1) * stride + window <= size for size, results, window, stride in sides
     )
     small = layer.kind == "max" and prod(layer.window) <= _MAX_UNROLLED_INPUTS // 2
-    unrolled, most = machine.vfp and small and inside, 1
+    unrolled, most = context.traits.vfp and small and inside, 1
     if unrolled:
         most = _MAX_UNROLLED_INPUTS // prod(layer.window)
-    elif machine.vfp and layer.kind == "average" and not layer.pairwise:
+    elif context.traits.vfp and layer.kind == "average" and not layer.pairwise:
         most = _MAX_ACCUMULATORS
     lanes = max(n for n in range(1, most + 1) if layer.input_shape[3] % n == 0)
-    soft_float = machine.soft_float
+    soft_float = context.traits.soft_float
     return render_kernel(
         "pooling/pool_f32", layer, prefix, unrolled=unrolled, lanes=lanes, soft_float=soft_float
     )

@@ -10,13 +10,14 @@ from functools import partial
 
 from tinymlaas.compiler.kernels.common import curves
 from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
 from tinymlaas.compiler.kernels.common.pack import round_up, unroll_factor
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
-from tinymlaas.compiler.kernels.common.updatable import is_updatable, unmasked
+from tinymlaas.compiler.kernels.common.updatable import unmasked
 from tinymlaas.compiler.kernels.int8_weights.product import tiled_arrays, write_product
 from tinymlaas.compiler.kernels.product.float32 import (
     MAX_XTENSA_SUMS,
-    CoreTraits,
     Matmul,
     as_float16,
     choose_tile,
@@ -37,24 +38,29 @@ _EXPONENTIALS = "nn_exponentials"
 _CURVES = ("logistic", "tanh")
 
 
-def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: CoreTraits) -> KernelCode:
+def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext) -> KernelCode:
     """Return an LSTM or GRU as a loop over time. Scratch holds the sums of the gates."""
     layer = unmasked(layer)
     rows, size = layer.weights[1].shape
-    first, matrices = count_first_rows(layer), gate_matrices(layer, joined=machine.scalar_arm)
+    first, matrices = (
+        count_first_rows(layer),
+        gate_matrices(layer, joined=context.traits.scalar_arm),
+    )
     rounded = {
-        name: write_product(machine, weights.shape, layer.steps * layer.batch)
+        name: write_product(context.traits, weights.shape, layer.steps * layer.batch)
         for name, (weights, _) in matrices.items()
         if is_rounded(layer, name)
     }
     shapes = [weights.shape for name, (weights, _) in matrices.items() if name not in rounded]
-    half = not (machine.tiled or is_updatable() or rounded) and compact.fits_float16(*layer.weights)
-    width, product = _choose_matvec(machine, shapes, half) if shapes else (1, None)
-    stored = {"block": width, "joined": machine.scalar_arm}
+    half = not (context.traits.tiled or context.updatable or rounded) and compact.fits_float16(
+        *layer.weights
+    )
+    width, product = _choose_matvec(context.traits, shapes, half) if shapes else (1, None)
+    stored = {"block": width, "joined": context.traits.scalar_arm}
     if rounded:
-        arrays = tiled_arrays(prefix, machine, pack_rounded_recurrent, layer, **stored)
+        arrays = tiled_arrays(prefix, pack_rounded_recurrent, layer, context, **stored)
     else:
-        arrays = weight_arrays(prefix, machine, pack_recurrent, layer, **stored)
+        arrays = weight_arrays(prefix, pack_recurrent, layer, context, **stored)
     constants = [
         as_float16(each) if half and each.name.endswith("_weights") else each for each in arrays
     ]
@@ -62,9 +68,9 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: CoreTraits) ->
     if layer.kind == "lstm" and ("input" not in matrices or "gates" in rounded):
         back = 0  # the state's product goes straight into the gates' sums
     functions: dict[str, Snippet]
-    if machine.scalar_arm:
-        lanes = 4 if machine.dual_issue else 2
-        values = {"lanes": lanes, "assembly": machine.multiply_add}
+    if context.traits.scalar_arm:
+        lanes = 4 if context.traits.dual_issue else 2
+        values = {"lanes": lanes, "assembly": context.traits.multiply_add}
         functions = {
             "exponentials": render_shared("recurrent/exponentials_f32", _EXPONENTIALS, **values)
         }
@@ -73,18 +79,20 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: CoreTraits) ->
             # The input and forget gates are written `lanes` floats at a time. The second scratch
             # buffer, which starts `back_at` floats in, must lie beyond the last of these writes.
             back_at = max(rows, size + round_up(2 * size, lanes))
-    elif machine.helium and rounded and _suits_vector_cell(layer):
+    elif context.traits.helium and rounded and _suits_vector_cell(layer):
         functions = {"whole_cell": render_shared("recurrent/lstm_cell_mve_f32", "nn_lstm_cell4")}
-    elif machine.xtensa_fpu and machine.for_speed and size >= _XTENSA_LANES:
+    elif context.traits.xtensa_fpu and context.traits.for_speed and size >= _XTENSA_LANES:
         functions = _write_xtensa_curves()
     else:
-        functions = {each: curves.curve_snippet(each, helium=machine.helium) for each in _CURVES}
+        functions = {
+            each: curves.curve_snippet(each, helium=context.traits.helium) for each in _CURVES
+        }
     if product is not None:
         functions["product"] = product
     floats = joined = max(back_at + back, round_up(rows, width))
     if "input" not in matrices:
         floats += matrices["gates"][0].shape[1]
-    facts = {"first": first, "width": width, "joined": joined, "paired": machine.dual_issue}
+    facts = {"first": first, "width": width, "joined": joined, "paired": context.traits.dual_issue}
     facts["back_at"] = back_at
     scratch_bytes = 4 * floats
     snippets = tuple(functions.values())
@@ -93,7 +101,10 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: CoreTraits) ->
         scratch_bytes = facts["product_scratch"] + max(x.scratch_bytes for x in rounded.values())
         snippets += tuple(dict.fromkeys(x for each in rounded.values() for x in each.snippets))
     names = {"exponentials": ""} | {role: snippet.name for role, snippet in functions.items()}
-    library = (*curves.activation_headers(helium=machine.helium), *machine.library_headers)
+    library = (
+        *curves.activation_headers(helium=context.traits.helium),
+        *context.traits.library_headers,
+    )
     return KernelCode(
         prefix,
         render_body(
@@ -123,28 +134,28 @@ def _suits_vector_cell(layer: RecurrentF32Layer) -> bool:
 
 
 def _choose_matvec(
-    machine: CoreTraits, shapes: list[tuple[int, ...]], half: bool
+    traits: CoreTraits, shapes: list[tuple[int, ...]], half: bool
 ) -> tuple[int, Snippet]:
     """Return the rows in a block and the C matrix-vector product for matrices of `shapes`."""
     rows = shapes[0][0]
-    if machine.xtensa_fpu:
+    if traits.xtensa_fpu:
         width = min(range(1, MAX_XTENSA_SUMS + 1), key=partial(_estimate_matvec_cost, shapes))
-        tile = fit_xtensa_registers(Matmul(1, width, 1, 0), machine, in_order=False)
-        return width, snippets_of(split_channels(tile, width), machine)[0]
-    if not machine.vfp:
-        width = unroll_factor(rows, choose_tile(machine, 1, 1).channels)
-        return width, snippets_of(
-            split_channels(Matmul(1, width, 1, 0, half=half), width), machine
-        )[0]
-    if machine.scalar_arm:
+        tile = fit_xtensa_registers(Matmul(1, width, 1, 0), traits, in_order=False)
+        return width, snippets_of(split_channels(tile, width), traits)[0]
+    if not traits.vfp:
+        width = unroll_factor(rows, choose_tile(traits, 1, 1).channels)
+        return width, snippets_of(split_channels(Matmul(1, width, 1, 0, half=half), width), traits)[
+            0
+        ]
+    if traits.scalar_arm:
         width = min(range(1, _MAX_ARM_ACCUMULATORS + 1), key=partial(_estimate_matvec_cost, shapes))
         together = min(width, (29 - width) // 2 * 2)  # the input and two products take three
     else:
-        lanes, most = (4, _MAX_VECTORS) if machine.helium else (1, _MAX_ACCUMULATORS)
+        lanes, most = (4, _MAX_VECTORS) if traits.helium else (1, _MAX_ACCUMULATORS)
         width = together = lanes * unroll_factor(-(-rows // lanes), most)
     # On a dual-issue core the input load is a larger share of an iteration, so unroll by two.
-    paired = machine.scalar_arm and machine.dual_issue and all(taps % 2 == 0 for _, taps in shapes)
-    values = {"count": width, "together": together, "unroll": 1 + paired, "machine": machine}
+    paired = traits.scalar_arm and traits.dual_issue and all(taps % 2 == 0 for _, taps in shapes)
+    values = {"count": width, "together": together, "unroll": 1 + paired, "traits": traits}
     name = f"nn_gates_{width}x2" if paired else f"nn_gates_{width}"
     return width, render_shared("recurrent/gates_f32", name, **values)
 

@@ -12,13 +12,14 @@ from itertools import accumulate
 
 from tinymlaas.compiler.kernels.common.any_weights import with_general_kernel
 from tinymlaas.compiler.kernels.common.code import C_TYPES, Constant, KernelCode
-from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.masked_fields import RuntimeNumber
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.rescale import requant
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
 from tinymlaas.compiler.kernels.common.templates import render_kernel
-from tinymlaas.compiler.kernels.common.updatable import is_updatable, packed_constants
+from tinymlaas.compiler.kernels.common.updatable import packed_constants
 from tinymlaas.compiler.layers import LstmLayer
 from tinymlaas.compiler.packers import int8_lstm, weight_pairs
 from tinymlaas.compiler.packers.int8_lstm import (
@@ -35,20 +36,24 @@ _MIN_REGISTERS = 8
 _TEMPLATES = {"pairs": "pairs", "vectors": "mve", "signed": "plain", "unsigned": "plain"}
 
 
-def lstm(layer: LstmLayer, isa: Isa, function: str) -> KernelCode | None:
+def lstm(layer: LstmLayer, function: str, context: KernelContext) -> KernelCode | None:
     """Return the specialised int8 LSTM kernel; None for int16, small cores and extreme scales."""
-    if layer.dtype is not DType.INT8 or isa.registers < _MIN_REGISTERS:
+    if (
+        context.saves_flash
+        or layer.dtype is not DType.INT8
+        or context.isa.registers < _MIN_REGISTERS
+    ):
         return None
-    if not is_updatable() and not int8_lstm.has_usual_scales(layer):
+    if not context.updatable and not int8_lstm.has_usual_scales(layer):
         return None
     sides = int8_lstm.sides_of(layer)
-    form = _choose_form(sides, isa)
-    corrected = [not is_updatable() and bool(int8_lstm.find_wrapped(s).any()) for s in sides]
+    form = _choose_form(sides, context)
+    corrected = [not context.updatable and bool(int8_lstm.find_wrapped(s).any()) for s in sides]
     arrays = int8_lstm.lay_out(sides, form, corrected)
     constants = tuple(Constant(f"{function}_{key}", array) for key, array in arrays.items())
     places, numbers = {key: f"{function}_{key}" for key in arrays}, dict[str, object]()
-    if is_updatable():
-        constants = packed_constants(function, int8_lstm.pack_lstm, layer, form=form)
+    if context.updatable:
+        constants = packed_constants(function, int8_lstm.pack_lstm, layer, context, form=form)
         start, ctype = arrays["bias"].size if "bias" in arrays else 0, str(arrays["weights"].dtype)
         places = {
             "bias": f"(const int32_t *){function}_weights",
@@ -71,30 +76,30 @@ def lstm(layer: LstmLayer, isa: Isa, function: str) -> KernelCode | None:
     code = replace(
         code,
         constants=constants,
-        snippets=(*pairs, *requant.snippets(True, isa), *code.snippets),
+        snippets=(*pairs, *requant.snippets(True, context.isa), *code.snippets),
         scratch_bytes=_count_scratch_bytes(sides, form),
         includes=requant.HELIUM if form == "vectors" else code.includes,
     )
     if not numbers:
         return code
     generic = partial(_write_generic_kernel, function)
-    return with_general_kernel(code, layer, generic, f"*{function}_numbers")
+    return with_general_kernel(code, layer, generic, f"*{function}_numbers", context)
 
 
-def _choose_form(sides: list[GateWeights], isa: Isa) -> Form:
+def _choose_form(sides: list[GateWeights], context: KernelContext) -> Form:
     def suits_pairs(side: GateWeights) -> bool:
         wrapped = weight_pairs.is_mostly_wrapped(int8_lstm.find_wrapped(side))
         return side.has_spare_bits(8) and not wrapped
 
-    if isa.family is Family.MVE:
+    if context.isa.family is Family.MVE:
         return "vectors"
-    if is_updatable():
+    if context.updatable:
         pairs = max(side.taps for side in sides) <= weight_pairs.MAX_WHOLE_TAPS
     else:
         pairs = all(map(suits_pairs, sides))
-    if isa.family is Family.DSP and pairs:
+    if context.isa.family is Family.DSP and pairs:
         return "pairs"
-    return "signed" if isa.signed_loads else "unsigned"
+    return "signed" if context.isa.signed_loads else "unsigned"
 
 
 def _count_scratch_bytes(sides: list[GateWeights], form: Form) -> int:
@@ -107,7 +112,9 @@ def _count_scratch_bytes(sides: list[GateWeights], form: Form) -> int:
     return sum(taps) if form == "unsigned" else 0
 
 
-def _write_generic_kernel(function: str, masked: LstmLayer, name: str) -> KernelCode:
+def _write_generic_kernel(
+    function: str, masked: LstmLayer, name: str, context: KernelContext
+) -> KernelCode:
     """Return the generic kernel, with its arrays where `pack_lstm` has them in the general form."""
     code = render_kernel("recurrent/lstm_call", masked, name)
     by_path = {each.data.path: each for each in code.constants}  # type: ignore[attr-defined]

@@ -10,7 +10,7 @@ import numpy as np
 
 from tinymlaas.compiler import strides
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
-from tinymlaas.compiler.kernels.common.declines import decline
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.pie.assembly import (
     base_snippets,
     load_unaligned,
@@ -28,20 +28,20 @@ _MIN_COLUMNS = 3
 _SCRATCH_BYTES = 2 * SUM_BYTES
 
 
-def reduce(layer: ReduceLayer, function: str, most: int) -> KernelCode | None:
-    """Return the kernel, or None; it takes at most `most` bytes of scratch."""
+def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelCode | None:
+    """Return the kernel, or None if it is unsuited or over the budget."""
     if (shape := _find_shape(layer)) is None:
-        return decline("its axes are not adjacent")
+        return context.decline("its axes are not adjacent")
     outer, terms, results = shape
     columns = results > 1
     if not columns:
         outer, results = 1, outer
     if min(results, VECTOR_BYTES) * terms < _MIN_INPUTS or (columns and results < _MIN_COLUMNS):
-        return decline("it has too few channels, or too few terms")
-    if most < _SCRATCH_BYTES:
+        return context.decline("it has too few channels, or too few terms")
+    if context.budget.max_bytes < _SCRATCH_BYTES:
         return None
-    rescale = rescale_snippets(requantisation_of(layer))
-    constants = vector_constants(function, pack_scale, layer)
+    rescale = rescale_snippets(requantisation_of(layer), context)
+    constants = vector_constants(function, pack_scale, layer, context)
     if not columns:
         ones = np.arange(2 * VECTOR_BYTES) <= VECTOR_BYTES + (terms - 1) % VECTOR_BYTES
         name = f"{function}_ones"

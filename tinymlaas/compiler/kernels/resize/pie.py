@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
-from tinymlaas.compiler.kernels.common.declines import FEW_ELEMENTS, decline
+from tinymlaas.compiler.kernels.common.context import FEW_ELEMENTS, KernelContext
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.pie.assembly import base_snippets, repeat, write_statement
 from tinymlaas.compiler.kernels.common.templates import render_kernel, render_shared
@@ -27,18 +27,18 @@ _ELEMENT_BYTES = 9  # a word in each of two lines, and a result
 _MIN_LINE, _WORTH_RAM_LINE = 24, 128  # elements
 
 
-def bilinear(layer: BilinearLayer, function: str, free: int, most: int) -> KernelCode | None:
-    """Return the kernel, with at most `most` bytes of scratch, of which `free` cost no RAM."""
+def bilinear(layer: BilinearLayer, function: str, context: KernelContext) -> KernelCode | None:
+    """Return the kernel, or None if it is unsuited or over the budget."""
     _, height, _, depth = layer.input_shape
     rows, columns = _normalise(layer.rows), _normalise(layer.columns)
     if len(layer.rows) < height:
-        return decline("it makes the image smaller")
+        return context.decline("it makes the image smaller")
     if rows is None or columns is None:
-        return decline("it does not interpolate between neighbours")
+        return context.decline("it does not interpolate between neighbours")
     if len(columns) * depth < _MIN_LINE:
-        return decline(FEW_ELEMENTS)
-    wanted = max(_count_elements(free), _WORTH_RAM_LINE, depth)
-    tile = min(min(wanted, _count_elements(most)) // depth, len(columns))
+        return context.decline(FEW_ELEMENTS)
+    wanted = max(_count_elements(context.budget.free_bytes), _WORTH_RAM_LINE, depth)
+    tile = min(min(wanted, _count_elements(context.budget.max_bytes)) // depth, len(columns))
     if tile * depth < _MIN_LINE:
         return None
     aligned = LANES // gcd(LANES, depth)  # so many pixels are whole vectors

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
 
 import numpy as np
 
 from tinymlaas.compiler.kernels.classical.stored_points import distance_kernel, svm_kernel
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.masked_fields import runtime_numbers, with_masked_fields
 from tinymlaas.compiler.kernels.common.templates import render_shared
 from tinymlaas.compiler.kernels.soft_float.layers import summation_snippet
@@ -26,31 +26,28 @@ def has_kernel(layer: DistanceLayer | SvmLayer) -> bool:
     return 0 < layer.vectors.shape[1] <= _MAX_FEATURES and bool(np.isfinite(layer.gamma))
 
 
-def kernel(
-    layer: DistanceLayer | SvmLayer, function: str, core: CoreRecord, capacity: int | None
-) -> KernelCode:
+def kernel(layer: DistanceLayer | SvmLayer, function: str, context: KernelContext) -> KernelCode:
     """Return the kernel of `layer`. Scratch holds its input in fixed point, if it needs that."""
-    write = partial(_write_kernel, function=function, core=core, capacity=capacity)
-    return with_masked_fields(write, layer, function)
+    return with_masked_fields(_write_kernel, layer, function, context)
 
 
 def _write_kernel(
-    layer: DistanceLayer | SvmLayer, function: str, core: CoreRecord, capacity: int | None
+    layer: DistanceLayer | SvmLayer, function: str, context: KernelContext
 ) -> KernelCode:
-    snippets, facts, scratch = [summation_snippet(core)], dict[str, object](), 0
+    snippets, facts, scratch = [summation_snippet(context.core)], dict[str, object](), 0
     constants: tuple[Constant, ...] = ()
     if isinstance(layer, SvmLayer):
         snippets.append(render_shared("soft_float/dot", "nn_dot"))
     if isinstance(layer, DistanceLayer) or layer.kernel == "rbf":
         squared = isinstance(layer, SvmLayer) or layer.power == 2
-        snippets.append(_distance_snippet(core, squared=squared))
-        constants, (top, *gamma) = runtime_numbers(function, pack_fixed_point, layer)
+        snippets.append(_distance_snippet(context.core, squared=squared))
+        constants, (top, *gamma) = runtime_numbers(function, pack_fixed_point, layer, context)
         facts = {"distance": snippets[-1].name, "top": top, "gamma": gamma}
         scratch = 4 * (layer.vectors if isinstance(layer, SvmLayer) else layer.points).shape[1]
     if isinstance(layer, SvmLayer):
-        code = svm_kernel(layer, function, capacity, in_integers=True, **facts)
+        code = svm_kernel(layer, function, context, in_integers=True, **facts)
     else:
-        code = distance_kernel(layer, function, **facts)
+        code = distance_kernel(layer, function, context, **facts)
     constants, scratch = (*code.constants, *constants), code.scratch_bytes + scratch
     return replace(code, constants=constants, snippets=tuple(snippets), scratch_bytes=scratch)
 

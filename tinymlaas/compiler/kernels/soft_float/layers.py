@@ -9,6 +9,7 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common import curves
 from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
 from tinymlaas.compiler.kernels.common.updatable import packed_constants
 from tinymlaas.compiler.layers.float32 import (
@@ -32,12 +33,15 @@ _SUMS = "nn_sum"  # the snippet that all these kernels need
 _MIN_CONTIGUOUS_INPUTS = 48
 
 
-def convolution(layer: ConvF32Layer, function: str, core: CoreRecord) -> KernelCode:
+def convolution(layer: ConvF32Layer, function: str, context: KernelContext) -> KernelCode:
     """Return the kernel of a dense layer or convolution.
 
     It reads each window directly from the input, or copies it to scratch if its rows are short.
     """
-    constants, layer = packed_constants(function, pack_conv, layer), _as_1d_convolution(layer)
+    constants, layer = (
+        packed_constants(function, pack_conv, layer, context),
+        _as_1d_convolution(layer),
+    )
     channels, rows, columns, depth = layer.weights.shape
     taps = rows * columns * depth
     run = columns * depth if layer.dilation[1] == 1 else depth
@@ -55,30 +59,34 @@ def convolution(layer: ConvF32Layer, function: str, core: CoreRecord) -> KernelC
         ),
         constants,
         scratch_bytes=4 * ((channels if accumulates else 0) + (taps if copies else 0)),
-        snippets=(summation_snippet(core), _matmul_snippet(core), *bounds),
+        snippets=(summation_snippet(context.core), _matmul_snippet(context.core), *bounds),
         in_place=layer.residual,
         preserved=(0,),
     )
 
 
-def depthwise(layer: DepthwiseF32Layer, function: str, core: CoreRecord) -> KernelCode:
+def depthwise(layer: DepthwiseF32Layer, function: str, context: KernelContext) -> KernelCode:
     """Return a depthwise kernel. Channels share no inputs, so it uses no shared exponent."""
     bounding, bounds = _write_clamp_call(layer.bounds)
     return KernelCode(
         function,
         render_body("soft_float/depthwise", name=function, layer=layer, bounding=bounding),
-        packed_constants(function, pack_depthwise, layer, block=1),
-        snippets=(summation_snippet(core), render_shared("soft_float/dot", "nn_dot"), *bounds),
+        packed_constants(function, pack_depthwise, layer, context, block=1),
+        snippets=(
+            summation_snippet(context.core),
+            render_shared("soft_float/dot", "nn_dot"),
+            *bounds,
+        ),
     )
 
 
-def matmul(layer: MatMulF32Layer, function: str, core: CoreRecord) -> KernelCode:
+def matmul(layer: MatMulF32Layer, function: str, context: KernelContext) -> KernelCode:
     """Return the kernel for a product of two matrices, neither of which need be constant."""
-    snippets = summation_snippet(core), render_shared("soft_float/dot", "nn_dot")
+    snippets = summation_snippet(context.core), render_shared("soft_float/dot", "nn_dot")
     return KernelCode(function, render_body("soft_float/matmul", layer=layer), snippets=snippets)
 
 
-def recurrent(layer: RecurrentF32Layer, function: str, core: CoreRecord) -> KernelCode:
+def recurrent(layer: RecurrentF32Layer, function: str, context: KernelContext) -> KernelCode:
     """Return the kernel of an LSTM or GRU with at most `MAX_TAPS` inputs and units.
 
     The matrix products and the activations use integers, and the few other operations floats.
@@ -91,9 +99,13 @@ def recurrent(layer: RecurrentF32Layer, function: str, core: CoreRecord) -> Kern
     return KernelCode(
         function,
         render_body("recurrent/recurrent_f32", name=function, layer=layer, **facts, **names),
-        packed_constants(function, pack_recurrent, layer),
+        packed_constants(function, pack_recurrent, layer, context),
         scratch_bytes=4 * (rows + first),
-        snippets=(summation_snippet(core), _matmul_snippet(core), *functions.values()),
+        snippets=(
+            summation_snippet(context.core),
+            _matmul_snippet(context.core),
+            *functions.values(),
+        ),
         library=curves.activation_headers(helium=False),
     )
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tinymlaas.compiler.kernels.common.code import KernelCode, float_literal, library_call
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers.float32 import SoftmaxF32Layer
 
 _MIN_ROW = 4  # elements
 _CODE_BYTES = 500
 
 
-def helium_softmax(layer: SoftmaxF32Layer, prefix: str, machine: CoreTraits) -> KernelCode | None:
+def softmax(layer: SoftmaxF32Layer, prefix: str, context: KernelContext) -> KernelCode | None:
     """Return `layer` as calls of ``nn_softmax_mve_f32``; None if it does not suit that function."""
-    allowed = machine.helium and machine.for_speed and machine.may_fuse
+    allowed = context.traits.helium and context.traits.for_speed and context.traits.may_fuse
     if not allowed or layer.size < _MIN_ROW or layer.beta <= 0 or layer.pairwise:
         return None
     numbers = f"{layer.size}, {float_literal(layer.beta)}"

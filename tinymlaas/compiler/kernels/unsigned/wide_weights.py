@@ -9,13 +9,16 @@ from dataclasses import replace
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.layers.unsigned import NineBitWeightsLayer
 
 _LANES = 4  # channels that share the loads of an input
 
 
-def nine_bit_weights_kernel(layer: NineBitWeightsLayer, prefix: str) -> KernelCode:
+def nine_bit_weights_kernel(
+    layer: NineBitWeightsLayer, prefix: str, context: KernelContext
+) -> KernelCode:
     """Return the kernel for uint8 channels with 9-bit weights, computed in blocks of channels."""
     count = len(layer.channels)
     lanes = 1 if layer.depthwise else -(-count // -(-count // _LANES))

@@ -20,8 +20,8 @@ from tests.unit.compiler.operators.running import HOST, Oracle
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.passes.test_passes import conv, depthwise
 from tests.unit.workers.compilers.native.test_plugin import task_of
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.library import library_file_paths
-from tinymlaas.compiler.kernels.product.float32 import CoreTraits
 from tinymlaas.compiler.layers import DenseLayer, Requantisation
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, Core, Mve
@@ -212,7 +212,7 @@ def test_weight_sums_are_precomputed_for_the_cmsis_nn_release(tree: Path, more, 
     quant = Requantisation(-7, 0, np.int32([1 << 30]), np.int32([-1]))
     layer = DenseLayer(1, np.int8([[1, 2], [3, -4]]), np.int32([100, 200]), quant)
     m55 = CapabilityClass(core=Core.CORTEX_M55, dsp=True, mve=Mve.INTEGER)
-    (code,) = generate([layer], "net", m55, CoreTraits.of(m55, Switches()), CmsisNnTree(tree)).codes
+    (code,) = generate([layer], "net", KernelContext(m55), CmsisNnTree(tree)).codes
     assert (code.constants[-1].data.tolist(), code.scratch_bytes) == (sums, 0)
 
 

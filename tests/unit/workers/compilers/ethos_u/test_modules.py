@@ -28,7 +28,10 @@ from tests.unit.compiler.operators.test_dilation_uint8_and_detection import lite
 from tests.unit.compiler.operators.test_mlperf import MODELS, content, samples
 from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS
 from tests.unit.workers.compilers.ethos_u.running import Module, gated, network
-from tinymlaas.compiler.kernels.tables.fast import ScratchBudget, fast_kernel
+from tinymlaas.compiler.kernels.choice.table import (
+    fast_kernel,
+)
+from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.tflite.editing import pack, unpack
@@ -83,7 +86,9 @@ def test_layers_left_on_the_cpu_use_fast_kernels() -> None:
     live = build(gated().to_bytes(), "m", target).built.module.live_steps()
     assert [step.origin.split()[0] for _, step, _ in live] == ["QUANTIZE", "DRIVER", "LOGISTIC"]
     for _, step, code in live[::2]:
-        fast = fast_kernel(step.layer, target, code.function, ScratchBudget(0, 0))
+        fast = fast_kernel(
+            step.layer, code.function, KernelContext(target, budget=ScratchBudget(0, 0))
+        )
         assert code.source() == fast.source()
 
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import cache
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_shared
 from tinymlaas.compiler.kernels.common.updatable import packed_constants
@@ -30,10 +31,10 @@ def uses_vector_unit(code: KernelCode) -> bool:
 
 
 def vector_constants(
-    function: str, packer: Packer, layer: object, **parameters: int
+    function: str, packer: Packer, layer: object, context: KernelContext, **parameters: int
 ) -> tuple[Constant, ...]:
     """Return a layer's packed arrays as C constants ``<function>_<key>``, aligned to 16 bytes."""
-    constants = packed_constants(function, packer, layer, **parameters)
+    constants = packed_constants(function, packer, layer, context, **parameters)
     return tuple(replace(each, alignment=VECTOR_BYTES) for each in constants)
 
 

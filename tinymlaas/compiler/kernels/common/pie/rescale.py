@@ -8,12 +8,12 @@ from __future__ import annotations
 from functools import cache
 
 from tinymlaas.compiler.kernels.common.code import Snippet
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.pie.assembly import (
     repeat,
     write_statement,
 )
 from tinymlaas.compiler.kernels.common.templates import render_shared
-from tinymlaas.compiler.kernels.common.updatable import is_updatable
 from tinymlaas.compiler.layers import Requantisation
 from tinymlaas.compiler.packers.pie import LANES, PLAIN_SHIFT
 
@@ -21,14 +21,14 @@ SUM_BYTES = 4 * LANES  # of a pixel, in scratch
 _RESCALE = "tk_pie_rescale"
 
 
-def rescale_snippets(quant: Requantisation) -> tuple[Snippet, ...]:
+def rescale_snippets(quant: Requantisation, context: KernelContext) -> tuple[Snippet, ...]:
     """Return the C that rescales and stores sums. The last snippet is the function to call.
 
     If the activation clamps at the zero point, as ReLU does, the rounding of negative results is
     left out. An updatable module has both versions.
     """
     signed = quant.activation_min < quant.output_zero_point
-    return _render_rescale((True, False) if is_updatable() else (signed,))
+    return _render_rescale((True, False) if context.updatable else (signed,))
 
 
 @cache

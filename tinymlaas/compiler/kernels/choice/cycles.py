@@ -6,12 +6,13 @@ from dataclasses import dataclass
 from math import prod
 
 from tinymlaas.compiler import layers
-from tinymlaas.compiler.kernels.common.isa import Family, isa_of
+from tinymlaas.compiler.kernels.choice.conditions import has_soft_float_kernel
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.pack import round_up
-from tinymlaas.compiler.kernels.tables import soft_float
 from tinymlaas.compiler.layers import float32 as f32
 from tinymlaas.compiler.layers.loop import LoopLayer
-from tinymlaas.contract.device import CapabilityClass, Fpu
+from tinymlaas.contract.device import Fpu
 
 _CALL = 60
 _FLASH = 0.5  # cycles for each byte of weights that a call reads first
@@ -41,19 +42,20 @@ _DEPTHWISE = (layers.DepthwiseLayer, layers.DepthwiseS16Layer, f32.DepthwiseF32L
 _IMAGES = (layers.Convolution, layers.ConvolutionS16, f32.ConvolutionF32)
 
 
-def cycles_of(layer: layers.Layer, elements: int, target: CapabilityClass) -> float:
+def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> float:
     """Estimate the cycles of the fastest kernel of `layer`; `elements` is its largest tensor's
     size.
     """
     if isinstance(layer, LoopLayer):
         sizes = {number: prod(value.shape) for number, value in layer.body.values.items()}
         steps = (step for step in layer.body.steps if step.outputs)
-        return layer.turns * sum(cycles_of(s.layer, sizes[s.outputs[0]], target) for s in steps)
-    isa = isa_of(target)
+        return layer.turns * sum(cycles_of(s.layer, sizes[s.outputs[0]], context) for s in steps)
+    isa = context.isa
+    target = context.target
     prices = _INT8[isa.family] if isa.long_multiply else _THUMB1
     if isinstance(layer, f32.FloatLayer):
         prices = _SOFT_FLOAT if target.fpu is Fpu.NONE and not target.core.hosted else _FLOAT
-    if soft_float.has_soft_float_kernel(layer, target):
+    if has_soft_float_kernel(layer, context):
         prices = _FLOAT_IN_INTEGERS if isa.long_multiply else _THUMB1_FLOAT_IN_INTEGERS
     if isinstance(layer, layers.DenseLayer):
         each = 1.5 * prices.product * layer.weights.size + prices.result * len(layer.weights)

@@ -1,0 +1,1 @@
+"""Says which kernels a layer can get. Start at `table`, which lists them all."""

@@ -1,0 +1,177 @@
+"""Decides whether a layer or a program is large enough to repay the code of faster kernels."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import prod
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.kernels.choice.conditions import (
+    MultiplyingFloats,
+    StoredPoints,
+    count_fast_elements,
+    has_soft_float_kernel,
+)
+from tinymlaas.compiler.kernels.common.context import (
+    KernelContext,
+)
+from tinymlaas.compiler.kernels.common.isa import Family
+from tinymlaas.compiler.kernels.convolution import transposed
+from tinymlaas.compiler.kernels.convolution.grouped import count_groups
+from tinymlaas.compiler.kernels.convolution.vector import Weighted
+from tinymlaas.compiler.kernels.movement import fast as movement
+from tinymlaas.compiler.kernels.pooling import fast as pooling
+from tinymlaas.compiler.layers import (
+    ConvLayer,
+    ConvS16Layer,
+    DenseLayer,
+    DepthwiseLayer,
+    DepthwiseS16Layer,
+    Layer,
+    PoolLayer,
+    PoolS16Layer,
+    TransposeConvLayer,
+)
+from tinymlaas.compiler.layers.float32 import (
+    FloatLayer,
+    RecurrentF32Layer,
+)
+from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.tensors import DType
+
+_MIN_SMALL_MACS = 24_576  # a network with fewer takes under a millisecond, and little flash
+_SMALL_LAYER_FACTOR = 8
+_MIN_SIZE, _MIN_OWN_COPY = 512, 64  # elements
+# The generic kernel of two tensors is hardly smaller, and that of a softmax ten times as slow.
+_MIN_SIZES: dict[type, int] = {layers.ElementwiseLayer: 128, layers.SoftmaxLayer: 64}
+# The vector unit's kernels gain more than scalar ones, and layers share most of their code.
+_MIN_VECTOR_UNIT_MACS = 512
+_MIN_CHANNEL_MACS = 8  # of a depthwise layer; fewer do not repay the calls for eight channels
+# `host` is for trying a model: below this it would gain microseconds, and take longer to compile.
+_MIN_SIMD_MACS_ON_HOST = 200_000
+_MIN_SIMD_MACS = 256
+_MIN_SOFT_FLOAT_MACS = 32  # in a program; fewer are not worth a kilobyte of code
+_Image = ConvLayer | DepthwiseLayer | ConvS16Layer | DepthwiseS16Layer
+
+
+def is_worth_fast_kernel(layer: Layer, context: KernelContext, times: int = 1) -> bool:
+    """Return whether a fast kernel saves enough cycles to be worth its kilobyte of code.
+
+    The layer counts as if it were so many `times` as large.
+    """
+    family = context.isa.family
+    if context.isa.pie and _is_worth_vector_unit(layer, times * _count_macs(layer)):
+        return True
+    if isinstance(layer, _Image):
+        return _is_large_convolution(layer, family, times)
+    if isinstance(layer, transposed.Transposed):
+        dual_mac = family is Family.DSP or context.isa.mac16
+        simd = family is Family.MVE or (dual_mac and isinstance(layer, TransposeConvLayer))
+        wasteful = not simd and transposed.is_mostly_border(layer)
+        return times * layer.weights.size * prod(layer.input_shape[:3]) >= 2048 and not wasteful
+    if isinstance(layer, DenseLayer):
+        return times * _count_macs(layer) >= 8192
+    if isinstance(layer, PoolLayer | PoolS16Layer):
+        return pooling.is_worth_fast_kernel(layer, context.isa, times)
+    return _has_many_elements(layer, context, times)
+
+
+def small_layer_factor(network: Sequence[Layer], context: KernelContext, turns: int) -> int:
+    """Return how many times its size each layer counts, if `network` runs `turns` times.
+
+    Layers that are too small for a fast kernel one by one get it if they take much of the time
+    together. On ARMv6-M that would gain nothing.
+    """
+    isa, total = context.isa, sum(map(_count_macs, network))
+    helium = isa.family is Family.MVE  # its convolutions gain most, and are short
+    counted = (each for each in network if isinstance(each, _Image) or not helium)
+
+    def is_small(layer: Layer) -> bool:
+        # Most other layers of an int16 network stay scalar on the ESP32-S3, and need the factor.
+        asked = context.without_vector_unit() if isinstance(layer, ConvS16Layer) else context
+        return not is_worth_fast_kernel(layer, asked, turns)
+
+    small = sum(map(_count_macs, filter(is_small, counted)))
+    many = turns * small >= (1 if helium else _MIN_SMALL_MACS) and 3 * small >= total
+    return turns * (_SMALL_LAYER_FACTOR if many and isa.long_multiply else 1)
+
+
+def _count_macs(layer: Layer) -> int:
+    if isinstance(layer, _Image):
+        return layer.weights.size * prod(layer.output_shape[:3])
+    return layer.weights.size * layer.batch if isinstance(layer, DenseLayer) else 0
+
+
+def _is_large_convolution(layer: _Image, family: Family, times: int) -> bool:
+    macs, results = times * _count_macs(layer), times * prod(layer.output_shape)
+    if family is Family.MVE:  # its kernels are shorter, and gain more
+        return macs >= (4096 if isinstance(layer, ConvLayer) else 1024)
+    if isinstance(layer, ConvLayer) and family is Family.DSP and results >= 1024:
+        return True  # with few taps the gain is that in scaling, and the code is short
+    # Other windows than 3×3 have more weights than the compact kernels have registers.
+    unusual = isinstance(layer, DepthwiseLayer) and layer.weights.shape[1:3] != (3, 3)
+    return macs >= (8192 if unusual else 32_768)
+
+
+def _is_worth_vector_unit(layer: Layer, macs: int) -> bool:
+    """Return whether a layer with only `macs` multiply-accumulates gains from the vector unit."""
+    if isinstance(layer, DepthwiseLayer):
+        return macs >= _MIN_VECTOR_UNIT_MACS and _count_channel_macs(layer) >= _MIN_CHANNEL_MACS
+    if isinstance(layer, MatMulLayer):
+        return layer.dtype is DType.INT8 and layer.macs >= _MIN_VECTOR_UNIT_MACS
+    plain = isinstance(layer, ConvLayer | ConvS16Layer | DenseLayer) and count_groups(layer) == 1
+    return plain and macs >= _MIN_VECTOR_UNIT_MACS
+
+
+def _count_channel_macs(layer: DepthwiseLayer) -> int:
+    return prod(layer.output_shape[1:3]) * prod(layer.weights.shape[1:3])
+
+
+def _has_many_elements(layer: Layer, context: KernelContext, times: int) -> bool:
+    """Return whether `layer` has a fast kernel, and if it is so many `times` as large, gains."""
+    isa = context.isa
+    moves = isinstance(layer, layers.MoveLayer) and (isa.rv32 or movement.has_own_copy(layer, isa))
+    vectors = isinstance(layer, layers.SvdfLayer) and isa.family is Family.MVE
+    least = _MIN_OWN_COPY if moves or vectors else _MIN_SIZES.get(type(layer), _MIN_SIZE)
+    return times * count_fast_elements(layer, context) >= least
+
+
+def is_worth_simd(network: Sequence[Layer], context: KernelContext) -> bool:
+    """Return whether a program gets SIMD kernels at all."""
+    macs = sum(_count_simd_macs(layer) for layer in network if isinstance(layer, Weighted))
+    return context.target.core is not Core.HOST or macs >= _MIN_SIMD_MACS_ON_HOST
+
+
+def is_worth_simd_kernel(layer: Layer) -> bool:
+    """Return whether a layer is large enough for its SIMD kernel, if it has one."""
+    return not isinstance(layer, Weighted) or _count_simd_macs(layer) >= _MIN_SIMD_MACS
+
+
+def _count_simd_macs(layer: Weighted) -> int:
+    pixels = layer.batch if isinstance(layer, DenseLayer) else prod(layer.output_shape[:3])
+    return layer.weights.size * pixels
+
+
+def is_worth_soft_float(network: Sequence[Layer], context: KernelContext) -> bool:
+    """Return whether a program's float layers should be computed in integer arithmetic.
+
+    These kernels share their C helpers, so the choice is made for the whole program. They are not
+    worth it if that has very few MACs, and would still link the C library's routines for floats.
+    """
+    macs = sum(_count_float_macs(each) for each in network if has_soft_float_kernel(each, context))
+    links_library = any(
+        isinstance(layer, RecurrentF32Layer | StoredPoints)
+        or not has_soft_float_kernel(layer, context)
+        for layer in network
+        if isinstance(layer, FloatLayer)
+    )
+    return not links_library or macs >= _MIN_SOFT_FLOAT_MACS
+
+
+def _count_float_macs(layer: MultiplyingFloats) -> int:
+    if isinstance(layer, MatMulF32Layer | StoredPoints):
+        return layer.macs
+    if isinstance(layer, RecurrentF32Layer):
+        return layer.steps * layer.batch * sum(weights.size for weights in layer.weights)
+    return layer.weights.size * prod(layer.output_shape[:3])

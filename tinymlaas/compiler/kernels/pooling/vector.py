@@ -1,0 +1,38 @@
+"""SIMD kernels of int8 and float pools."""
+
+from __future__ import annotations
+
+from functools import partial
+from math import gcd
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.templates import (
+    render_body,
+)
+from tinymlaas.compiler.kernels.pooling.specialised import has_empty_windows, with_any_bounds
+from tinymlaas.compiler.layers import PoolLayer
+from tinymlaas.compiler.layers.float32 import PoolF32Layer
+
+
+def pool(
+    layer: PoolLayer | PoolF32Layer, function: str, context: KernelContext
+) -> KernelCode | None:
+    """Return the kernel; None if the channels are no multiple of 4, or a window is empty."""
+    if isinstance(layer, PoolLayer):
+        return with_any_bounds(partial(_write, function=function), layer, context, portable=True)
+    return _write(layer, function)
+
+
+def _write(layer: PoolLayer | PoolF32Layer, function: str) -> KernelCode | None:
+    width, integer = gcd(layer.input_shape[3], 16), isinstance(layer, PoolLayer)
+    empty_windows = isinstance(layer, PoolLayer) and has_empty_windows(layer)
+    if width < 4 or empty_windows:
+        return None
+    long_sum = isinstance(layer, PoolF32Layer) and layer.pairwise
+    values = {"layer": layer, "width": width, "integer": integer, "long_sum": long_sum}
+    library = ["nn_scalar.h" if integer else "nn_f32.h"]
+    if long_sum:
+        library.append("nn_pairwise.h")
+    source = render_body("pooling/vector_pool", name=function, **values)
+    return KernelCode(function, source, library=tuple(library))

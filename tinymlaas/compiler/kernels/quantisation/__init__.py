@@ -1,0 +1,1 @@
+"""Kernels that convert between floats and integers, and between scales."""

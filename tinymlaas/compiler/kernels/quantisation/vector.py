@@ -1,0 +1,30 @@
+"""The SIMD kernel that quantises the inputs of a dynamic-range layer."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.templates import (
+    render_kernel,
+    render_shared,
+)
+from tinymlaas.compiler.kernels.common.vectors import simd_set_of
+from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer
+
+
+def quantize_rows(
+    layer: QuantizeRowsLayer, function: str, context: KernelContext
+) -> KernelCode | None:
+    """Return the kernel; None for ONNX's rounding, and for rows that are shorter than a vector."""
+    vectors = simd_set_of(context)
+    lanes = vectors.lanes
+    if layer.as_onnx or not 1 < lanes <= layer.size:
+        return None
+    kind = "asymmetric" if layer.asymmetric else "symmetric"
+    code = render_kernel("quantisation/quantize_rows_f32", layer, function, lanes=lanes)
+    shared = render_shared(
+        "quantisation/vector_quantize_f32", f"vec_quantize_{kind}_f32", kind=kind, lanes=lanes
+    )
+    return replace(code, snippets=(shared,), library=(*code.library, *vectors.library))

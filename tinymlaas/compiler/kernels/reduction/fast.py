@@ -1,0 +1,21 @@
+"""The fast kernel of MEAN and SUM of int8."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.isa import Family
+from tinymlaas.compiler.kernels.common.rescale.requant import HELIUM
+from tinymlaas.compiler.kernels.common.templates import (
+    render_kernel,
+)
+from tinymlaas.compiler.layers import ReduceLayer
+
+
+def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelCode:
+    """Return the kernel for the core's family of instructions."""
+    family = context.isa.family
+    code = render_kernel("reduction/fast_reduce_s8", layer, function, family=family)
+    return replace(code, includes=HELIUM) if family is Family.MVE else code
