@@ -197,6 +197,7 @@ nav:
           - gitops.md
   - Contributing:
       - native-compiler.md
+      - kernels.md
       - add-an-operator.md
       - add-a-compiler.md
       - Decisions: adr/

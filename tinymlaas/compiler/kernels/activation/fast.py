@@ -21,7 +21,7 @@ def look_up(layer: LutLayer, function: str, context: KernelContext) -> KernelCod
     """Return a kernel that indexes its table by unsigned bytes."""
     table = packed_constants(function, pack_table_by_byte, layer, context)
     code = render_kernel(
-        "activation/fast_table_s8", layer, function, in_place=True, isa=context.isa
+        "activation/fast_table_s8.c.j2", layer, function, in_place=True, isa=context.isa
     )
     code = skip_if_identity(replace(code, constants=table), layer, context)
     return replace(code, includes=HELIUM) if context.isa.family is Family.MVE else code

@@ -21,7 +21,7 @@ def activation_f32(layer: ActivationF32Layer, prefix: str, context: KernelContex
     if layer.kind not in curves.KINDS or layer.bounds != UNBOUNDED:
         kinds = _FAST_VECTOR_KINDS if context.traits.for_speed else _VECTOR_KINDS
         vectors = context.traits.helium and layer.kind in kinds and layer.size >= _MIN_VECTOR_SIZE
-        template = "activation/activation_f32"
+        template = "activation/activation_f32.c.j2"
         code = render_kernel(template, layer, prefix, in_place=True, vectors=vectors)
         return replace(code, includes=HELIUM) if vectors else code
     each = curves.curve_snippet(layer.kind, helium=context.traits.helium)

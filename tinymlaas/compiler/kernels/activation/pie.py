@@ -66,4 +66,4 @@ def _look_up_snippet() -> Snippet:
     lines = [*_FIND_BASE, *repeat("a11", spread), *repeat("a4", vector)]
     registers = {"a2": "in", "a3": "out", "a4": "vectors", "a5": "table", "a6": "words"}
     statement = write_statement(lines, **registers, a8=15, a9=1, a10=0, a11=16)
-    return render_shared("activation/fast_pie_table", "tk_pie_look_up", statement=statement)
+    return render_shared("activation/fast_pie_table.c.j2", "tk_pie_look_up", statement=statement)

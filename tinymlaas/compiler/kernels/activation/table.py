@@ -15,7 +15,7 @@ from tinymlaas.compiler.packers.fields import pack_is_identity
 def table_s8(layer: LutLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return a generic kernel that replaces each int8 element by its entry in a lookup table."""
     code = render_kernel(
-        "activation/table_s8", layer, prefix, in_place=True, updatable=context.updatable
+        "activation/table_s8.c.j2", layer, prefix, in_place=True, updatable=context.updatable
     )
     return skip_if_identity(code, layer, context)
 

@@ -121,7 +121,7 @@ def _fuse_chain(pairs: Pairs, stages: list[_Stage], *, far: bool) -> tuple[Step,
         for n, layer in enumerate(layers)
         if isinstance(layer, ConvLayer | DepthwiseLayer)
     )
-    source = render_body("chain/rows_s8", name=name, stages=stages, rings=rings)
+    source = render_body("chain/rows_s8.c.j2", name=name, stages=stages, rings=rings)
     library = ("nn_support.h", *(["nn_filters_s8.c"] if constants else []))
     step = Step(
         RowFusedLayer(layers), first.inputs, last.outputs, f"{first.origin} to {last.origin}"

@@ -35,7 +35,7 @@ def fuse_strip_chain(
     indices = [stage.index for stage in table.stages if stage.index is not None]
     steps, codes = tuple(program.steps[index] for index in indices), [*kernels.values()]
     name, first, last = f"{names[indices[0]]}_strips", steps[0], steps[-1]
-    slide = render_shared("chain/slide", "tk_slide")
+    slide = render_shared("chain/slide.c.j2", "tk_slide")
     summing, numbers = (
         mask_fields(last.layer, names[indices[-1]], context) if table.total else (None, ())
     )
@@ -50,7 +50,7 @@ def fuse_strip_chain(
         return f"*{constants[-1].name}"
 
     source = render_body(
-        "chain/strips",
+        "chain/strips.c.j2",
         table=table,
         names=names,
         kernels=kernels,

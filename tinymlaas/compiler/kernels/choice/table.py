@@ -370,7 +370,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     layers.ElementwiseLayer: [
         Kernel(VECTOR_UNIT, elementwise_pie.binary),
         Kernel(FAST, elementwise_fast.binary, when=[has_fast_elements]),
-        Kernel(GENERIC, from_template("elementwise/binary", in_place=True)),
+        Kernel(GENERIC, from_template("elementwise/binary.c.j2", in_place=True)),
     ],
     layers.LutLayer: [
         Kernel(SMALL_CORE, convolution_small_cores.look_up),
@@ -385,30 +385,32 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     layers.ReduceLayer: [
         Kernel(VECTOR_UNIT, reduction_pie.reduce, when=[is_int8]),
         Kernel(FAST, masked(reduction_fast.reduce), when=[has_fast_elements]),
-        Kernel(GENERIC, from_template("reduction/reduce")),
+        Kernel(GENERIC, from_template("reduction/reduce.c.j2")),
     ],
     MatMulLayer: [
         Kernel(VECTOR_UNIT, matmul_pie.matmul, when=[is_int8]),
         Kernel(SPECIALISED, matmul_specialised.kernels),
         Kernel(GENERIC, matmul_generic.matmul),
     ],
-    BiasedMatMulLayer: [Kernel(GENERIC, from_template("matmul/biased_s8"))],
+    BiasedMatMulLayer: [Kernel(GENERIC, from_template("matmul/biased_s8.c.j2"))],
     layers.BilinearLayer: [
         Kernel(VECTOR_UNIT, resize_pie.bilinear),
         Kernel(FAST, masked(resize_fast.bilinear), when=[has_fast_elements]),
-        Kernel(GENERIC, from_template("resize/bilinear_s8", vectors=False, unroll=1)),
+        Kernel(GENERIC, from_template("resize/bilinear_s8.c.j2", vectors=False, unroll=1)),
     ],
     layers.LstmLayer: [
         Kernel(SPECIALISED, recurrent_specialised.lstm),
-        Kernel(GENERIC, from_template("recurrent/lstm_call")),
+        Kernel(GENERIC, from_template("recurrent/lstm_call.c.j2")),
     ],
     layers.SvdfLayer: [
         Kernel(FAST, masked(recurrent_fast.svdf), when=[has_fast_elements]),
-        Kernel(GENERIC, from_template("recurrent/svdf_call")),
+        Kernel(GENERIC, from_template("recurrent/svdf_call.c.j2")),
     ],
-    normalisation.LogSoftmaxLayer: [Kernel(GENERIC, from_template("normalisation/log_softmax_s8"))],
+    normalisation.LogSoftmaxLayer: [
+        Kernel(GENERIC, from_template("normalisation/log_softmax_s8.c.j2"))
+    ],
     normalisation.L2NormalisationLayer: [
-        Kernel(GENERIC, from_template("normalisation/unit_length_s8"))
+        Kernel(GENERIC, from_template("normalisation/unit_length_s8.c.j2"))
     ],
     # Layers of int16.
     layers.ConvS16Layer: [
@@ -432,25 +434,25 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(GENERIC, pooling_generic.pool_s16),
     ],
     layers.ReluS16Layer: [
-        Kernel(GENERIC, from_template("activation/activation_s16", in_place=True))
+        Kernel(GENERIC, from_template("activation/activation_s16.c.j2", in_place=True))
     ],
     layers.SigmoidS16Layer: [
-        Kernel(GENERIC, from_template("activation/activation_s16", in_place=True))
+        Kernel(GENERIC, from_template("activation/activation_s16.c.j2", in_place=True))
     ],
     layers.SoftmaxS16Layer: [Kernel(GENERIC, softmax_generic.softmax_s16)],
     # Layers of uint8.
-    UnsignedAverageLayer: [Kernel(GENERIC, from_template("unsigned/average_u8"))],
+    UnsignedAverageLayer: [Kernel(GENERIC, from_template("unsigned/average_u8.c.j2"))],
     NineBitWeightsLayer: [Kernel(GENERIC, unsigned_wide_weights.nine_bit_weights_kernel)],
     # Conversions between types.
     layers.QuantizeLayer: [
         Kernel(FAST, masked(quantisation_fast.quantize), when=[has_fast_elements, has_helium]),
-        Kernel(GENERIC, from_template("quantisation/quantize_f32")),
+        Kernel(GENERIC, from_template("quantisation/quantize_f32.c.j2")),
     ],
-    layers.DequantizeLayer: [Kernel(GENERIC, from_template("quantisation/dequantize_f32"))],
+    layers.DequantizeLayer: [Kernel(GENERIC, from_template("quantisation/dequantize_f32.c.j2"))],
     layers.RequantizeLayer: [Kernel(GENERIC, quantisation_generic.requantize)],
     f32.QuantizeRowsLayer: [
         Kernel(SIMD, quantisation_vector.quantize_rows),
-        Kernel(GENERIC, from_template("quantisation/quantize_rows_f32")),
+        Kernel(GENERIC, from_template("quantisation/quantize_rows_f32.c.j2")),
     ],
     # Layers of floats.
     f32.ConvF32Layer: [
@@ -478,10 +480,10 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     ],
     f32.ActivationF32Layer: [Kernel(GENERIC, activation_float32.activation_f32)],
     f32.BinaryF32Layer: [Kernel(GENERIC, elementwise_float32.binary_f32)],
-    f32.ReduceF32Layer: [Kernel(GENERIC, from_template("reduction/reduce_f32"))],
+    f32.ReduceF32Layer: [Kernel(GENERIC, from_template("reduction/reduce_f32.c.j2"))],
     f32.SoftmaxF32Layer: [
         Kernel(GENERIC, softmax_helium.softmax),
-        Kernel(GENERIC, from_template("softmax/softmax_f32", in_place=True)),
+        Kernel(GENERIC, from_template("softmax/softmax_f32.c.j2", in_place=True)),
     ],
     # Classical models.
     TreesLayer: [Kernel(GENERIC, adapters.trees)],
@@ -499,24 +501,26 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     features.FrontEndLayer: [Kernel(GENERIC, adapters.front_end)],
     features.CameraLayer: [Kernel(GENERIC, adapters.camera)],
     features.FourierLayer: [Kernel(GENERIC, adapters.fourier)],
-    features.FilterBankLayer: [Kernel(GENERIC, from_template("features/bands_f32"))],
+    features.FilterBankLayer: [Kernel(GENERIC, from_template("features/bands_f32.c.j2"))],
     # Layers that move or select elements of any type.
     layers.MoveLayer: [
         Kernel(FAST, masked(movement_fast.move), when=[has_fast_elements]),
-        Kernel(GENERIC, from_template("movement/move", own_copy=False, short=0)),
+        Kernel(GENERIC, from_template("movement/move.c.j2", own_copy=False, short=0)),
     ],
     layers.ReshapeLayer: [Kernel(GENERIC, movement_generic.copy)],
     layers.ScatterLayer: [Kernel(GENERIC, movement_generic.scatter)],
-    layers.ResizeNearestLayer: [Kernel(GENERIC, from_template("resize/nearest"))],
-    HistoryLayer: [Kernel(GENERIC, from_template("movement/history"))],
+    layers.ResizeNearestLayer: [Kernel(GENERIC, from_template("resize/nearest.c.j2"))],
+    HistoryLayer: [Kernel(GENERIC, from_template("movement/history.c.j2"))],
     indexing.ScatterNdLayer: [Kernel(GENERIC, movement_generic.scatter_nd)],
-    indexing.GatherLayer: [Kernel(GENERIC, from_template("indexing/gather"))],
-    indexing.MinMaxLayer: [Kernel(GENERIC, from_template("indexing/extreme"))],
-    indexing.UnquantisedLayer: [Kernel(GENERIC, from_template("indexing/plain"))],
-    selection.TopKLayer: [Kernel(GENERIC, from_template("selection/top"))],
-    selection.DetectionLayer: [Kernel(GENERIC, from_template_with_scratch("selection/detection"))],
+    indexing.GatherLayer: [Kernel(GENERIC, from_template("indexing/gather.c.j2"))],
+    indexing.MinMaxLayer: [Kernel(GENERIC, from_template("indexing/extreme.c.j2"))],
+    indexing.UnquantisedLayer: [Kernel(GENERIC, from_template("indexing/plain.c.j2"))],
+    selection.TopKLayer: [Kernel(GENERIC, from_template("selection/top.c.j2"))],
+    selection.DetectionLayer: [
+        Kernel(GENERIC, from_template_with_scratch("selection/detection.c.j2"))
+    ],
     selection.NonMaxSuppressionLayer: [
-        Kernel(GENERIC, from_template_with_scratch("selection/suppression"))
+        Kernel(GENERIC, from_template_with_scratch("selection/suppression.c.j2"))
     ],
     layers.ExternalCallLayer: [Kernel(GENERIC, call_external_function)],
 }

@@ -283,7 +283,7 @@ def build_packed_ensemble(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
     }
     arrays = {"thresholds": thresholds.entries, **leaves.arrays, **streams}
     code_bytes = leaves.code_bytes + (_SMALL_CODE_BYTES if traits.small else _CODE_BYTES)
-    return TreeCode("packed_trees", values, arrays, 0, code_bytes)
+    return TreeCode("classical/packed_trees.c.j2", values, arrays, 0, code_bytes)
 
 
 def _compared_values(branch: Branch) -> Sequence[float]:

@@ -19,7 +19,7 @@ def svm_kernel(layer: SvmLayer, prefix: str, context: KernelContext, **facts: ob
     An updatable module reserves its capacity for a non-linear SVM's support vectors.
     """
     grows = context.updatable and layer.kernel != "linear"
-    code = render_kernel("classical/svm", layer, prefix, in_place=False, grows=grows, **facts)
+    code = render_kernel("classical/svm.c.j2", layer, prefix, in_place=False, grows=grows, **facts)
     code = replace(code, scratch_bytes=layer.scratch_bytes)
     if not grows:
         return code
@@ -40,7 +40,7 @@ def distance_kernel(
     layer: DistanceLayer, prefix: str, context: KernelContext, **facts: object
 ) -> KernelCode:
     """Return the kernel that outputs the distance from its input to each stored point."""
-    code = render_kernel("classical/distances", layer, prefix, in_place=False, **facts)
+    code = render_kernel("classical/distances.c.j2", layer, prefix, in_place=False, **facts)
     note = (
         "to update this module, a later model must store as many samples as this one, "
         f"{len(layer.points):,}"

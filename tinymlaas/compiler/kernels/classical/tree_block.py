@@ -40,7 +40,7 @@ def kernel(layer: TreesLayer, prefix: str, context: KernelContext) -> KernelCode
     )
     feature_bits, child_bits = trees.link_fields(layer.features)
     body = render_body(
-        "classical/tree_block",
+        "classical/tree_block.c.j2",
         name=prefix,
         layer=layer,
         ensemble=ensemble,

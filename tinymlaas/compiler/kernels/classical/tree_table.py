@@ -96,7 +96,9 @@ def _build_table(
     }
     scratch = 4 * (key_count + (len(trees) if coding.kind == "row" else 0))
     code_bytes = _SMALL_CODE_BYTES if traits.small else _CODE_BYTES
-    return TreeCode("tree_table", values, arrays, scratch, code_bytes, coding.rounding_error)
+    return TreeCode(
+        "classical/tree_table.c.j2", values, arrays, scratch, code_bytes, coding.rounding_error
+    )
 
 
 def adds_in_integers(ensemble: Ensemble, traits: CoreTraits) -> bool:

@@ -36,7 +36,7 @@ def tree_ensemble_kernel(layer: TreesLayer, prefix: str, context: KernelContext)
     values = {"name": prefix, "layer": layer, "ensemble": layer.ensemble, **form.values}
     return KernelCode(
         prefix,
-        render_body(f"classical/{form.template}", **values),
+        render_body(form.template, **values),
         tuple(
             Constant(
                 f"{prefix}_{key}", data, far, paired=data.shape[1:] == (2,) and data.itemsize == 4

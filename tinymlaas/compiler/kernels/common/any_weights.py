@@ -209,7 +209,7 @@ def with_clamp_pass(code: KernelCode, family: Family, count: int, bounds: str) -
 
     `bounds` is a C pointer to two int32: the minimum and the maximum.
     """
-    clamp = render_shared("common/rescale/clamp_results", f"tk_clamp_{family}", family=family)
+    clamp = render_shared("common/rescale/clamp_results.c.j2", f"tk_clamp_{family}", family=family)
     statements = (
         f"  int8_t *const all_results = out;\n{code.body.statements}"
         f"  {clamp.name}(all_results, {count}, {bounds});\n"

@@ -14,7 +14,10 @@ def curve_snippet(kind: str, *, helium: bool) -> Snippet:
     It is named ``nn_each_<kind>(x, y, count)``, or with `helium`, ``nn_each_<kind>4``.
     """
     return render_shared(
-        "activation/curve_f32", f"nn_each_{kind}{'4' if helium else ''}", kind=kind, helium=helium
+        "activation/curve_f32.c.j2",
+        f"nn_each_{kind}{'4' if helium else ''}",
+        kind=kind,
+        helium=helium,
     )
 
 

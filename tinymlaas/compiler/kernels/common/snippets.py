@@ -11,10 +11,10 @@ from tinymlaas.compiler.kernels.common.templates import render_shared
 @cache
 def types_snippet() -> Snippet:
     """Return the types and macros that all special kernels use."""
-    return render_shared("common/words", "tk_words")
+    return render_shared("common/words.c.j2", "tk_words")
 
 
 @cache
 def dsp_snippets() -> tuple[Snippet, ...]:
     """Return C wrappers of Arm's DSP instructions, preceded by the types that they use."""
-    return types_snippet(), render_shared("common/instruction_sets/dual_mac", "tk_dual_mac")
+    return types_snippet(), render_shared("common/instruction_sets/dual_mac.c.j2", "tk_dual_mac")

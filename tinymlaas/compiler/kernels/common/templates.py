@@ -45,12 +45,12 @@ _RARE_FOLDERS = (
 
 
 def render(template: str, /, **values: object) -> str:
-    """Return the C of ``kernels/<template>.c.j2``.
+    """Return the C of `template`, which is a path below ``kernels/``.
 
     A line that begins with ``%`` is a statement of Jinja. The filter ``f32`` writes a float.
-    Templates may use `braces`, `C_TYPES`, `RANGES` and the module `strides`.
+    Templates may use `braces`, `C_TYPES`, `RANGES` and the module `strides`; see docs/kernels.md.
     """
-    return _environment().get_template(f"{template}.c.j2").render(values)
+    return _environment().get_template(template).render(values)
 
 
 def render_shared(template: str, name: str, /, **values: object) -> Snippet:

@@ -94,7 +94,7 @@ def _write_in_assembly(
     most = 4 if brief else (8 if plain else 6) - (corrected and not isa.dual_issue)
     kind += "_brief" * brief + "_corrected" * corrected
     code = render_shared(
-        "convolution/fast_product_2x4_s8",
+        "convolution/fast_product_2x4_s8.c.j2",
         f"tk_product_2x4_{4 * groups}_to_{channels}{kind}",
         groups=groups,
         unroll=unroll_factor(groups, most),
@@ -111,7 +111,7 @@ def _write_in_assembly(
 def _write_in_parts(folded: FoldedLayer, parts: pairs.Parts, isa: Isa) -> tuple[Snippet, ...]:
     channels, taps = len(folded.weights), round_up(folded.weights.shape[1], 4)
     sums = render_shared(
-        "convolution/fast_sums_2x4_s8",
+        "convolution/fast_sums_2x4_s8.c.j2",
         f"tk_sums_2x4_{parts.taps}",
         groups=parts.taps // 4,
         unroll=unroll_factor(parts.taps // 4, 4),
@@ -119,7 +119,7 @@ def _write_in_parts(folded: FoldedLayer, parts: pairs.Parts, isa: Isa) -> tuple[
     )
     kind = f"_in_{parts.count}_parts{'' if folded.narrow else '_wide'}{name_outputs(folded)}"
     code = render_shared(
-        "convolution/fast_product_2x4_parts_s8",
+        "convolution/fast_product_2x4_parts_s8.c.j2",
         f"tk_product_2x4_{taps}_to_{channels}{kind}",
         groups=taps // 4,
         channels=channels,

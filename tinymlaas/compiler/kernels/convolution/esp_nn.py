@@ -79,7 +79,7 @@ def _is_faulty_depthwise(g: Geometry) -> bool:
 def with_esp_nn(layer: ConvLayer | DepthwiseLayer, generic: KernelCode) -> KernelCode:
     """Return the `generic` kernel of `layer`, preceded by a call of esp-nn under the macro."""
     call = render(
-        "convolution/esp_nn_call",
+        "convolution/esp_nn_call.c.j2",
         macro=ESP_NN_MACRO,
         function=generic.function,
         g=geometry_of(layer),
@@ -92,7 +92,7 @@ def with_esp_nn(layer: ConvLayer | DepthwiseLayer, generic: KernelCode) -> Kerne
         constants=tuple(replace(each, lined=True) for each in generic.constants),
         snippets=(
             *generic.snippets,
-            render_shared("convolution/esp_nn", "esp_nn", macro=ESP_NN_MACRO),
+            render_shared("convolution/esp_nn.c.j2", "esp_nn", macro=ESP_NN_MACRO),
         ),
         alignment=_ALIGNMENT,
     )

@@ -32,6 +32,12 @@ from tinymlaas.compiler.packers.layouts import (
 )
 from tinymlaas.compiler.packers.weight_pairs import MOSTLY_WRAPPED
 
+_PRODUCT_TEMPLATES = {
+    "1x4": "convolution/fast_product_1x4_s8.c.j2",
+    "1x4_tiles": "convolution/fast_product_1x4_s8.c.j2",
+    "4x4": "convolution/fast_product_4x4_s8.c.j2",
+    "vectors": "convolution/fast_product_vectors_s8.c.j2",
+}
 _MAX_QUADS = 8
 # In a long tile: with so many, reading serial flash takes about a tenth of the products' time.
 _MAX_LONG_QUADS = {"halves": 8, "bytes": 12, "packed": 16, "pairs": 20, "vectors": 64}
@@ -135,7 +141,7 @@ def conv_s16(layer: ConvS16Layer, function: str, context: KernelContext) -> Kern
     bounds = "_".join(map(signed_name, (scaling.activation_min, scaling.activation_max)))
     kind = "" if narrow else "_short" if scaling.short else "_wide"
     code = render_shared(
-        "convolution/fast_product_vectors_s16",
+        "convolution/fast_product_vectors_s16.c.j2",
         f"tk_product_s16_{rows.shape[1]}_to_{len(rows)}{kind}_{bounds}",
         channels=len(rows),
         vectors=vectors.shape[1],
@@ -233,9 +239,9 @@ def _quad_kernel(
         name = f"tk_columns_{g.window_width}x{g.channels}_by_{g.step_x}"
         if g.dilation_x > 1:
             name += "_dilated"
-        gather = render_shared("convolution/fast_sequence_columns", name, **column)
+        gather = render_shared("convolution/fast_sequence_columns.c.j2", name, **column)
     source = render_body(
-        "convolution/fast_quads_s8",
+        "convolution/fast_quads_s8.c.j2",
         function=function,
         zero=zero,
         tile=tile,
@@ -267,9 +273,9 @@ def _conv_1d_kernel(
     made: _Matmul, g: Geometry, zero: int, function: str, tile: int, scratch: int
 ) -> KernelCode:
     """Return a 1-D kernel that packs each input position once for all windows of a tile."""
-    gather = render_shared("convolution/fast_packed_sequence", "tk_packed_sequence")
+    gather = render_shared("convolution/fast_packed_sequence.c.j2", "tk_packed_sequence")
     source = render_body(
-        "convolution/fast_packed_sequence_layer",
+        "convolution/fast_packed_sequence_layer.c.j2",
         function=function,
         g=g,
         zero=zero,
@@ -342,7 +348,7 @@ def _matmul_1x4(folded: FoldedLayer, function: str, quads: int, context: KernelC
     taps, constants = folded.weights.shape[1], store(function, pack_1x4, folded)
     unroll = unroll_factor(taps, 12)  # as far as a conditional branch reaches
     sums = render_shared(
-        "convolution/fast_sums_1x4_s8", f"tk_sums_1x4_{taps}", taps=taps, unroll=unroll
+        "convolution/fast_sums_1x4_s8.c.j2", f"tk_sums_1x4_{taps}", taps=taps, unroll=unroll
     )
     tile, row = "1x4" if quads == 1 else "1x4_tiles", 3 + round_up(taps, 4) // 4
     code = _matmul_snippet(tile, folded, context, unroll=unroll, row=row, quads=quads)
@@ -353,7 +359,9 @@ def _matmul_1x4(folded: FoldedLayer, function: str, quads: int, context: KernelC
 def _matmul_4x4(folded: FoldedLayer, function: str, context: KernelContext) -> _Matmul:
     taps, constants = folded.weights.shape[1], store(function, pack_4x4, folded)
     unroll = next(n for n in (4, 3, 2, 1) if taps % n == 0)
-    sums = render_shared("convolution/fast_sums_4x4_s8", f"tk_sums_4x4_by_{unroll}", unroll=unroll)
+    sums = render_shared(
+        "convolution/fast_sums_4x4_s8.c.j2", f"tk_sums_4x4_by_{unroll}", unroll=unroll
+    )
     code = _matmul_snippet("4x4", folded, context, unroll=unroll)
     snippets = (*requant.snippets(folded.narrow, context.isa), sums, code)
     return _Matmul("bytes", taps, constants, snippets, output_arguments(folded))
@@ -370,7 +378,7 @@ def _packed_pixels_matmul(
     if not (constants := store(function, packed_pixels.pack_weights, folded, corrections=room)):
         return None
     code = render_shared(
-        "convolution/fast_product_packed_s8",
+        "convolution/fast_product_packed_s8.c.j2",
         "tk_product_packed" if folded.signed else "tk_product_packed_relu",
         signed=folded.signed,
         group=packed_pixels.GROUP,
@@ -393,7 +401,7 @@ def _matmul_snippet(
     channels, taps = folded.weights.shape
     ending = name_outputs(folded) + ("" if folded.narrow else "_wide")
     return render_shared(
-        f"convolution/fast_product_{tile.removesuffix('_tiles')}_s8",
+        _PRODUCT_TEMPLATES[tile],
         f"tk_product_{tile}_{taps}_to_{channels}{ending}",
         channels=channels,
         taps=taps,

@@ -173,7 +173,7 @@ def conv_f32(
     return KernelCode(
         prefix,
         render_body(
-            "convolution/conv_f32",
+            "convolution/conv_f32.c.j2",
             name=prefix,
             layer=layer,
             runs=runs,

@@ -167,7 +167,7 @@ def _join_groups(
     g, codes, helium = geometry_of(layer), [run.code for run in runs], isa.family is Family.MVE
     itemsize = 1 + isinstance(layer, ConvS16Layer)
     body = render_body(
-        "convolution/fast_grouped",
+        "convolution/fast_grouped.c.j2",
         function=function,
         g=g,
         runs=runs,

@@ -50,10 +50,12 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     tile = -(-g.pixels // tiles)
     direct, suffix = g.pointwise and g.channels % 4 == 0, "" if g.channels % 4 else "_words"
     copy = (
-        () if direct else (render_shared("convolution/copy_s8", f"tk_copy{suffix}", suffix=suffix),)
+        ()
+        if direct
+        else (render_shared("convolution/copy_s8.c.j2", f"tk_copy{suffix}", suffix=suffix),)
     )
     source = render_body(
-        "convolution/fast_mac16_layer",
+        "convolution/fast_mac16_layer.c.j2",
         function=function,
         g=g,
         taps=taps,
@@ -72,7 +74,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
         scratch_bytes=2 * taps * (tile + 1) + 4,
         snippets=(
             types_snippet(),
-            render_shared("convolution/fast_mac16", "tk_mac16"),
+            render_shared("convolution/fast_mac16.c.j2", "tk_mac16"),
             *copy,
             product,
         ),
@@ -83,7 +85,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
 
 def _product_snippet(folded: FoldedLayer, taps: int, context: KernelContext) -> Snippet | str:
     """Return the function that multiplies and rescales, or why the layer does not suit it."""
-    render = partial(render_shared, "convolution/fast_mac16_product", taps=taps)
+    render = partial(render_shared, "convolution/fast_mac16_product.c.j2", taps=taps)
     if context.updatable:
         long_sums, both = 255 * 128 * taps >= _MAX_ACCUMULATOR, taps < _LONG_TAPS
         return render(f"tk_mac16_{taps}_any", scale=None, long_sums=long_sums, both=both)

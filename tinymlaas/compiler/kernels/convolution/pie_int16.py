@@ -50,7 +50,7 @@ def conv(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCo
     copies, gather = plan_gather(in_bytes)
     dots = dot_snippets(row)
     body = render_body(
-        "convolution/fast_pie_layer_s16",
+        "convolution/fast_pie_layer_s16.c.j2",
         function=function,
         g=in_bytes,
         tile=tile,
@@ -96,4 +96,4 @@ def _split_snippet() -> Snippet:
         a8="column",
         a9="2 * column",
     )
-    return render_shared("convolution/fast_pie_split", "tk_pie_split", statement=statement)
+    return render_shared("convolution/fast_pie_split.c.j2", "tk_pie_split", statement=statement)

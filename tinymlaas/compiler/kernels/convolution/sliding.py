@@ -55,7 +55,7 @@ def kernel(layer: ConvF32Layer, prefix: str, context: KernelContext) -> KernelCo
         constants += (padding_pixel(prefix, depth),)
     return KernelCode(
         prefix,
-        render_body("convolution/sliding_f32", name=prefix, layer=layer, p=tile),
+        render_body("convolution/sliding_f32.c.j2", name=prefix, layer=layer, p=tile),
         constants,
         snippets=snippets_of([ChannelRange(tile, 0, channels // tile.channels)], context.traits),
         in_place=layer.residual,

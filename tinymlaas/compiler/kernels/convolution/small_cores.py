@@ -22,7 +22,7 @@ def look_up(layer: LutLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return the generic kernel of a lookup table, which on an AVR stays in flash."""
     far = bool(context.traits.flash)
     code = render_kernel(
-        "activation/table_s8", layer, prefix, in_place=True, updatable=context.updatable
+        "activation/table_s8.c.j2", layer, prefix, in_place=True, updatable=context.updatable
     )
     return replace(code, constants=tuple(replace(c, far=far) for c in code.constants))
 
@@ -54,7 +54,7 @@ def weighted_kernel(
     facts = {"depthwise": depthwise, "direct": direct, "counts": [len(p.data) for p in parts]}
     return KernelCode(
         prefix,
-        render_body("convolution/small_conv_s8", name=prefix, layer=masked, g=g, **facts),
+        render_body("convolution/small_conv_s8.c.j2", name=prefix, layer=masked, g=g, **facts),
         (*(replace(part, far=far) for part in parts), *numbers),
         scratch_bytes=0 if direct else taps + (g.height * g.width if depthwise else 0),
         in_place=g.output_fits if depthwise else g.pointwise and not direct,
@@ -70,11 +70,11 @@ def stored_points_kernel(
         return None
     if isinstance(layer, SvmLayer):
         code = replace(
-            render_kernel("classical/svm", layer, prefix, grows=False),
+            render_kernel("classical/svm.c.j2", layer, prefix, grows=False),
             scratch_bytes=layer.scratch_bytes,
         )
     else:
-        code = render_kernel("classical/distances", layer, prefix)
+        code = render_kernel("classical/distances.c.j2", layer, prefix)
     if any(c.data.nbytes > MAX_OBJECT_BYTES for c in code.constants):
         return None
     far = {f"{prefix}_{each}" for each in ("points", "vectors", "coefficients")}

@@ -57,7 +57,7 @@ def _byte_im2col_kernel(draft: KernelBuilder, g: Geometry, pixels: int) -> Kerne
     calls, zero = {n: call for n, (_, call) in tiles.items()}, draft.folded.input_zero
     zero = zero if draft.updatable else zero & 0xFF ^ flip
     source = _loop(draft, g, calls, pairs=False, suffix=suffix, flip=flip, zero=zero, step=step)
-    copy = render_shared("convolution/copy_s8", f"tk_copy{suffix}", suffix=suffix)
+    copy = render_shared("convolution/copy_s8.c.j2", f"tk_copy{suffix}", suffix=suffix)
     snippets = [copy, *(kernel for kernel, _ in tiles.values())]
     return draft.code(source, snippets, layout, scratch_bytes=scratch, in_place=g.pointwise)
 
@@ -69,7 +69,7 @@ def _helium_matmul(draft: KernelBuilder, pixels: int, step: int, to: str) -> tup
     """
     (channels, taps), some = draft.folded.weights.shape, pixels < _LANES
     name = f"tk_mve_conv_s8{partial_vector_suffix(taps)}{'_some' if some else ''}"
-    kernel = draft.kernel("convolution/mve_conv_s8", name, taps=taps, some=some)
+    kernel = draft.kernel("convolution/mve_conv_s8.c.j2", name, taps=taps, some=some)
     numbers = f"{taps}, {channels}, {draft.ending(to)}{f', {pixels}' if some else ''}"
     return kernel, f"{kernel.name}((const int8_t *)scratch, {step}, {draft.operands()}, {numbers});"
 
@@ -91,11 +91,11 @@ def _dsp_kernel(draft: KernelBuilder, g: Geometry, pixels: int, small: bool) -> 
     for n in _tile_sizes(g, pixels):
         name = f"tk_product_1x{n}_by_{4 * unroll}{'_packed' if packed else ''}"
         product = draft.kernel(
-            "convolution/product_1xn_s8", name, pixels=n, unroll=unroll, packed=packed
+            "convolution/product_1xn_s8.c.j2", name, pixels=n, unroll=unroll, packed=packed
         )
         expand = "tk_expand_rest" if n < pixels else f"tk_expand{n}"
         snippets += (
-            render_shared("convolution/expand_s8", expand, pixels=n, rest=n < pixels),
+            render_shared("convolution/expand_s8.c.j2", expand, pixels=n, rest=n < pixels),
             product,
         )
         calls[n] = f"{product.name}(columns, {draft.operands()}, {numbers});"
@@ -118,7 +118,7 @@ def _loop(draft: KernelBuilder, g: Geometry, calls: dict[int, str], **columns: o
     """Return the convolution's C loop over pixel tiles; `calls` has the C call for each
     tile size.
     """
-    template = "convolution/pointwise_loop" if g.pointwise else "convolution/window_loop"
+    template = "convolution/pointwise_loop.c.j2" if g.pointwise else "convolution/window_loop.c.j2"
     return render_body(
         template, function=draft.function, g=g, pixels=max(calls), calls=calls, **columns
     )

@@ -101,7 +101,7 @@ def _join_parts(
     values = {"layer": layer, "parts": parts, "zero": zero, "itemsize": 1 + wide, "helium": helium}
     return KernelCode(
         function,
-        render_body("convolution/fast_transposed", function=function, **values),
+        render_body("convolution/fast_transposed.c.j2", function=function, **values),
         tuple(
             as_part_of(each, layer, pack_phases, rows=p.rows.of_window, columns=p.columns.of_window)
             for p in parts

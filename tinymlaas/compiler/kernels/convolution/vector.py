@@ -110,7 +110,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
     facts = {"runs": len(offsets), "depth": depth + odd, "plane": plane, "g": g, "k": kernel}
     facts["share"] = pixels_per_thread_chunk(g, layer.weights.size, pixels)
     shared = render(
-        "convolution/vector_windows", k=kernel, lanes=vectors.lanes, fused=context.fused_simd
+        "convolution/vector_windows.c.j2", k=kernel, lanes=vectors.lanes, fused=context.fused_simd
     )
     form = {"depthwise": depthwise, "runs": len(offsets), "width": width}
     if folded is None:
@@ -120,7 +120,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
     code = KernelCode(
         function,
         render_body(
-            "convolution/vector_layer",
+            "convolution/vector_layer.c.j2",
             name=function,
             layer=found,
             updatable=context.updatable,

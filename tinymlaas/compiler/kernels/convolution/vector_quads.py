@@ -99,14 +99,19 @@ def kernel(
     code = KernelCode(
         function,
         render_body(
-            "convolution/vector_quads_layer", name=function, updatable=context.updatable, **facts
+            "convolution/vector_quads_layer.c.j2",
+            name=function,
+            updatable=context.updatable,
+            **facts,
         ),
         (
             *(replace(each, lined=each.name.endswith("_weights")) for each in stored),
             Constant(f"{function}_offsets", np.array(offsets, np.int32), fixed=True),
         ),
         scratch_bytes=2 * plane.size + ALIGNING,
-        snippets=tuple(render_shared("convolution/vector_quads", k.name, k=k) for k in kernels),
+        snippets=tuple(
+            render_shared("convolution/vector_quads.c.j2", k.name, k=k) for k in kernels
+        ),
         in_place=True,
         library=(dots.header, "nn_vector.h"),
     )

@@ -44,14 +44,14 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
         constants = (Constant(f"{function}_weights", stream),)
     groups, across = g.channels // 4, -(-g.out_width // 2)
     sums = render_shared(
-        "convolution/winograd_sums",
+        "convolution/winograd_sums.c.j2",
         f"tk_winograd_sums_{g.channels}",
         groups=groups,
         unroll=unroll_factor(groups, 4),
         paired=context.isa.dual_issue,
     )
     source = render_body(
-        "convolution/winograd_3x3_s8",
+        "convolution/winograd_3x3_s8.c.j2",
         function=function,
         g=g,
         zero=folded.input_zero,

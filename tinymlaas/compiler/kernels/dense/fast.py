@@ -47,7 +47,7 @@ def dense(layer: DenseLayer, function: str, context: KernelContext) -> KernelCod
     unroll = next(n for n in (4, 3, 2, 1) if (parts.taps if parts else taps) // 4 % n == 0)
     name = f"tk_sums_8x1_by_{4 * unroll}"
     body = render_body(
-        "dense/fast_8x1_s8" if scale else "dense/fast_8x1_parts_s8",
+        "dense/fast_8x1_s8.c.j2" if scale else "dense/fast_8x1_parts_s8.c.j2",
         function=function,
         channels=channels,
         taps=taps,
@@ -63,7 +63,9 @@ def dense(layer: DenseLayer, function: str, context: KernelContext) -> KernelCod
     snippets = (
         *dsp_snippets(),
         *(() if scale else requant.snippets(folded.narrow, context.isa)),
-        render_shared("dense/fast_sums_8x1_s8", name, unroll=unroll, paired=context.isa.dual_issue),
+        render_shared(
+            "dense/fast_sums_8x1_s8.c.j2", name, unroll=unroll, paired=context.isa.dual_issue
+        ),
     )
     return finish(KernelCode(function, body, constants, snippets=snippets), folded)
 

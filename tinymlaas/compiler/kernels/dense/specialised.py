@@ -23,7 +23,7 @@ def kernel(draft: KernelBuilder, batch: int) -> KernelCode:
     if draft.isa.family is Family.DSP:
         return _dsp_kernel(draft, batch)
     product, call = plain.scalar_matmul(draft, 1, None, "out")
-    source = render_body("dense/dense_rows_s8", draft=draft, batch=batch, call=call, padded=0)
+    source = render_body("dense/dense_rows_s8.c.j2", draft=draft, batch=batch, call=call, padded=0)
     return draft.code(source, [product], plain.choose_layout(draft))
 
 
@@ -40,13 +40,15 @@ def _dsp_kernel(draft: KernelBuilder, batch: int) -> KernelCode:
     turn, blocks = gcd(taps // 4, 4), channel_blocks(channels)
     name = f"tk_dense_{'_and_'.join(map(str, blocks))}_by_{4 * turn}{'_uniform' if uniform else ''}"
     product = draft.kernel(
-        "dense/product_4x1_s8", name, unroll=turn, blocks=blocks.items(), uniform=uniform
+        "dense/product_4x1_s8.c.j2", name, unroll=turn, blocks=blocks.items(), uniform=uniform
     )
     call = (
         f"{product.name}({'row' if scratch else 'in'}, {draft.operands(uniform=uniform)}, "
         f"{taps // 4 // turn}, {channels}, {draft.ending('out')});"
     )
-    source = render_body("dense/dense_rows_s8", draft=draft, batch=batch, call=call, padded=scratch)
+    source = render_body(
+        "dense/dense_rows_s8.c.j2", draft=draft, batch=batch, call=call, padded=scratch
+    )
     layout = {"order": "runs", "run": 4, "params": "bias" if uniform else "rows"}
     return draft.code(source, [product], layout, scratch_bytes=scratch)
 
@@ -55,7 +57,7 @@ def _helium_kernel(draft: KernelBuilder, batch: int) -> KernelCode:
     folded, uniform = draft.folded, draft.folded.uniform
     channels, taps = folded.weights.shape
     name = f"tk_mve_dense_s8{partial_vector_suffix(taps)}{'_uniform' if uniform else ''}"
-    product = draft.kernel("dense/mve_dense_s8", name, taps=taps, uniform=uniform)
+    product = draft.kernel("dense/mve_dense_s8.c.j2", name, taps=taps, uniform=uniform)
     operands = draft.operands(uniform=uniform) + ("" if uniform else f", {channels}")
     call = f"{product.name}({{}}, {operands}, {taps}, {channels}, {draft.ending('{}')});"
     source = batch_loop(batch, taps, channels, call)

@@ -50,7 +50,7 @@ def dsp_3x3_kernel(
         f"_to_{g.out_height}x{g.out_width}x{g.channels}{scale.name}"
     )
     source = render_body(
-        "depthwise/fast_3x3_s8",
+        "depthwise/fast_3x3_s8.c.j2",
         function=function,
         g=g,
         plane=plane,
@@ -65,7 +65,9 @@ def dsp_3x3_kernel(
         scratch_bytes=scratch,
         snippets=(
             *dsp_snippets(),
-            render_shared("depthwise/fast_3x3_rows", name, g=g, plane=plane, scale=scale, far=far),
+            render_shared(
+                "depthwise/fast_3x3_rows.c.j2", name, g=g, plane=plane, scale=scale, far=far
+            ),
         ),
         in_place=g.output_fits,
     )

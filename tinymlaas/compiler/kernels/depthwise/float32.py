@@ -40,7 +40,11 @@ def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, context: KernelContext)
     unfused = context.traits.multiply_add == "unfused" and not integer and width > 1
     facts["assembly"] = "unfused" if unfused else ""
     source = render_body(
-        "depthwise/depthwise_f32", name=prefix, layer=layer, flash=context.traits.flash, **facts
+        "depthwise/depthwise_f32.c.j2",
+        name=prefix,
+        layer=layer,
+        flash=context.traits.flash,
+        **facts,
     )
     constants = weight_arrays(prefix, pack_depthwise, layer, context, block=width)
     return KernelCode(prefix, source, constants, library=context.traits.library_headers)
@@ -49,7 +53,7 @@ def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, context: KernelContext)
 def _helium_kernel(layer: DepthwiseF32Layer, prefix: str, context: KernelContext) -> KernelCode:
     channels = layer.output_shape[3]
     width = ceil(channels / ceil(channels / (_MAX_VECTORS * _LANES)))  # blocks overlap least
-    source = render_body("depthwise/helium_f32", name=prefix, layer=layer, width=width)
+    source = render_body("depthwise/helium_f32.c.j2", name=prefix, layer=layer, width=width)
     constants = weight_arrays(prefix, pack_depthwise, layer, context, block=channels)
     return KernelCode(
         prefix, source, constants, includes=HELIUM, library=context.traits.library_headers
@@ -69,6 +73,6 @@ def _weights_in_registers_kernel(
     few = prod(layer.output_shape[1:3]) < _MIN_OUTPUT_PIXELS
     if context.traits.multiply_add != "unfused" or few or not widths:
         return None
-    source = render_body("depthwise/resident_f32", name=prefix, layer=layer, width=widths[0])
+    source = render_body("depthwise/resident_f32.c.j2", name=prefix, layer=layer, width=widths[0])
     constants = weight_arrays(prefix, pack_depthwise, layer, context, block=widths[0])
     return KernelCode(prefix, source, constants, library=context.traits.library_headers)

@@ -173,7 +173,7 @@ def kernel(
             INT16_IN_AND_OUT,
         )
     name = f"tk_depthwise_{band.sweep.name}_by_{band.rows}"
-    routine = render_shared("depthwise/fast_helium", name, band=band, span=span)
+    routine = render_shared("depthwise/fast_helium.c.j2", name, band=band, span=span)
     arguments = (
         in_and_out,
         "scratch",

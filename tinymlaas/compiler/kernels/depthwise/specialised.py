@@ -41,17 +41,19 @@ def kernels(draft: KernelBuilder, g: Geometry) -> Iterator[KernelCode]:
     if small and own.family is Family.MVE and g.channels * 8 < _MAX_CHANNELS:
         # The fill is in whole vectors; loads of a short row reach beyond its end.
         room = round_up(size + _LANES * g.step_x, 16)
-        yield _render(own, "depthwise/mve_depthwise_s8", "tk_mve", plane, room)
+        yield _render(own, "depthwise/mve_depthwise_s8.c.j2", "tk_mve", plane, room)
     if small and own.family is Family.DSP and g.dilation_y == g.dilation_x == 1:
         wide, held = PaddedChannel(g, align=2), _assign_weight_registers(g)
         # The last pair reads beyond the plane's end.
         room = 2 * (wide.width * wide.height + round_up(g.window_width, 2))
         products = [[*_row_macs(g, output, held)] for output in range(2)]
         yield _render(
-            own, "depthwise/depthwise_pairs_s8", "tk", wide, room, held=held, products=products
+            own, "depthwise/depthwise_pairs_s8.c.j2", "tk", wide, room, held=held, products=products
         )
     flipped = not draft.isa.signed_loads
-    yield _render(draft, "depthwise/depthwise_plain_s8", "tk_plain", plane, size, flipped=flipped)
+    yield _render(
+        draft, "depthwise/depthwise_plain_s8.c.j2", "tk_plain", plane, size, flipped=flipped
+    )
 
 
 def reads_input_directly(g: Geometry) -> bool:
@@ -61,7 +63,7 @@ def reads_input_directly(g: Geometry) -> bool:
 
 def _direct_input_kernel(draft: KernelBuilder, g: Geometry) -> KernelCode:
     name = f"tk_direct_depthwise_{shape_suffix(g)}_of_{g.channels}"
-    kernel = draft.kernel("depthwise/depthwise_direct_s8", name, g=g, family=draft.family)
+    kernel = draft.kernel("depthwise/depthwise_direct_s8.c.j2", name, g=g, family=draft.family)
     layout = {"order": "blocks", "params": "columns"} if draft.family is Family.MVE else {}
     call = f"{kernel.name}(in, out, {draft.operands()}, {draft.ending()});"
     return draft.code(body_of([call]), [kernel], layout, in_place=True)

@@ -199,7 +199,7 @@ def kernel(
             INT16_IN_AND_OUT,
         )
     routine = render_shared(
-        "depthwise/fast_tiles",
+        "depthwise/fast_tiles.c.j2",
         f"tk_depthwise_{tile.sweep.name}",
         tile=tile,
         size=size,

@@ -80,7 +80,7 @@ def _render(
     layer: ElementwiseLayer, isa: Isa, function: str, weighted: object, units: object = None
 ) -> KernelCode:
     values = {"family": isa.family, "weighted": weighted, "units": units}
-    code = render_kernel("elementwise/fast_binary", layer, function, in_place=True, **values)
+    code = render_kernel("elementwise/fast_binary.c.j2", layer, function, in_place=True, **values)
     if isa.family is Family.MVE:
         return replace(code, includes=requant.HELIUM, snippets=requant.vector_snippets(True, isa))
     pairs = dsp_snippets() if isa.family is Family.DSP else ()
@@ -114,7 +114,7 @@ def _for_any_scales(
     code = declare_numbers(replace(code, constants=(numbers,)), names)
     if not clamps:
         code = with_clamp_pass(code, context.isa.family, prod(shape.shape), numbers.name)
-    write = add_s8 if isinstance(layer, AddLayer) else from_template("elementwise/binary")
+    write = add_s8 if isinstance(layer, AddLayer) else from_template("elementwise/binary.c.j2")
     return with_general_kernel(
         code, layer, write, f"{numbers.name}[{names.index('general')}]", context
     )
@@ -123,5 +123,5 @@ def _for_any_scales(
 def _extreme(
     layer: AddLayer | ElementwiseLayer, function: str, context: KernelContext
 ) -> KernelCode:
-    code = render_kernel("elementwise/fast_extreme", layer, function, in_place=True)
+    code = render_kernel("elementwise/fast_extreme.c.j2", layer, function, in_place=True)
     return replace(code, includes=requant.HELIUM)

@@ -20,5 +20,7 @@ def binary_f32(layer: BinaryF32Layer, prefix: str, context: KernelContext) -> Ke
     simple = layer.kind in ("add", "sub", "mul")
     vectors = context.traits.helium and (simple or context.traits.for_speed) and layer.kind != "div"
     vectors &= sum(counts[-1:]) >= _MIN_VECTOR_ROW and all(each[-1] in (0, 1) for each in steps)
-    code = render_kernel("elementwise/binary_f32", layer, prefix, in_place=True, vectors=vectors)
+    code = render_kernel(
+        "elementwise/binary_f32.c.j2", layer, prefix, in_place=True, vectors=vectors
+    )
     return replace(code, includes=HELIUM) if vectors else code

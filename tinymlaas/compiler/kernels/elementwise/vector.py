@@ -27,7 +27,9 @@ def add(layer: AddLayer, function: str, context: KernelContext) -> KernelCode | 
     vectors = simd_set_of(context)
     if not 1 < vectors.lanes <= layer.size:
         return None
-    write = partial(render_body, "elementwise/vector_add_s8", name=function, lanes=vectors.lanes)
+    write = partial(
+        render_body, "elementwise/vector_add_s8.c.j2", name=function, lanes=vectors.lanes
+    )
     if not context.updatable:
         if not has_typical_multipliers(layer):
             return None

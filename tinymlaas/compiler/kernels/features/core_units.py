@@ -30,14 +30,14 @@ _RADIX = 4
 _MIN_FLOAT_FFT = 16  # a shorter one gains nothing
 
 
-def choose_unit(found: Definition, traits: CoreTraits) -> Unit:
+def choose_unit(definition: Definition, traits: CoreTraits) -> Unit:
     """Return the fastest unit for a front end. A quarter of its FFT must fill a vector."""
     if not traits.for_speed:
         return ""
-    if found.kind != "micro":
-        floats = found.arithmetic == "float" and found.fft >= _MIN_FLOAT_FFT
+    if definition.kind != "micro":
+        floats = definition.arithmetic == "float" and definition.fft >= _MIN_FLOAT_FFT
         return "mve" if traits.helium and floats else ""
-    quarter = found.fft // 2 // _RADIX
+    quarter = definition.fft // 2 // _RADIX
     if traits.integer_helium and quarter >= _LANES:
         return "mve"
     if traits.pie and quarter >= _PIE_LANES:

@@ -51,11 +51,11 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
     by frame.
     """
     end = layer.front_end
-    found = end.features.definition
-    plan, fixed = make_plan(found), found.arithmetic == "fixed"
+    definition = end.features.definition
+    plan, fixed = make_plan(definition), definition.arithmetic == "fixed"
     along, between, across = end.strides
     template, scratch, library = _choose_template(plan, end.frames)
-    core_unit = core_units.choose_unit(found, context.traits)
+    core_unit = core_units.choose_unit(definition, context.traits)
 
     def number(value: float) -> str:
         return str(int(value)) if fixed else float_literal(float(value))
@@ -76,15 +76,15 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
     def conversions(axis: int) -> Sequence[Conversion | _StoredConversion]:
         if not isinstance(plan, MotionPlan):
             return []
-        units = plan.units.reshape(found.axes, -1)[axis, :3]
+        units = plan.units.reshape(definition.axes, -1)[axis, :3]
         if context.updatable:
             first = stored(f"{prefix}_axis{axis}", units, 0)
             return [replace(first, column=column) for column in range(len(units))]
-        return [Conversion.for_input(found, unit, end.feeds) for unit in units]
+        return [Conversion.for_input(definition, unit, end.feeds) for unit in units]
 
     values: dict[str, Any] = {
         "plan": plan,
-        "found": found,
+        "definition": definition,
         "frames": end.frames,
         "samples": end.samples,
         "kept": layer.kept,
@@ -92,7 +92,7 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
         "conversions": conversions(0),
         "conversion": stored(prefix, plan.units, "column")
         if context.updatable and not isinstance(plan, MotionPlan)
-        else for_frames(found, tuple(plan.units.tolist()), end.feeds),
+        else for_frames(definition, tuple(plan.units.tolist()), end.feeds),
         # The distances in the result between frames, orders of deltas, and features of a frame.
         "along": along,
         "between": between,
@@ -106,9 +106,9 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
         "core_units": core_units,
         "write_statement": write_statement,
     }
-    if found.by_axis:
+    if definition.by_axis:
         # Axes of one resolution share their constants, which are named after the first of them.
-        values["first_alike"] = [found.by_axis.index(each) for each in found.by_axis]
+        values["first_alike"] = [definition.by_axis.index(each) for each in definition.by_axis]
         values["others"] = {
             axis: conversions(axis) for axis in sorted(set(values["first_alike"]))[1:]
         }
@@ -128,22 +128,26 @@ def _choose_template(plan: Plan, frames: int) -> tuple[str, int, tuple[str, ...]
     """Return a feature extractor's C template, its scratch bytes, and the library files
     it needs.
     """
-    found, spectrum = plan.found, f"nn_spectrum_{plan.arithmetic.name}.h"
+    definition, spectrum = plan.found, f"nn_spectrum_{plan.arithmetic.name}.h"
     if isinstance(plan, MelPlan):
-        logs = plan.levels * (frames if found.top_db or found.relative else 1)
-        stored = found.plane * frames if found.deltas or found.subtract_mean else 0
+        logs = plan.levels * (frames if definition.top_db or definition.relative else 1)
+        stored = definition.plane * frames if definition.deltas or definition.subtract_mean else 0
         spectrum = f"nn_spectrum_{plan.fourier.arithmetic.name}.h"
-        kept = 0 if found.log == "none" else logs + stored
-        return "features/mel", 4 * (2 * plan.fourier.buffer + kept), (spectrum,)
+        kept = 0 if definition.log == "none" else logs + stored
+        return "features/mel.c.j2", 4 * (2 * plan.fourier.buffer + kept), (spectrum,)
     if isinstance(plan, MotionPlan):
-        scratch = 8 * (plan.fourier.buffer + len(found.bins))
-        return "features/motion", scratch, (spectrum, "nn_bits.h")
-    return "features/micro", 4 * (found.fft + (0 if found.continuous else found.bands)), ()
+        scratch = 8 * (plan.fourier.buffer + len(definition.bins))
+        return "features/motion.c.j2", scratch, (spectrum, "nn_bits.h")
+    return (
+        "features/micro.c.j2",
+        4 * (definition.fft + (0 if definition.continuous else definition.bands)),
+        (),
+    )
 
 
 def fourier_f32(layer: FourierLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return the kernel that computes the float FFT of each frame of a signal."""
     f = Fourier(layer.points, ARITHMETICS["float"], real=layer.input_shape[2] == 1)
     window = None if layer.window is None else layer.window / np.float32(1 + f.halved)
-    code = render_kernel("features/fourier_f32", layer, prefix, f=f, window=window, unit="")
+    code = render_kernel("features/fourier_f32.c.j2", layer, prefix, f=f, window=window, unit="")
     return replace(code, scratch_bytes=8 * f.buffer)

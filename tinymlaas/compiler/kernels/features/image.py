@@ -24,7 +24,7 @@ def camera_preprocessing_kernel(
     down, along = keys.spans
     tables = packed_constants(prefix, pack_pixel_tables, layer, context)
     code = render_kernel(
-        "features/image",
+        "features/image.c.j2",
         layer,
         prefix,
         keys=keys,

@@ -100,7 +100,7 @@ def write_product(traits: CoreTraits, shape: tuple[int, ...], calls: int) -> Pro
         statement = pie.write_sums(has_pairs=bool(unroll), has_odd_tile=bool(leading), shift=shift)
     shared = {"family": family, "tile": tile, "traits": traits, "peak_steps": PEAK_STEPS}
     product = render_shared(
-        "int8_weights/product",
+        "int8_weights/product.c.j2",
         f"nn_product_w8_{unroll}plus{leading}" + (f"_shift{shift}" if shift else ""),
         unroll=unroll,
         leading=leading,
@@ -109,7 +109,7 @@ def write_product(traits: CoreTraits, shape: tuple[int, ...], calls: int) -> Pro
         max_taps=MAX_INT32_TAPS,
         **shared,
     )
-    conversions = render_shared("int8_weights/conversions", "nn_conversions_w8", **shared)
+    conversions = render_shared("int8_weights/conversions.c.j2", "nn_conversions_w8", **shared)
     base = base_snippets() if traits.pie else (types_snippet(),)
     read_ahead_bytes = max(tile.spare_bytes, 16)  # what the assembly loads beyond the inputs
     return Product(
@@ -126,7 +126,9 @@ def dense_kernel(layer: ConvolutionF32, prefix: str, context: KernelContext) -> 
     product = write_product(context.traits, (len(layer.weights), layer.weights[0].size), pixels)
     return KernelCode(
         prefix,
-        render_body("int8_weights/dense", name=prefix, layer=layer, pixels=pixels, product=product),
+        render_body(
+            "int8_weights/dense.c.j2", name=prefix, layer=layer, pixels=pixels, product=product
+        ),
         tiled_arrays(prefix, pack_dense, layer, context),
         scratch_bytes=product.scratch_bytes,
         snippets=product.snippets,

@@ -16,7 +16,7 @@ from tinymlaas.contract.tensors import DType
 def matmul(layer: MatMulLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return the generic BATCH_MATMUL kernel, for int8, int16 or float32."""
     if isinstance(layer, MatMulF32Layer) and layer.pairwise:
-        return render_kernel("matmul/pairwise_f32", layer, prefix)
+        return render_kernel("matmul/pairwise_f32.c.j2", layer, prefix)
     most = (
         4
         if layer.dtype is DType.FLOAT32 and context.traits.tiled and not context.traits.soft_float
@@ -29,5 +29,7 @@ def matmul(layer: MatMulLayer, prefix: str, context: KernelContext) -> KernelCod
     short, constants = (
         short_factor(layer, prefix, context) if layer.dtype is DType.INT16 else ((), ())
     )
-    code = render_kernel("matmul/matmul", layer, prefix, tile=tile, short=short, vectors=vectors)
+    code = render_kernel(
+        "matmul/matmul.c.j2", layer, prefix, tile=tile, short=short, vectors=vectors
+    )
     return replace(code, constants=constants)

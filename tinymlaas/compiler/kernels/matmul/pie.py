@@ -50,7 +50,7 @@ def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelC
     rescale, dot = rescale_snippets(requantisation_of(layer), context), _dot_snippet(line)
     masked, numbers = mask_fields(layer, function, context)
     code = render_kernel(
-        "matmul/fast_pie",
+        "matmul/fast_pie.c.j2",
         masked,
         function,
         tile=tile,
@@ -72,7 +72,7 @@ def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelC
 def _dot_snippet(line: int) -> Snippet:
     statement, width = write_dot_products(line, bits=16), line // 2
     name = f"tk_pie_dot16_{width}"
-    return render_shared("matmul/fast_pie_dot", name, statement=statement, width=width)
+    return render_shared("matmul/fast_pie_dot.c.j2", name, statement=statement, width=width)
 
 
 @cache
@@ -97,4 +97,4 @@ def _centre_snippet() -> Snippet:
         a11="2 * (width - ((depth - 1) & ~15))",
         a12=0,
     )
-    return render_shared("matmul/fast_pie_centre", "tk_pie_centre", statement=statement)
+    return render_shared("matmul/fast_pie_centre.c.j2", "tk_pie_centre", statement=statement)

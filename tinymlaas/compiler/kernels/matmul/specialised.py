@@ -60,9 +60,9 @@ def _int8(
     )
     values: dict[str, Any] = {"family": context.isa.family, "tile": (rows, columns), "width": width}
     masked, numbers = mask_fields(layer, function, context)
-    generic = from_template("matmul/matmul", tile=(1, 1), short=(), vectors=False)
+    generic = from_template("matmul/matmul.c.j2", tile=(1, 1), short=(), vectors=False)
     for band in _choose_bands(layer, width, columns):
-        code = render_kernel("matmul/matmul_s8", masked, function, band=band, **values)
+        code = render_kernel("matmul/matmul_s8.c.j2", masked, function, band=band, **values)
         scratch = 2 * width * (band + rows)
         code = replace(code, constants=numbers, snippets=needed, scratch_bytes=scratch)
         large_scale = f"{masked.factor[1]} >= 0"
@@ -89,7 +89,7 @@ def _int16(
         "updatable": context.updatable,
     }
     for band in _choose_bands(layer, width, columns) if copied[1] else (layer.columns,):
-        code = render_kernel("matmul/matmul_s16", layer, function, band=band, **values)
+        code = render_kernel("matmul/matmul_s16.c.j2", layer, function, band=band, **values)
         scratch = 2 * width * (rows * copied[0] + band * copied[1])
         needed = requant.int16_snippets()
         yield replace(code, constants=constants, snippets=needed, scratch_bytes=scratch)

@@ -41,8 +41,8 @@ def move(layer: MoveLayer, function: str, context: KernelContext) -> KernelCode:
     if not is_strided(layer):
         helium = context.isa.family is Family.MVE
         own_copy, short = helium or context.isa.rv32, 0 if helium else _MAX_SHORT_ROW
-        code = render_kernel("movement/move", layer, function, own_copy=own_copy, short=short)
-        template = f"movement/fast_{'vectors' if helium else 'words'}"
+        code = render_kernel("movement/move.c.j2", layer, function, own_copy=own_copy, short=short)
+        template = "movement/fast_vectors.c.j2" if helium else "movement/fast_words.c.j2"
         called = (name for name in ("tk_copy_bytes", "tk_fill_bytes") if name in code.source())
         copies = [render_shared(template, name) for name in called]
         includes = HELIUM if helium else code.includes
@@ -51,5 +51,5 @@ def move(layer: MoveLayer, function: str, context: KernelContext) -> KernelCode:
     counts, (reads, writes) = merge(region.counts, region.source_strides, region.target_strides)
     vectors = context.isa.family is Family.MVE and layer.itemsize == writes[-1] == 1
     vectors &= counts[-1] >= _LANES and 0 < reads[-1] < _MAX_GATHERED_STEP
-    code = render_kernel("movement/fast_move", layer, function, vectors=vectors)
+    code = render_kernel("movement/fast_move.c.j2", layer, function, vectors=vectors)
     return replace(code, includes=HELIUM) if vectors else code

@@ -20,11 +20,11 @@ def copy(layer: ReshapeLayer, function: str, context: KernelContext) -> KernelCo
 
 def scatter(layer: ScatterLayer, function: str, context: KernelContext) -> KernelCode:
     """Return an assignment to a constant slice. It may overwrite only its first input."""
-    code = render_kernel("movement/scatter", layer, function, in_place=True)
+    code = render_kernel("movement/scatter.c.j2", layer, function, in_place=True)
     return replace(code, preserved=(1,))
 
 
 def scatter_nd(layer: ScatterNdLayer, function: str, context: KernelContext) -> KernelCode:
     """Return an assignment at computed indices. It may overwrite only its first input."""
-    code = render_kernel("indexing/scatter_nd", layer, function, in_place=True)
+    code = render_kernel("indexing/scatter_nd.c.j2", layer, function, in_place=True)
     return replace(code, preserved=(1, 2))

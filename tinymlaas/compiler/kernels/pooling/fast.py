@@ -71,7 +71,7 @@ def _write(given: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> KernelCo
     bits = next((n for n in choices if _is_exact(taps, itemsize, n)), 0)
     counts = np.outer(range(fewest[0], layer.window[0] + 1), range(fewest[1], layer.window[1] + 1))
     code = render_kernel(
-        "pooling/fast_pool",
+        "pooling/fast_pool.c.j2",
         layer,
         function,
         itemsize=itemsize,
@@ -88,7 +88,7 @@ def _write(given: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> KernelCo
     if unit == "scalar":
         high = layer.kind == "average" and bits == _LONG_BITS
         return replace(code, snippets=requant.snippets(True, isa) if high else (types_snippet(),))
-    words = render_shared("pooling/fast_words", "tk_pool_words")
+    words = render_shared("pooling/fast_words.c.j2", "tk_pool_words")
     return replace(code, snippets=(*dsp_snippets(), words))
 
 

@@ -30,5 +30,10 @@ def pool_f32(layer: PoolF32Layer, prefix: str, context: KernelContext) -> Kernel
     lanes = max(n for n in range(1, most + 1) if layer.input_shape[3] % n == 0)
     soft_float = context.traits.soft_float
     return render_kernel(
-        "pooling/pool_f32", layer, prefix, unrolled=unrolled, lanes=lanes, soft_float=soft_float
+        "pooling/pool_f32.c.j2",
+        layer,
+        prefix,
+        unrolled=unrolled,
+        lanes=lanes,
+        soft_float=soft_float,
     )

@@ -24,7 +24,7 @@ def pool(layer: PoolLayer, function: str, context: KernelContext) -> KernelCode 
     """Return the specialised int8 pooling kernel; None if a window lies wholly in the padding."""
     if has_empty_windows(layer):
         return None
-    write = partial(render_kernel, "pooling/pool_s8", name=function)
+    write = partial(render_kernel, "pooling/pool_s8.c.j2", name=function)
     return with_any_bounds(write, layer, context)
 
 

@@ -34,5 +34,5 @@ def _write(layer: PoolLayer | PoolF32Layer, function: str) -> KernelCode | None:
     library = ["nn_scalar.h" if integer else "nn_f32.h"]
     if long_sum:
         library.append("nn_pairwise.h")
-    source = render_body("pooling/vector_pool", name=function, **values)
+    source = render_body("pooling/vector_pool.c.j2", name=function, **values)
     return KernelCode(function, source, library=tuple(library))

@@ -160,8 +160,8 @@ def snippets_of(parts: list[ChannelRange], traits: CoreTraits) -> tuple[Snippet,
 def _render_product(product: Matmul, traits: CoreTraits) -> Snippet:
     if product.xtensa:  # its alternative in plain C needs none of Arm's loads
         plain = replace(traits, vfp=False)
-        return render_shared("product/xtensa_f32", product.name, p=product, traits=plain)
-    return render_shared("product/product_f32", product.name, p=product, traits=traits)
+        return render_shared("product/xtensa_f32.c.j2", product.name, p=product, traits=plain)
+    return render_shared("product/product_f32.c.j2", product.name, p=product, traits=traits)
 
 
 def weight_arrays(

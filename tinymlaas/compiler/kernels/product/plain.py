@@ -47,7 +47,7 @@ def scalar_matmul(
     )
     loops = {"pixels": pixels, "blocks": blocks.items(), "unroll": unroll, "tail": tail}
     kernel = draft.kernel(
-        "product/product_plain_s8",
+        "product/product_plain_s8.c.j2",
         name,
         X=x_type,
         unsigned_weights=unsigned,

@@ -26,7 +26,7 @@ def quantize(layer: QuantizeLayer, function: str, context: KernelContext) -> Ker
     else:
         inverse = float(np.float32(1) / np.float32(layer.scale))
     code = render_kernel(
-        "quantisation/fast_quantize_f32",
+        "quantisation/fast_quantize_f32.c.j2",
         layer,
         function,
         inverse=inverse,

@@ -13,4 +13,4 @@ from tinymlaas.compiler.layers import RequantizeLayer
 def requantize(layer: RequantizeLayer, function: str, context: KernelContext) -> KernelCode:
     """Return the kernel, which works in place if both types have one size."""
     same_size = layer.source.itemsize == layer.target.itemsize
-    return render_kernel("quantisation/requantize", layer, function, in_place=same_size)
+    return render_kernel("quantisation/requantize.c.j2", layer, function, in_place=same_size)

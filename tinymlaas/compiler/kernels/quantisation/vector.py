@@ -23,8 +23,8 @@ def quantize_rows(
     if layer.as_onnx or not 1 < lanes <= layer.size:
         return None
     kind = "asymmetric" if layer.asymmetric else "symmetric"
-    code = render_kernel("quantisation/quantize_rows_f32", layer, function, lanes=lanes)
+    code = render_kernel("quantisation/quantize_rows_f32.c.j2", layer, function, lanes=lanes)
     shared = render_shared(
-        "quantisation/vector_quantize_f32", f"vec_quantize_{kind}_f32", kind=kind, lanes=lanes
+        "quantisation/vector_quantize_f32.c.j2", f"vec_quantize_{kind}_f32", kind=kind, lanes=lanes
     )
     return replace(code, snippets=(shared,), library=(*code.library, *vectors.library))

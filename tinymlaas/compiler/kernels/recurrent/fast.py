@@ -20,6 +20,6 @@ def svdf(layer: SvdfLayer, function: str, context: KernelContext) -> KernelCode:
     """Return a kernel that has the sizes of `layer` as constants."""
     vectors = context.isa.family is Family.MVE
     sums = packed_constants(function, pack_svdf_sums, layer, context)
-    code = render_kernel("recurrent/fast_svdf", layer, function, vectors=vectors)
+    code = render_kernel("recurrent/fast_svdf.c.j2", layer, function, vectors=vectors)
     code = replace(code, constants=(*code.constants, *sums))
     return replace(code, includes=HELIUM) if vectors else code

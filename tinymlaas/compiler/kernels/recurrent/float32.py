@@ -72,7 +72,9 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
         lanes = 4 if context.traits.dual_issue else 2
         values = {"lanes": lanes, "assembly": context.traits.multiply_add}
         functions = {
-            "exponentials": render_shared("recurrent/exponentials_f32", _EXPONENTIALS, **values)
+            "exponentials": render_shared(
+                "recurrent/exponentials_f32.c.j2", _EXPONENTIALS, **values
+            )
         }
         back = max(back, round_up(size, lanes))
         if layer.peepholes is not None:
@@ -80,7 +82,9 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
             # buffer, which starts `back_at` floats in, must lie beyond the last of these writes.
             back_at = max(rows, size + round_up(2 * size, lanes))
     elif context.traits.helium and rounded and _suits_vector_cell(layer):
-        functions = {"whole_cell": render_shared("recurrent/lstm_cell_mve_f32", "nn_lstm_cell4")}
+        functions = {
+            "whole_cell": render_shared("recurrent/lstm_cell_mve_f32.c.j2", "nn_lstm_cell4")
+        }
     elif context.traits.xtensa_fpu and context.traits.for_speed and size >= _XTENSA_LANES:
         functions = _write_xtensa_curves()
     else:
@@ -108,7 +112,12 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
     return KernelCode(
         prefix,
         render_body(
-            "recurrent/recurrent_f32", name=prefix, layer=layer, rounded=rounded, **facts, **names
+            "recurrent/recurrent_f32.c.j2",
+            name=prefix,
+            layer=layer,
+            rounded=rounded,
+            **facts,
+            **names,
         ),
         tuple(constants),
         scratch_bytes=scratch_bytes,
@@ -124,7 +133,7 @@ def _write_xtensa_curves() -> dict[str, Snippet]:
         plain = curves.curve_snippet(kind, helium=False)
         functions[f"plain_{kind}"] = plain
         functions[kind] = render_shared(
-            "recurrent/curves_xtensa", f"{plain.name}_xtensa", kind=kind, plain=plain.name
+            "recurrent/curves_xtensa.c.j2", f"{plain.name}_xtensa", kind=kind, plain=plain.name
         )
     return functions
 
@@ -157,7 +166,7 @@ def _choose_matvec(
     paired = traits.scalar_arm and traits.dual_issue and all(taps % 2 == 0 for _, taps in shapes)
     values = {"count": width, "together": together, "unroll": 1 + paired, "traits": traits}
     name = f"nn_gates_{width}x2" if paired else f"nn_gates_{width}"
-    return width, render_shared("recurrent/gates_f32", name, **values)
+    return width, render_shared("recurrent/gates_f32.c.j2", name, **values)
 
 
 def _estimate_matvec_cost(shapes: list[tuple[int, ...]], width: int) -> int:

@@ -33,7 +33,12 @@ from tinymlaas.compiler.packers.int8_lstm import (
 from tinymlaas.contract.tensors import DType
 
 _MIN_REGISTERS = 8
-_TEMPLATES = {"pairs": "pairs", "vectors": "mve", "signed": "plain", "unsigned": "plain"}
+_TEMPLATES = {
+    "pairs": "recurrent/lstm_pairs_s8.c.j2",
+    "vectors": "recurrent/lstm_mve_s8.c.j2",
+    "signed": "recurrent/lstm_plain_s8.c.j2",
+    "unsigned": "recurrent/lstm_plain_s8.c.j2",
+}
 
 
 def lstm(layer: LstmLayer, function: str, context: KernelContext) -> KernelCode | None:
@@ -62,7 +67,7 @@ def lstm(layer: LstmLayer, function: str, context: KernelContext) -> KernelCode 
         numbers = {name: RuntimeNumber(f"numbers[{at}]") for at, name in enumerate(NUMBERS)}
         numbers |= {"gates": len(NUMBERS), "count": constants[0].data.size}
     code = render_kernel(
-        f"recurrent/lstm_{_TEMPLATES[form]}_s8",
+        _TEMPLATES[form],
         layer,
         function,
         sides=sides,
@@ -116,7 +121,7 @@ def _write_generic_kernel(
     function: str, masked: LstmLayer, name: str, context: KernelContext
 ) -> KernelCode:
     """Return the generic kernel, with its arrays where `pack_lstm` has them in the general form."""
-    code = render_kernel("recurrent/lstm_call", masked, name)
+    code = render_kernel("recurrent/lstm_call.c.j2", masked, name)
     by_path = {each.data.path: each for each in code.constants}  # type: ignore[attr-defined]
     arrays = [by_path[path] for path in int8_lstm.GENERAL_FORM]
     starts = accumulate((each.data.size * each.data.itemsize for each in arrays), initial=0)

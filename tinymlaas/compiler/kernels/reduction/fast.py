@@ -17,5 +17,5 @@ from tinymlaas.compiler.layers import ReduceLayer
 def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelCode:
     """Return the kernel for the core's family of instructions."""
     family = context.isa.family
-    code = render_kernel("reduction/fast_reduce_s8", layer, function, family=family)
+    code = render_kernel("reduction/fast_reduce_s8.c.j2", layer, function, family=family)
     return replace(code, includes=HELIUM) if family is Family.MVE else code

@@ -47,7 +47,7 @@ def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelC
         name = f"{function}_ones"
         constants += (Constant(name, ones.astype(np.int8), alignment=VECTOR_BYTES, fixed=True),)
     code = render_kernel(
-        "reduction/fast_pie",
+        "reduction/fast_pie.c.j2",
         layer,
         function,
         outer=outer,
@@ -85,7 +85,9 @@ def _columns_snippet() -> Snippet:
     statement = write_statement(
         lines, a2="from", a3="sums", a4="rows", a5="bytes - 1", a6="step - (bytes - 1)"
     )
-    return render_shared("reduction/fast_pie_columns", "tk_pie_sum_columns", statement=statement)
+    return render_shared(
+        "reduction/fast_pie_columns.c.j2", "tk_pie_sum_columns", statement=statement
+    )
 
 
 @cache
@@ -107,4 +109,4 @@ def _rows_snippet() -> Snippet:
         a11=0,
         a12=0,
     )
-    return render_shared("reduction/fast_pie_rows", "tk_pie_sum_rows", statement=statement)
+    return render_shared("reduction/fast_pie_rows.c.j2", "tk_pie_sum_rows", statement=statement)

@@ -22,5 +22,5 @@ def bilinear(layer: BilinearLayer, function: str, context: KernelContext) -> Ker
     depth = layer.input_shape[3]
     vectors = context.isa.family is Family.MVE and depth >= _LANES
     unroll = next(n for n in _UNROLLS if depth % n == 0)
-    code = render_kernel("resize/bilinear_s8", layer, function, vectors=vectors, unroll=unroll)
+    code = render_kernel("resize/bilinear_s8.c.j2", layer, function, vectors=vectors, unroll=unroll)
     return replace(code, includes=HELIUM) if vectors else code

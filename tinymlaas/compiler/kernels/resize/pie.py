@@ -46,7 +46,7 @@ def bilinear(layer: BilinearLayer, function: str, context: KernelContext) -> Ker
         tile -= tile % aligned
     line = round_up(tile * depth, LANES)
     code = render_kernel(
-        "resize/fast_pie",
+        "resize/fast_pie.c.j2",
         replace(layer, rows=rows, columns=columns),
         function,
         tile=tile,
@@ -102,4 +102,4 @@ def _blend_snippet() -> Snippet:
     statement = write_statement(
         lines, **registers, a6="weights", a8="constants", a9=0, a10=20, a11=LANES
     )
-    return render_shared("resize/fast_pie_blend", "tk_pie_blend", statement=statement)
+    return render_shared("resize/fast_pie_blend.c.j2", "tk_pie_blend", statement=statement)

@@ -37,7 +37,7 @@ def _write_kernel(
     snippets, facts, scratch = [summation_snippet(context.core)], dict[str, object](), 0
     constants: tuple[Constant, ...] = ()
     if isinstance(layer, SvmLayer):
-        snippets.append(render_shared("soft_float/dot", "nn_dot"))
+        snippets.append(render_shared("soft_float/dot.c.j2", "nn_dot"))
     if isinstance(layer, DistanceLayer) or layer.kernel == "rbf":
         squared = isinstance(layer, SvmLayer) or layer.power == 2
         snippets.append(_distance_snippet(context.core, squared=squared))
@@ -55,4 +55,4 @@ def _write_kernel(
 def _distance_snippet(core: CoreRecord, *, squared: bool) -> Snippet:
     name = "nn_squared_distance" if squared else "nn_distance"
     facts = {"squared": squared, "long_multiply": core.long_multiply}
-    return render_shared("soft_float/distance", name, **facts)
+    return render_shared("soft_float/distance.c.j2", name, **facts)

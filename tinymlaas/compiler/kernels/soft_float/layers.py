@@ -55,7 +55,7 @@ def convolution(layer: ConvF32Layer, function: str, context: KernelContext) -> K
     return KernelCode(
         function,
         render_body(
-            "soft_float/convolution", name=function, layer=layer, bounding=bounding, **facts
+            "soft_float/convolution.c.j2", name=function, layer=layer, bounding=bounding, **facts
         ),
         constants,
         scratch_bytes=4 * ((channels if accumulates else 0) + (taps if copies else 0)),
@@ -70,11 +70,11 @@ def depthwise(layer: DepthwiseF32Layer, function: str, context: KernelContext) -
     bounding, bounds = _write_clamp_call(layer.bounds)
     return KernelCode(
         function,
-        render_body("soft_float/depthwise", name=function, layer=layer, bounding=bounding),
+        render_body("soft_float/depthwise.c.j2", name=function, layer=layer, bounding=bounding),
         packed_constants(function, pack_depthwise, layer, context, block=1),
         snippets=(
             summation_snippet(context.core),
-            render_shared("soft_float/dot", "nn_dot"),
+            render_shared("soft_float/dot.c.j2", "nn_dot"),
             *bounds,
         ),
     )
@@ -82,8 +82,10 @@ def depthwise(layer: DepthwiseF32Layer, function: str, context: KernelContext) -
 
 def matmul(layer: MatMulF32Layer, function: str, context: KernelContext) -> KernelCode:
     """Return the kernel for a product of two matrices, neither of which need be constant."""
-    snippets = summation_snippet(context.core), render_shared("soft_float/dot", "nn_dot")
-    return KernelCode(function, render_body("soft_float/matmul", layer=layer), snippets=snippets)
+    snippets = summation_snippet(context.core), render_shared("soft_float/dot.c.j2", "nn_dot")
+    return KernelCode(
+        function, render_body("soft_float/matmul.c.j2", layer=layer), snippets=snippets
+    )
 
 
 def recurrent(layer: RecurrentF32Layer, function: str, context: KernelContext) -> KernelCode:
@@ -93,12 +95,12 @@ def recurrent(layer: RecurrentF32Layer, function: str, context: KernelContext) -
     """
     rows, first = len(layer.weights[1]), count_first_rows(layer)
     functions = {kind: curves.curve_snippet(kind, helium=False) for kind in ("logistic", "tanh")}
-    functions["product"] = render_shared("soft_float/gates", "nn_multiply_gates")
+    functions["product"] = render_shared("soft_float/gates.c.j2", "nn_multiply_gates")
     names = {"exponentials": ""} | {role: snippet.name for role, snippet in functions.items()}
     facts = {"first": first, "width": 1, "back_at": rows, "rounded": {}}
     return KernelCode(
         function,
-        render_body("recurrent/recurrent_f32", name=function, layer=layer, **facts, **names),
+        render_body("recurrent/recurrent_f32.c.j2", name=function, layer=layer, **facts, **names),
         packed_constants(function, pack_recurrent, layer, context),
         scratch_bytes=4 * (rows + first),
         snippets=(
@@ -117,7 +119,7 @@ def is_soft_float_kernel(code: KernelCode) -> bool:
 
 def summation_snippet(core: CoreRecord) -> Snippet:
     """Return the C for sums of floats, which all these kernels need."""
-    return render_shared("soft_float/sums", _SUMS, long_multiply=core.long_multiply)
+    return render_shared("soft_float/sums.c.j2", _SUMS, long_multiply=core.long_multiply)
 
 
 def _matmul_snippet(core: CoreRecord) -> Snippet:
@@ -125,7 +127,9 @@ def _matmul_snippet(core: CoreRecord) -> Snippet:
     roomy = core.family is CoreFamily.RV32
     group = 4 if roomy else 2 if core.long_multiply else 1
     limits = {"most_taps": MAX_TAPS, "least_bits": _MIN_SUM_BITS}
-    return render_shared("soft_float/matrix", "nn_multiply", group=group, in_pairs=roomy, **limits)
+    return render_shared(
+        "soft_float/matrix.c.j2", "nn_multiply", group=group, in_pairs=roomy, **limits
+    )
 
 
 def _write_clamp_call(bounds: Bounds) -> tuple[str, tuple[Snippet, ...]]:
@@ -136,10 +140,12 @@ def _write_clamp_call(bounds: Bounds) -> tuple[str, tuple[Snippet, ...]]:
     if bounds == UNBOUNDED:
         return "", ()
     if bounds == (0.0, inf):
-        return "nn_rectify(y, %d);", (render_shared("soft_float/bounds", "nn_rectify", relu=True),)
+        return "nn_rectify(y, %d);", (
+            render_shared("soft_float/bounds.c.j2", "nn_rectify", relu=True),
+        )
     low, high = np.array(bounds, np.float32).view(np.uint32).tolist()
     call = f"nn_bound(y, %d, {low:#x}u, {high:#x}u);"
-    return call, (render_shared("soft_float/bounds", "nn_bound", relu=False),)
+    return call, (render_shared("soft_float/bounds.c.j2", "nn_bound", relu=False),)
 
 
 def _as_1d_convolution(layer: ConvF32Layer) -> ConvF32Layer:

@@ -28,5 +28,5 @@ def nine_bit_weights_kernel(
         "channels": layer.channels[blocks],
         "bias": layer.bias[blocks],
     }
-    code = render_kernel("unsigned/wide_weights_s8", layer, prefix, lanes=lanes, **arrays)
+    code = render_kernel("unsigned/wide_weights_s8.c.j2", layer, prefix, lanes=lanes, **arrays)
     return replace(code, in_place=layer.residual, preserved=(0,))

@@ -22,7 +22,7 @@ _MAX_LOOP_BYTES = 240  # a hardware loop reaches 256, and the assembler may alig
 @cache
 def base_snippets() -> tuple[Snippet, ...]:
     """Return the C that all vector kernels need: types, and macros that enable the assembly."""
-    return types_snippet(), render_shared("common/pie/fast_switch", _SWITCH)
+    return types_snippet(), render_shared("common/pie/fast_switch.c.j2", _SWITCH)
 
 
 def uses_vector_unit(code: KernelCode) -> bool:
@@ -85,7 +85,7 @@ def copy_snippet() -> Snippet:
     lines = repeat("a4", [*_LOAD_UNALIGNED, "ee.vst.128.xp q0, a3, a8"])
     registers = {"a2": "from", "a3": "to", "a4": "count", **_PIECE, "a8": "to_step"}
     return render_shared(
-        "common/pie/fast_copy", "tk_pie_copy", statement=write_statement(lines, **registers)
+        "common/pie/fast_copy.c.j2", "tk_pie_copy", statement=write_statement(lines, **registers)
     )
 
 
@@ -96,7 +96,7 @@ def widen_snippet() -> Snippet:
     row = [*repeat("a4", [*piece, "ee.vst.128.ip q0, a3, 16"]), "add a3, a3, a9"]
     registers = {"a2": "from", "a3": "to", "a4": "count", **_PIECE, "a8": "rows", "a9": "gap"}
     statement = write_statement(["ee.zero.q q2", *repeat("a8", row)], **registers)
-    return render_shared("common/pie/fast_widen", "tk_pie_widen", statement=statement)
+    return render_shared("common/pie/fast_widen.c.j2", "tk_pie_widen", statement=statement)
 
 
 def load_unaligned(

@@ -39,8 +39,10 @@ def _render_rescale(signs: tuple[bool, ...]) -> tuple[Snippet, ...]:
     statements = [write_statement(lines, **registers, a8="step", a9=16, a10=0) for lines in ways]
     name = _RESCALE + ("_any" if len(signs) > 1 else "" if signs[0] else "_relu")
     return (
-        render_shared("common/pie/fast_rescale_plain", "tk_pie_rescale_plain", plain=PLAIN_SHIFT),
-        render_shared("common/pie/fast_rescale", name, statements=statements),
+        render_shared(
+            "common/pie/fast_rescale_plain.c.j2", "tk_pie_rescale_plain", plain=PLAIN_SHIFT
+        ),
+        render_shared("common/pie/fast_rescale.c.j2", name, statements=statements),
     )
 
 
@@ -137,4 +139,6 @@ def int16_rescale_snippet() -> Snippet:
     lines = [*(f"ee.vld.128.ip q{n}, a3, 16" for n in (5, 6, 7)), *repeat("a6", pixel)]
     registers = {"a2": "sums", "a3": "group", "a4": "shared", "a5": "to", "a6": "pixels"}
     statement = write_statement(lines, **registers, a8="step", a9=16, a10=0)
-    return render_shared("common/pie/fast_rescale_s16", "tk_pie_rescale16", statement=statement)
+    return render_shared(
+        "common/pie/fast_rescale_s16.c.j2", "tk_pie_rescale16", statement=statement
+    )

@@ -24,16 +24,16 @@ HELIUM = ("<stdint.h>", "<arm_mve.h>")
 def snippets(narrow: bool, isa: Isa) -> tuple[Snippet, ...]:
     """Return the C helper functions that the requantisation of `expression` calls."""
     if not narrow:
-        return types_snippet(), render_shared("common/rescale/rescale_wide", "tk_scale_any")
+        return types_snippet(), render_shared("common/rescale/rescale_wide.c.j2", "tk_scale_any")
     dsp = isa.family is not Family.PLAIN
     return types_snippet(), render_shared(
-        "common/rescale/rescale_narrow", "tk_scale", dsp=dsp, long_multiply=isa.long_multiply
+        "common/rescale/rescale_narrow.c.j2", "tk_scale", dsp=dsp, long_multiply=isa.long_multiply
     )
 
 
 def int16_snippets() -> tuple[Snippet, ...]:
     """Return the C helper function that saturates to int16."""
-    return types_snippet(), render_shared("common/rescale/saturate_s16", "tk_saturate16")
+    return types_snippet(), render_shared("common/rescale/saturate_s16.c.j2", "tk_saturate16")
 
 
 def expression(folded: FoldedLayer, acc: str, multiplier: str, shift: str) -> str:
@@ -55,9 +55,9 @@ def vector_snippets(narrow: bool, isa: Isa) -> tuple[Snippet, ...]:
     """Return the C helper functions that Helium requantisation (`vector_expression`) calls."""
     scalar = (types_snippet(),) if narrow else snippets(narrow, isa)
     scale = render_shared(
-        "common/rescale/mve_rescale", "tk_scale4" if narrow else "tk_scale4_any", narrow=narrow
+        "common/rescale/mve_rescale.c.j2", "tk_scale4" if narrow else "tk_scale4_any", narrow=narrow
     )
-    return *scalar, scale, render_shared("common/rescale/mve_finish", "tk_finish4")
+    return *scalar, scale, render_shared("common/rescale/mve_finish.c.j2", "tk_finish4")
 
 
 def vector_expression(folded: FoldedLayer, acc: str, multiplier: str, right: str) -> str:
