@@ -104,7 +104,8 @@ def _assemble(
     tapped: bool = False,
 ) -> BuiltModule:
     check_steps(program)
-    own, core = codes is None, target.core
+    own = codes is None
+    core = target.core  # without its vector unit, an ESP32-S3 gets the kernels of another core
     target = target if switches.vector_unit else without_vector_unit(target)
     small = own and record_of(target.core).small
     if codes is None:
@@ -249,15 +250,20 @@ def _min_ram_variant(
     """
 
     def ram(form: tuple[Program, Sequence[KernelCode]]) -> int:
-        layout = plan_arena(*form, switches)
-        return (
-            layout.size
-            + far * BuiltModule(Module("", *form, layout), switches, 0, target.core).ram_const_bytes
-        )
+        variant, kernels = form
+        layout = plan_arena(variant, kernels, switches)
+        if not far:
+            return layout.size
+        # At start-up an AVR copies into RAM every constant that is not marked as far.
+        module = Module("", variant, kernels, layout)
+        return layout.size + BuiltModule(module, switches, 0, target.core).ram_const_bytes
 
     far, best = family_of(target.core) is CoreFamily.AVR, (program, codes)
     if far:
-        fetched = [with_ram_copy(program, *pair) for pair in zip(program.steps, codes, strict=True)]
+        fetched = [
+            with_ram_copy(program, step, code)
+            for step, code in zip(program.steps, codes, strict=True)
+        ]
         best = min(best, (program, fetched), key=ram)
     room = 0 if switches.least_ram else (_ram_budget(target, switches) or _ADDRESSES) - _STACK
     if not codes or ram(best) <= room or not switches.is_on("in-place") or switches.stepwise:

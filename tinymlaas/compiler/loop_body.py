@@ -18,11 +18,11 @@ def loop_kernel(layer: LoopLayer, function: str, module: Module) -> KernelCode:
 
     def copy(number: int, pointer: str, *, inwards: bool, row: bool) -> str:
         size = program.values[number].nbytes
-        ends = (
+        addresses = (
             f"arena + {module.layout.values[number]}u",
             pointer + (f" + turn * {size}" if row else ""),
         )
-        return f"memcpy({', '.join(ends if inwards else ends[::-1])}, {size}u);"
+        return f"memcpy({', '.join(addresses if inwards else addresses[::-1])}, {size}u);"
 
     for at, (number, name) in enumerate(zip(program.inputs, sources, strict=True)):
         state = at < layer.states  # which waits for the next turn in the loop's output

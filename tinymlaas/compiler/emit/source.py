@@ -104,8 +104,8 @@ class Module:
         if self.updatable:
             fields = [(n, "data") for n in read] + [(n, "initial") for n in self.layout.persistent]
             fields += [(n, "idle") for n in values]
-            held = [each for each in fields if getattr(values[each[0]], each[1]) is not None]
-            return [*(self._packed_tensor(*each) for each in held), *own]
+            held = [(n, field) for n, field in fields if getattr(values[n], field) is not None]
+            return [*(self._packed_tensor(n, field) for n, field in held), *own]
         arrays = {self.tensor_name(n, "data"): values[n].data for n in read}
         for number in self.layout.persistent:
             if len(set(np.asarray(values[number].initial).tobytes())) > 1:  # else it is a memset
@@ -116,13 +116,13 @@ class Module:
     def _packed_tensor(self, number: int, field: str) -> Constant:
         value = self.program.values[number]
         if field == "idle":
-            (made,) = updatable_constants("", pack_scalars, value, paths=[field], dtype="uint8")
+            (constant,) = updatable_constants("", pack_scalars, value, paths=[field], dtype="uint8")
         elif field == "initial" and value.uniform:
-            (made,) = updatable_constants("", pack_fill_byte, value)
+            (constant,) = updatable_constants("", pack_fill_byte, value)
         else:
             count = getattr(value, field).size
-            (made,) = updatable_constants("", pack_array, value, path=field, count=count)
-        return replace(made, name=self.tensor_name(number, field))
+            (constant,) = updatable_constants("", pack_array, value, path=field, count=count)
+        return replace(constant, name=self.tensor_name(number, field))
 
     def tensor_name(self, number: int, field: str) -> str:
         """Return the C name of the constant with a tensor's ``data``, ``initial`` or ``idle``."""

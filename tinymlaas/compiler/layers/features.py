@@ -86,8 +86,8 @@ class FrontEndLayer(Layer):
     @property
     def kept(self) -> int:
         """The number of raw samples that streaming feature extraction keeps between calls."""
-        found = self.front_end.features.definition
-        return (found.hop - found.start + bool(found.preemphasis)) * found.axes
+        definition = self.front_end.features.definition
+        return (definition.hop - definition.start + bool(definition.preemphasis)) * definition.axes
 
     @property
     def state_buffers(self) -> tuple[tuple[str, int, DType], ...]:
@@ -95,6 +95,6 @@ class FrontEndLayer(Layer):
 
         All start as zeros.
         """
-        found = self.front_end.features.definition
-        noise = [("noise", found.bands, DType.INT32)] if found.kind == "micro" else []
-        return (("last samples", self.kept, DType.INT16), *noise) if found.continuous else ()
+        definition = self.front_end.features.definition
+        noise = [("noise", definition.bands, DType.INT32)] if definition.kind == "micro" else []
+        return (("last samples", self.kept, DType.INT16), *noise) if definition.continuous else ()

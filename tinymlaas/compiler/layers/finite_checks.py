@@ -123,9 +123,9 @@ def _may_be_non_finite(program: Program, number: int) -> bool:
     if any(_tests_for_missing_values(program, step) for step in readers):
         return True
     # An attention mask has -infinity, and goes only into softmaxes.
-    ends = {type(x.layer) for x in readers if not _keeps_elements_apart(x)}
+    mixing_layers = {type(x.layer) for x in readers if not _keeps_elements_apart(x)}
     is_stored = any(program.values[n].persistent for step in readers for n in step.outputs)
-    return ends == {SoftmaxF32Layer} and len(program.inputs) > 1 and not is_stored
+    return mixing_layers == {SoftmaxF32Layer} and len(program.inputs) > 1 and not is_stored
 
 
 def _tests_for_missing_values(program: Program, step: Step) -> bool:

@@ -94,10 +94,10 @@ def is_within(path: str, parents: tuple[str, ...]) -> bool:
 
 def field_at(owner: object, path: str) -> Any:
     """Return the field at a path such as ``gates.0.bias``."""
-    found: Any = owner
+    value: Any = owner
     for name in path.split("."):
-        found = found[int(name)] if name.isdigit() else getattr(found, name)
-    return found
+        value = value[int(name)] if name.isdigit() else getattr(value, name)
+    return value
 
 
 def parts_of(value: object) -> Iterator[tuple[str, Any, bool]]:

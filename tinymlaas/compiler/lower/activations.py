@@ -136,8 +136,16 @@ def quantize(context: Context) -> None:
         context.add(QuantizeLayer(size, float(target.scale), target.zero_point, kind, even))
         return
     source = require_affine(context.input(), given)
-    factor = quantize_multiplier(ratio(source, target))
-    layer: Layer = RequantizeLayer(size, given, kind, source.zero_point, target.zero_point, *factor)
+    multiplier, shift = quantize_multiplier(ratio(source, target))
+    layer: Layer = RequantizeLayer(
+        size=size,
+        source=given,
+        target=kind,
+        input_zero_point=source.zero_point,
+        output_zero_point=target.zero_point,
+        multiplier=multiplier,
+        shift=shift,
+    )
     if given in _BYTES and kind in _BYTES:
         # A table maps bytes to bytes, both read as int8: the entry for a uint8 of 200 is at −56.
         results = evaluate(layer, [lookup_tables.EVERY_INT8.astype(given.value)])

@@ -39,16 +39,14 @@ def lower_space_batch_operator(context: Context) -> None:
     if any(margins):
         between = context.new_tensor(space.name, padded, dtype)
 
-    def move(
-        ends: tuple[Tensor, Tensor], size: int, region: Region, fill: int | None = None
-    ) -> None:
-        if ends[0] != ends[1]:
-            context.add(MoveLayer(size, dtype.itemsize, (region,), fill), ends[:1], ends[1:])
+    def move(old: Tensor, new: Tensor, size: int, region: Region, fill: int | None = None) -> None:
+        if old != new:
+            context.add(MoveLayer(size, dtype.itemsize, (region,), fill), (old,), (new,))
 
     if spread:
         zero = batch.affine.zero_point % (1 << 8 * dtype.itemsize) if batch.affine else 0
-        move((source, between), prod(padded), Region(0, space.shape, inner, outer, 0, start), zero)
-        move((between, target), prod(padded), Region(0, counts, strides, contiguous(counts)))
+        move(source, between, prod(padded), Region(0, space.shape, inner, outer, 0, start), zero)
+        move(between, target, prod(padded), Region(0, counts, strides, contiguous(counts)))
     else:
-        move((source, between), prod(padded), Region(0, counts, contiguous(counts), strides))
-        move((between, target), prod(space.shape), Region(0, space.shape, outer, inner, start))
+        move(source, between, prod(padded), Region(0, counts, contiguous(counts), strides))
+        move(between, target, prod(space.shape), Region(0, space.shape, outer, inner, start))

@@ -52,12 +52,33 @@ def binary(context: Context) -> None:
     left_shift = _LEFT_SHIFTS.get(kind, (0, 0))[context.wide]
     reals = _multipliers(kind, first, second, target, left_shift)
     multipliers, shifts = zip(*map(quantize_multiplier, reals), strict=True)
-    zeros = (first.zero_point, second.zero_point), target.zero_point
+    input_zero_points = (first.zero_point, second.zero_point)
     clamp = RANGES[context.dtype] if prelu or kind == "squared_difference" else context.int_bounds()
-    arithmetic = (*zeros, multipliers, shifts, left_shift, *clamp)
-    layer: Layer = ElementwiseLayer(kind, shape, strides, *arithmetic, dtypes)
+    low, high = clamp
+    layer: Layer = ElementwiseLayer(
+        kind,
+        shape,
+        strides,
+        input_zero_points=input_zero_points,
+        output_zero_point=target.zero_point,
+        multipliers=multipliers,
+        shifts=shifts,
+        left_shift=left_shift,
+        activation_min=low,
+        activation_max=high,
+        dtypes=dtypes,
+    )
     if kind == "add" and not context.wide and context.input().shape == other.shape:
-        layer = AddLayer(prod(shape), *arithmetic)
+        layer = AddLayer(
+            prod(shape),
+            input_zero_points=input_zero_points,
+            output_zero_point=target.zero_point,
+            multipliers=multipliers,
+            shifts=shifts,
+            left_shift=left_shift,
+            activation_min=low,
+            activation_max=high,
+        )
     context.add(layer, context.operator.inputs)
 
 

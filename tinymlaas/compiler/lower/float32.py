@@ -41,12 +41,14 @@ def _conv(context: Context) -> None:
     grouped = not axis and weights.shape[3] != source[3]
     if grouped and weights.dtype == np.int8:
         raise CannotLower("groups are not supported in a float32 convolution with int8 weights")
-    steps = stride_dilation_padding(context, source, target, weights.shape[1:3])
+    stride, dilation, padding = stride_dilation_padding(context, source, target, weights.shape[1:3])
     bias, affine = context.bias(2, target[3], DType.FLOAT32), context.input(1).affine
     # TFLite has one CONV_2D for weights with a scale for each channel, and one for the others.
     each = not axis and affine is not None and len(set(affine.scales)) > 1
     kind = DepthwiseF32Layer if axis else GroupedConvF32Layer if grouped else ConvF32Layer
-    layer = kind(source, target, weights, bias, context.bounds(), *steps, in_turn=each)
+    layer = kind(
+        source, target, weights, bias, context.bounds(), stride, dilation, padding, in_turn=each
+    )
     _add_weighted(context, layer, axis=axis, asymmetric=each or bool(axis))
 
 
@@ -55,9 +57,14 @@ def _dense(context: Context) -> None:
         matmul.dense_as_matmul_f32(context)
         return
     rows, weights = convolution_and_dense.dense_rows_and_weights(context)
-    shapes = (rows, 1, 1, weights.shape[1]), (rows, 1, 1, len(weights))
     bias = context.bias(2, len(weights), DType.FLOAT32)
-    layer = ConvF32Layer(*shapes, weights[:, None, None], bias, context.bounds())
+    layer = ConvF32Layer(
+        input_shape=(rows, 1, 1, weights.shape[1]),
+        output_shape=(rows, 1, 1, len(weights)),
+        weights=weights[:, None, None],
+        bias=bias,
+        bounds=context.bounds(),
+    )
     layer = replace(layer, int8_weights=bool(context.options.int8_weights))
     _add_weighted(context, layer, axis=0, asymmetric=context.options.asymmetric_quantize_inputs)
 

@@ -132,8 +132,10 @@ def _lowerings_for_dtype(context: Context) -> Mapping[str, Lowering]:
     """Return the lowering functions specific to the operator's element type, such as float32."""
     operator, layout = context.operator, traits(context.operator.name).weights
     source = layout.source if layout else 0
-    ends = [x.element_type for x in (*operator.inputs[source : source + 1], *operator.outputs[:1])]
-    return next((table for dtype, table in BY_TYPE.items() if ends == [dtype, dtype]), {})
+    first_types = [
+        x.element_type for x in (*operator.inputs[source : source + 1], *operator.outputs[:1])
+    ]
+    return next((table for dtype, table in BY_TYPE.items() if first_types == [dtype, dtype]), {})
 
 
 def _delegated_operator_step(context: Context, reason: str) -> Step:
@@ -142,8 +144,13 @@ def _delegated_operator_step(context: Context, reason: str) -> Step:
         context.add(DelegatedLayer(operator.origin.place, **operator.options), operator.inputs)
     else:
         read = [x for x in operator.inputs if x is not ABSENT and x.data is None]
-        ends = context.tensor_ids(read), context.tensor_ids(operator.outputs)
-        context.add(DelegatedLayer(operator.origin.place, reason, *ends), read)
+        layer = DelegatedLayer(
+            index=operator.origin.place,
+            reason=reason,
+            reads=context.tensor_ids(read),
+            writes=context.tensor_ids(operator.outputs),
+        )
+        context.add(layer, read)
     return context.steps[-1]
 
 

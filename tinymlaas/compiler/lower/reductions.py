@@ -37,5 +37,13 @@ def reduce(context: Context) -> None:
         # Add the bits that dividing by the count loses, as far as a shift allows.
         bits = min(count.bit_length() - 1, 32, 31 + shift)
         multiplier, shift = (multiplier << bits) // count, shift - bits
-    zeros = source.zero_point, target.zero_point
-    context.add(ReduceLayer(kept, reduced, *zeros, multiplier, shift, context.dtype))
+    layer = ReduceLayer(
+        kept,
+        reduced,
+        input_zero_point=source.zero_point,
+        output_zero_point=target.zero_point,
+        multiplier=multiplier,
+        shift=shift,
+        dtype=context.dtype,
+    )
+    context.add(layer)

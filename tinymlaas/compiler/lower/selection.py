@@ -58,8 +58,18 @@ def detection_postprocess(context: Context) -> None:
             "its scales, its overlap or its detections for each class are out of range"
         )
     inputs = [_quantised_source(context, x) for x in operator.inputs]
-    counts = (boxes, encodings[2], scores[2], classes, most, per_class)
-    layer = DetectionLayer(tuple(map(_detector_input, inputs)), *counts, scales, overlap, threshold)
+    layer = DetectionLayer(
+        operands=tuple(map(_detector_input, inputs)),
+        boxes=boxes,
+        codes=encodings[2],
+        columns=scores[2],
+        classes=classes,
+        most=most,
+        per_class=per_class,
+        scales=scales,
+        overlap=overlap,
+        threshold=threshold,
+    )
     context.add(layer, inputs)
 
 

@@ -228,5 +228,15 @@ def lower_nine_bit_weights(context: Context) -> None:
         inputs.append(context.new_tensor(context.output().name, context.output().shape, DType.INT8))
         context.add(layer, inputs[:1], inputs[1:])
     chosen = np.flatnonzero(wide | (not some)).astype(np.int32)
-    own = (chosen, weights[chosen], offset, layer.bias[chosen], layer.quant, depthwise, some)
-    context.add(replace(NineBitWeightsLayer(source, target, *own), **window), inputs)
+    nine_bits = NineBitWeightsLayer(
+        source,
+        target,
+        channels=chosen,
+        weights=weights[chosen],
+        offset=offset,
+        bias=layer.bias[chosen],
+        quant=layer.quant,
+        depthwise=depthwise,
+        residual=some,
+    )
+    context.add(replace(nine_bits, **window), inputs)

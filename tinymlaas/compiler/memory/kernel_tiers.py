@@ -72,16 +72,16 @@ class KernelTiers:
         if code := self._find_wanted(layer, function, KernelFamily.SOFT_FLOAT):
             plain = generic_kernel(layer, function, context)
             return [KernelTier(code, 1), KernelTier(plain, _LIBRARY_FLOATS)]
-        found: list[KernelTier] = []
+        options: list[KernelTier] = []
         if KernelFamily.SPECIALISED.is_wanted(context.switches):
-            found += self._fast_tiers(layer, function) if large else ()
+            options += self._fast_tiers(layer, function) if large else ()
             many = not isinstance(layer, Convolution) or prod(layer.output_shape[:3]) >= _FEW
-            if not (strip and many and any(tier.fast for tier in found)):
-                found += self._specialised_tiers(layer, function)
-        if strip and not any(tier.slowness >= 1 for tier in found):
+            if not (strip and many and any(tier.fast for tier in options)):
+                options += self._specialised_tiers(layer, function)
+        if strip and not any(tier.slowness >= 1 for tier in options):
             code = generic_kernel(layer, function, context)
-            found.append(KernelTier(code, _GENERIC if found else 1))
-        return [*self._vector_unit_tiers(layer, function, strip=strip), *found]
+            options.append(KernelTier(code, _GENERIC if options else 1))
+        return [*self._vector_unit_tiers(layer, function, strip=strip), *options]
 
     def with_larger_tiles(self, layer: Layer, tier: KernelTier, spare: int) -> KernelCode:
         """Return the kernel of `tier`, rebuilt with larger tiles if `spare` scratch bytes

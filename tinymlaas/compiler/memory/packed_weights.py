@@ -177,9 +177,9 @@ def with_packed_weights(
 ) -> Sequence[KernelCode]:
     """Return `codes` with kernels that unpack their weights, where that saves flash."""
     few = (at for at, step in enumerate(program.steps) if _has_low_entropy_weights(step.layer))
-    found = (_LayerPacking(program, codes, at, target, switches) for at in few)
+    packings = (_LayerPacking(program, codes, at, target, switches) for at in few)
     least = {
-        layer: min(layer.arena_needs.values()) for layer in found if layer.saved_flash_bytes > 0
+        layer: min(layer.arena_needs.values()) for layer in packings if layer.saved_flash_bytes > 0
     }
     size = plan_arena(program, codes, switches).size
     regions = [r.length - _params(target).stack for r in target.memory if r.kind is MemoryKind.RAM]

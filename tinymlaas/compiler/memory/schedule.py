@@ -108,7 +108,10 @@ class MemoryScheduler:
         apart = replace(switches, off=switches.off | {"in-place"})
         self._carried = carried_bytes(program, codes, apart)
         live = zip(*(live_bytes(program, codes, each) for each in (switches, apart)), strict=True)
-        self._whole = [self._unfused_unit(index, *sizes) for index, sizes in enumerate(live)]
+        self._whole = [
+            self._unfused_unit(index, in_place, separate)
+            for index, (in_place, separate) in enumerate(live)
+        ]
         self._windows = [
             None if switches.stepwise else row_windows(program, s, updatable=switches.updatable)
             for s in steps
@@ -164,20 +167,21 @@ class MemoryScheduler:
 
         Returns the arena size and the program; if none fits, the smallest.
         """
-        found = []
+        attempts = []
         for limits, widen in (
             ([budget] * len(runs), True),
             ([budget] * len(runs), False),
             ([run.least for run in runs], False),
         ):
             pairs = [
-                self._build_step(*each, widen=widen) for each in zip(runs, limits, strict=True)
+                self._build_step(run, limit, widen=widen)
+                for run, limit in zip(runs, limits, strict=True)
             ]
             form = replace(self._program, steps=tuple(s for s, _ in pairs)), [c for _, c in pairs]
-            found.append((plan_arena(*form, self._switches).size, form))
-            if found[-1][0] <= room:
+            attempts.append((plan_arena(*form, self._switches).size, form))
+            if attempts[-1][0] <= room:
                 break
-        return min(found, key=lambda each: each[0])
+        return min(attempts, key=lambda each: each[0])
 
     def _build_step(
         self, run: _ScheduledUnit, budget: int, *, widen: bool
@@ -219,6 +223,8 @@ class MemoryScheduler:
             tiers = self._kernel_tiers.tiers(step.layer, code.function, large=large, strip=False)
         slower = [tier.slowness for tier in tiers if tier.code.scratch_bytes <= code.scratch_bytes]
         if not any(tier.code.body == code.body for tier in tiers):
+            # The build's own kernel is none of these. For speed it is ranked just ahead of those
+            # that need no more scratch, since the build preferred it; otherwise behind all.
             slowest = 2 * max((tier.slowness for tier in tiers), default=0.5)
             tiers.append(
                 KernelTier(
@@ -238,14 +244,14 @@ class MemoryScheduler:
         """
         calls = [run.calls[0] for run in self._whole]
         wanted = [call.bytes_needed(min(call.tiers, key=lambda r: r.slowness)) for call in calls]
-        found = [[run] for run in self._whole]
-        for end, ending in enumerate(found):
+        units = [[run] for run in self._whole]
+        for end, ending in enumerate(units):
             sizes = [*_ROWS]
             for start, source in self._chains_ending_at(end):
                 limit = max(wanted[start : end + 1])
                 if limit > enough and sizes:
                     ending.extend(self._strip_runs(start, end, source, sizes, min(most, limit)))
-        return found
+        return units
 
     def _chains_ending_at(self, end: int) -> Iterator[tuple[int, int]]:
         """Yield the first step and the only input of each chain that ends with step `end`."""

@@ -78,8 +78,15 @@ class FoldedLayer:
 
     def requantise(self, sums: NDArray[np.int64]) -> NDArray[np.int64]:
         """Return the int8 results of accumulators `sums`, whose last dimension is the channel."""
-        factors = self.multipliers, -self.right
-        return requantise(sums, Requantisation(0, self.output_zero, *factors, self.low, self.high))
+        quant = Requantisation(
+            input_zero_point=0,
+            output_zero_point=self.output_zero,
+            multipliers=self.multipliers,
+            shifts=-self.right,
+            activation_min=self.low,
+            activation_max=self.high,
+        )
+        return requantise(sums, quant)
 
     def for_unsigned_input(self) -> FoldedLayer:
         """Return the layer with its bias adjusted for unsigned inputs, stored as x + 128."""

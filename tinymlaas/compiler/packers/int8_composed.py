@@ -94,6 +94,11 @@ def pack_phases(
     """
     weights = phase_weights(layer.weights, layer.stride, rows, columns)
     numbers = select_channels(layer, np.arange(len(weights)) % len(layer.weights))
-    shapes = (1, *weights.shape[1:]), (1, 1, 1, len(weights))
     kind = ConvS16Layer if isinstance(layer, ConvolutionS16) else ConvLayer
-    return all_packers()[inner](kind(*shapes, weights, **numbers), **parameters)
+    part = kind(
+        input_shape=(1, *weights.shape[1:]),
+        output_shape=(1, 1, 1, len(weights)),
+        weights=weights,
+        **numbers,
+    )
+    return all_packers()[inner](part, **parameters)

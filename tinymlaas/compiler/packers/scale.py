@@ -77,12 +77,12 @@ def _search_numbers(
     The sum of products lies within ±`spread`, and the new bias keeps the accumulator from being
     negative. The result is None if the search fails.
     """
-    exact_shift, ends = int(channel.right) + bits - 1, np.array([-spread, spread])
-    wanted = channel.requantise(bias + ends)
+    exact_shift, extremes = int(channel.right) + bits - 1, np.array([-spread, spread])
+    wanted = channel.requantise(bias + extremes)
     levels = np.arange(wanted[0] + 1, wanted[1] + 1)
     if exact_shift < 1 or not len(levels) or 2 * spread + _TRIED_BIASES >= 1 << 31 - bits:
         return None
-    below, first = (np.full(len(levels), end) for end in ends)
+    below, first = (np.full(len(levels), end) for end in extremes)
     while (first - below > 1).any():  # finds the first sum of products that reaches each level
         middle = (below + first) >> 1
         reached = channel.requantise(bias + middle) >= levels
@@ -94,9 +94,9 @@ def _search_numbers(
         return (products + biases << bits) * multiplier >> 32
 
     offsets = ((levels << shift) - high(first)).max(axis=1, keepdims=True)
-    totals = high(ends) + offsets
-    right = (high(below) + offsets >> shift < levels).all(axis=1)
-    right &= ((totals >> shift).clip(channel.low, channel.high) == wanted).all(axis=1)
-    right &= (np.abs(np.hstack([totals, offsets])) < 1 << 31).all(axis=1)
-    best = int(right.argmax())
-    return (spread + best, multiplier, int(offsets[best, 0]), shift) if right[best] else None
+    totals = high(extremes) + offsets
+    is_exact = (high(below) + offsets >> shift < levels).all(axis=1)
+    is_exact &= ((totals >> shift).clip(channel.low, channel.high) == wanted).all(axis=1)
+    is_exact &= (np.abs(np.hstack([totals, offsets])) < 1 << 31).all(axis=1)
+    best = int(is_exact.argmax())
+    return (spread + best, multiplier, int(offsets[best, 0]), shift) if is_exact[best] else None

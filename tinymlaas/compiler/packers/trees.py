@@ -165,10 +165,10 @@ def pack_trees(
     }
     decision = ensemble.decision
     # Subtracting from -0 negates.
-    ends = (decision.threshold, decision.complement or -0.0) if decision else (0.0, 0.0)
+    decision_numbers = (decision.threshold, decision.complement or -0.0) if decision else (0.0, 0.0)
     return {
         "facts": np.array([facts[name] for name in FACTS], np.int64).astype(np.int32),
-        "numbers": np.array([*ensemble.base, *ends], np.float32),
+        "numbers": np.array([*ensemble.base, *decision_numbers], np.float32),
         **({"labels": np.array(ensemble.labels, np.int64)} if layer.labelled else {}),
         "trees": fill_capacity(words, capacity, "trees", "train fewer or smaller trees"),
     }
@@ -207,18 +207,19 @@ def _convert_branch(branch: Branch, left: _Test | Leaf, right: _Test | Leaf) -> 
     keys = order_keys(sorted(member + 0.0 for member in branch.members))
     edges = [edge for key in keys for edge in (key - 1 - (key == 0), key)]
     if not edges or edges[0] < _LEAST_KEY:
-        edges, ends = edges[1:] or [_LEAST_KEY - 1], (left, right)
+        edges, sides = edges[1:] or [_LEAST_KEY - 1], (left, right)
     else:
-        ends = right, left
-    of_nan = ends.index(left) if branch.missing_left else len(edges)
+        sides = right, left
+    of_nan = sides.index(left) if branch.missing_left else len(edges)
 
     def search(low: int, high: int) -> _Test | Leaf:
         if low == high:
-            return ends[low % 2]
+            return sides[low % 2]
         middle = (low + high) // 2
         nan_left = of_nan <= middle if low <= of_nan <= high else branch.missing_left
-        children = search(low, middle), search(middle + 1, high)
-        return _Test(branch.feature, edges[middle], nan_left, *children, branch.size)
+        below = search(low, middle)
+        above = search(middle + 1, high)
+        return _Test(branch.feature, edges[middle], nan_left, below, above, branch.size)
 
     return search(0, len(edges))
 

@@ -105,8 +105,8 @@ class LoopNest:
         count, unit, offset = self._dims[self._time][0], self.unit, self._target.offset
         for span in (count * unit, *(prod(shape[at:]) for at in reversed(range(len(shape))))):
             whole = span % unit == 0 and prod(shape) % span == 0
-            ends = offset % span // unit + count == span // unit
-            if whole and ends and offset % unit + self._max_offset_in_row(-1, span) < unit:
+            reaches_end = offset % span // unit + count == span // unit
+            if whole and reaches_end and offset % unit + self._max_offset_in_row(-1, span) < unit:
                 return span
         raise CannotStream
 

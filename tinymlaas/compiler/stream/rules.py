@@ -93,7 +93,7 @@ def _conv_or_pool_rule(layer: Any, lines: Lines, _: Value) -> StreamRule:
     window = layer.weights.shape[1:3] if hasattr(layer, "weights") else layer.window
     axis = next((n for n in range(3) if prod(source[:n]) == line.rows and source[n] > 1), None)
     if axis is not None:
-        found = _window_rule_along_axis(layer, line, axis, window)
+        rule = _window_rule_along_axis(layer, line, axis, window)
     elif window == (1, 1) and source[:3] == target[:3] and not any(layer.padding):
 
         def pixels(count: int) -> Layer:
@@ -101,16 +101,16 @@ def _conv_or_pool_rule(layer: Any, lines: Lines, _: Value) -> StreamRule:
             resized: Layer = replace(layer, **{k: (count, 1, 1, n) for k, n in shapes.items()})
             return resized
 
-        found = _block_rule([line], source[3], target[3], pixels)
+        rule = _block_rule([line], source[3], target[3], pixels)
     else:
         raise CannotStream
 
     def cut(fresh: int) -> tuple[Layer, Needs]:
-        part, needs = found.cut(fresh)
+        part, needs = rule.cut(fresh)
         return part, [*needs, *[fresh] * len(lines[1:])]
 
     # A further input is a residual, which is added to the result.
-    return replace(found, line=_common_timeline([found.line, *lines[1:]]), cut=cut)
+    return replace(rule, line=_common_timeline([rule.line, *lines[1:]]), cut=cut)
 
 
 def _window_rule_along_axis(layer: Any, line: Timeline, axis: int, window: Shape) -> StreamRule:
@@ -184,14 +184,14 @@ def _fourier(layer: FourierLayer, lines: Lines, _: Value) -> StreamRule:
 
 
 def _pool_s16(layer: layers.PoolS16Layer, lines: Lines, result: Value) -> StreamRule:
-    found = _conv_or_pool_rule(layer.pool, lines, result)
+    rule = _conv_or_pool_rule(layer.pool, lines, result)
 
     def cut(fresh: int) -> tuple[Layer, Needs]:
-        pool, needs = found.cut(fresh)
+        pool, needs = rule.cut(fresh)
         assert isinstance(pool, layers.PoolLayer)  # noqa: S101 - for the type checker
         return layers.PoolS16Layer(pool), needs
 
-    return replace(found, cut=cut)
+    return replace(rule, cut=cut)
 
 
 def _binary(layer: Any, lines: Lines, result: Value) -> StreamRule:
@@ -244,8 +244,15 @@ def _data_movement_rule(layer: layers.MoveLayer, lines: Lines, result: Value) ->
         for region, loops in zip(layer.regions, copies, strict=True):
             part = loops.restrict_to_newest(fresh)
             (source,), target, (needs[region.source],) = part.operands, part.target, part.needs
-            places = (source.strides, target.strides, source.offset, target.offset)
-            regions.append(Region(region.source, part.counts, *places))
+            newest = Region(
+                region.source,
+                part.counts,
+                source_strides=source.strides,
+                target_strides=target.strides,
+                source_offset=source.offset,
+                target_offset=target.offset,
+            )
+            regions.append(newest)
         size = line.rows * fresh
         fill = layer.fill if sum(prod(each.counts) for each in regions) < size else None
         return replace(layer, size=size, regions=tuple(regions), fill=fill), needs

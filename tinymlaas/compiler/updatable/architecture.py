@@ -39,18 +39,18 @@ def renumber(program: Program) -> Program:
     return Program(values, tuple(steps), inputs, outputs)
 
 
-def walk(program: Program, prefix: str = "") -> Iterator[tuple[str, Program, Step]]:
+def list_steps(program: Program, prefix: str = "") -> Iterator[tuple[str, Program, Step]]:
     """Yield each layer's place (such as ``l3``), program and step, including those inside loops."""
     for index, step in enumerate(program.steps):
         yield f"{prefix}l{index}", program, step
         if isinstance(step.layer, LoopLayer):
-            yield from walk(renumber(step.layer.body), f"{prefix}l{index}_")
+            yield from list_steps(renumber(step.layer.body), f"{prefix}l{index}_")
 
 
 def find_places(program: Program) -> dict[str, object]:
     """Map names such as ``l3`` and ``t5`` to the layers and tensors of a renumbered program."""
     found: dict[str, object] = {f"t{n}": value for n, value in program.values.items()}
-    for place, owner, step in walk(program):
+    for place, owner, step in list_steps(program):
         found[place], prefix = step.layer, place[: place.rindex("l")]
         found |= {f"{prefix}t{n}": owner.values[n] for n in (*step.inputs, *step.outputs)}
     return found

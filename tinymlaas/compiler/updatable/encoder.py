@@ -12,8 +12,8 @@ from tinymlaas.compiler.updatable.architecture import (
     describe_interface,
     describe_layer,
     find_places,
+    list_steps,
     renumber,
-    walk,
 )
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.weights_layout import WeightsLayout
@@ -39,7 +39,7 @@ def encode_constants(layout: WeightsLayout, program: Program) -> bytes:
     program = renumber(program)
     _check_architecture(layout, program)
     places, packers, block = find_places(program), all_packers(), bytearray(layout.size)
-    names = {place: _name_layer(place, step) for place, _, step in walk(program)}
+    names = {place: _name_layer(place, step) for place, _, step in list_steps(program)}
     for packed in layout.packed:
         if packed.packer not in packers:
             raise UnsupportedModel(
@@ -64,13 +64,14 @@ def encode_constants(layout: WeightsLayout, program: Program) -> bytes:
 
 
 def _check_architecture(layout: WeightsLayout, program: Program) -> None:
-    for expected, found in zip_longest(layout.layers, walk(program)):
-        if found is None:
+    for expected, located in zip_longest(layout.layers, list_steps(program)):
+        if located is None:
             raise OtherArchitecture(f"it ends before the module's {expected.kind} layer")
-        name = _name_layer(found[0], found[2])
+        place, owner, step = located
+        name = _name_layer(place, step)
         if expected is None:
             raise OtherArchitecture(f"the module ends before {name}")
-        actual = describe_layer(*found, trained=expected.trained)
+        actual = describe_layer(place, owner, step, trained=expected.trained)
         if (actual.place, actual.kind) != (expected.place, expected.kind):
             raise OtherArchitecture(f"{name} is {actual.kind}, and the module's {expected.kind}")
         _compare(name, actual.fields, expected.fields)

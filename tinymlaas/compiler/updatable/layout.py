@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from tinymlaas.compiler.kernels.common.code import Constant
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.layers.steps import Program
-from tinymlaas.compiler.updatable.architecture import describe_interface, describe_layer, walk
+from tinymlaas.compiler.updatable.architecture import describe_interface, describe_layer, list_steps
 from tinymlaas.compiler.updatable.encoder import encode_constants
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.module.weights_layout import (
@@ -72,7 +72,9 @@ def lay_out_block(
     layout = WeightsLayout(
         options=dict(options),
         interface=describe_interface(program),
-        layers=tuple(describe_layer(*each) for each in walk(program)),
+        layers=tuple(
+            describe_layer(place, owner, step) for place, owner, step in list_steps(program)
+        ),
         packed=tuple(
             PackedArrays(place=place, packer=packer, parameters=json.loads(text), arrays=arrays)
             for (place, packer, text), arrays in packed.items()

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from itertools import accumulate
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
-from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
+from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of, window_geometry
 from tinymlaas.compiler.kernels.common.templates import render_body
 from tinymlaas.compiler.kernels.convolution.small_cores import MAX_OBJECT_BYTES
 from tinymlaas.compiler.layers import (
@@ -85,8 +85,7 @@ def _make_chain_stage(program: Program, step: Step) -> _Stage | None:
     if isinstance(layer, ReduceLayer):
         return total if layer.reduced == ((height, width * depth), (width, depth)) else None
     if isinstance(layer, PoolLayer):
-        sizes = (*layer.input_shape, *layer.output_shape[1:], *layer.window, *layer.stride)
-        g = Geometry(*sizes, 1, 1, *layer.padding[:2])
+        g = window_geometry(layer, layer.window)
         return total if g.whole and layer.kind == "average" else _Stage(layer.kind, layer, g)
     depthwise = isinstance(layer, DepthwiseLayer)
     if isinstance(layer, ConvLayer | DepthwiseLayer) and (

@@ -62,12 +62,12 @@ def fuse_strip_chain(
         depth=program.values[last.outputs[0]].depth,
     )
     own: dict[int | None, int] = {index: each.scratch_bytes for index, each in kernels.items()}
-    ends = (stage.scratch + own.get(stage.index, 0) for stage in table.stages)
+    scratch_ends = (stage.scratch + own.get(stage.index, 0) for stage in table.stages)
     code = KernelCode(
         name,
         source,
         constants=(*(c for each in codes for c in each.constants), *constants),
-        scratch_bytes=max(ends),
+        scratch_bytes=max(scratch_ends),
         includes=tuple(dict.fromkeys(n for each in codes for n in each.includes)),
         snippets=(*(s for each in codes for s in each.snippets), types_snippet(), slide),
         in_place=in_place,

@@ -162,6 +162,6 @@ def _output_lead_bytes(source: Stage, result: Stage, rows: int) -> int:
     """Return how many bytes a chain's output can get ahead of the input that it overwrites."""
     copied, each = result.start // source.period + 1, result.period // source.period
     early = min(-(-(source.height - copied * rows) // (each * rows)), -(-result.height // rows))
-    ends = (0, early - 1) if early > 0 else ()  # the difference is linear in between
-    ahead = (rows * ((n + 1) * result.line - (copied + n * each) * source.line) for n in ends)
+    extremes = (0, early - 1) if early > 0 else ()  # the difference is linear in between
+    ahead = (rows * ((n + 1) * result.line - (copied + n * each) * source.line) for n in extremes)
     return round_up(max((0, *ahead)), _ALIGNMENT)

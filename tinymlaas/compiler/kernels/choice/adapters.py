@@ -110,8 +110,12 @@ def specialised_convolution(
         )
     if g.batch == 1:
         return iter(kernels)
-    sizes = prod(layer.input_shape[1:]), prod(layer.output_shape[1:])
-    loop = batch_loop(g.batch, *sizes, f"{draft.function}({{}}, {{}}, scratch);")
+    loop = batch_loop(
+        g.batch,
+        in_size=prod(layer.input_shape[1:]),
+        out_size=prod(layer.output_shape[1:]),
+        call=f"{draft.function}({{}}, {{}}, scratch);",
+    )
     return (
         replace(k, function=prefix, body=replace(loop, helpers=f"{k.source()}\n")) for k in kernels
     )

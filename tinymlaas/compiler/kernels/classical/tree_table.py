@@ -110,12 +110,12 @@ def _list_branches(tree: Tree) -> list[Branch]:
     """Return a tree's distinct branches, each before its larger child. A lone leaf gets one."""
     if isinstance(tree, Leaf):
         return [Branch(0, 0.0, None, False, tree, tree, 1, 1)]
-    found, pending = dict[Branch, None](), list[Tree]([tree])
+    branches, pending = dict[Branch, None](), list[Tree]([tree])
     while pending:
-        if isinstance(node := pending.pop(), Branch) and node not in found:
-            found[node] = None
+        if isinstance(node := pending.pop(), Branch) and node not in branches:
+            branches[node] = None
             pending += sorted((node.left, node.right), key=lambda child: child.size)
-    return list(found)
+    return list(branches)
 
 
 def _number_leaves(

@@ -20,7 +20,7 @@ def call_external_function(
         body_of([f"{layer.function}({arguments});"], layer.inputs, layer.outputs),
         scratch_bytes=layer.scratch_bytes,
         includes=("<math.h>",),
-        snippets=tuple(Snippet(*each) for each in layer.definitions),
+        snippets=tuple(Snippet(name, text) for name, text in layer.definitions),
         alignment=layer.alignment,
         in_place=True,
         preserved=layer.preserved,

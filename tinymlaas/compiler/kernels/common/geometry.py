@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 
-from tinymlaas.compiler.layers import Convolution, ConvolutionS16
+from tinymlaas.compiler.layers import Convolution, ConvolutionS16, PoolLayer
 from tinymlaas.compiler.layers.float32 import ConvolutionF32
 
 
@@ -35,11 +36,20 @@ class Geometry:
 
     def turned(self) -> Geometry:
         """Return the geometry with rows and columns exchanged."""
-        return Geometry(
-            *(self.batch, self.width, self.height, self.channels),
-            *(self.out_width, self.out_height, self.out_channels),
-            *(self.window_width, self.window_height, self.step_x, self.step_y),
-            *(self.dilation_x, self.dilation_y, self.left, self.top),
+        return replace(
+            self,
+            height=self.width,
+            width=self.height,
+            out_height=self.out_width,
+            out_width=self.out_height,
+            window_height=self.window_width,
+            window_width=self.window_height,
+            step_y=self.step_x,
+            step_x=self.step_y,
+            dilation_y=self.dilation_x,
+            dilation_x=self.dilation_y,
+            top=self.left,
+            left=self.top,
         )
 
     @property
@@ -88,7 +98,31 @@ class Geometry:
 
 def geometry_of(layer: Convolution | ConvolutionS16 | ConvolutionF32) -> Geometry:
     """Return the geometry of a convolution (weights' second and third axis are the window)."""
-    _, rows, columns, _ = layer.weights.shape
-    steps = (*layer.stride, *layer.dilation, *layer.padding[:2])
-    sizes = (*layer.input_shape, *layer.output_shape[1:], rows, columns, *steps)
-    return Geometry(*sizes)
+    return window_geometry(layer, layer.weights.shape[1:3], layer.dilation)
+
+
+def window_geometry(
+    layer: Convolution | ConvolutionS16 | ConvolutionF32 | PoolLayer,
+    window: Sequence[int],
+    dilation: Sequence[int] = (1, 1),
+) -> Geometry:
+    """Return the geometry of a convolution or pool whose window has this height and width."""
+    batch, height, width, channels = layer.input_shape
+    _, out_height, out_width, out_channels = layer.output_shape
+    return Geometry(
+        batch=batch,
+        height=height,
+        width=width,
+        channels=channels,
+        out_height=out_height,
+        out_width=out_width,
+        out_channels=out_channels,
+        window_height=window[0],
+        window_width=window[1],
+        step_y=layer.stride[0],
+        step_x=layer.stride[1],
+        dilation_y=dilation[0],
+        dilation_x=dilation[1],
+        top=layer.padding[0],
+        left=layer.padding[1],
+    )

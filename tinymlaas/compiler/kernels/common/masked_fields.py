@@ -147,10 +147,10 @@ def _store_arrays(
         array: object = constant.data
         if not isinstance(array, MaskedArray):
             return constant if constant.packing else replace(constant, fixed=True)
-        (made,) = packed_constants(
+        (packed,) = packed_constants(
             "", pack_array, layer, context, path=array.path, count=array.size
         )
-        return replace(constant, data=made.data, packing=made.packing)
+        return replace(constant, data=packed.data, packing=packed.packing)
 
     return replace(code, constants=(*map(resolve, code.constants), *numbers))
 

@@ -67,16 +67,16 @@ def render_body(template: str, /, **values: object) -> Body:
     The body is the text inside ``% call layer_function(…)``. That call's arguments count the
     `inputs` and `outputs`, and say whether the function uses `scratch`.
     """
-    found = list[Body]()
+    bodies = list[Body]()
 
     def layer_function(
         caller: Callable[[], str], inputs: int = 1, outputs: int = 1, *, scratch: bool = False
     ) -> str:
-        found.append(Body(("" if scratch else "  (void)scratch;\n") + caller(), inputs, outputs))
+        bodies.append(Body(("" if scratch else "  (void)scratch;\n") + caller(), inputs, outputs))
         return ""
 
     helpers = render(template, layer_function=layer_function, **values)
-    (only,) = found
+    (only,) = bodies
     return replace(only, helpers=helpers)
 
 
@@ -94,8 +94,8 @@ def render_kernel(
         constants.append(Constant(f"{name}_{suffix}", data))
         return constants[-1].name
 
-    def snippet(*names: str, **values: object) -> str:
-        snippets.append(render_shared(*names, **values))
+    def snippet(template: str, name: str, /, **values: object) -> str:
+        snippets.append(render_shared(template, name, **values))
         return snippets[-1].name
 
     values |= {"constant": constant, "shared": snippet, "include": library.append}

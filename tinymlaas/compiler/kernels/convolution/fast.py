@@ -92,11 +92,13 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     if reason := _find_unsuited_shape(g, context.isa):
         return context.decline(reason)
     folded = fold_layer(layer, context)
+    # With few weights and at most two quads in a tile, the calling loop runs often. So it should
+    # share the instruction cache with a shorter product.
     brief = rows.size < _BRIEF and context.budget.bytes_to_use(_WORTH_RAM) < 3 * 8 * rows.shape[1]
     if context.isa.family is Family.MVE and not folded.narrow:
         return context.decline(EXTREME_SCALE)
-    made = _choose_matmul(folded, g, function, context, brief=brief)
-    if made is None:
+    matmul = _choose_matmul(folded, g, function, context, brief=brief)
+    if matmul is None:
         return None
     packed = (
         _packed_pixels_matmul(folded, function, context)
@@ -105,7 +107,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     )
     choices = [
         _lengthen_tiles(each) if context.budget.long_tiles else each
-        for each in (packed, made)
+        for each in (packed, matmul)
         if each
     ]
     if packed:
@@ -125,8 +127,8 @@ def _find_unsuited_shape(g: Geometry, isa: Isa) -> str:
     return ""
 
 
-def _lengthen_tiles(made: _Matmul) -> _Matmul:
-    return replace(made, max_quads=_MAX_LONG_QUADS[made.layout])
+def _lengthen_tiles(matmul: _Matmul) -> _Matmul:
+    return replace(matmul, max_quads=_MAX_LONG_QUADS[matmul.layout])
 
 
 def conv_s16(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCode | None:
@@ -149,10 +151,10 @@ def conv_s16(layer: ConvS16Layer, function: str, context: KernelContext) -> Kern
         narrow=narrow,
     )
     constants = store_s16(function, layer, "vectors", context, wide=not narrow)
-    made = _Matmul("vectors", 2 * vectors[0].size, constants[:1], (types_snippet(), code))
-    made = _lengthen_tiles(made) if context.budget.long_tiles else made
+    matmul = _Matmul("vectors", 2 * vectors[0].size, constants[:1], (types_snippet(), code))
+    matmul = _lengthen_tiles(matmul) if context.budget.long_tiles else matmul
     as_bytes = replace(g, channels=2 * g.channels, out_channels=2 * g.out_channels)
-    kernel = _quad_kernel(made, as_bytes, 0, function, context)
+    kernel = _quad_kernel(matmul, as_bytes, 0, function, context)
     library = () if narrow else ("nn_scaling_s16.h",)
     return kernel and finish_s16(
         replace(kernel, constants=constants, library=library), layer, context
@@ -165,18 +167,18 @@ def _normalised_geometry(layer: ConvLayer | ConvS16Layer) -> Geometry:
     return replace(g, dilation_x=1) if g.window_width == 1 else g
 
 
-def _choose_tile(made: _Matmul, g: Geometry, context: KernelContext) -> tuple[int, int]:
+def _choose_tile(matmul: _Matmul, g: Geometry, context: KernelContext) -> tuple[int, int]:
     """Return how many output pixels a convolution computes at a time, and its scratch bytes."""
-    quad, room = 4 * made.quad_words, context.budget.bytes_to_use(_WORTH_RAM)
-    if made.layout == "vectors":  # a column is the window itself, and the product takes any count
-        tile = max(1, min(4 * room // quad, g.pixels, 4 * made.max_quads))
+    quad, room = 4 * matmul.quad_words, context.budget.bytes_to_use(_WORTH_RAM)
+    if matmul.layout == "vectors":  # a column is the window itself, and the product takes any count
+        tile = max(1, min(4 * room // quad, g.pixels, 4 * matmul.max_quads))
         return tile, tile * quad // 4
     taps = g.window_height * g.window_width * g.channels
     # Loads that run ahead read a word beyond the columns.
     window = round_up(taps, 4) if g.padded else 4 * context.isa.dual_issue
-    if made.layout == "packed":
-        return _packed_tile(made, g, room, context.budget.free_bytes, window)
-    quads = max(1, min((room - window) // quad, g.pixels // 4, made.max_quads))
+    if matmul.layout == "packed":
+        return _packed_tile(matmul, g, room, context.budget.free_bytes, window)
+    quads = max(1, min((room - window) // quad, g.pixels // 4, matmul.max_quads))
     if quads > _MAX_QUADS:  # as many tiles, in less RAM
         quads = ceil(g.pixels // 4 / ceil(g.pixels // 4 / quads))
     spare = 4 * g.out_channels if g.pixels % 4 and not _overlaps_last_quad(g) else 0
@@ -192,13 +194,15 @@ def _overlaps_last_quad(g: Geometry) -> bool:
     return g.pointwise and g.out_channels > max(g.channels, _MAX_SPARE_CHANNELS) and clear
 
 
-def _packed_tile(made: _Matmul, g: Geometry, room: int, free: int, window: int) -> tuple[int, int]:
+def _packed_tile(
+    matmul: _Matmul, g: Geometry, room: int, free: int, window: int
+) -> tuple[int, int]:
     """Return the pixels in a tile and the bytes of scratch for the ``packed`` layout."""
-    pair, beyond, most_pairs = 4 * made.quad_words, window, 2 * made.max_quads
+    pair, beyond, most_pairs = 4 * matmul.quad_words, window, 2 * matmul.max_quads
     if _is_1d_convolution(g):  # its columns overlap
         step = 4 * g.step_x * g.channels
         pair, beyond = step, pair - step
-    if made.is_cached:  # then longer tiles save next to nothing
+    if matmul.is_cached:  # then longer tiles save next to nothing
         room, most_pairs = min(room, max(free, _WORTH_RAM_IF_CACHED)), _MAX_QUADS
     pairs = max(1, min((room - beyond) // pair, most_pairs))
     tiles = ceil(g.pixels / (2 * pairs))
@@ -206,35 +210,35 @@ def _packed_tile(made: _Matmul, g: Geometry, room: int, free: int, window: int) 
     return 2 * pairs, pairs * pair + beyond
 
 
-def _estimate_rv32_cycles(made: _Matmul, g: Geometry, context: KernelContext) -> float:
+def _estimate_rv32_cycles(matmul: _Matmul, g: Geometry, context: KernelContext) -> float:
     """Estimate the RV32 cycles per weight, including flash reads; inf if scratch is too small."""
-    tile, scratch = _choose_tile(made, g, context)
+    tile, scratch = _choose_tile(matmul, g, context)
     if scratch > context.budget.max_bytes:
         return inf
-    rest = g.pixels % 4 if made.layout == "bytes" else 0  # these pixels are a tile of their own
+    rest = g.pixels % 4 if matmul.layout == "bytes" else 0  # these pixels are a tile of their own
     tiles = ceil((g.pixels - rest) / tile) + min(rest, 1)
-    fetches = 1 if made.is_cached else tiles
-    return _RV32_PRODUCT[made.layout] * round_up(g.pixels, made.pixels) + _RV32_FETCH * fetches
+    fetches = 1 if matmul.is_cached else tiles
+    return _RV32_PRODUCT[matmul.layout] * round_up(g.pixels, matmul.pixels) + _RV32_FETCH * fetches
 
 
 def _quad_kernel(
-    made: _Matmul, g: Geometry, zero: int, function: str, context: KernelContext
+    matmul: _Matmul, g: Geometry, zero: int, function: str, context: KernelContext
 ) -> KernelCode | None:
-    tile, scratch = _choose_tile(made, g, context)
+    tile, scratch = _choose_tile(matmul, g, context)
     if scratch > context.budget.max_bytes:
         return None
-    if made.layout == "packed" and _is_1d_convolution(g):
-        return _conv_1d_kernel(made, g, zero, function, tile, scratch)
+    if matmul.layout == "packed" and _is_1d_convolution(g):
+        return _conv_1d_kernel(matmul, g, zero, function, tile, scratch)
     run = _contiguous_window_elements(g)
     column = {
         "g": g,
-        "quad_words": made.quad_words,
-        "layout": made.layout,
+        "quad_words": matmul.quad_words,
+        "layout": matmul.layout,
         "leftovers": _leftover_window_elements(g),
-        "unroll": _gather_unroll(made.layout, run),
+        "unroll": _gather_unroll(matmul.layout, run),
     }
     gather = None
-    if made.layout == "pairs" and g.height == 1 and not (g.padded or g.pointwise):
+    if matmul.layout == "pairs" and g.height == 1 and not (g.padded or g.pointwise):
         # The layers of a temporal network differ in their dilation alone, and share this.
         name = f"tk_columns_{g.window_width}x{g.channels}_by_{g.step_x}"
         if g.dilation_x > 1:
@@ -246,19 +250,19 @@ def _quad_kernel(
         zero=zero,
         tile=tile,
         gather=gather and gather.name,
-        product=made.snippets[-1].name,
-        arguments=made.arguments,
-        n=made.pixels,
+        product=matmul.snippets[-1].name,
+        arguments=matmul.arguments,
+        n=matmul.pixels,
         overlaps=_overlaps_last_quad(g),
         **column,
     )
     return KernelCode(
         function=function,
         body=source,
-        constants=made.constants,
+        constants=matmul.constants,
         scratch_bytes=scratch,
         includes=("<stdint.h>", *(["<arm_mve.h>"] if context.isa.family is Family.MVE else [])),
-        snippets=(*made.snippets[:-1], *filter(None, [gather]), made.snippets[-1]),
+        snippets=(*matmul.snippets[:-1], *filter(None, [gather]), matmul.snippets[-1]),
         in_place=g.pointwise,
     )
 
@@ -270,7 +274,7 @@ def _is_1d_convolution(g: Geometry) -> bool:
 
 
 def _conv_1d_kernel(
-    made: _Matmul, g: Geometry, zero: int, function: str, tile: int, scratch: int
+    matmul: _Matmul, g: Geometry, zero: int, function: str, tile: int, scratch: int
 ) -> KernelCode:
     """Return a 1-D kernel that packs each input position once for all windows of a tile."""
     gather = render_shared("convolution/fast_packed_sequence.c.j2", "tk_packed_sequence")
@@ -281,16 +285,16 @@ def _conv_1d_kernel(
         zero=zero,
         tile=tile,
         gather=gather.name,
-        product=made.snippets[-1].name,
-        arguments=made.arguments,
+        product=matmul.snippets[-1].name,
+        arguments=matmul.arguments,
     )
     return KernelCode(
         function=function,
         body=source,
-        constants=made.constants,
+        constants=matmul.constants,
         scratch_bytes=scratch,
         includes=("<stdint.h>",),
-        snippets=(*made.snippets, gather),
+        snippets=(*matmul.snippets, gather),
         in_place=g.pointwise,
     )
 
@@ -337,11 +341,14 @@ def _dsp_matmul_2x4(
     folded: FoldedLayer, g: Geometry, function: str, context: KernelContext, *, brief: bool
 ) -> _Matmul | None:
     run = _contiguous_window_elements(g)
-    made = dual_mac.write_product(folded, run, function, context, brief=brief)
-    if made is None:
+    matmul = dual_mac.write_product(folded, run, function, context, brief=brief)
+    if matmul is None:
         context.decline(MOSTLY_WRAPPED)
         return None
-    return _Matmul("pairs", 2 * round_up(folded.weights.shape[1], 4), *made)
+    constants, snippets, arguments = matmul
+    return _Matmul(
+        "pairs", 2 * round_up(folded.weights.shape[1], 4), constants, snippets, arguments
+    )
 
 
 def _matmul_1x4(folded: FoldedLayer, function: str, quads: int, context: KernelContext) -> _Matmul:

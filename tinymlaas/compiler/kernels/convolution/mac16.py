@@ -48,6 +48,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
         return None
     tiles = -(-g.pixels // room)
     tile = -(-g.pixels // tiles)
+    # The widening loop reads whole words, so other inputs are first copied side by side.
     direct, suffix = g.pointwise and g.channels % 4 == 0, "" if g.channels % 4 else "_words"
     copy = (
         ()

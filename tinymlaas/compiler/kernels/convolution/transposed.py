@@ -87,8 +87,10 @@ def kernel(
     parts = []
     for number, phases in enumerate(product(rows, columns)):
         rooms = dict.fromkeys((context.budget.bytes_to_use(_WORTH_RAM), context.budget.max_bytes))
-        found = (_phase_conv(layer, phases, f"{function}_part{number}", inner, n) for n in rooms)
-        if (part := next(filter(None, found), None)) is None:
+        candidates = (
+            _phase_conv(layer, phases, f"{function}_part{number}", inner, n) for n in rooms
+        )
+        if (part := next(filter(None, candidates), None)) is None:
             return None
         parts.append(part)
     return with_input_zero(partial(_join_parts, layer, function, parts, helium), layer, context)

@@ -89,13 +89,17 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
     depthwise = isinstance(layer, DepthwiseLayer | DepthwiseF32Layer)
     g = vector_geometry(layer)
     folded = None if isinstance(layer, ConvolutionF32) else fold_for_simd(layer, g, context)
-    if (found := _describe_scaling(layer, folded)) is None or layer.weights.shape[-1] != g.channels:
+    if (scaling := _describe_scaling(layer, folded)) is None or layer.weights.shape[
+        -1
+    ] != g.channels:
         return None
     pixels, width = vectors.tile(g.pixels, g.out_channels)
     modest = folded is not None and (context.updatable or simd_requantisation(folded) is not None)
     dots = vectors.dots is not None and depthwise and modest
     wide = dots and vectors.wide and width % 16 == 0
-    kernel = ConvKernel(depthwise, found.numbers, pixels, width, _PARAMS[found.numbers], dots, wide)
+    kernel = ConvKernel(
+        depthwise, scaling.numbers, pixels, width, _PARAMS[scaling.numbers], dots, wide
+    )
     columns = range(g.window_width if depthwise or g.dilation_x > 1 else 1)
     step = padded_input_layout(g).step
     offsets = [
@@ -103,10 +107,10 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
         for y in range(g.window_height)
         for x in columns
     ]
-    depth, integer = layer.weights.size // g.out_channels // len(offsets), found.numbers != "f32"
+    depth, integer = layer.weights.size // g.out_channels // len(offsets), scaling.numbers != "f32"
     odd = depth % 2 if integer and not depthwise else 0
     beyond = -g.channels % width if depthwise else odd  # read, but unused
-    plane = padded_input_layout(g, beyond, copied=found.numbers == "s8")
+    plane = padded_input_layout(g, beyond, copied=scaling.numbers == "s8")
     facts = {"runs": len(offsets), "depth": depth + odd, "plane": plane, "g": g, "k": kernel}
     facts["share"] = pixels_per_thread_chunk(g, layer.weights.size, pixels)
     shared = render(
@@ -122,7 +126,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
         render_body(
             "convolution/vector_layer.c.j2",
             name=function,
-            layer=found,
+            layer=scaling,
             updatable=context.updatable,
             **facts,
         ),
@@ -130,7 +134,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
         scratch_bytes=plane.size * (2 if integer else 4) + ALIGNING if plane.copied else 0,
         snippets=(Snippet(f"vec_{kernel.name}", shared),),
         in_place=plane.copied,
-        preserved=(1,) if found.residual or found.numbers == "scaled" else (),
+        preserved=(1,) if scaling.residual or scaling.numbers == "scaled" else (),
         library=vectors.integer_library if dots else vectors.library,
     )
     return code if folded is None else finish_for_simd(code, folded, context)

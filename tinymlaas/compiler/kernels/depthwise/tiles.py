@@ -84,13 +84,13 @@ class Tile:
         weight positions.
         """
         g, parts = self.sweep.g, 1 + self.pairs
-        found = []
+        multiplications = []
         for output in range(self.outputs):
             taps = {output * g.step_x + tap * g.dilation_x: tap for tap in range(g.window_width)}
             for turn, at in enumerate(dict.fromkeys(place // parts for place in taps)):
                 met = tuple(taps.get(at * parts + part) for part in range(parts))
-                found.append((turn, output, at, met))
-        return [each[1:] for each in sorted(found, key=lambda each: each[:2])]
+                multiplications.append((turn, output, at, met))
+        return [each[1:] for each in sorted(multiplications, key=lambda each: each[:2])]
 
     @cached_property
     def words(self) -> list[tuple[int | None, ...]]:

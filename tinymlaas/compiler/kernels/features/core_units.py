@@ -112,5 +112,5 @@ def _lengthen_filters(bands: SparseFilterBank, counts: Array, bins: int) -> Spar
     before = bands.starts - starts
     zeros = np.column_stack([before, counts - bands.counts - before])
     runs = np.split(bands.weights, bands.counts.cumsum()[:-1])
-    padded = [np.pad(run, ends) for run, ends in zip(runs, zeros, strict=True)]
+    padded = [np.pad(run, margins) for run, margins in zip(runs, zeros, strict=True)]
     return SparseFilterBank(starts, counts, np.concatenate(padded))
