@@ -11,5 +11,5 @@ def test_add_operator_page_excerpts_match_the_sources():
     excerpts = [
         " ".join(each.split()) for each in (*blocks(page, "python"), *blocks(page, "jinja"))
     ]
-    assert len(excerpts) == 7
+    assert len(excerpts) == 11
     assert [each for each in excerpts if each not in code] == []

@@ -2,26 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from math import prod
-from typing import Any
-
 import numpy as np
 
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers import float32 as f32
-from tinymlaas.compiler.layers.indexing import (
-    GatherLayer,
-    MinMaxLayer,
-    ScatterNdLayer,
-    UnquantisedLayer,
-)
-from tinymlaas.compiler.layers.loop import LoopLayer
-from tinymlaas.compiler.layers.matmul import BiasedMatMulLayer, MatMulLayer
+from tinymlaas.compiler.layers.extents import access_extents, extent
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.errors import Failure
-
-_Counts = tuple[Sequence[int], Sequence[int]]  # elements of the first inputs and outputs
 
 
 def internal_error(what: str) -> Failure:
@@ -72,7 +59,7 @@ def _check_sizes(program: Program, step: Step) -> None:
     # Layers that only copy count in units of their own, all others in elements.
     copies = isinstance(layer, layers.ReshapeLayer | layers.MoveLayer | layers.ResizeNearestLayer)
     unit = getattr(layer, "itemsize", 1) if copies else 0
-    reads, writes = _access_extents(layer)
+    reads, writes = access_extents(layer)
     for verb, numbers, counts in (("reads", step.inputs, reads), ("writes", step.outputs, writes)):
         for number, count in zip(numbers, counts, strict=False):
             value = program.values[number]
@@ -88,81 +75,11 @@ def _check_sizes(program: Program, step: Step) -> None:
         )
 
 
-def _access_extents(layer: Any) -> _Counts:  # noqa: PLR0911, PLR0912 - one case for each kind
-    """Return how far `layer` reads into its inputs, and how much it writes of its outputs."""
-    match layer:
-        case layers.ReshapeLayer():
-            return [layer.nbytes], [layer.nbytes]
-        case layers.MoveLayer():
-            ends = {
-                r.source: r.source_offset + _extent(r.counts, r.source_strides)
-                for r in layer.regions
-            }
-            return [ends[source] for source in sorted(ends)], [layer.size]
-        case layers.ScatterLayer():
-            return [layer.size, prod(layer.region.counts)], [layer.size]
-        case ScatterNdLayer():
-            size = prod(layer.sizes) * layer.block
-            return [size, layer.count * layer.block, layer.count * len(layer.sizes)], [size]
-        case MatMulLayer():
-            one, other = (_extent(layer.outer, each) * layer.depth for each in layer.strides)
-            return [one * layer.rows, other * layer.columns], [layer.macs // layer.depth]
-        case BiasedMatMulLayer(rows=rows, columns=columns):
-            return [rows * layer.depth, columns * layer.depth, columns], [rows * columns]
-        case LoopLayer(body=body):
-            return [
-                prod(body.values[n].shape) * (layer.turns if 0 <= at < layer.rows else 1)
-                for at, n in enumerate(body.inputs, -layer.states)
-            ], [
-                prod(body.values[n].shape) * (layer.turns if at >= 0 else 1)
-                for at, n in enumerate(body.outputs, -layer.states)
-            ]
-        case layers.RowFusedLayer():
-            return _access_extents(layer.layers[0])[0], _access_extents(layer.layers[-1])[1]
-        case layers.PoolS16Layer():
-            return _access_extents(layer.pool)
-        case layers.DenseLayer():
-            return [layer.batch * layer.weights.shape[1]], [layer.batch * len(layer.weights)]
-        case layers.ElementwiseLayer() | f32.BinaryF32Layer() | UnquantisedLayer():
-            return [_extent(layer.shape, each) for each in layer.strides], [prod(layer.shape)]
-        case GatherLayer():
-            blocks, places = layer.batch * layer.outer * layer.block, layer.batch * layer.count
-            return [blocks * prod(layer.sizes), places * len(layer.sizes)], [blocks * layer.count]
-        case layers.ReduceLayer() | f32.ReduceF32Layer() | MinMaxLayer():
-            axes = (*layer.kept, *layer.reduced)
-            reach = _extent([count for count, _ in axes], [stride for _, stride in axes])
-            return [reach], [prod(count for count, _ in layer.kept)]
-        case layers.ResizeNearestLayer() | layers.BilinearLayer():
-            batch, _, _, depth = layer.input_shape
-            return [prod(layer.input_shape)], [batch * len(layer.rows) * len(layer.columns) * depth]
-        case layers.SvdfLayer():
-            return [layer.batch * layer.features.shape[1]], [layer.batch * len(layer.bias)]
-        case layers.LstmLayer():
-            size, depth = layer.gates[0].input_weights.shape
-            return [layer.steps * layer.batch * depth], [layer.steps * layer.batch * size]
-        case f32.RecurrentF32Layer():
-            depth, state = (layer.batch * weights.shape[1] for weights in layer.weights)
-            first = layer.steps * state if layer.sequence else 1
-            return [layer.steps * depth, state, state], [first, state, state]
-        case object(input_shape=source, output_shape=target):
-            residual = [prod(target)] if getattr(layer, "residual", False) else []
-            return [prod(source), *residual], [prod(target)]
-        case object(size=size):
-            count = size * getattr(layer, "rows", 1)
-            return [count, count], [count]
-    return (), ()  # another compiler's function, whose values are those of its parameters
-
-
-def _extent(counts: Sequence[int], strides: Sequence[int]) -> int:
-    """Return how many elements nested loops with these `counts` and `strides` span in a tensor."""
-    return 1 + sum((n - 1) * max(stride, 0) for n, stride in zip(counts, strides, strict=True))
-
-
 def _covers_whole_output(layer: layers.MoveLayer) -> bool:
     """Return whether a data-movement layer's copies stay in bounds and cover its whole output."""
     done = np.full(layer.size, layer.fill is not None)
     for r in layer.regions:
-        before = _extent(r.counts, [-stride for stride in r.source_strides]) - 1
+        before = extent(r.counts, [-stride for stride in r.source_strides]) - 1
         if before > r.source_offset:
             return False
         try:

@@ -35,7 +35,7 @@ _DETECTOR_SCALES = [f"operands.{n}.{name}" for n in range(3) for name in ("scale
 _KEY, _SIGNAL_SCALING = "front_end.features.", ("scale", "offset", "clip", "mean", "std")
 _FEEDS = ("front_end.feeds.name", "front_end.feeds.quantization")
 _SUPPORT_VECTORS = (f"vectors{ANY_SHAPE}", f"coefficients{ANY_SHAPE}", "ends")
-_TRAINED: dict[type, tuple[str, ...]] = {
+TRAINED_FIELDS: dict[type, tuple[str, ...]] = {
     layers.Convolution: _WEIGHTED,
     layers.DenseLayer: _WEIGHTED,
     layers.TransposeConvLayer: _WEIGHTED,
@@ -84,7 +84,9 @@ def trained_fields(layer: layers.Layer) -> tuple[str, ...]:
         return ()
     if isinstance(layer, indexing.UnquantisedLayer):
         return ("rescaling",) if layer.rescaling else ()
-    return next((_TRAINED[kind] for kind in type(layer).__mro__ if kind in _TRAINED), ())
+    return next(
+        (TRAINED_FIELDS[kind] for kind in type(layer).__mro__ if kind in TRAINED_FIELDS), ()
+    )
 
 
 def is_within(path: str, parents: tuple[str, ...]) -> bool:

@@ -34,7 +34,7 @@ def streaming_rule(layer: Layer, lines: Lines, result: Value) -> StreamRule:
     Raises:
         Blocked: the layer needs the whole window, or there is no rule for its kind.
     """
-    if (rule := _RULES.get(type(layer))) is None:
+    if (rule := STREAM_RULES.get(type(layer))) is None:
         raise CannotStream(Obstacle.NO_RULE)
     return rule(layer, lines, result)
 
@@ -261,7 +261,7 @@ def _data_movement_rule(layer: layers.MoveLayer, lines: Lines, result: Value) ->
 
 
 _Rule = Callable[[Any, Lines, Value], StreamRule]
-_RULES: dict[type, _Rule] = {
+STREAM_RULES: dict[type, _Rule] = {
     FilterBankLayer: _filter_bank_rule,
     FourierLayer: _fourier,
     layers.AddLayer: _elementwise_rule,
