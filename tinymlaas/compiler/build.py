@@ -10,9 +10,7 @@ from tinymlaas.compiler.board_memory import available_bytes
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.emit.source import Module
 from tinymlaas.compiler.kernels.chain.rows import fuse_into_row_chains
-from tinymlaas.compiler.kernels.choice.table import (
-    generic_kernel,
-)
+from tinymlaas.compiler.kernels.choice.table import generic_kernel
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import without_vector_unit

@@ -8,14 +8,8 @@ from typing import NamedTuple
 
 from tinymlaas.compiler.emit.source import Module
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
-from tinymlaas.compiler.kernels.choice.table import (
-    fast_kernel,
-    find_kernel,
-)
-from tinymlaas.compiler.kernels.choice.worth import (
-    is_worth_fast_kernel,
-    small_layer_factor,
-)
+from tinymlaas.compiler.kernels.choice.table import fast_kernel, find_kernel
+from tinymlaas.compiler.kernels.choice.worth import is_worth_fast_kernel, small_layer_factor
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.vector_code import has_vector_code

@@ -16,11 +16,7 @@ from dataclasses import dataclass, replace
 
 from tinymlaas.compiler.board_memory import available_bytes
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
-from tinymlaas.compiler.kernels.choice.table import (
-    fast_kernel,
-    find_kernel,
-    specialised_kernels,
-)
+from tinymlaas.compiler.kernels.choice.table import fast_kernel, find_kernel, specialised_kernels
 from tinymlaas.compiler.kernels.choice.worth import (
     is_worth_fast_kernel,
     is_worth_simd,

@@ -13,9 +13,7 @@ from tinymlaas.compiler.kernels.choice.table import (
     generic_kernel,
     specialised_kernels,
 )
-from tinymlaas.compiler.kernels.choice.worth import (
-    is_worth_fast_kernel,
-)
+from tinymlaas.compiler.kernels.choice.worth import is_worth_fast_kernel
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import UNLIMITED_BYTES, KernelContext, ScratchBudget
 from tinymlaas.compiler.kernels.common.pie.assembly import uses_vector_unit

@@ -20,9 +20,7 @@ from tinymlaas.compiler.kernels.choice.table import (
     generic_kernel,
     specialised_kernels,
 )
-from tinymlaas.compiler.kernels.choice.worth import (
-    is_worth_fast_kernel,
-)
+from tinymlaas.compiler.kernels.choice.worth import is_worth_fast_kernel
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.packing import unpacking

@@ -14,9 +14,7 @@ from math import inf, prod
 from tinymlaas.compiler.kernels.chain.strips import fuse_strip_chain
 from tinymlaas.compiler.kernels.chain.timetable import StripSchedule, plan_strip_schedule
 from tinymlaas.compiler.kernels.choice.cycles import cycles_of
-from tinymlaas.compiler.kernels.choice.worth import (
-    is_worth_fast_kernel,
-)
+from tinymlaas.compiler.kernels.choice.worth import is_worth_fast_kernel
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers import Layer, ReshapeLayer

@@ -8,10 +8,7 @@ from itertools import islice
 from typing import Any
 
 from tinymlaas.compiler import layers
-from tinymlaas.compiler.kernels.choice.table import (
-    generic_kernel,
-    specialised_kernels,
-)
+from tinymlaas.compiler.kernels.choice.table import generic_kernel, specialised_kernels
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers.matmul import MatMulLayer

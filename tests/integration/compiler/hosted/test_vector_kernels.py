@@ -17,9 +17,7 @@ from tests.unit.compiler.kernels import random_layers, reference, windows
 from tests.unit.compiler.operators.running import HOST, Module, assert_equal
 from tinymlaas.compiler.build import assemble, generic_kernels
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
-from tinymlaas.compiler.kernels.choice.table import (
-    find_kernel,
-)
+from tinymlaas.compiler.kernels.choice.table import find_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers import ConvLayer, Requantisation
 from tinymlaas.compiler.layers.float32 import (

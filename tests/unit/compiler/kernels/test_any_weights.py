@@ -10,10 +10,7 @@ import pytest
 
 from tests.unit.compiler.kernels import firmware, random_layers, reference, windows
 from tests.unit.compiler.kernels import test_unusual_weights as unusual
-from tinymlaas.compiler.kernels.choice.table import (
-    fast_kernel,
-    specialised_kernels,
-)
+from tinymlaas.compiler.kernels.choice.table import fast_kernel, specialised_kernels
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import DepthwiseLayer, ElementwiseLayer, PoolLayer
 from tinymlaas.compiler.layers.arithmetic import quantize_multiplier

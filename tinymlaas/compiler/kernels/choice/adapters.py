@@ -11,11 +11,7 @@ from typing import Any
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.kernels.common.cmsis_call import CmsisCall
 from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.common.context import (
-    GenericWriter,
-    KernelContext,
-    Writer,
-)
+from tinymlaas.compiler.kernels.common.context import GenericWriter, KernelContext, Writer
 from tinymlaas.compiler.kernels.common.draft import KernelBuilder
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.masked_fields import with_masked_fields
@@ -24,11 +20,7 @@ from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.kernels.convolution import specialised as conv
 from tinymlaas.compiler.kernels.dense import specialised as dense
 from tinymlaas.compiler.kernels.depthwise import specialised as depthwise
-from tinymlaas.compiler.layers import (
-    ConvLayer,
-    DenseLayer,
-    Layer,
-)
+from tinymlaas.compiler.layers import ConvLayer, DenseLayer, Layer
 from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.compiler.layers.features import CameraLayer, FourierLayer, FrontEndLayer
 

@@ -12,9 +12,7 @@ import numpy as np
 
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
-from tinymlaas.compiler.kernels.common.context import (
-    KernelContext,
-)
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.convolution.grouped import count_groups
@@ -24,18 +22,9 @@ from tinymlaas.compiler.kernels.movement import fast as movement
 from tinymlaas.compiler.kernels.product.float32 import sums_pairwise
 from tinymlaas.compiler.kernels.quantisation.fast import USUAL_SCALES
 from tinymlaas.compiler.kernels.soft_float import classical
-from tinymlaas.compiler.layers import (
-    DenseLayer,
-    DepthwiseLayer,
-    DepthwiseS16Layer,
-    Layer,
-)
+from tinymlaas.compiler.layers import DenseLayer, DepthwiseLayer, DepthwiseS16Layer, Layer
 from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer
-from tinymlaas.compiler.layers.float32 import (
-    ConvF32Layer,
-    DepthwiseF32Layer,
-    RecurrentF32Layer,
-)
+from tinymlaas.compiler.layers.float32 import ConvF32Layer, DepthwiseF32Layer, RecurrentF32Layer
 from tinymlaas.compiler.layers.lookup_tables import EVERY_INT8
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
 from tinymlaas.compiler.packers.soft_float import MAX_TAPS

@@ -44,10 +44,7 @@ from tinymlaas.compiler.kernels.choice.conditions import (
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.classical import stored_points as classical_stored_points
 from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.common.context import (
-    KernelContext,
-    ScratchBudget,
-)
+from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.kernels.common.external_call import call_external_function
 from tinymlaas.compiler.kernels.common.int16 import acc64_call
 from tinymlaas.compiler.kernels.common.masked_fields import ValueNeeded, with_masked_fields
@@ -109,13 +106,7 @@ from tinymlaas.compiler.kernels.softmax import fast as softmax_fast
 from tinymlaas.compiler.kernels.softmax import generic as softmax_generic
 from tinymlaas.compiler.kernels.softmax import helium as softmax_helium
 from tinymlaas.compiler.kernels.unsigned import wide_weights as unsigned_wide_weights
-from tinymlaas.compiler.layers import (
-    Layer,
-    features,
-    indexing,
-    normalisation,
-    selection,
-)
+from tinymlaas.compiler.layers import Layer, features, indexing, normalisation, selection
 from tinymlaas.compiler.layers import float32 as f32
 from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer, TreesLayer
 from tinymlaas.compiler.layers.history import HistoryLayer

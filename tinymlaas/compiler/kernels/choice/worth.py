@@ -12,9 +12,7 @@ from tinymlaas.compiler.kernels.choice.conditions import (
     count_fast_elements,
     has_soft_float_kernel,
 )
-from tinymlaas.compiler.kernels.common.context import (
-    KernelContext,
-)
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.convolution import transposed
 from tinymlaas.compiler.kernels.convolution.grouped import count_groups
@@ -32,10 +30,7 @@ from tinymlaas.compiler.layers import (
     PoolS16Layer,
     TransposeConvLayer,
 )
-from tinymlaas.compiler.layers.float32 import (
-    FloatLayer,
-    RecurrentF32Layer,
-)
+from tinymlaas.compiler.layers.float32 import FloatLayer, RecurrentF32Layer
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.tensors import DType

@@ -24,11 +24,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from tinymlaas.compiler.kernels.classical.tree_form import (
-    TreeCode,
-    nan_directions,
-    sort_keys,
-)
+from tinymlaas.compiler.kernels.classical.tree_form import TreeCode, nan_directions, sort_keys
 from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
 from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.compiler.packers.tree_leaves import to_bits

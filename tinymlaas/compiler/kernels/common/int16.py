@@ -25,10 +25,7 @@ from tinymlaas.compiler.kernels.common.masked_fields import (
     mask_fields,
     with_masked_fields,
 )
-from tinymlaas.compiler.kernels.common.updatable import (
-    packed_constants,
-    unmasked,
-)
+from tinymlaas.compiler.kernels.common.updatable import packed_constants, unmasked
 from tinymlaas.compiler.layers import (
     ConvolutionS16,
     DepthwiseS16Layer,

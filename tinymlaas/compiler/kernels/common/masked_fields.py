@@ -16,10 +16,7 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.kernels.common.updatable import (
-    packed_constants,
-    unmasked,
-)
+from tinymlaas.compiler.kernels.common.updatable import packed_constants, unmasked
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.trained import is_within, parts_of, trained_fields
 from tinymlaas.compiler.packers.fields import pack_array, pack_scalars

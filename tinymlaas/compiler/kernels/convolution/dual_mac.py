@@ -15,11 +15,7 @@ from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Isa
 from tinymlaas.compiler.kernels.common.pack import round_up, unroll_factor
 from tinymlaas.compiler.kernels.common.rescale import requant
-from tinymlaas.compiler.kernels.common.rescale.scale import (
-    Scale,
-    any_scale,
-    scale_of,
-)
+from tinymlaas.compiler.kernels.common.rescale.scale import Scale, any_scale, scale_of
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
 from tinymlaas.compiler.kernels.common.templates import render_shared
 from tinymlaas.compiler.packers import weight_pairs as pairs

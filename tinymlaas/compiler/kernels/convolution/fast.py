@@ -27,9 +27,7 @@ from tinymlaas.compiler.layers import ConvLayer, ConvS16Layer
 from tinymlaas.compiler.packers import packed_pixels
 from tinymlaas.compiler.packers.fold import FoldedLayer
 from tinymlaas.compiler.packers.int8_plain import pack_1x4, pack_4x4, pack_vectors
-from tinymlaas.compiler.packers.layouts import (
-    pad_taps,
-)
+from tinymlaas.compiler.packers.layouts import pad_taps
 from tinymlaas.compiler.packers.weight_pairs import MOSTLY_WRAPPED
 
 _PRODUCT_TEMPLATES = {

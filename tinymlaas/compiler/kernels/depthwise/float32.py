@@ -9,9 +9,7 @@ from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.rescale.requant import HELIUM
 from tinymlaas.compiler.kernels.common.templates import render_body
 from tinymlaas.compiler.kernels.common.updatable import unmasked
-from tinymlaas.compiler.kernels.product.float32 import (
-    weight_arrays,
-)
+from tinymlaas.compiler.kernels.product.float32 import weight_arrays
 from tinymlaas.compiler.layers.float32 import DepthwiseF32Layer
 from tinymlaas.compiler.packers.float32 import pack_depthwise
 

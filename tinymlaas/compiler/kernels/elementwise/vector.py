@@ -7,9 +7,7 @@ from functools import partial
 from tinymlaas.compiler.kernels.common.any_weights import with_general_kernel
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.kernels.common.templates import (
-    render_body,
-)
+from tinymlaas.compiler.kernels.common.templates import render_body
 from tinymlaas.compiler.kernels.common.updatable import packed_constants
 from tinymlaas.compiler.kernels.common.vectors import simd_set_of
 from tinymlaas.compiler.kernels.elementwise.generic import add_s8

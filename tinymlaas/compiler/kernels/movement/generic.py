@@ -6,9 +6,7 @@ from dataclasses import replace
 
 from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.kernels.common.templates import (
-    render_kernel,
-)
+from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.layers import ReshapeLayer, ScatterLayer
 from tinymlaas.compiler.layers.indexing import ScatterNdLayer
 

@@ -7,9 +7,7 @@ from math import gcd
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.kernels.common.templates import (
-    render_body,
-)
+from tinymlaas.compiler.kernels.common.templates import render_body
 from tinymlaas.compiler.kernels.pooling.specialised import has_empty_windows, with_any_bounds
 from tinymlaas.compiler.layers import PoolLayer
 from tinymlaas.compiler.layers.float32 import PoolF32Layer

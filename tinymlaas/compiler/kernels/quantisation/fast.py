@@ -10,9 +10,7 @@ from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.masked_fields import RuntimeNumber
 from tinymlaas.compiler.kernels.common.rescale.requant import HELIUM
-from tinymlaas.compiler.kernels.common.templates import (
-    render_kernel,
-)
+from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.layers import QuantizeLayer
 
 USUAL_SCALES = (2.0**-60, 2.0**60)  # Helium takes subnormal numbers for zero

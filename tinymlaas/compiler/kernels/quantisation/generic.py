@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.kernels.common.templates import (
-    render_kernel,
-)
+from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.layers import RequantizeLayer
 
 

@@ -6,10 +6,7 @@ from dataclasses import replace
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.kernels.common.templates import (
-    render_kernel,
-    render_shared,
-)
+from tinymlaas.compiler.kernels.common.templates import render_kernel, render_shared
 from tinymlaas.compiler.kernels.common.vectors import simd_set_of
 from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer
 

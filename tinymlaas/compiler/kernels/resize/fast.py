@@ -8,9 +8,7 @@ from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.rescale.requant import HELIUM
-from tinymlaas.compiler.kernels.common.templates import (
-    render_kernel,
-)
+from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.layers import BilinearLayer
 
 _UNROLLS = (4, 3, 5, 2, 1)

@@ -28,9 +28,7 @@ from tests.unit.compiler.operators.test_dilation_uint8_and_detection import lite
 from tests.unit.compiler.operators.test_mlperf import MODELS, content, samples
 from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS
 from tests.unit.workers.compilers.ethos_u.running import Module, gated, network
-from tinymlaas.compiler.kernels.choice.table import (
-    fast_kernel,
-)
+from tinymlaas.compiler.kernels.choice.table import fast_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.errors import UnsupportedModel

@@ -9,10 +9,7 @@ from functools import cache
 
 from tinymlaas.compiler.kernels.common.code import Snippet
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.kernels.common.pie.assembly import (
-    repeat,
-    write_statement,
-)
+from tinymlaas.compiler.kernels.common.pie.assembly import repeat, write_statement
 from tinymlaas.compiler.kernels.common.templates import render_shared
 from tinymlaas.compiler.layers import Requantisation
 from tinymlaas.compiler.packers.pie import LANES, PLAIN_SHIFT
