@@ -16,15 +16,15 @@ from unittest.mock import patch
 
 import jinja2
 
-# The former name, which earlier trees have too.
+# The former names, which earlier trees have too.
 from tinymlaas.contract.compiler import CompileTask  # type: ignore[import-not-found]
+from tinymlaas.workers.build.quantised_model import Request, quantise  # type: ignore[import-not-found]
+from tinymlaas.workers.build.stream_inspection import add_stream_summary  # type: ignore[import-not-found]
 
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.models.summary import inspect
 from tinymlaas.targets import catalog, xtensa
-from tinymlaas.workers.build.quantised_model import Request, quantise
-from tinymlaas.workers.build.stream_inspection import add_stream_summary
 from tinymlaas.workers.compilers.native import plugin
 
 LOADED_TEMPLATES = "loaded templates.txt"
