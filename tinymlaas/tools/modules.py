@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import statistics
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import compress, islice
@@ -72,6 +72,7 @@ from tinymlaas.verify.replay.evaluating import (
     is_logit,
     pick_peaks,
 )
+from tinymlaas.verify.run_job import RunResult
 
 MAX_OUTPUTS_BYTES = 1 << 30
 _ZIP = b"PK"  # what an archive begins with
@@ -482,16 +483,10 @@ def run_samples(
 
         model = open_original(Path(original), manifest, checked.asked)
         beside = partial(original_outputs, model, tensors, sequence=sequence)
-    cache = from_environment().toolchain_cache
-    run = partial(
-        archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=installed_compiler
-    )
-    if on_board is not None:
-        run = partial(archive_run.run_with_board, on_board, archive, sequence=sequence)
     piecewise = BatchRunner(
         manifest,
         tensors,
-        run,
+        _choose_runner(archive, on_board, sequence=sequence),
         beside,
         sequence,
         progress or Silent(),
@@ -528,14 +523,7 @@ def run_samples(
         hits = tuple(
             detection.hits(ran.outputs, detector, manifest, tensors.classes, loaded.starts)
         )
-    if archive.manifest.chip is not None and archive.manifest.chip.run_by:
-        remarks.append(f"the module was {ran.simulator}")
-    if not sequence and len(ran.outputs) > 1 and archive_run.may_keep_state(archive):
-        keeps = "keeps" if archive.manifest.stateful else "may keep"
-        remarks.append(
-            f"the module {keeps} state and was reset before each sample: give --sequence if the "
-            "samples form one sequence"
-        )
+    remarks += _describe_how_it_ran(archive, ran, sequence=sequence)
     outputs = [[tensor.ravel().tolist() for tensor in sample] for sample in ran.outputs]
     steps = tuple(spec.quantization for spec in tensors.outputs)
     return RunReport(
@@ -562,6 +550,31 @@ def run_samples(
         timed_by=ran.timed_by,
         measurement=ran.measurement,
     )
+
+
+def _choose_runner(
+    archive: Archive, on_board: archive_run.BoardRun | None, *, sequence: bool
+) -> Callable[..., RunResult]:
+    """Return a function that runs samples on the board, or without one in the simulator."""
+    if on_board is not None:
+        return partial(archive_run.run_with_board, on_board, archive, sequence=sequence)
+    cache = from_environment().toolchain_cache
+    return partial(
+        archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=installed_compiler
+    )
+
+
+def _describe_how_it_ran(archive: Archive, ran: RunResult, *, sequence: bool) -> Iterator[str]:
+    """Yield the notes on a vendor's simulator, and on state that was reset between samples."""
+    manifest = archive.manifest
+    if manifest.chip is not None and manifest.chip.run_by:
+        yield f"the module was {ran.simulator}"
+    if not sequence and len(ran.outputs) > 1 and archive_run.may_keep_state(archive):
+        keeps = "keeps" if manifest.stateful else "may keep"
+        yield (
+            f"the module {keeps} state and was reset before each sample: give --sequence if the "
+            "samples form one sequence"
+        )
 
 
 def _per_file_results(

@@ -28,7 +28,8 @@ Token = str | Path | Callable[[], str]
 """A token, a file that always holds a current one, or a function that returns one."""
 
 MAX_TOKEN_BYTES = 64 << 10
-_GITHUB_URL, _GITHUB_TOKEN = "ACTIONS_ID_TOKEN_REQUEST_URL", "ACTIONS_ID_TOKEN_REQUEST_TOKEN"
+_GITHUB_URL = "ACTIONS_ID_TOKEN_REQUEST_URL"
+_GITHUB_TOKEN = "ACTIONS_ID_TOKEN_REQUEST_TOKEN"  # noqa: S105 - the name of a variable
 _GITHUB_SECONDS = 20.0
 _MARGIN_SECONDS = 60.0  # before its expiry, from which a token is renewed
 

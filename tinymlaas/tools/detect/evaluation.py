@@ -39,6 +39,7 @@ from tinymlaas.evaluate.text import name_list, time_text
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import read_record
+from tinymlaas.samples.readers import ModelTensors
 from tinymlaas.samples.readers.formats.python_objects import pack_samples
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
@@ -215,19 +216,7 @@ def _measure(
 ) -> DetectionReport:
     configure_sandbox()
     manifest, remarks = archive.manifest, list[str]()
-    tensors = (
-        archive_run.get_io_tensors(archive)
-        .with_columns(
-            request.columns, request.known_headings or read_record(archive).known_headings
-        )
-        .with_sensor(Sensor(label=request.label_column))
-    )
-    number = scores_index(tensors.outputs)
-    if not manifest.is_streaming or number is None:
-        raise UsageError(
-            "the module has no detector: that needs an output of class scores, and --stream, "
-            "--state or continuous --features when it is compiled"
-        )
+    tensors, number = _find_scores(archive, request)
     spec, header = tensors.outputs[number], read_record(archive).detector
     named = () if request.positive else tensors.classes
     found = sources.find_recordings(request.recordings, request.events, remarks, named, cleanup)
@@ -236,11 +225,7 @@ def _measure(
     filling = window.hops - 1 if window else 0
     window_seconds = (filling + 1) * hop
     usual = max(_USUAL_SECONDS, window_seconds)
-    tolerance = usual if request.tolerance is None else request.tolerance
-    if tolerance > max(_MAX_TOLERANCE_SECONDS, usual):
-        raise UsageError(
-            f"--tolerance is at most {_MAX_TOLERANCE_SECONDS:g} s: allow less delay after an event"
-        )
+    tolerance = _choose_tolerance(request.tolerance, usual)
     ignore = _ignored_classes(request, header, spec.size, tensors.classes, remarks)
     detector = _resolve_detector_settings(request, header, ignore, seconds_to_hops(usual, hop))
     detector.mask(spec.size, tensors.classes)
@@ -311,6 +296,34 @@ def _measure(
     progress.end(_WHO, "done")
     remarks += [*player.remarks, *assumed, *_warnings(report)]
     return _fail_if_all_events_missed(report.model_copy(update={"remarks": tuple(remarks)}))
+
+
+def _find_scores(archive: Archive, request: Request) -> tuple[ModelTensors, int]:
+    """Return the module's inputs and outputs, and the number of the output with class scores."""
+    tensors = (
+        archive_run.get_io_tensors(archive)
+        .with_columns(
+            request.columns, request.known_headings or read_record(archive).known_headings
+        )
+        .with_sensor(Sensor(label=request.label_column))
+    )
+    number = scores_index(tensors.outputs)
+    if not archive.manifest.is_streaming or number is None:
+        raise UsageError(
+            "the module has no detector: that needs an output of class scores, and --stream, "
+            "--state or continuous --features when it is compiled"
+        )
+    return tensors, number
+
+
+def _choose_tolerance(requested: float | None, usual: float) -> float:
+    """Return the seconds by which a hit may follow its event."""
+    tolerance = usual if requested is None else requested
+    if tolerance > max(_MAX_TOLERANCE_SECONDS, usual):
+        raise UsageError(
+            f"--tolerance is at most {_MAX_TOLERANCE_SECONDS:g} s: allow less delay after an event"
+        )
+    return tolerance
 
 
 def _collect_scores(runs: Iterable[RunResult], output: int) -> tuple[Array, str]:
