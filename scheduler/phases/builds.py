@@ -31,6 +31,12 @@ from tinymlaas.scheduler.rules.fallback_candidates import (
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.quality import check_own_arithmetic
 from tinymlaas.scheduler.rules.race_history import core_kind_digest, rank_by_history
+from tinymlaas.scheduler.rules.race_rules import rank
+from tinymlaas.scheduler.rules.waiting_floats import (
+    drop_floats,
+    release_floats,
+    release_floats_against,
+)
 from tinymlaas.scheduler.rules.waiting_variants import release_stored_variants, release_variants
 from tinymlaas.scheduler.work_items import (
     WorkItem,
@@ -179,7 +185,9 @@ class BuildCandidates(BudgetedPhase):
         The list is empty if the job may end without building more.
         """
         plan = self.plan
-        return release_variants(plan) if plan.has_held_back and not _may_end_early(self) else []
+        if not plan.has_held_back or _may_end_early(self):
+            return []
+        return [*release_floats(plan), *release_variants(plan)]
 
     def _request_builds(self, items: Sequence[WorkItem], judges: Sequence[AwaitedTask]) -> None:
         if items:  # many jobs share this string
@@ -214,10 +222,19 @@ class BuildCandidates(BudgetedPhase):
             self.end_early()
 
     def _on_all_built(self) -> None:
-        if self.plan.has_held_back:  # they were not released, because the job may end early
-            self.end_early()
-        elif not _may_end_early(self) and activate_reserve_compilers(self.plan):
+        plan = self.plan
+        if _may_end_early(self):
+            if plan.has_held_back:
+                self.end_early()
+            return
+        winner = _find_winner(plan) if plan.has_held_back else None
+        if release_floats_against(plan, winner):
+            release_variants(plan)
             self._read_stored_builds()
+        elif activate_reserve_compilers(plan):
+            self._read_stored_builds()
+        elif winner is not None:
+            drop_floats(plan, winner)
 
 
 class TimeOnWorker(JobPhase):
@@ -240,6 +257,11 @@ class TimeOnWorker(JobPhase):
 def _may_end_early(phase: JobPhase) -> bool:
     plan = phase.plan
     return phase.is_budget_spent or any(can_end_race_early(each, plan) for each in plan.reports())
+
+
+def _find_winner(plan: Plan) -> CandidateRow | None:
+    chosen = rank(plan.reports(), plan.order.objective, plan.order.race).chosen
+    return None if chosen is None else [row for row in plan.table if row.report][chosen]
 
 
 def _all_builds(plan: Plan) -> list[WorkItem]:
@@ -281,19 +303,14 @@ def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
             place.record(
                 report.model_copy(update=failed if lacking else {"accuracy": end.accuracy})
             )
-    quantisation = plan.model.quantisation
-    if quantisation is not None and (plan.order.streaming or not quantisation.evaluated_on_data):
+    if plan.needs_float_module:
         _compare_with_float(plan)
     for row in plan.table:
         row.report = row.report and check_own_arithmetic(row.report, plan.order.race.limits)
 
 
 def _compare_with_float(plan: Plan) -> None:
-    """Rate each quantised module against the float module, by their results on the user's data.
-
-    This covers two cases that the quantiser's own check misses: data that only a built module can
-    run on, and data of which the quantiser has run only a part.
-    """
+    """Rate each quantised module against the float module, by their results on the user's data."""
     plain = (row.evaluation for row in plan.table if row.quantisation is None)
     if (original := next(filter(None, plain), None)) is None:
         return

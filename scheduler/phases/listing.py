@@ -31,6 +31,7 @@ from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.scheduler.rules.plan import CandidateRow
 from tinymlaas.scheduler.rules.quality import QualityChecks
 from tinymlaas.scheduler.rules.real_time import hops_per_second, rate_notes
+from tinymlaas.scheduler.rules.waiting_floats import hold_back_floats
 from tinymlaas.scheduler.rules.waiting_variants import hold_back_variants
 from tinymlaas.scheduler.work_items import (
     WorkItem,
@@ -89,8 +90,9 @@ class ListCandidates(JobPhase):
         if plan.has_loss_limit:
             reject_oversized(plan)
         hold_back_variants(plan, pools.all_compilers())
+        hold_back_floats(plan)
         plan.rows_by_build = {
-            row.item.digest: row for row in plan.table if row.item and not row.after
+            row.item.digest: row for row in plan.table if row.item and not row.is_held_back
         }
         if not plan.rows_by_build and not plan.has_loss_limit:
             check_sleeping_pools((each.compiler for each in plan.reports()), plan, self.shared)
@@ -156,6 +158,7 @@ class ListCandidates(JobPhase):
         forms = [(found, report) for found, report in both if found is not None]
         if model.int8_weights is not None:
             forms.append(model.int8_weights)
+        model.may_be_pruned = bool(model.quantised and model.quantised.packable)
         model.given = model.quantised = model.int8_weights = None
         if (features := self.plan.order.features) is None:
             return forms

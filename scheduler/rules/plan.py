@@ -81,9 +81,15 @@ class CandidateRow:
     quality: QualityChecks | None = None
     evaluation: Evaluation | None = None  # of its module on the user's samples
     after: CandidateRow | None = None  # it is held back until that row has a report
+    int8_rival: CandidateRow | None = None  # holds back a float one; see `waiting_floats`
     variants: tuple[VariantEstimate, ...] = ()  # its build's estimates; see `waiting_variants`
     _traced: dict[str, object] | None = None  # what a report loses when it gets its time
     movable_weights: MovableWeights | None = None  # of its build; see `slow_flash`
+
+    @property
+    def is_held_back(self) -> bool:
+        """Whether its build waits for another candidate's, which may show that it is needless."""
+        return self.item is not None and (self.after or self.int8_rival) is not None
 
     @property
     def work(self) -> Work | None:
@@ -137,6 +143,7 @@ class PreparedModel:
     quantised: Inspection | None = None
     quantisation: QuantisationReport | None = None
     int8_weights: tuple[Inspection, QuantisationReport] | None = None  # races if int8 does harm
+    may_be_pruned: bool = False  # its quantised weights take few values
     not_quantised: CandidateReport | None = None  # stands for the quantised candidates
     original_outputs: CompressionOutcome | None = None  # for --max-loss
     compared_samples: int = 0  # on which Keras agreed with the converted model
@@ -228,8 +235,19 @@ class Plan:
 
     @property
     def has_held_back(self) -> bool:
-        """Whether any variant is still held back until its compiler's first variant is built."""
-        return any(row.after is not None and row.item is not None for row in self.table)
+        """Whether any candidate is still held back."""
+        return any(row.is_held_back for row in self.table)
+
+    @property
+    def needs_float_module(self) -> bool:
+        """Whether only a float module's results on ``--data`` can show what quantising has lost.
+
+        That is so if only a module can run on the data, or the quantiser has run a part of them.
+        """
+        quantisation = self.model.quantisation
+        if quantisation is None or self.order.data is None:
+            return False
+        return self.order.streaming is not None or not quantisation.evaluated_on_data
 
     def reports(self) -> list[CandidateReport]:
         """Return the reports of finished candidates, in order."""
@@ -237,5 +255,5 @@ class Plan:
 
     def pending_builds(self) -> list[WorkItem]:
         """Return the builds that the job still needs, except those held back for another build."""
-        unbuilt = (row for row in self.table if row.built is None and row.after is None)
+        unbuilt = (row for row in self.table if row.built is None and not row.is_held_back)
         return [row.item for row in unbuilt if row.item is not None]

@@ -81,7 +81,7 @@ def release_variants(plan: Plan) -> list[CandidateRow]:
     wanted = []
     for row in [*plan.table]:
         first = row.after
-        if first is None or first.report is None or row.item is None:
+        if first is None or first.report is None or row.item is None or row.int8_rival:
             continue
         row.after = None
         task = candidate_of(row.item).task
