@@ -12,6 +12,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from tinymlaas.scheduler.race.waiting_samples import (
+    can_rank_without_samples,
+    choose_rows_to_sample,
+    find_winner,
+)
+
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
@@ -31,7 +37,6 @@ from tinymlaas.scheduler.rules.fallback_candidates import (
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.quality import check_own_arithmetic
 from tinymlaas.scheduler.rules.race_history import core_kind_digest, rank_by_history
-from tinymlaas.scheduler.rules.race_rules import rank
 from tinymlaas.scheduler.rules.waiting_floats import (
     drop_floats,
     release_floats,
@@ -93,7 +98,7 @@ class BudgetedPhase(JobPhase):
 
 @dataclass(eq=False)
 class BuildCandidates(BudgetedPhase):
-    """Builds the candidates that the store lacks, and has each run on the user's samples."""
+    """Builds the candidates that the store lacks, and has the best run on the user's samples."""
 
     looked_up: tuple[str, ...] = ()  # the builds that the store was asked for
     announced: bool = False  # whether the job's observer has heard of the candidates
@@ -166,18 +171,21 @@ class BuildCandidates(BudgetedPhase):
     def _record_report(self, row: CandidateRow, report: CandidateReport) -> list[AwaitedTask]:
         """Record a build's report, or return the task that must first run it on samples."""
         plan = self.plan
-        judged = plan.order.has_samples and not plan.has_loss_limit
-        if (
-            judged
-            and row.item
-            and (task := make_judge_task(plan.order, candidate_of(row.item), report))
-        ):
-            item = self.shared.pools.work_item(task, row.item.pool)
-            row.built = report
-            plan.rows_by_judge.setdefault(item.digest, []).append(row)
-            return [(item, partial(self._on_judged, task))]
+        if _make_sample_task(plan, row, report) is not None:
+            if not can_rank_without_samples(plan, row, report):
+                return [self._run_on_samples(row, report)]
+            row.unsampled = report
         row.record(report)
         return []
+
+    def _run_on_samples(self, row: CandidateRow, report: CandidateReport) -> AwaitedTask:
+        """Return the task that runs a candidate on the samples; its build has given `report`."""
+        task = _make_sample_task(self.plan, row, report)
+        assert task and row.item  # noqa: S101, PT018 - for the type checker: the caller has asked
+        item = self.shared.pools.work_item(task, row.item.pool)
+        row.built = report
+        self.plan.rows_by_judge.setdefault(item.digest, []).append(row)
+        return item, partial(self._on_judged, task)
 
     def _release_held_variants(self) -> list[CandidateRow]:
         """Return the postponed candidates that can now be built, and stop postponing them.
@@ -227,7 +235,10 @@ class BuildCandidates(BudgetedPhase):
             if plan.has_held_back:
                 self.end_early()
             return
-        winner = _find_winner(plan) if plan.has_held_back else None
+        if rows := choose_rows_to_sample(plan):
+            self.wait_for_all([self._run_on_samples(row, row.reopen_for_samples()) for row in rows])
+            return
+        winner = find_winner(plan) if plan.has_held_back else None
         if release_floats_against(plan, winner):
             release_variants(plan)
             self._read_stored_builds()
@@ -235,6 +246,7 @@ class BuildCandidates(BudgetedPhase):
             self._read_stored_builds()
         elif winner is not None:
             drop_floats(plan, winner)
+            release_variants(plan, has_winner=True)
 
 
 class TimeOnWorker(JobPhase):
@@ -259,9 +271,10 @@ def _may_end_early(phase: JobPhase) -> bool:
     return phase.is_budget_spent or any(can_end_race_early(each, plan) for each in plan.reports())
 
 
-def _find_winner(plan: Plan) -> CandidateRow | None:
-    chosen = rank(plan.reports(), plan.order.objective, plan.order.race).chosen
-    return None if chosen is None else [row for row in plan.table if row.report][chosen]
+def _make_sample_task(plan: Plan, row: CandidateRow, report: CandidateReport) -> JudgeTask | None:
+    if not plan.order.has_samples or plan.has_loss_limit or row.item is None:
+        return None
+    return make_judge_task(plan.order, candidate_of(row.item), report)
 
 
 def _all_builds(plan: Plan) -> list[WorkItem]:

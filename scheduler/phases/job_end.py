@@ -65,7 +65,9 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
     A quarantined candidate makes the job quarantined only if no other candidate can be used.
     """
     reports = plan.reports()
-    result = make_compile_result(reports, plan.order.objective, plan.order.race)
+    result = make_compile_result(
+        reports, plan.order.objective, plan.order.race, plan.unsampled_places()
+    )
     rows = [row for row in plan.table if row.report is not None]
     of_winner = None if result.chosen is None else rows[result.chosen].quantisation
     result = result.model_copy(update={"quantisation": of_winner or plan.model.quantisation})

@@ -27,7 +27,7 @@ from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.contract.results.quantisation import FloatFormat, QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.rules.quality import QualityChecks
-from tinymlaas.scheduler.rules.race_rules import EarlyEndRules, tag_quantised
+from tinymlaas.scheduler.rules.race_rules import EarlyEndRules, broken_limits, tag_quantised
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.targets.speed import with_cpu_load, with_estimated_time
 
@@ -69,6 +69,7 @@ class CandidateRow:
     item: WorkItem | None = None  # its build, until it has a `report`
     built: CandidateReport | None = None  # its report while it is being run on samples
     report: CandidateReport | None = None
+    unsampled: CandidateReport | None = None  # of its build, while its run on samples is put off
     board: DeviceProfile | None = None
     spare: CandidateRow | None = None  # takes its place if it refuses the model
     refusal: tuple[str, ...] = ()  # of the row whose place this spare has taken
@@ -108,6 +109,15 @@ class CandidateRow:
         in_floats = self.summary is not None and self.summary.is_float
         return with_estimated_time(report, board, in_floats=in_floats)
 
+    def reopen_for_samples(self) -> CandidateReport:
+        """Make an `unsampled` candidate unfinished again, and return the report of its build."""
+        report = self.unsampled
+        assert report is not None  # noqa: S101 - for the type checker: the caller has asked
+        self.item = self.build
+        self.report = None
+        self.unsampled = None
+        return report
+
     def record(self, report: CandidateReport) -> None:
         """Mark this candidate as finished, and keep its `report`.
 
@@ -130,7 +140,8 @@ class CandidateRow:
         if self.hops_per_second is not None:
             report = with_cpu_load(report, self.hops_per_second)
         if self.quality is not None and report.status in _USABLE:
-            report = self.quality.apply_to_report(report, self.evaluation)
+            quality = self.quality if self.unsampled is None else self.quality.before_samples()
+            report = quality.apply_to_report(report, self.evaluation)
         self.report = tag_quantised(report, self.quantisation)
 
 
@@ -252,6 +263,18 @@ class Plan:
     def reports(self) -> list[CandidateReport]:
         """Return the reports of finished candidates, in order."""
         return [each.report for each in self.table if each.report is not None]
+
+    def unsampled_places(self) -> set[int]:
+        """Return the indices in `reports` of the candidates whose run on samples is put off."""
+        finished = (row for row in self.table if row.report is not None)
+        return {index for index, row in enumerate(finished) if row.unsampled is not None}
+
+    def broken_limits_of(self, row: CandidateRow) -> list[str]:
+        """Return a reason for each of the job's limits that `row` is known to break so far."""
+        if row.report is None:
+            return []
+        unsampled = row.unsampled is not None
+        return broken_limits(row.report, self.order.race.limits, unsampled=unsampled)
 
     def pending_builds(self) -> list[WorkItem]:
         """Return the builds that the job still needs, except those held back for another build."""

@@ -46,6 +46,10 @@ class QualityChecks:
             return None
         return QualityChecks(limits, quantised, compared)
 
+    def before_samples(self) -> QualityChecks:
+        """Return the checks without ``--limit``, which waits for a module's run on the samples."""
+        return replace(self, limits=self.limits.model_copy(update={"metrics": None}))
+
     def apply_to_report(self, report: CandidateReport, own: Evaluation | None) -> CandidateReport:
         """Add broken quality limits and warnings to `report`. `own` is its module's evaluation."""
         if own is not None and report.own_arithmetic is not None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from math import exp, inf, log
 
@@ -28,8 +28,13 @@ _ROUNDING = 1e-9  # a loss of 10 in 1,000 samples is 1%
 _LOST_PARTS = 3  # only the worst are named
 
 
-def broken_limits(report: CandidateReport, limits: Limits) -> list[str]:
-    """Return a reason for each of the job's limits that a candidate breaks or may break."""
+def broken_limits(report: CandidateReport, limits: Limits, *, unsampled: bool = False) -> list[str]:
+    """Return a reason for each of the job's limits that a candidate breaks or may break.
+
+    The accuracy of an `unsampled` one does not count: it is measured if the candidate would win.
+    """
+    if unsampled:
+        limits = limits.model_copy(update={"accuracy": None})
     sizes = _upper_limit_violations(report, limits)
     outputs = _quality_violations(report, limits)
     return [*sizes, *outputs, *real_time_violations(report), *(report.shortfalls or ())]
@@ -227,7 +232,10 @@ class Ranking:
 
 
 def rank(
-    candidates: Sequence[CandidateReport], objective: Objective, race: Race = _PLAIN
+    candidates: Sequence[CandidateReport],
+    objective: Objective,
+    race: Race = _PLAIN,
+    unsampled: Container[int] = (),
 ) -> Ranking:
     """Choose the best candidate that keeps the limits, and that quantising has not damaged.
 
@@ -242,13 +250,20 @@ def rank(
       worst.
     - Of all candidates within 2% of the lowest cost, the one with the least flash and RAM together
       wins.
+
+    `unsampled` are the indices of those that were not run on the user's samples.
     """
     usable = [
         index
         for index, report in enumerate(candidates)
         if report.status in (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
     ]
-    broken = {index: "; ".join(broken_limits(candidates[index], race.limits)) for index in usable}
+    broken = {
+        index: "; ".join(
+            broken_limits(candidates[index], race.limits, unsampled=index in unsampled)
+        )
+        for index in usable
+    }
     lost = {index: text and Message(text, "over-limit") for index, text in broken.items()}
     left = [index for index in usable if not broken[index]]
     if any(candidates[index].checked for index in left):
@@ -451,14 +466,17 @@ def _dominates(one: Sequence[int], other: Sequence[int]) -> bool:
 
 
 def make_compile_result(
-    candidates: Sequence[CandidateReport], objective: Objective, race: Race = _PLAIN
+    candidates: Sequence[CandidateReport],
+    objective: Objective,
+    race: Race = _PLAIN,
+    unsampled: Container[int] = (),
 ) -> CompileResult:
-    """Return the result of a job from the reports of its candidates.
+    """Return the result of a job from the reports of its candidates; see `rank`.
 
     If no candidate can be used, the job is `failed` if any candidate failed or was skipped, as that
     one might have worked. Otherwise it is `rejected`.
     """
-    ranking = rank(candidates, objective, race)
+    ranking = rank(candidates, objective, race, unsampled)
     best = pareto_front(candidates)
     final_reports = tuple(
         report.model_copy(update={"lost": ranking.lost.get(index, ""), "pareto": index in best})

@@ -16,7 +16,6 @@ from tinymlaas.contract.device import CapabilityClass, Fpu, Mve
 from tinymlaas.contract.requests.race import NEAR
 from tinymlaas.contract.results.report import Objective, candidate_name, name_of
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
-from tinymlaas.scheduler.rules.race_rules import broken_limits
 from tinymlaas.scheduler.work_items import candidate_of
 from tinymlaas.targets.cores import record_of
 
@@ -133,7 +132,7 @@ def _usable_cycles(plan: Plan, row: CandidateRow) -> int | None:
     report = row.report
     if report is None or not report.checked or report.emulated or report.chip:
         return None
-    return None if broken_limits(report, plan.order.race.limits) else report.cycles
+    return None if plan.broken_limits_of(row) else report.cycles
 
 
 def _why_float_loses(plan: Plan, row: CandidateRow, rival: CandidateRow) -> str | None:

@@ -24,7 +24,6 @@ from tinymlaas.contract.requests.race import NEAR
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective, name_of
 from tinymlaas.scheduler.rules.early_choice import is_fallback
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
-from tinymlaas.scheduler.rules.race_rules import broken_limits
 from tinymlaas.scheduler.rules.smaller_modules import crowded_memories, estimate_report
 from tinymlaas.scheduler.work_items import candidate_of
 from tinymlaas.targets.speed import scale_data_waits, wait_cycles
@@ -73,24 +72,28 @@ def release_stored_variants(plan: Plan, stored: Container[str]) -> None:
             plan.rows_by_build[row.item.digest] = row
 
 
-def release_variants(plan: Plan) -> list[CandidateRow]:
+def release_variants(plan: Plan, *, has_winner: bool = False) -> list[CandidateRow]:
     """Return the held-back variants that are worth building now that the first is built.
 
     A variant that cannot win is removed from the table, and `plan.left_out` records the reason.
+    If the first may yet fail on the user's samples, that waits until the job `has_winner`.
     """
     wanted = []
     for row in [*plan.table]:
         first = row.after
         if first is None or first.report is None or row.item is None or row.int8_rival:
             continue
-        row.after = None
         task = candidate_of(row.item).task
         options = task.options
         estimate = _estimate_for(options, first.variants)
         waits = None
         if estimate and first.work and first.board:
             waits = count_avoidable_waits(estimate, first.report, first.work, first.board)
-        why = _skip_reason(plan, task, first.report, estimate, waits)
+        within_limits = not plan.broken_limits_of(first)
+        why = _skip_reason(plan, task, first.report, estimate, waits, within_limits=within_limits)
+        if why is not None and first.unsampled is not None and not has_winner:
+            continue
+        row.after = None
         if why is None:
             plan.rows_by_build[row.item.digest] = row
             wanted.append(row)
@@ -116,6 +119,8 @@ def _skip_reason(
     first: CandidateReport,
     variant: VariantEstimate | None,
     waits: int | None,
+    *,
+    within_limits: bool,
 ) -> str | None:
     """Return the reason to skip a variant, or None if it must be built.
 
@@ -129,7 +134,7 @@ def _skip_reason(
     over_ram = limits.ram_bytes is not None and (first.ram_bytes or 0) > limits.ram_bytes
     if variant.same_code and not over_ram:
         return f"the same code as {name_of(first)}"
-    linked = first.status is CandidateStatus.BUILT and not broken_limits(first, limits)
+    linked = first.status is CandidateStatus.BUILT and within_limits
     if order.first and linked and variant.too_large_to_run:
         return f"like {name_of(first)}, it is too large for every simulator"
     by_modelled_cycles = [*order.race.of(order.objective)] == [Objective.LATENCY]
@@ -139,7 +144,7 @@ def _skip_reason(
     equally_near = task.summary.format is ModelFormat.ONNX and task.summary.quantised
     # The loss of accuracy is measured later, and is the same for all bit-exact variants.
     exact = (first.equal or equally_near) if limits.loss is None else first.bit_exact
-    usable = first.status is CandidateStatus.VERIFIED and not broken_limits(first, limits)
+    usable = first.status is CandidateStatus.VERIFIED and within_limits
     if crowded_memories(first) and not is_slow_to_simulate(task):
         waits = None  # the result is to name a smaller module, so only a bound counts
     return why_slower(variant, first.cycles, waits) if usable and exact else None

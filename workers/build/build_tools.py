@@ -14,6 +14,7 @@ from tinymlaas.signing.provenance import (
 )
 from tinymlaas.storage.keys import LOCAL_POOL
 from tinymlaas.storage.port import ObjectStore
+from tinymlaas.workers.build.sample_answers import SampleAnswers
 from tinymlaas.workers.compilers.registry import Registry
 
 
@@ -27,6 +28,7 @@ class BuildTools:
             outcome then also finds the signature.
         pool: The pool under which reference outputs and accuracies are stored. A laptop has one.
         given: Files that are on the user's machine and not in the store, by digest.
+        sample_answers: What the reference has recently computed for users' samples.
     """
 
     compilers: Registry
@@ -38,3 +40,4 @@ class BuildTools:
     pool: str = LOCAL_POOL
     sign_first: bool = False
     given: Mapping[str, UserFile] = field(default_factory=dict)
+    sample_answers: SampleAnswers = field(default_factory=SampleAnswers)

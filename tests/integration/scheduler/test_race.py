@@ -129,9 +129,11 @@ def test_float_and_int8_candidates_are_compared_on_labelled_data(
         ("native", False),
         ("tvm", False),
     }
-    assert all(c["accuracy"] > 0.95 for c in verified)
-    assert all(c["accuracy"] is None for c in found if c["status"] != "verified")
     chosen = found[ran.json["chosen"]]
+    assert chosen["accuracy"] > 0.95
+    assert all(c["accuracy"] is None for c in found if c is not chosen)
+    assert all(c["lost"] and "accuracy" not in c["lost"] for c in verified if c is not chosen)
+    assert ran.json["quantisation"]["float_accuracy"] > 0.95
     assert chosen["quantised"]
     assert 0 < chosen["quantisation_error"] < 0.1
     cost = {

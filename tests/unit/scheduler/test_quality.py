@@ -169,8 +169,11 @@ def test_modules_that_differ_on_data_show_damage_that_the_quantiser_could_not_se
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def distinct(task: Any) -> Outcome:
-        report = built(task).report.model_copy(update={"module_digest": task.action})
-        return Outcome(report=report, archive_digest=task.action)
+        instructions = 1 if task.work.job.source_digest == sha256(b"int8") else 5
+        facts = {"module_digest": task.action, "instructions": instructions}
+        return Outcome(
+            report=built(task).report.model_copy(update=facts), archive_digest=task.action
+        )
 
     monkeypatch.setattr(worlds, "built", distinct)
     world = world_with(compared(0, 0))

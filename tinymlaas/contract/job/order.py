@@ -354,7 +354,7 @@ class CompileOrder(OrderOptions):
 
     @property
     def has_samples(self) -> bool:
-        """Whether the order includes the user's samples, to run each verified module on."""
+        """Whether the order includes the user's samples, to run verified modules on."""
         return self.data is not None or self.calibration is not None
 
     @property

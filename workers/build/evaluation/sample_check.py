@@ -44,7 +44,6 @@ from tinymlaas.workers.build.verification.output_verification import (
 )
 from tinymlaas.workers.build.verification.reference_outputs import (
     fetch_model_files,
-    reference_for_user_samples,
 )
 from tinymlaas.workers.build.verification.undefined_answers import lacks_clamps
 from tinymlaas.workers.build.verification.weak_checks import flat_outputs, list_winning_classes
@@ -100,7 +99,7 @@ def compare_on_samples(
             why = _FEATURES.format(file.name) if _holds_features(file, archive) else error
             remarks.append(f"the module was not compared on {why}")
     try:
-        reference = reference_for_user_samples(model, samples) if samples else None
+        reference = tools.sample_answers.get_or_compute(model, samples) if samples else None
     except Rejection as error:
         reference, remarks = None, [*remarks, f"the module was not compared on samples: {error}"]
     if reference is None:

@@ -130,8 +130,9 @@ def test_float_and_int8_candidates_are_compared_on_labelled_samples(tmp_path: Pa
     assert end.result is not None
     found = end.result.candidates
     verified = [each for each in found if each.status == "verified"]
-    assert all((each.accuracy or 0.0) > 0.95 for each in verified)
-    assert all(each.accuracy is None for each in found if each.status != "verified")
+    assert all(
+        (each.accuracy or 0.0) > 0.95 if each.won else each.accuracy is None for each in found
+    )
     assert refused.state is JobState.REJECTED
     assert refused.reasons[0].startswith("data: cannot be read as .npz")
     assert {(each.compiler, each.quantised) for each in verified} == {
