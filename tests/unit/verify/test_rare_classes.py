@@ -15,7 +15,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.module.coverage import Coverage, SampleCheck, UnseenClass
 from tinymlaas.models.summary import inspect
 from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.verify.reference import jobs
+from tinymlaas.verify.reference import budget, jobs
 from tinymlaas.verify.reference.decisions import find_decision_output, find_unseen_classes
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.evaluation import sample_check, sample_selection
@@ -58,6 +58,25 @@ def test_only_classes_that_cannot_win_stay_unseen(
     assert find_decision_output(files.summary, outputs) == (None if unseen is None else 0)
     if unseen is not None:
         assert find_unseen_classes(outputs[0], files.summary.outputs[0]) == unseen
+
+
+@pytest.mark.parametrize(("shape", "is_sought"), [((1, 96), True), ((1, 6, 16), False)])
+def test_classes_are_sought_in_a_row_of_scores_but_not_in_boxes(
+    shape: tuple[int, ...], is_sought: bool
+) -> None:
+    """Both models compute the same 96 numbers, of which most can never be the largest."""
+    nodes = [
+        node("Tanh", ["x"], ["a"]),
+        node("Gemm", ["a", "w", "b"], ["c"]),
+        node("Sigmoid", ["c"], ["d"]),
+        node("Reshape", ["d", "shape"], ["y"]),
+    ]
+    weights = np.random.default_rng(0).normal(0, 0.1, (8, 96)).astype("f4")
+    constants = {"w": weights, "b": -np.arange(96, dtype="f4"), "shape": np.int64(shape)}
+    model = onnx_model(nodes, {"x": ((1, 8), FLOAT)}, {"y": (shape, FLOAT)}, constants)
+    found = inspect(model.SerializeToString(), "model")
+    vectors = jobs.generate_vectors(ModelFiles(found.summary, found.model), jobs.Effort.BOTH)
+    assert (vectors.searched > budget.step_count(found.summary)) == is_sought
 
 
 def test_unseen_classes_are_named_until_samples_reach_them() -> None:

@@ -214,7 +214,9 @@ class InputSearch:
         spec = self._summary.outputs[self._scored]
         if is_discrete(spec) or self._summary.stateful:  # see `SequenceSearch`
             return []
-        if self._watch.logits is not None or 1 < spec.size <= _FEW_CLASSES:
+        # A detector's boxes or a map of pixels may follow a sigmoid too, but are no classes.
+        may_be_classes = spec.size == max(spec.shape, default=1) or spec.size <= MAX_SOUGHT_CLASSES
+        if (self._watch.logits is not None and may_be_classes) or 1 < spec.size <= _FEW_CLASSES:
             tries = budget.step_count(self._summary)
         classes, steps = range(len(pool[0].margins)), list[Trial]()
         best = [max(pool, key=lambda trial: trial.margins[n]) for n in classes]
