@@ -254,7 +254,7 @@ def _run_in_fork(
     """
     connection, zygote = _zygotes.connect(base)
     answer = converse(connection)
-    if answer is not None or zygote is None:
+    if answer is not None or zygote is None or guardian.was_killed():
         return answer, None
     if zygote.failed_to_nest:
         raise NoNesting

@@ -7,9 +7,12 @@ bytes only.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from tinymlaas import sandbox
+from tinymlaas.compiler.board_memory import has_room
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import TFLM, TFLM_ARM, WITH_OUR_ONNX_READER
 from tinymlaas.contract.errors import (
@@ -95,6 +98,7 @@ from tinymlaas.workers.build.compiling.wrapped_network import (
 )
 from tinymlaas.workers.build.evaluation.anomaly_threshold import compute_threshold
 from tinymlaas.workers.build.inspection.model_inspection import read_graph_scales
+from tinymlaas.workers.build.side_work import RunIfIdle, run_beside
 from tinymlaas.workers.build.verification.verification_stages import (
     Evidence,
     VerificationStages,
@@ -157,6 +161,26 @@ class Stages:
         self._model: dict[str, bytes] = {}  # the members, if the module holds its model
         self._updatable: UpdatableParts | None = None
         self._calibration: list[list[Array]] = []  # the samples that the compiler is given
+
+    def prepare_reference(
+        self, files: ModelFiles, run_if_idle: RunIfIdle | None
+    ) -> AbstractContextManager[None]:
+        """Return a context for `run`, in which an idle processor already runs the reference.
+
+        It does not if the module is unlikely to be run. Nor without the sandbox, where a second
+        process would import everything again.
+        """
+        target = self._task.target
+        summary = self._task.summary
+        may_fit = has_room(target.memory, flash=summary.weight_bytes)
+        if (
+            not run_if_idle
+            or not may_fit
+            or why_cannot_link(target.core)
+            or sandbox.settings().plain
+        ):
+            return nullcontext()
+        return run_beside(lambda: self._verification.load_reference(files), run_if_idle)
 
     def run(
         self, files: ModelFiles, normal: UserFile | None = None, calibration: UserFile | None = None

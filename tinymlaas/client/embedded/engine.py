@@ -280,7 +280,13 @@ class InProcessFarm:
     def _workbench(self) -> BuildTools:
         cache = self._settings.toolchain_cache
         return BuildTools(
-            self.registry, self._results, self.signer, cache, Silent(), given=self.files
+            self.registry,
+            self._results,
+            self.signer,
+            cache,
+            Silent(),
+            given=self.files,
+            run_if_idle=self._workers.run_if_idle,
         )
 
     def _stored_result(self, task: PoolTask) -> TaskEnd | None:

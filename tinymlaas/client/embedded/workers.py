@@ -57,6 +57,7 @@ class Workers:
         self._killed: set[str] = set()
         self._count = itertools.count()
         self._threads = 0
+        self._side_threads = 0
         self._answered = False
         self._closed = False
 
@@ -92,6 +93,28 @@ class Workers:
                 threading.Thread(target=self._run_worker_loop, name="worker", daemon=True).start()
             self._change.notify_all()
 
+    def run_if_idle(self, step: Callable[[], None]) -> None:
+        """Start a `step` of a running task in a thread of its own, unless all workers are needed.
+
+        It takes a worker's place, so there are never more jobs in memory than without it.
+        """
+        with self._change:
+            tasks = len(self._sent) + len(self._waiting) + len(self._running)
+            if self._closed or tasks + self._side_threads >= _THREADS:
+                return
+            self._side_threads += 1
+        threading.Thread(target=self._run_step, args=(step,), name="step", daemon=True).start()
+
+    def _run_step(self, step: Callable[[], None]) -> None:
+        try:
+            step()
+        except BaseException as error:
+            self._on_crash(error)
+        finally:
+            with self._change:
+                self._side_threads -= 1
+                self._change.notify_all()
+
     def kill(self, pool: str, body: bytes) -> None:
         """Cancel a queued or running task. Roll calls are ignored: they are for remote workers."""
         if RollCalled.TYPE.encode() in body:
@@ -112,7 +135,7 @@ class Workers:
             self._waiting.clear()
             self._kill_tasks_until_ended(*self._running)
             self._change.notify_all()
-            while wait and self._running:
+            while wait and (self._running or self._side_threads):
                 self._change.wait()
 
     def _kill_tasks_until_ended(self, *tasks: str) -> None:
@@ -151,12 +174,15 @@ class Workers:
     def _wait_for_next_task(self) -> PoolTask | None:
         """Wait for the next queued task and return it; return None after `close`."""
         with self._change:
-            self._change.wait_for(lambda: self._waiting or self._closed)
+            self._change.wait_for(lambda: self._can_start_task() or self._closed)
             if not self._closed:
                 _, _, task = self._waiting.pop(0)
                 self._running[task.task_id] = guardian.TaskProcessScope()
                 return task
             return None
+
+    def _can_start_task(self) -> bool:
+        return bool(self._waiting) and len(self._running) + self._side_threads < _THREADS
 
     def _report_task_end(self, end: TaskEnd) -> None:
         self._tell(TaskEnded(id=f"{end.task_id}-end", source=SOURCE, data=end).to_json())

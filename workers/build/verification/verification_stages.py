@@ -129,6 +129,7 @@ class VerificationStages:
         self._classes: tuple[str, ...] = ()
         self._calibration_samples = 0  # how many the compiler is given
         self._calibrated: Reference | None = None  # the reference's outputs for some of them
+        self._reference: Reference | None = None  # for the generated inputs
         # On a laptop, candidates are built in threads. One of them runs the reference for all.
         own = threading.Lock()
         self._reference_lock = _REFERENCE_LOCKS.setdefault((pool, job.static_digest), own)
@@ -139,6 +140,15 @@ class VerificationStages:
         self._calibration_samples = len(samples)
         tried = samples[: budget.user_count(self._task)]
         self._calibrated = reference_for_user_samples(files, tried)
+
+    def load_reference(self, files: ModelFiles) -> Reference:
+        """Return the model's test inputs and reference outputs; any thread may ask for them."""
+        with self._reference_lock:
+            if self._reference is None:
+                self._reference = load_or_make_reference(
+                    self._job, self._pool, self._store, lambda: make_reference(files)
+                )
+            return self._reference
 
     def run_reference_early(self, files: ModelFiles) -> None:
         """Compute the reference outputs now, while another candidate's thread is compiling.
@@ -324,10 +334,7 @@ class VerificationStages:
     def _get_reference_outputs(self, files: ModelFiles) -> Reference:
         """Return test inputs and reference outputs, as many as the simulator has time to run."""
         self._announce("running the reference")
-        with self._reference_lock:
-            found = load_or_make_reference(
-                self._job, self._pool, self._store, lambda: make_reference(files)
-            )
+        found = self.load_reference(files)
         further = budget.extra_count(self._task.summary, self._task.target)
         return found.head(budget.GOLDEN_SAMPLES + further)
 

@@ -105,6 +105,31 @@ def test_most_promising_task_of_a_batch_runs_first(room: Room) -> None:
     assert set(room.ends.values()) == {"done"}
 
 
+def test_a_side_step_takes_an_idle_workers_place_and_no_other(room: Room) -> None:
+    steps: list[str] = []
+    step_may_end = threading.Event()
+
+    def run_step(name: str) -> None:
+        steps.append(name)
+        assert step_may_end.wait(SECONDS)
+        with room.change:
+            room.begun.append(f"end of {name}")
+
+    room.send("a")
+    room.workers.start_queued_tasks()
+    room.until(lambda: room.begun == ["a"])
+    room.workers.run_if_idle(lambda: run_step("first"))
+    room.workers.run_if_idle(lambda: run_step("beside a step"))
+    room.send("b")
+    room.workers.start_queued_tasks()
+    step_may_end.set()
+    room.until(lambda: "b" in room.begun)
+    room.workers.run_if_idle(lambda: run_step("beside two tasks"))
+    room.released.set()
+    room.workers.close(wait=True)
+    assert (steps, room.begun) == (["first"], ["a", "end of first", "b"])
+
+
 def test_cached_tasks_are_answered_before_any_task_starts(room: Room) -> None:
     room.send("a", "known")
     assert room.end_of("known") == "done"
