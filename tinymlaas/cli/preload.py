@@ -16,6 +16,7 @@ _ESTIMATE_MODULES = (
     "tinymlaas.compiler.estimate",
     "tinymlaas.compiler.stream.analysis",
     "tinymlaas.compiler.warm",
+    "tinymlaas.models.onnx.warm",
     "tinymlaas.models.summary",
     "tinymlaas.workers.compilers.native.compile_model",
     "tinymlaas.workers.compilers.native.plugin",
@@ -31,6 +32,7 @@ _BUILD_MODULES = (
     "tinymlaas.workers.compilers.native.compile_model",
     "tinymlaas.workers.compilers.sandbox_jobs",
 )
+_ONNX_MODULES = ("tinymlaas.models.onnx.warm",)
 
 
 def preload_compiler(model: Path) -> None:
@@ -45,7 +47,7 @@ def preload_compiler(model: Path) -> None:
             return
         summary = keys.model_summary(hashlib.sha256(model.read_bytes()).hexdigest(), "any")
         if not (from_environment().store / summary.path).parent.exists():
-            _preload(_BUILD_MODULES)
+            _preload(_BUILD_MODULES + (_ONNX_MODULES if model.suffix == ".onnx" else ()))
 
 
 def preload_estimator() -> None:

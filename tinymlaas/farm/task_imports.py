@@ -16,7 +16,9 @@ with startup.pause_gc_for_imports():
     import tinymlaas.farm.workbench
     import tinymlaas.sandbox.decoder
     import tinymlaas.workers.build.build_stages
+    import tinymlaas.workers.build.compiling.calibration_samples
     import tinymlaas.workers.build.delivery.device_image
+    import tinymlaas.workers.build.evaluation.anomaly_threshold
     import tinymlaas.workers.compilers.sandbox_jobs
     import tinymlaas.workers.tasks.task_process  # noqa: F401
     from tinymlaas.contract.base import prebuild_validators

@@ -1,7 +1,7 @@
 """Runs the stages of a build in order: compile, library, link, reference, run, compare, pack.
 
 Everything that reads a model, or runs what was made from it, runs in the sandbox and exchanges
-bytes only.
+bytes only. The stages that read samples are imported on use, since few builds have them.
 """
 
 from __future__ import annotations
@@ -73,10 +73,6 @@ from tinymlaas.toolchain.static_library import Library, build_library
 from tinymlaas.verify.chip_run import VendorRunner, run_on_chip
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.run import run_module
-from tinymlaas.workers.build.compiling.calibration_samples import (
-    attach_calibration,
-    select_calibration,
-)
 from tinymlaas.workers.build.compiling.format_conversion import (
     check_operators,
     convert_format,
@@ -263,6 +259,8 @@ class Stages:
 
     def _load_calibration(self, files: ModelFiles, file: UserFile | None, most: int) -> None:
         """Select the compiler's samples, and run the reference on those that check its module."""
+        from tinymlaas.workers.build.compiling.calibration_samples import select_calibration
+
         if file is None:
             raise UnsupportedModel(Code.NEEDS_CALIBRATION())
         self._announce("reading the calibration samples")
@@ -277,6 +275,7 @@ class Stages:
         library: Library,
         proof: Evidence,
     ) -> AnomalyThreshold:
+
         task, found, runner = self._task, proof.verification, self._compiler
         simulated = found is not None and found.level is not Level.HOST
 
@@ -461,6 +460,8 @@ class Stages:
             raise CompilerCrashed(
                 f"{self._job.compiler} asks for calibration samples, but cannot take them"
             )
+        from tinymlaas.workers.build.compiling.calibration_samples import attach_calibration
+
         task, samples = attach_calibration(task, self._calibration)
         return compiler.compile_with_files(task, data, samples)
 

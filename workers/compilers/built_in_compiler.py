@@ -14,6 +14,7 @@ from tinymlaas import sandbox
 from tinymlaas.compiler.board_memory import has_room
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import CompilerCrashed, Rejection, UnsupportedModel
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask, Estimate, Support
 from tinymlaas.module.source_digest import source_digest
 from tinymlaas.sandbox import WorkKind
@@ -32,6 +33,7 @@ Hint = Estimate | Rejection | None
 """An estimate, the reasons why there can be no module, or nothing."""
 
 _PROGRAM = "tinymlaas.compiler"
+_FORMAT_LIBRARIES = {ModelFormat.ONNX: "tinymlaas.models.onnx.warm", ModelFormat.TFLITE: "tflite"}
 _IMPORTED: set[tuple[str, ...]] = set()  # the heavy modules that jobs of this process have needed
 
 
@@ -231,8 +233,8 @@ class BuiltInCompiler:
         from tinymlaas.compiler.kernels.common.templates import precompile
 
         precompile()
-        library = task.format.value  # each format's is named after it
-        return self._module, library, *getattr(self._import_plugin(), "PRELOADED_MODULES", ())
+        own = getattr(self._import_plugin(), "PRELOADED_MODULES", ())
+        return self._module, _FORMAT_LIBRARIES[task.format], *own
 
     def _job_environment(self) -> dict[str, str]:
         """Return the environment variables that a job needs: where the kernel sources are."""

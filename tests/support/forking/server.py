@@ -36,6 +36,7 @@ _SIGNER = "tinymlaas.signer"
 # What each program imports at its start, or later in most runs.
 _IMPORTS = {
     "tinymlaas": (
+        "tinymlaas.workers.build.evaluation.anomaly_threshold",
         "tinymlaas.workers.build.build_stages",
         "tinymlaas.workers.build.models.quantised_model",
         "tinymlaas.tools.modules",

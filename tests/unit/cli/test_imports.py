@@ -60,3 +60,24 @@ def test_compiling_loads_nothing_that_only_some_jobs_need() -> None:
     found = loaded("import tinymlaas.client.farms.local, tinymlaas.client.compilation")
     found -= loaded("pass")  # coverage.py imports multiprocessing when Python starts
     assert not {"multiprocessing", "tinymlaas.targets.platformio_ini"} & found
+
+
+def test_a_build_without_samples_loads_no_reader_of_them() -> None:
+    found = loaded("import tinymlaas.workers.build.build_stages")
+    assert "tinymlaas.samples.readers" not in found
+
+
+def test_the_sandbox_compiles_a_tflite_model_without_onnx() -> None:
+    found = loaded(
+        "import importlib, pathlib\n"
+        "from tinymlaas.cli.preload import _BUILD_MODULES\n"
+        "from tinymlaas.workers.compilers.native.plugin import PRELOADED_MODULES\n"
+        "for name in (*_BUILD_MODULES, *PRELOADED_MODULES):\n    importlib.import_module(name)\n"
+        "from tinymlaas.contract.models.model import ModelFormat\n"
+        "from tinymlaas.compiler import pipeline, switches\n"
+        "model = pathlib.Path('examples/digits/digits_int8.tflite').read_bytes()\n"
+        "options = switches.parse({})\n"
+        "pipeline.to_program(pipeline.to_graph(model, ModelFormat.TFLITE, options), options)"
+    )
+    assert "tflite" in found
+    assert "onnx" not in found

@@ -30,7 +30,7 @@ _SITS_OUT = (
     SitsOut(why="it is slower than native on models of 100,000 MACs or more", least_macs=100_000),
     SitsOut(why="it has no kernel for trees", trees=True),
 )
-PRELOADED_MODULES = ("tinymlaas.compiler.warm",)
+PRELOADED_MODULES = ("tinymlaas.compiler.warm", "tinymlaas.models.onnx.warm")
 """The modules to preload for sandboxed compile jobs."""
 
 
