@@ -1,10 +1,11 @@
 """Compares the time of cold commands with that of another commit, measured in turns in one run.
 
     python benchmarks/compile.py [CASE | MODEL ...] [--board NAME] [--repeat N] [--against COMMIT]
+                                 [--samples N]
 
 Each run is a new process with an empty store. A compile inspects, compiles all candidates, links,
 computes the reference, simulates, packs and signs. The least time of N runs counts, since other
-work on the machine only adds time.
+work on the machine only adds time. With `--samples`, a float ONNX model is calibrated on noise.
 
 Processor time is counted with `perf stat`, if that works here: `time` and `getrusage` miss the
 processes of the sandbox.
@@ -56,6 +57,16 @@ def arguments_of(case: str, board: str, models: Path, folder: Path) -> list[str]
     return ["compile", str(model.resolve()), "--board", board]
 
 
+def calibration_arguments(model: str, count: int, folder: Path) -> list[str]:
+    """Write `count` samples of noise for an ONNX `model`; return the options that quantise it."""
+    import onnx
+
+    shape = onnx.load(model).graph.input[0].type.tensor_type.shape
+    samples = np.random.default_rng(1).normal(size=(count, *(x.dim_value for x in shape.dim[1:])))
+    np.save(folder / "samples.npy", samples.astype(np.float32))
+    return ["--calibration", str(folder / "samples.npy"), "--accept-loss"]
+
+
 def can_count() -> bool:
     """Return whether perf is installed and has permission to measure CPU time."""
     if shutil.which("perf") is None:
@@ -100,6 +111,7 @@ def main() -> None:
     parser.add_argument("--board", default="nucleo-l4r5zi")
     parser.add_argument("--repeat", type=int, default=3)
     parser.add_argument("--against", default="HEAD", help="default: %(default)s")
+    parser.add_argument("--samples", type=int, default=0, help="to calibrate ONNX models on")
     mlperf.add_option(parser)
     given, count = parser.parse_args(), can_count()
     with tempfile.TemporaryDirectory() as folder:
@@ -113,6 +125,8 @@ def main() -> None:
         print(f"{'':<20}{'processor':>16}{'ratio':>7}{'wall':>16}{'ratio':>7}")
         for case in given.cases:
             arguments = arguments_of(case, given.board, given.mlperf, Path(folder))
+            if given.samples and arguments[0] == "compile" and arguments[1].endswith(".onnx"):
+                arguments += calibration_arguments(arguments[1], given.samples, Path(folder))
             turns = [  # the first fills the caches of templates and of the firmware's objects
                 [timed(tree, arguments, count=count) for tree in (other, ROOT)]
                 for _ in range(given.repeat + 1)
