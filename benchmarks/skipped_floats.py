@@ -60,9 +60,9 @@ class RandomNetwork:
         self.constants.append(numpy_helper.from_array(values, f"c{len(self.constants)}"))
         return self.constants[-1].name
 
-    def weights(self, *shape: int) -> str:
-        """Add weights that keep the scale of their input."""
-        spread = (prod(shape[1:]) * self.kept_share) ** -0.5
+    def weights(self, shape: tuple[int, ...], terms: int) -> str:
+        """Add weights that keep the scale of their input in a sum of so many `terms`."""
+        spread = (terms * self.kept_share / 2) ** -0.5
         kept = self.random.random(shape) < self.kept_share
         return self.constant((self.random.normal(0, spread, shape) * kept).astype(np.float32))
 
@@ -75,11 +75,17 @@ class RandomNetwork:
     def convolve(self, *, depthwise: bool = False) -> None:
         """Add a padded convolution and an activation."""
         _, depth, height, width = self.shape
-        channels = depth if depthwise else self.pick(6, 16, 24, 40)
+        widths = (6, 16, 24, 40) if height * width > 16 else (48, 64, 96)
+        channels = depth if depthwise else self.pick(*widths)
         window = self.pick(3, 5) if depthwise else self.pick(1, 3, 3)
         filters = (channels, 1 if depthwise else depth, window if height > 1 else 1, window)
         pads = [size // 2 for size in filters[2:]] * 2
-        self.add("Conv", self.weights(*filters), pads=pads, group=depth if depthwise else 1)
+        self.add(
+            "Conv",
+            self.weights(filters, prod(filters[1:])),
+            pads=pads,
+            group=depth if depthwise else 1,
+        )
         self.add(str(self.random.choice(["Relu", "Relu", "LeakyRelu", "Tanh"])))
         self.shape = (1, channels, height, width)
         self.macs += prod(filters) * height * width
@@ -103,7 +109,7 @@ class RandomNetwork:
         units = self.pick(16, 32)
         self.add("Transpose", perm=[2, 0, 1, 3])
         self.add("Reshape", self.constant(np.array([height, 1, depth * width])))
-        matrices = [self.weights(1, 3 * units, size) for size in (depth * width, units)]
+        matrices = [self.weights((1, 3 * units, size), size) for size in (depth * width, units)]
         self.add("GRU", *matrices, hidden_size=units, linear_before_reset=1)
         self.add("Transpose", perm=[1, 3, 2, 0])
         self.shape = (1, units, 1, height)
