@@ -138,7 +138,13 @@ def compare_races(seed: int, folder: Path) -> tuple[float, bool]:
     board = BOARDS[seed % len(BOARDS)]
     usual, whole = (
         tinymlaas.compile(
-            model, board, calibration=samples, accept_loss=True, compiler=compiler, progress=False
+            model,
+            board,
+            folder,
+            calibration=samples,
+            accept_loss=True,
+            compiler=compiler,
+            progress=False,
         )
         for compiler in ("auto", "all")
     )
