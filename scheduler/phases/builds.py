@@ -12,12 +12,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from tinymlaas.scheduler.race.waiting_samples import (
-    can_rank_without_samples,
-    choose_rows_to_sample,
-    find_winner,
-)
-
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
@@ -41,6 +35,11 @@ from tinymlaas.scheduler.rules.waiting_floats import (
     drop_floats,
     release_floats,
     release_floats_against,
+)
+from tinymlaas.scheduler.rules.waiting_samples import (
+    can_rank_without_samples,
+    choose_rows_to_sample,
+    find_winner,
 )
 from tinymlaas.scheduler.rules.waiting_variants import release_stored_variants, release_variants
 from tinymlaas.scheduler.work_items import (
