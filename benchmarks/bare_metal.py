@@ -101,8 +101,10 @@ def measure(
     may overwrite them. Build files are written beside `source`. A failed build or run raises
     `RuntimeError`.
     """
-    target, folder = board.capability_class(), source.parent
-    machine, tools = record_of(target.core).machines[-1], toolchain_for(target.core)
+    target = board.capability_class()
+    folder = source.parent
+    machine = record_of(target.core).machines[-1]
+    tools = toolchain_for(target.core)
     rows = [",".join(map(str, sample.tobytes().rstrip(b"\0") or b"\0")) for sample in samples]
     texts = {"count": len(rows), "stride": -(-samples[0].nbytes // 16) * 16}
     texts["samples"] = ",\n".join(f"{{{row}}}" for row in rows)

@@ -95,13 +95,15 @@ def result_of(file: Path, board: str, folder: Path, compiler: str, more: dict[st
     profile = profile_of(read_archive(Path(result.module).read_bytes()), catalog.get(board))
     if profile is None:
         return Result(reason="its cycles cannot be modelled here")
-    macs, exact = sum(layer.macs for layer in profile.layers), bool(report.bit_exact)
+    macs = sum(layer.macs for layer in profile.layers)
+    exact = bool(report.bit_exact)
     return Result(profile.cycles, macs, report.flash_bytes, report.ram_bytes, exact)
 
 
 def text(pair: Pair) -> str:
     """Return `pair` as a line of the table."""
-    ours, arms = pair.ours, pair.arms
+    ours = pair.ours
+    arms = pair.arms
     remarks = [f"MISSED: {each}" for each in pair.missed]
     if arms.cycles and not arms.bit_exact:
         remarks.append("Arm's outputs differ from TFLM's")

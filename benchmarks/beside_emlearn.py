@@ -40,7 +40,8 @@ import tinymlaas
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.targets import catalog
 
-FLASH_LIMIT, CYCLE_LIMIT = 1.05, 1.25
+FLASH_LIMIT = 1.05
+CYCLE_LIMIT = 1.25
 # Features (0 for scikit-learn's digits), classes, trees and their depth.
 FORESTS = ((0, 10, 20, 12), (0, 10, 10, 6), (8, 2, 10, 5), (12, 3, 15, 8))
 NETWORKS = ((8, (16,), 3), (32, (32, 16), 6))  # features, hidden units, classes
@@ -93,7 +94,8 @@ class Bench:
         """Convert `estimator` to C with emlearn, and measure it at -O2 and at -Os."""
         options = {"dtype": dtype} if isinstance(estimator, RandomForestClassifier) else {}
         text = emlearn.convert(estimator, method=method, **options).save(name="peer")
-        source, count = self.folder / "peer.c", self.samples.shape[1]
+        source = self.folder / "peer.c"
+        count = self.samples.shape[1]
         source.write_text(
             f"{text}\nint32_t predict(void *x) {{ return peer_predict(x, {count}); }}\n"
         )
@@ -141,10 +143,12 @@ def forests(seed: int, board: DeviceProfile, folder: Path) -> Iterator[str]:
         forest = RandomForestClassifier(trees, max_depth=depth, random_state=seed)
         forest.fit(x[_SAMPLES:], y[_SAMPLES:])
         bench = Bench(board, x[:_SAMPLES], folder)
-        small, fast = bench.ours(forest, "flash"), bench.ours(forest, "latency")
+        small = bench.ours(forest, "flash")
+        fast = bench.ours(forest, "latency")
         floats = bench.emlearns(forest, "inline", "float")
         table = bench.emlearns(forest, "loadable", "int16_t")
-        peers, rounded = floats + table, bench.emlearns(forest, "inline", "int16_t")
+        peers = floats + table
+        rounded = bench.emlearns(forest, "inline", "int16_t")
         missed = not any(
             fast.flash_bytes <= FLASH_LIMIT * peer.flash_bytes
             and fast.cycles <= CYCLE_LIMIT * peer.cycles
@@ -167,7 +171,8 @@ def networks(seed: int, board: DeviceProfile, folder: Path) -> Iterator[str]:
         with warnings.catch_warnings(action="ignore", category=ConvergenceWarning):
             network.fit(x[_SAMPLES:], y[_SAMPLES:])
         bench = Bench(board, x[:_SAMPLES], folder)
-        small, fast = bench.ours(network, "flash"), bench.ours(network, "latency")
+        small = bench.ours(network, "flash")
+        fast = bench.ours(network, "latency")
         peers = [m for way in ("loadable", "inline") for m in bench.emlearns(network, way, "float")]
         yield f"MLP {'-'.join(map(str, (features, *hidden, classes)))}, {board.name}"
         yield format_line("  ours beside its fastest", fast, fastest(peers))

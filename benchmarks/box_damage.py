@@ -26,15 +26,20 @@ from tinymlaas.samples.readers import encode_npz
 from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 Array = np.ndarray
-SIDE, GRID, CLASSES = 48, 6, 3
-SIZES, STEPS = (10, 14, 18), (1000, 1800)  # of objects in pixels, and of training
+SIDE = 48
+GRID = 6
+CLASSES = 3
+# of objects in pixels, and of training
+SIZES = (10, 14, 18)
+STEPS = (1000, 1800)
 CELLS = np.float32((np.indices((GRID, GRID))[::-1].reshape(2, -1).T + 0.5) / GRID)
 DIGITS = load_digits(n_class=CLASSES)
 
 
 def draw(random: np.random.Generator, count: int, size: int) -> tuple[Array, Array]:
     """Return noisy pictures with one or two digits, and their rows of class, centre and size."""
-    pictures, truth = random.normal(0, 0.08, (count, SIDE, SIDE, 1)), np.full((count, 2, 5), -1.0)
+    pictures = random.normal(0, 0.08, (count, SIDE, SIDE, 1))
+    truth = np.full((count, 2, 5), -1.0)
     for picture, boxes in zip(pictures, truth, strict=True):
         for half in random.permutation(2)[: random.integers(1, 3)]:
             at = random.integers(len(DIGITS.images))
@@ -72,20 +77,20 @@ def train(tf: Any, random: np.random.Generator, size: int) -> Iterator[tuple[Any
 
     def detect(pictures: Any) -> Any:
         raw = tf.sigmoid(tf.reshape(network(pictures), (-1, GRID**2, 4 + CLASSES)))
-        centres, sizes = (
-            (raw[..., :2] - 0.5) * (4 / GRID) + CELLS,
-            raw[..., 2:4] * (2 * size / SIDE),
-        )
+        centres = (raw[..., :2] - 0.5) * (4 / GRID) + CELLS
+        sizes = raw[..., 2:4] * (2 * size / SIDE)
         return tf.concat([centres, sizes, raw[..., 4:]], axis=-1)
 
     rate = tf.keras.optimizers.schedules.CosineDecay(0.006, STEPS[-1])
-    optimiser, (pictures, truth) = tf.keras.optimizers.Adam(rate), draw(random, 3000, size)
+    optimiser = tf.keras.optimizers.Adam(rate)
+    (pictures, truth) = draw(random, 3000, size)
     wanted = assign_cells(truth)
 
     @tf.function
     def step(x: Any, y: Any) -> None:
         with tf.GradientTape() as tape:
-            found, used = detect(x), tf.reduce_sum(y[..., 4:], axis=-1, keepdims=True)
+            found = detect(x)
+            used = tf.reduce_sum(y[..., 4:], axis=-1, keepdims=True)
             apart = tf.reduce_mean(used * tf.abs(found - y)[..., :4]) * 10 * SIDE / size
             loss = apart + 20 * tf.reduce_mean(
                 tf.losses.binary_crossentropy(y[..., 4:], found[..., 4:])
@@ -108,7 +113,8 @@ def degrade(tf: Any, network: Any, detect: Any, x: Array) -> Iterator[tuple[str,
     model = tf.lite.TFLiteConverter.from_concrete_functions(frozen).convert()
     asked = Request(model, "m", encode_npz(x[:100]), "c", criteria=Criteria(accept_loss=True))
     yield "int8", run_quantised(quantise(asked, Path()).model, x)
-    rows, weights = detect(x).numpy(), network.get_weights()
+    rows = detect(x).numpy()
+    weights = network.get_weights()
     for steps in (128, 96, 64, 48, 32):
         yield f"{steps} steps of coordinates", np.rint(rows * steps) / steps
     for steps in (63, 31, 15, 11, 7, 5):

@@ -35,10 +35,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--board", default="nucleo-l4r5zi")
     mlperf.add_option(parser)
-    asked, missed = parser.parse_args(), False
+    asked = parser.parse_args()
+    missed = False
 
     def built(**options: Any) -> CandidateReport:
-        model, usual = asked.mlperf / "vww_int8.tflite", {"options": "objective=latency"}
+        model = asked.mlperf / "vww_int8.tflite"
+        usual = {"options": "objective=latency"}
         with tempfile.TemporaryDirectory() as folder:
             return tinymlaas.compile(
                 model, asked.board, folder, farm="none", compiler="native", **usual, **options
@@ -49,7 +51,8 @@ def main() -> int:
     print(_LINE.format("the model", bare.cycles, bare.flash_bytes, "", bare.ram_bytes, ""))
     for pixels, interpolation in _ROWS:
         keys = tinymlaas.read_features(_FRAME | {"format": pixels, "interpolation": interpolation})
-        found, frame = built(features=keys), prod(keys.frame_shape)
+        found = built(features=keys)
+        frame = prod(keys.frame_shape)
         ram = found.ram_bytes - bare.ram_bytes - frame
         wrong = not found.bit_exact or ram > _MAX_BYTES_BESIDE_FRAME
         missed |= wrong

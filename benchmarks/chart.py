@@ -36,14 +36,19 @@ ENGINES = {
     "cmsis-nn/arm": ("CMSIS-NN, called directly", "#90a4ae"),
     "tflm/cmsis-nn": ("TFLM with CMSIS-NN", "#cfd8dc"),
 }
-_WIDTH, _LEFT, _MAX_BAR, _ROW = 760, 190, 240, 20  # pixels
+# pixels
+_WIDTH = 760
+_LEFT = 190
+_MAX_BAR = 240
+_ROW = 20
 Bars = Mapping[str, tuple[int, int, int]]  # cycles, and bytes of flash and RAM, by engine
 
 
 def measure(model: Path, folder: Path) -> Bars:
     """Return the figures of one verified module of each engine, or exit if one has none."""
     asked = Options(compiler=ALL, objective=Objective("latency"))
-    result, bars = compile_here(model, BOARD, folder, asked).result, {}
+    result = compile_here(model, BOARD, folder, asked).result
+    bars = {}
     for engine in reversed(ENGINES):
         if engine == _OURS:
             _, flash, ram = map(min, zip(*bars.values(), strict=True))
@@ -71,7 +76,8 @@ def drawing(models: Mapping[str, Bars]) -> str:
         slowest = max(cycles for cycles, *_ in bars.values())
         for engine, (cycles, flash, ram) in bars.items():
             y += _ROW
-            (name, colour), length = ENGINES[engine], round(_MAX_BAR * cycles / slowest)
+            (name, colour) = ENGINES[engine]
+            length = round(_MAX_BAR * cycles / slowest)
             figures = f"{cycles / 1e6:.3g} million cycles, {flash / 1000:.0f} kB of flash, "
             figures += f"{ram / 1000:.3g} kB of RAM"
             parts += [

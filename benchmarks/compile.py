@@ -50,7 +50,8 @@ def arguments_of(case: str, board: str, models: Path, folder: Path) -> list[str]
     model = {"digits": DIGITS, "kws": models / "kws_int8.tflite"}.get(case, Path(case))
     if case == "dense":  # one int8 layer of 5 MB, on a board that has the flash for it
         graph = Graph(np.random.default_rng(1))
-        model, board = folder / "dense.tflite", "teensy41"
+        model = folder / "dense.tflite"
+        board = "teensy41"
         model.write_bytes(graph.file(graph.dense(graph.input(1, 2500), 2000)))
     if not model.is_file():
         sys.exit(mlperf.MISSING if case == "kws" else f"there is no model {model}")
@@ -113,7 +114,8 @@ def main() -> None:
     parser.add_argument("--against", default="HEAD", help="default: %(default)s")
     parser.add_argument("--samples", type=int, default=0, help="to calibrate ONNX models on")
     mlperf.add_option(parser)
-    given, count = parser.parse_args(), can_count()
+    given = parser.parse_args()
+    count = can_count()
     with tempfile.TemporaryDirectory() as folder:
         other = Path(folder, "other")
         subprocess.run(["git", "clone", "-q", "--shared", "-n", ROOT, other], check=True)

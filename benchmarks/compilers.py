@@ -95,11 +95,13 @@ def main() -> int:
     mlperf.add_option(parser)
     arguments = parser.parse_args()
     paths = (*DIGITS.glob("*.onnx"), *DIGITS.glob("*.tflite"), *arguments.mlperf.glob("*.tflite"))
-    files, models = {path.stem: path for path in paths}, arguments.models.split(",")
+    files = {path.stem: path for path in paths}
+    models = arguments.models.split(",")
     if unknown := [name for name in models if name not in files]:
         known = f"there is no model {unknown[0]}: choose from {', '.join(sorted(files))}"
         sys.exit(known if arguments.mlperf.is_dir() else mlperf.MISSING)
-    objective, results = Objective(arguments.objective), {}
+    objective = Objective(arguments.objective)
+    results = {}
     with tempfile.TemporaryDirectory() as folder:
         for name in models:
             print(f"compiling {name}", file=sys.stderr, flush=True)

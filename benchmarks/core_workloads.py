@@ -21,7 +21,9 @@ from tinymlaas.contract.requests.activations import Activations
 from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 _CALIBRATION_SAMPLES = 24
-_SUPPORT_VECTORS, _FEATURES, _CLASSES = 124, 20, 4
+_SUPPORT_VECTORS = 124
+_FEATURES = 20
+_CLASSES = 4
 
 
 class Network(floats.Network):
@@ -127,7 +129,8 @@ def _upsampler(n: Network) -> str:
 
 def _write_network(layers: Callable[[Network], str], activations: str = "") -> bytes:
     """Return the ONNX file of `layers`; with `activations`, its quantised TFLite file."""
-    network, samples = Network(0), io.BytesIO()
+    network = Network(0)
+    samples = io.BytesIO()
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder, "net.onnx")
         network.save(layers(network), file)

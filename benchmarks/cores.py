@@ -138,7 +138,8 @@ class Case:
         """Return the figures of what `generate` wrote below `folder`."""
         files, compiled = self.read(folder)
         board = catalog.get(BOARDS[self.core])
-        target, cache = board.capability_class(), from_environment().toolchain_cache
+        target = board.capability_class()
+        cache = from_environment().toolchain_cache
         library = build_library(files, compiled, "net", target, cache=cache)
         sizes = link(library, "net", target, cache=cache)
         sample = [_draw_input(each.spec) for each in compiled.inputs]

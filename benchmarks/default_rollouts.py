@@ -42,8 +42,12 @@ from tinymlaas.module.image import MEANINGS
 SIZES = (1, 5, 20, 500)
 KINDS = (*BAD, *[GOOD] * len(BAD))
 FIRST_SEED = 924_000
-_EPOCH, _STEP_SECONDS, _POLL_SECONDS = 1.7e9, 15.0, 30.0
-_TRIAL_SUCCESSES, _TRIAL_ERRORS, _PAST_INFERENCES = 10, 3, 100
+_EPOCH = 1.7e9
+_STEP_SECONDS = 15.0
+_POLL_SECONDS = 30.0
+_TRIAL_SUCCESSES = 10
+_TRIAL_ERRORS = 3
+_PAST_INFERENCES = 100
 GAPS = np.arange(1024) // 32 * 4
 """The seconds for which the agent rests after each comparison."""
 _TICK_SECONDS = 10  # an idle agent reads its clock no more often
@@ -74,9 +78,11 @@ def build_comparer(folder: Path) -> CompareRows:
 
 def _count(outputs: np.ndarray, version: int, meaning: Meaning | None, until: float) -> Counters:
     finite = outputs[np.isfinite(outputs).all(1)]
-    best, top = finite.argmax(1), finite.max(1)
+    best = finite.argmax(1)
+    top = finite.max(1)
     if outputs.shape[1] == 1:
-        best, top = (top >= 0.5) * 1, np.maximum(top, 1 - top)
+        best = (top >= 0.5) * 1
+        top = np.maximum(top, 1 - top)
     return Counters(
         version=version,
         inferences=len(outputs),
@@ -97,8 +103,11 @@ class UpdatedDevice:
         self.times = began + np.cumsum([1, *inferences]) * world.period
         self.times = self.times[: max(1, np.searchsorted(self.times, DAY))]
         inputs = world.inputs(number, self.times)
-        self.former, self.new = world.former(inputs), world.new(inputs)
-        self.meaning, self.done, self.reported = meaning, 0, began
+        self.former = world.former(inputs)
+        self.new = world.new(inputs)
+        self.meaning = meaning
+        self.done = 0
+        self.reported = began
         self.comparisons: tuple[AnswerComparison, ...] = ()
         self.sums = ctypes.create_string_buffer(196)
         failed = np.cumsum(~np.isfinite(self.new).all(1))
@@ -114,7 +123,8 @@ class UpdatedDevice:
 
     def report(self, facts: DeviceFacts, now: float, compare: CompareRows) -> DeviceStatus:
         """Run the inferences up to `now`, and return what the server then knows of it."""
-        due, self.reported = int(np.searchsorted(self.times, now, "right")), now
+        due = int(np.searchsorted(self.times, now, "right"))
+        self.reported = now
         if self.fails_trial and due >= self.trial:
             given_up = {"newest": 2, "module_fault": Fault.ERRORS, "fault_version": 2}
             self.times = self.times[:0]
@@ -122,7 +132,8 @@ class UpdatedDevice:
         former, new = (each[self.done : due].ctypes for each in (self.former, self.new))
         code = _CODES.get(self.meaning, 0)
         compare(self.sums, code, former, new, due - self.done, self.new.shape[1])
-        self.done, sums = due, bytearray(self.sums.raw)
+        self.done = due
+        sums = bytearray(self.sums.raw)
         sums[14] = due < len(GAPS)
         state = decode_state(struct.pack("<20xI80x", 2) + sums)
         self.comparisons = tally.add_comparison(self.comparisons, state.comparison, 2, (now, now))
@@ -157,10 +168,13 @@ def simulate(world: World, compare: CompareRows) -> Outcome:
     order = RolloutOrder(
         rollout_id=f"net-{world.seed + 1}", model="net", version=2, images=(image,)
     )
-    rollout, names = Rollout(order), [str(each) for each in range(world.size)]
+    rollout = Rollout(order)
+    names = [str(each) for each in range(world.size)]
     facts = {name: DeviceFacts(name=name, core="host", version=1, newest=1) for name in names}
     updated: dict[str, UpdatedDevice] = {}
-    now, ever, done_at = 0.0, 0, math.inf
+    now = 0.0
+    ever = 0
+    done_at = math.inf
 
     def show(status: DeviceStatus) -> None:
         rollout.on_device_status(status, _EPOCH + now)
@@ -211,7 +225,9 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument(
         "--new-tasks", action="store_true", help="that were not used in development"
     )
-    given, counts, waits = parser.parse_args(arguments), Counter[tuple[object, str]](), []
+    given = parser.parse_args(arguments)
+    counts = Counter[tuple[object, str]]()
+    waits = []
     tasks = NEW_TASKS if given.new_tasks else TASKS
     with TemporaryDirectory() as folder:
         compare = build_comparer(Path(folder))
@@ -239,7 +255,8 @@ def main(arguments: list[str] | None = None) -> int:
     for row in (*tasks, *SIZES, "all"):
         cells = (f"{counts[row, part]} of {counts[row, whole]}" for part, whole in columns)
         print(f"{row!s:<10}" + "".join(f"{cell:>16}" for cell in cells))
-    middle, longest = np.median(waits) / 60, max(waits) / 60
+    middle = np.median(waits) / 60
+    longest = max(waits) / 60
     print(f"minutes until a good model is done: median {middle:.1f}, at most {longest:.1f}")
     removed, contained, halted = (counts["all", a] / max(counts["all", b], 1) for a, b in columns)
     return int(removed < 0.95 or contained < 0.8 or halted > 0.02)

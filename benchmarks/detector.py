@@ -27,7 +27,9 @@ from onnx import TensorProto, helper, numpy_helper
 
 import tinymlaas
 
-RATE, SLOT, LIMIT = 48_000, 10, 10**9
+RATE = 48_000
+SLOT = 10
+LIMIT = 10**9
 FEATURES = {
     **{"kind": "log-mel", "like": "tf.signal", "sample_rate": 16_000},
     **{"window": 512, "hop": 320, "bands": 8},
@@ -55,11 +57,13 @@ def model(path: Path) -> Path:
 
 def record(path: Path, slots: int) -> None:
     """Write the recording and its label track."""
-    random, tone = np.random.default_rng(1), np.sin(2 * np.pi * 650 * np.arange(RATE // 2) / RATE)
+    random = np.random.default_rng(1)
+    tone = np.sin(2 * np.pi * 650 * np.arange(RATE // 2) / RATE)
     with wave.open(str(path), "wb") as file:
         file.setparams((1, 2, RATE, 0, "NONE", ""))
         for _ in range(slots):
-            audio, beep = random.normal(0, 0.01, SLOT * RATE), random.integers(RATE // 8)
+            audio = random.normal(0, 0.01, SLOT * RATE)
+            beep = random.integers(RATE // 8)
             audio[2 * RATE :][: len(tone)] += 10 ** random.uniform(-1.7, -0.5) * tone
             audio[7 * RATE :][:beep] += 0.3 * tone[:beep]
             file.writeframes(np.rint(audio * 32768).astype("<i2").tobytes())
@@ -81,14 +85,16 @@ def held(pid: int) -> int:
 def measured(module: Path, recording: Path) -> int:
     """Run the command, print a line of figures, and return its memory."""
     words = ["detect", str(module), str(recording), "--limit", "false-accepts=1/h", "--json"]
-    answer, most = recording.with_suffix(".json"), 0
+    answer = recording.with_suffix(".json")
+    most = 0
     with answer.open("w") as file:
         process = subprocess.Popen([sys.executable, "-m", "tinymlaas", *words], stdout=file)
         while not (ended := os.wait4(process.pid, os.WNOHANG))[0]:
             most = max(most, held(process.pid))
             time.sleep(0.1)
     process.returncode = os.waitstatus_to_exitcode(ended[1])
-    report, largest = json.loads(answer.read_text()), 1024 * ended[2].ru_maxrss
+    report = json.loads(answer.read_text())
+    largest = 1024 * ended[2].ru_maxrss
     print(
         f"{report['seconds'] / 60:4.0f} min, {recording.stat().st_size / 1e6:4.0f} MB: all "
         f"processes {most / 1e6:.0f} MB, the largest {largest / 1e6:.0f} MB; "
@@ -103,7 +109,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--hours", type=float, default=1.0)
     parser.add_argument("--board", default="nucleo-l4r5zi")
-    asked, most = parser.parse_args(), 0
+    asked = parser.parse_args()
+    most = 0
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         options = {"compiler": "native", "first": True, "features": FEATURES, "stream": 1}

@@ -35,7 +35,9 @@ class Run:
 
     def __init__(self, site: Site, good: image.Image, count: int) -> None:
         """Start nothing yet."""
-        self.site, self.good, self.count = site, good, count
+        self.site = site
+        self.good = good
+        self.count = count
         self._began = time.monotonic()
 
     def start(self, version: int, content: bytes | None = None) -> str:
@@ -92,7 +94,8 @@ def main() -> None:
     parser.add_argument("--loss", default="5%")
     parser.add_argument("--model", type=Path, default=ROOT / "examples/digits/digits.onnx")
     asked = parser.parse_args()
-    loss, off = float(asked.loss.rstrip("%")) / 100, max(1, asked.count // 20)
+    loss = float(asked.loss.rstrip("%")) / 100
+    off = max(1, asked.count // 20)
     with TemporaryDirectory() as folder, Site(Path(folder), patience=3600) as site:
         module = tinymlaas.compile(asked.model, "host", folder, first=True)
         run = Run(

@@ -95,7 +95,8 @@ def main() -> int:
     linked = away = 0
     for row in measured(models, arguments.boards or list(BOARDS)):
         known = row["flash_error"] is not None
-        linked, away = linked + known, away + (not known)
+        linked = linked + known
+        away = away + (not known)
         if known:
             worst = {key: max(worst[key], abs(float(str(row[key])))) for key in worst}
         print(json.dumps(row) if arguments.json else shown(row), flush=True)

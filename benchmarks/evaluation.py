@@ -29,7 +29,9 @@ CASES = {
     "a reconstruction of 640 values": (Meaning.RECONSTRUCTION, (640,)),
     "500 boxes": (Meaning.BOXES, (500, 6)),
 }
-MAX_SAMPLES, MAX_VALUES = 100_000, 1 << 23  # those of tinymlaas.quantise.evaluator
+# those of tinymlaas.quantise.evaluator
+MAX_SAMPLES = 100_000
+MAX_VALUES = 1 << 23
 
 
 def outputs(meaning: Meaning, shape: tuple[int, ...], count: int) -> tuple[Array, Array, Context]:

@@ -69,7 +69,9 @@ def _train_detector(_: Path) -> Subject:
     x, rest = ((each - x.mean(0)) / x.std(0) for each in (x, rest))
     with warnings.catch_warnings(action="ignore"):
         fitted = MLPClassifier((32, 16), max_iter=150, random_state=0).fit(x, 1 - y)
-    nodes, constants, last = [], [], "x"
+    nodes = []
+    constants = []
+    last = "x"
     for n, layer in enumerate(zip(fitted.coefs_, fitted.intercepts_, strict=True)):
         names = f"w{n}", f"b{n}"
         constants += map(numpy_helper.from_array, layer, names)

@@ -104,7 +104,8 @@ class FaultyModule:
     def __init__(self, task: CompileTask, model: bytes, folder: Path, level: str = "-O2") -> None:
         built = plugin.build_model(task, model)
         assert built is not None
-        self.compiled, self._module = built.to_record(task, "native", "0"), built.module
+        self.compiled = built.to_record(task, "native", "0")
+        self._module = built.module
         source = _SWITCH % max(built.arena_bytes, 1) + self._add_switches(
             built.source, task.summary.macs
         )
@@ -131,7 +132,8 @@ class FaultyModule:
         self._arena = memory[-memory.ctypes.data % 64 :][: built.arena_bytes]
 
     def _add_switches(self, source: str, macs: int) -> str:
-        module, steps = self._module, iter(self._module.live_steps())
+        module = self._module
+        steps = iter(self._module.live_steps())
         head, entry, body = source.rpartition(f"int32_t {module.entry}(uint8_t *arena) {{")
         body = re.sub(
             r"^  (.*) NN_FORGET\(arena\);",
@@ -147,7 +149,8 @@ class FaultyModule:
 
     def draw_faults(self, random: np.random.Generator) -> Iterator[Fault]:
         """Yield faults for ever, perhaps twice: a step, then one of its kinds, then a place."""
-        module, stored = self._module, self._module.unique_constants()
+        module = self._module
+        stored = self._module.unique_constants()
         steps = module.live_steps()
         for _ in count():
             index, step, code = steps[random.integers(len(steps))]
@@ -191,8 +194,10 @@ class FaultyModule:
     def _set_switch(self, fault: Fault) -> None:
         module = self._module
         number = module.program.steps[fault.step].outputs[0]
-        value, offsets = module.program.values[number], module.layout
-        offset, item = {**offsets.values, **offsets.persistent}[number], value.dtype.itemsize
+        value = module.program.values[number]
+        offsets = module.layout
+        offset = {**offsets.values, **offsets.persistent}[number]
+        item = value.dtype.itemsize
         place = offset, value.nbytes, value.depth * item, item, fault.index
         self._find_switch()[:] = _NUMBERS[fault.kind], fault.step, *place
 
@@ -203,7 +208,8 @@ class FaultyModule:
 
         With `taps`, the tensors that a tapped module keeps follow its outputs.
         """
-        arena, compiled = self._arena, self.compiled
+        arena = self._arena
+        compiled = self.compiled
         address = ctypes.c_void_p(arena.ctypes.data)
         kept = [tap.tensor for tap in compiled.taps if taps]
         inputs, outputs = (

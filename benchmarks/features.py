@@ -37,8 +37,11 @@ from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.native import plugin
 
-M4, M0, M55 = "nucleo-l4r5zi", "rpi-pico", "mps3-an547"
-MAX_RATIO_TO_ARM, MAX_FLASH_BYTES = 1.1, 24_000
+M4 = "nucleo-l4r5zi"
+M0 = "rpi-pico"
+M55 = "mps3-an547"
+MAX_RATIO_TO_ARM = 1.1
+MAX_FLASH_BYTES = 24_000
 _MEL = {"kind": "log-mel", "like": "librosa", "sample_rate": 16000, "bands": 40, "center": False}
 _MEL |= {"top_db": False, "hop": 160}
 _MFCC = {"kind": "mfcc", "like": "tf.signal", "sample_rate": 16000, "hop": 320}
@@ -90,7 +93,8 @@ class Figures:
 
 
 def _measured(files: dict[str, bytes], compiled: Compiled, board: str, sample: Array) -> Figures:
-    profile, cache = catalog.get(board), from_environment().toolchain_cache
+    profile = catalog.get(board)
+    cache = from_environment().toolchain_cache
     target = profile.capability_class()
     library = build_library(files, compiled, "net", target, cache=cache)
     sizes = link(library, "net", target, cache=cache)
@@ -108,7 +112,8 @@ def _noise(shape: tuple[int, ...]) -> Array:
 
 def ours(keys: dict, board: str) -> Figures:
     """Measure a front end before a network that only passes its features on."""
-    features, target = tinymlaas.read_features(keys), catalog.get(board).capability_class()
+    features = tinymlaas.read_features(keys)
+    target = catalog.get(board).capability_class()
     shape = [1, features.definition.width]
     ends = [helper.make_tensor_value_info(name, TensorProto.FLOAT, shape) for name in "xy"]
     graph = helper.make_graph([helper.make_node("Identity", "x", "y")], "g", ends[:1], ends[1:])
@@ -131,11 +136,9 @@ def ours(keys: dict, board: str) -> Figures:
 def arms(keys: dict, root: Path) -> Figures:
     """Measure `arm_mfcc_f32` with the tables of the same features."""
     found = tinymlaas.read_features(keys).definition
-    bands, size, count = (
-        tables.SparseFilterBank.from_dense(tables.mel_filters(found)),
-        found.fft,
-        found.coefficients,
-    )
+    bands = tables.SparseFilterBank.from_dense(tables.mel_filters(found))
+    size = found.fft
+    count = found.coefficients
     arrays = {
         "dct": (tables.dct_matrix(found) * np.sqrt(2 / found.bands)).astype(np.float32),
         "starts": bands.starts.astype(np.uint32),
@@ -178,7 +181,8 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--cmsis-dsp", type=Path, default=Path("out/cmsisdsp-1.10.3"))
-    root, missed = parser.parse_args().cmsis_dsp, False
+    root = parser.parse_args().cmsis_dsp
+    missed = False
     print(f"one frame: cycles / flash / RAM on {M4} (M4), {M0} (M0+, fixed point), {M55} (M55)")
     for name, keys in FRONT_ENDS.items():
         cores = [ours(keys, board) for board in (M4, M0, M55)]
@@ -191,7 +195,8 @@ def main() -> int:
     print(f"a frame of MFCC on {M4}: our cycles, CMSIS-DSP's, their ratio; flash of both")
     for size in (256, 512, 1024):
         keys = _MFCC | {"window": size}
-        one, other = ours(keys, M4), arms(keys, root)
+        one = ours(keys, M4)
+        other = arms(keys, root)
         if np.abs(one.features - other.features).max() > 1e-3 * np.ptp(other.features):
             sys.exit(f"{size} points: the two compute different features")
         ratio = one.cycles / other.cycles

@@ -13,8 +13,11 @@ import numpy as np
 
 GOOD = ("equivalent", "lower logits", "retrained")
 BAD = ("swapped", "deaf", "nan", "crashing")
-HOUR, DAY = 3600.0, 86_400.0
-PROBABILITIES, LOGITS = 1, 2  # the codes for an output's meaning in a module's image
+HOUR = 3600.0
+DAY = 86_400.0
+# the codes for an output's meaning in a module's image
+PROBABILITIES = 1
+LOGITS = 2
 _EIGHTHS = (np.arange(8) + 0.5) / 8
 
 
@@ -103,7 +106,8 @@ class World:
         return Model(confusion, meaning, chance.uniform(0.7, 0.92), 4.0, np.zeros(sites))
 
     def _new_model(self, old: Model, kind: str) -> Model:
-        chance, classes = self.chance, len(old.confusion)
+        chance = self.chance
+        classes = len(old.confusion)
         if kind in ("equivalent", "lower logits"):
             return old if kind == "equivalent" else replace(old, top_logit=old.top_logit - 8)
         if kind == "retrained":  # it makes 10% to 40% fewer mistakes, and is more or less sure
@@ -111,7 +115,8 @@ class World:
             confusion = (1 - fewer) * old.confusion + fewer * np.eye(classes)
             return replace(old, confusion=confusion, sure=old.sure + chance.uniform(-0.05, 0.05))
         if kind == "swapped":  # any two classes
-            order, pair = np.arange(classes), chance.choice(classes, 2, replace=False)
+            order = np.arange(classes)
+            pair = chance.choice(classes, 2, replace=False)
             order[pair] = order[pair[::-1]]
             return replace(old, confusion=old.confusion[:, order])
         if kind == "deaf":  # it predicts class 0 for all or nearly all inputs
@@ -136,7 +141,9 @@ class World:
 
     def live(self, seconds: float) -> None:
         """Advance the simulation by `seconds`, and update the counters of every device."""
-        chance, size, days = self.chance, self.size, seconds / DAY
+        chance = self.chance
+        size = self.size
+        days = seconds / DAY
         answers = self._answers(self._next_mixes(seconds))
         faults = np.where(self.version == 2, self.models[2].crashes_an_hour * 24, 0)
         crashes = chance.poisson((self._crashes_a_day + faults) * days)
@@ -146,13 +153,15 @@ class World:
         lost = (resets > 0) & ~self._retains
         self._counts[lost] = 0
         self._series += lost
-        self._resets, self._crashes = self._resets + resets, self._crashes + crashes
+        self._resets = self._resets + resets
+        self._crashes = self._crashes + crashes
         since_reset = np.where(lost, chance.beta(1, np.maximum(resets, 1)), 1)
         inferences = chance.poisson(self._an_hour * seconds / HOUR * since_reset)
         errors = chance.binomial(inferences, self._errors)
         nan_share = np.where(self.version == 2, self.models[2].nan[self.site], 0)
         nans = chance.binomial(inferences - errors, nan_share)
-        good, counts = inferences - errors - nans, self._counts
+        good = inferences - errors - nans
+        counts = self._counts
         counts[:, 0] += inferences
         counts[:, 1] += errors + np.where(self.released, 0, nans)
         counts[:, 2 : 2 + answers.shape[1]] += chance.multinomial(good, answers)
@@ -164,7 +173,8 @@ class World:
         self.now += seconds
 
     def _next_mixes(self, seconds: float) -> np.ndarray:
-        chance, days = self.chance, seconds / DAY
+        chance = self.chance
+        days = seconds / DAY
         kept = np.exp(-days / 3)  # drift and jumps fade within days
         drift = chance.normal(0, 0.25 * np.sqrt(1 - kept**2), self._drift.shape)
         self._drift = kept * self._drift + drift
@@ -194,7 +204,8 @@ class World:
 
     def reading(self, device: int) -> dict[str, object]:
         """Return what a device's counters hold now."""
-        counts, version = self._counts[device].tolist(), int(self.version[device])
+        counts = self._counts[device].tolist()
+        version = int(self.version[device])
         found = {
             "version": version,
             "inferences": counts[0],

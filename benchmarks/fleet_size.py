@@ -64,7 +64,8 @@ def requests(folder: Path) -> list[bool]:
     named = ",".join(f"{tenant}={token}" for tenant, token in tokens.items())
     with farm(folder, workers=0, TINYMLAAS_API_TOKENS=named) as running:
         for tenant, count in FLEETS.items():
-            store, names = FleetStore(running.store, tenant), [f"d{n}" for n in range(count)]
+            store = FleetStore(running.store, tenant)
+            names = [f"d{n}" for n in range(count)]
             devices = [DeviceStatus(facts=DeviceFacts(name=n, **FACTS), seen=1) for n in names]
             store.write_devices(DeviceList(devices=devices))
             Fleet(store).add(names, {"site": "oslo"})
@@ -95,10 +96,12 @@ def requests(folder: Path) -> list[bool]:
 
         one("small", 0)
         grown = growth(lambda number: one("large", number))
-        clock, computed = dict.fromkeys(FLEETS, 0.0), dict.fromkeys(FLEETS, 0.0)
+        clock = dict.fromkeys(FLEETS, 0.0)
+        computed = dict.fromkeys(FLEETS, 0.0)
         for turn in range(8):
             for tenant in FLEETS:
-                began, used = time.monotonic(), processor_seconds(scheduler.pid)
+                began = time.monotonic()
+                used = processor_seconds(scheduler.pid)
                 for number in range(20):
                     one(tenant, 20 * turn + number)
                 clock[tenant] += time.monotonic() - began
@@ -113,7 +116,9 @@ def requests(folder: Path) -> list[bool]:
 
 def rollout(folder: Path) -> list[bool]:
     """Count the server's processor time for devices that register and take a module."""
-    net, program, costs = images.make(folder / "net"), compile_simulator(folder), []
+    net = images.make(folder / "net")
+    program = compile_simulator(folder)
+    costs = []
     for count in (200, 2000):
         (folder / str(count)).mkdir()
         with Site(folder / str(count), patience=3600) as site:

@@ -158,7 +158,8 @@ class Row:
 
 def measure(name: str, seed: int, boards: Mapping[str, str], folder: Path) -> Iterator[Row]:
     """Yield a row of the network `name` for each core of `boards`."""
-    network, file = Network(seed), folder / f"{name}.onnx"
+    network = Network(seed)
+    file = folder / f"{name}.onnx"
     network.save(NETWORKS[name](network), file)
     for core, board in boards.items():
         ours, other = (

@@ -31,7 +31,8 @@ MODELS = [f"{name}_{kind}" for kind in ("int8", "fp32") for name in ("kws", "ic"
 LIMITS = {"int8": 1.2, "float": 1.5}
 # Those of /proc/cpuinfo by which a module chooses its kernels; the last two are Arm's.
 _EXTENSIONS = ("avx2", "avx_vnni", "avx512_vnni", "asimd", "asimddp")
-_ROUNDS, _TURN = 30, 10
+_ROUNDS = 30
+_TURN = 10
 
 Engine = tuple[Callable[[], object], Callable[[], object]]
 """What writes the input, and what runs one inference."""
@@ -39,10 +40,12 @@ Engine = tuple[Callable[[], object], Callable[[], object]]
 
 def ours(module: Path, sample: bytes, *, threads: bool = False) -> Engine:
     """Load the module's library, or with `threads` its sources compiled with OpenMP."""
-    manifest, folder = read_archive(module.read_bytes()).manifest, module.with_suffix("")
+    manifest = read_archive(module.read_bytes()).manifest
+    folder = module.with_suffix("")
     with zipfile.ZipFile(module) as archive:
         archive.extractall(folder)
-    name, made = manifest.name, folder / f"{int(threads)}.so"
+    name = manifest.name
+    made = folder / f"{int(threads)}.so"
     parts = [f"-Wl,--whole-archive,lib/lib{name}.a,--no-whole-archive"]
     if threads:
         parts = [*manifest.compiler.cflags, "-fopenmp", "-fPIC", *map(str, folder.glob("src/*.c"))]
@@ -53,7 +56,8 @@ def ours(module: Path, sample: bytes, *, threads: bool = False) -> Engine:
     memory = np.zeros(manifest.arena.size + 64, np.uint8)
     arena = memory[-memory.ctypes.data % 64 :]
     library[f"{name}_init"](ctypes.c_void_p(arena.ctypes.data))
-    place, data = arena[manifest.inputs[0].offset :][: len(sample)], np.frombuffer(sample, np.uint8)
+    place = arena[manifest.inputs[0].offset :][: len(sample)]
+    data = np.frombuffer(sample, np.uint8)
     return lambda: np.copyto(place, data), library[f"{name}_invoke"]
 
 

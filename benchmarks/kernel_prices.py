@@ -44,7 +44,8 @@ _HEAD = """\
 # Written by `python benchmarks/kernel_prices.py --fit`; see cycle_estimate.py.
 # core, layer, tier, cycles, bytes read from flash; both for a call, MAC, result, read and weight
 """
-_TYPICAL_CYCLES, _TYPICAL_READS = np.array([40, 1, 10, 2, 0.5]), np.array([8, 0.1, 0.1, 0.01, 1])
+_TYPICAL_CYCLES = np.array([40, 1, 10, 2, 0.5])
+_TYPICAL_READS = np.array([8, 0.1, 0.1, 0.01, 1])
 _PULL = 0.04
 
 
@@ -143,7 +144,8 @@ def fit_prices(counts: np.ndarray, costs: np.ndarray, typical: np.ndarray) -> np
 
 def trace_layers(board: str, cache: Path) -> dict[tuple[str, str, str], list[tuple[float, ...]]]:
     """Return the counts, cycles and bytes read from flash of layers, by core, kind and tier."""
-    target, rows = catalog.get(board).capability_class(), defaultdict(list)
+    target = catalog.get(board).capability_class()
+    rows = defaultdict(list)
     small_cache = CACHE_BYTES.index(cycle_estimate.SMALL_CACHE_BYTES)
     for model, options in list_networks():
         built, traced = trace_model(model, target, options, cache)

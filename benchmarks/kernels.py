@@ -145,7 +145,8 @@ def _one_variant(compiler: str, variant: str) -> dict[str, str]:
 
 
 def _compiled(file: Path, core: str, compiler: str, folder: Path, variant: str = "") -> list[Row]:
-    model, flags = file.stem, Options(compiler=compiler, options=_one_variant(compiler, variant))
+    model = file.stem
+    flags = Options(compiler=compiler, options=_one_variant(compiler, variant))
     try:
         result = compile_here(file, BOARDS[core], folder, flags).result
     except TinymlaasError as error:
@@ -159,7 +160,8 @@ def _compiled(file: Path, core: str, compiler: str, folder: Path, variant: str =
 
 
 def _cycles(module: str, core: str) -> int | None:
-    board, best = catalog.get(BOARDS[core]), published.BEST.get(core)
+    board = catalog.get(BOARDS[core])
+    best = published.BEST.get(core)
     if best and best.timing:
         board = board.model_copy(update={"timing": best.timing})
     profile = profile_of(read_archive(Path(module).read_bytes()), board)
@@ -204,7 +206,8 @@ def _missed(row: Row) -> Iterator[str]:
     if row.status != CandidateStatus.VERIFIED or not row.bit_exact:
         yield "bit-exact"
         return
-    size, direct = SIZES[row.model], DIRECT[row.model].get(row.core)
+    size = SIZES[row.model]
+    direct = DIRECT[row.model].get(row.core)
     if row.variant == "unpruned":  # the goals are for the model without its dead channels
         return
     if direct and row.of_direct is not None and row.of_direct > direct.goal:
@@ -223,7 +226,8 @@ def _missed(row: Row) -> Iterator[str]:
 
 def text(row: Row) -> str:
     """Return `row` as a line of the table."""
-    ran, error = row.instructions, row.max_rel_error
+    ran = row.instructions
+    error = row.max_rel_error
     return _LINE.format(
         row.model,
         row.core,
@@ -328,7 +332,8 @@ def _of_seed(arguments: argparse.Namespace) -> int:
     if not arguments.json:
         print(f"seed {arguments.seed}\n{beside_arm.HEAD}")
     with tempfile.TemporaryDirectory() as name:
-        folder, boards = Path(name), {core: BOARDS[core] for core in cores}
+        folder = Path(name)
+        boards = {core: BOARDS[core] for core in cores}
         for each in names:
             file = Path(each) if each in files else networks.write(each, arguments.seed, folder)
             for pair in beside_arm.measure(file, boards, folder):

@@ -43,8 +43,11 @@ from tinymlaas.evaluate.meanings import Context
 from tinymlaas.evaluate.truth import Truth, TruthKind
 
 FIRST_SEED = 900_000
-SIZES, KINDS, TASKS = (1, 5, 20), (BETTER, WORSE, BETTER, HIDDEN), ("digits", "friedman")
-_PAST_SECONDS, _HOUR = DAY / 2, 3600
+SIZES = (1, 5, 20)
+KINDS = (BETTER, WORSE, BETTER, HIDDEN)
+TASKS = ("digits", "friedman")
+_PAST_SECONDS = DAY / 2
+_HOUR = 3600
 
 World = LabelledWorld | AlarmWorld
 
@@ -145,7 +148,8 @@ def _run_day(
                 devices[name].install(file)
                 rollout.on_update_progress(name, EPOCH + now, activated=True)
         step = _HOUR - now % _HOUR if sleeps or rollout.state == "done" else 120
-        now, updating = now + step, set(rollout.updating)
+        now = now + step
+        updating = set(rollout.updating)
         for name, device in devices.items():
             if device.live(now) or name in updating or now % _HOUR == 0:
                 rollout.on_device_status(device.report(now), EPOCH + now)
@@ -161,7 +165,9 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--rollouts", type=int, default=120)
     parser.add_argument("--first-seed", type=int, default=FIRST_SEED)
     parser.add_argument("--new-tasks", action="store_true")
-    given, counts, cleared = parser.parse_args(arguments), Counter[tuple[object, str, bool]](), 0
+    given = parser.parse_args(arguments)
+    counts = Counter[tuple[object, str, bool]]()
+    cleared = 0
     for seed in range(given.first_seed, given.first_seed + given.rollouts):
         world, kind = make_world(seed, NEW_TASKS if given.new_tasks else TASKS)
         end = simulate(world)

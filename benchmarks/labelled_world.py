@@ -13,16 +13,24 @@ import numpy as np
 from benchmarks.trained_world import BAD, CLASSIFIERS, Model, World, drift, train
 
 CASES = ("drift", "added class", "rare events", "state", "sleep")
-BETTER, WORSE, HIDDEN = "better", "worse", "worse on devices"
+BETTER = "better"
+WORSE = "worse"
+HIDDEN = "worse on devices"
 SMOOTHING = 0.5
 """The share of its last output that a model with state keeps."""
-_DRAWS, _SAMPLES, _SPELL = 3, 600, 20  # of each field sample at a site; of the owner's; in a row
-_EVENT_SHARE, _EVENT_SHIFT = 0.001, 7.0  # the latter in standard deviations of the background
+# of each field sample at a site; of the owner's; in a row
+_DRAWS = 3
+_SAMPLES = 600
+_SPELL = 20
+# the latter in standard deviations of the background
+_EVENT_SHARE = 0.001
+_EVENT_SHIFT = 7.0
 
 
 def smooth(outputs: np.ndarray) -> np.ndarray:
     """Return what a model with state makes of these successive outputs."""
-    state, result = np.zeros(outputs.shape[1]), np.empty_like(outputs)
+    state = np.zeros(outputs.shape[1])
+    result = np.empty_like(outputs)
     for at, row in enumerate(outputs):
         result[at] = state = SMOOTHING * state + (1 - SMOOTHING) * row
     return result
@@ -37,8 +45,10 @@ class LabelledWorld(World):
 
     def __init__(self, seed: int, task: str, case: str, kind: str, size: int) -> None:
         super().__init__(seed, task, "retrained", size)
-        chance, generation = self._chance, seed // 1000
-        self.case, self.classifies = case, task in CLASSIFIERS
+        chance = self._chance
+        generation = seed // 1000
+        self.case = case
+        self.classifies = task in CLASSIFIERS
         self.period = float(chance.choice([2, 10, 60, 300]))
         self._drift = 0.0 if case == "added class" else float(chance.uniform(0.3, 1))
         good = train(task, generation, int(chance.integers(2)), "drifted" if self._drift else "")
@@ -54,7 +64,8 @@ class LabelledWorld(World):
 
     def _error(self, model: Model) -> float:
         """Return a model's mean error on all field samples, at the first sites."""
-        sites, truth = range(min(self.size, 5)), self._field.y
+        sites = range(min(self.size, 5))
+        truth = self._field.y
         out = np.array([model(self._sense(self._field.x, self._open_site(at))) for at in sites])
         return np.mean(out.argmax(2) != truth if self.classifies else (out[..., 0] - truth) ** 2)
 
@@ -64,11 +75,9 @@ class LabelledWorld(World):
 
     def samples(self) -> tuple[np.ndarray, np.ndarray]:
         """Return the owner's samples, from up to five of the sites, and their truth."""
-        chance, field, sites = (
-            np.random.default_rng([self.seed, 1 << 20]),
-            self._field,
-            min(self.size, 5),
-        )
+        chance = np.random.default_rng([self.seed, 1 << 20])
+        field = self._field
+        sites = min(self.size, 5)
         rows = chance.integers(len(field.y), size=(sites, _SAMPLES // sites))
         if self.case == "state":  # a recording, in which each situation lasts
             rows = np.repeat(chance.integers(len(field.y), size=rows.shape), _SPELL // 4, axis=1)
@@ -80,7 +89,8 @@ class LabelledWorld(World):
 
     def site(self, device: int, count: int) -> tuple[np.ndarray, np.ndarray]:
         """Return the inputs that a device can meet, and which of them each inference gets."""
-        site, cases = self._open_site(device), self._field.cases
+        site = self._open_site(device)
+        cases = self._field.cases
         x = self._sense(np.tile(self._field.x, (_DRAWS, 1)), site)
         weights = (site.dirichlet(np.ones(cases.max() + 1)) / np.bincount(cases))[cases]
         spells = (np.arange(count) * self.period // self._dwell).astype(int)
@@ -95,22 +105,24 @@ class AlarmWorld:
     false alarms on 1% to 3% of the background.
     """
 
-    task, case, classifies = "alarm", "rare events", True
+    task = "alarm"
+    case = "rare events"
+    classifies = True
 
     def __init__(self, seed: int, kind: str, size: int) -> None:
-        self.seed, self.size = seed, size
+        self.seed = seed
+        self.size = size
         chance = np.random.default_rng(seed)
         self.period = float(chance.choice([2, 10]))
         self._dwell = float(chance.choice([2, 20]))
         self._labelled_share = float(chance.choice([_EVENT_SHARE, 0.1]))
-        best, flooding = (
-            _EVENT_SHIFT / 2 + 0.5,
-            NormalDist().inv_cdf(1 - chance.uniform(0.01, 0.03)),
-        )
+        best = _EVENT_SHIFT / 2 + 0.5
+        flooding = NormalDist().inv_cdf(1 - chance.uniform(0.01, 0.03))
         poor = chance.choice([flooding, _EVENT_SHIFT + 0.5])
         self.damage = "" if kind == BETTER else str(chance.choice(["deaf", "flooding"]))
         new = {"": best, "deaf": 3 * _EVENT_SHIFT, "flooding": flooding}[self.damage]
-        self.former, self.new = _detect(poor if kind == BETTER else best), _detect(new)
+        self.former = _detect(poor if kind == BETTER else best)
+        self.new = _detect(new)
         self.claimed = self.new if kind == WORSE else _detect(best)
 
     def samples(self) -> tuple[np.ndarray, np.ndarray]:

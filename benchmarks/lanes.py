@@ -29,16 +29,22 @@ from tinymlaas import HttpClient, Job
 from tinymlaas.system import guardian
 
 DIGITS = Path(__file__).parents[1] / "examples" / "digits"
-BOARD, TRAININGS, MAX_RATIO = "nucleo-l4r5zi", 5, 2.0
+BOARD = "nucleo-l4r5zi"
+TRAININGS = 5
+MAX_RATIO = 2.0
 _PATIENCE_SECONDS = 900.0
-_CHANNELS, _STEPS, _CLASSES = (3, 32, 32, 32), 96, 4
+_CHANNELS = (3, 32, 32, 32)
+_STEPS = 96
+_CLASSES = 4
 _copies = itertools.count()
 
 
 def write_teacher(folder: Path) -> None:
     """Write a convolutional network that is worth distilling, and samples for it."""
     random = np.random.default_rng(0)
-    nodes, weights, last = [], {}, "x"
+    nodes = []
+    weights = {}
+    last = "x"
     for layer, (before, after) in enumerate(itertools.pairwise(_CHANNELS)):
         weights[f"w{layer}"] = random.normal(size=(after, before, 3)) / before**0.5
         nodes.append(helper.make_node("Conv", [last, f"w{layer}"], [f"c{layer}"]))
@@ -130,7 +136,8 @@ def main() -> int:
         guardian.scratch_folder("lanes") as folder,
         farm_up(folder / "farm", *options, variables={}) as up,
     ):
-        small, large = connect(up.state / "env"), connect(up.state / "large.env")
+        small = connect(up.state / "env")
+        large = connect(up.state / "large.env")
 
         def measure(times: int) -> list[float]:
             return [time_new_model(small, folder) for _ in range(times)]

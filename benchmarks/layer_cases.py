@@ -95,7 +95,8 @@ class Layers(Graph):
         """Add an operator whose result is of `dtype` and has no scale."""
         result = self.operator(name, inputs, made, options)
         tensor = self._graph.tensors[result.number]
-        tensor.type, tensor.quantization = getattr(schema.TensorType, dtype.upper()), None
+        tensor.type = getattr(schema.TensorType, dtype.upper())
+        tensor.quantization = None
         return result
 
     def top(self, x: Tensor, count: int) -> Tensor:
@@ -233,7 +234,8 @@ def _resize(name: str, g: Layers, h: int, w: int, c: int) -> Written:
 
 
 def _binary(name: str, each_channel: bool, g: Layers, h: int, w: int, c: int) -> Written:
-    a, b = g.input(1, h, w, c), g.input(1, *((1, 1) if each_channel else (h, w)), c)
+    a = g.input(1, h, w, c)
+    b = g.input(1, *((1, 1) if each_channel else (h, w)), c)
     return Written(g.binary(name, a, b), 1 if name == "MUL" else 2)
 
 
@@ -268,7 +270,8 @@ def _convert(name: str, g: Layers, h: int, w: int, c: int) -> Written:
 
 def _move(name: str, g: Layers, h: int, w: int, c: int) -> Written:
     x = g.input(1, h, w, c)
-    data, margins = x.samples, ((0, 0), (1, 1), (1, 1), (0, 0))
+    data = x.samples
+    margins = ((0, 0), (1, 1), (1, 1), (0, 0))
     picked = [(n * n + 1) % w for n in range(2 * w)]
     inputs, made, options = {
         "CONCATENATION": ([x], np.tile(data, 2), _table("ConcatenationOptions", axis=3)),
@@ -292,9 +295,11 @@ def _move(name: str, g: Layers, h: int, w: int, c: int) -> Written:
 
 
 def _blocks(name: str, g: Layers, h: int, w: int, c: int) -> Written:
-    spread, other = (1, 2 * h, 2 * w, c), (1, h, w, 4 * c) if "DEPTH" in name else (4, h, w, c)
+    spread = (1, 2 * h, 2 * w, c)
+    other = (1, h, w, 4 * c) if "DEPTH" in name else (4, h, w, c)
     source, target = (spread, other) if name.startswith("SPACE") else (other, spread)
-    x, kind = g.input(*source), name.title().replace("_", "")
+    x = g.input(*source)
+    kind = name.title().replace("_", "")
     inputs = [x] if "DEPTH" in name else [x, [2, 2], [[0, 0]] * 2]
     options = _table(f"{kind}Options", blockSize=2) if "DEPTH" in name else None
     return Written(g.operator(name, inputs, x.samples.reshape(-1, *target), options, x.steps), 0, 0)
@@ -327,14 +332,16 @@ def _cast(g: Layers, h: int, w: int, c: int) -> Written:
 
 
 def _normalise(name: str, g: Layers, h: int, w: int, c: int) -> Written:
-    x, steps = g.input(h, w + c), (1 / 16, 127) if name == "LOG_SOFTMAX" else (1 / 128, 0)
+    x = g.input(h, w + c)
+    steps = (1 / 16, 127) if name == "LOG_SOFTMAX" else (1 / 128, 0)
     options = _table("L2NormOptions") if name == "L2_NORMALIZATION" else None
     y = g.operator(name, [x], x.samples, options, steps)
     return Written(y, 1, 12 if (name, g.dtype) == ("LOG_SOFTMAX", "float32") else 3)
 
 
 def _of_two_floats(name: str, steps: int, g: Layers, h: int, w: int, c: int) -> Written:
-    a, b = g.positive_input(1, h, w, c), g.positive_input(1, h, w, c)
+    a = g.positive_input(1, h, w, c)
+    b = g.positive_input(1, h, w, c)
     return Written(g.operator(name, [a, b], a.samples), steps=steps)
 
 

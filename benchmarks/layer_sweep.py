@@ -89,7 +89,8 @@ class Case:
 
     def limit(self, core: str) -> int:
         """Return the cycles that the layer needs at least."""
-        prices, n = PRICES[core], {"int16": 1, "float32": 2}.get(self.names[1], 0)
+        prices = PRICES[core]
+        n = {"int16": 1, "float32": 2}.get(self.names[1], 0)
         each = self.work.macs * prices.mac[n] + self.work.steps * prices.step[n]
         each += self.work.compared * prices.compare[n]
         moved = sum(array.nbytes for array in (*self.inputs, *self.expected))
@@ -170,7 +171,8 @@ def build_with_arms_kernels(
     cases: Sequence[Case], target: CapabilityClass, tree: CmsisNnTree
 ) -> Iterator[tuple[Case, BuiltModule]]:
     """Build as the compiler `cmsis-nn` does, but ask for the sizes of all buffers at once."""
-    lowerings, switches = {batch_matmul.OPERATOR: batch_matmul.lower_matmul}, Switches()
+    lowerings = {batch_matmul.OPERATOR: batch_matmul.lower_matmul}
+    switches = Switches()
     programs = {}
     for case in (case for case in cases if case.names[1].startswith("int")):
         with suppress(UnsupportedModel):
@@ -209,8 +211,10 @@ def measure_arms(
 
 def measure(cases: Sequence[Case], core: str, folder: Path, dsp: Path | None) -> Iterator[Row]:
     """Yield a row for each of the `cases` on `core`; `dsp` is CMSIS-DSP's tree."""
-    board, tree = catalog.get(BOARDS[core]), configured_tree()
-    target, batches = board.capability_class(), Batches(board, folder / core, tree)
+    board = catalog.get(BOARDS[core])
+    tree = configured_tree()
+    target = board.capability_class()
+    batches = Batches(board, folder / core, tree)
     arms = measure_arms(cases, core, batches, tree, dsp)
     ours = [to_c(c.program, f"layer{n}_run", target, Switches()) for n, c in enumerate(cases)]
     runs = batches.run([(module, case.inputs) for module, case in zip(ours, cases, strict=True)])

@@ -21,7 +21,9 @@ import numpy as np
 from floats import Network
 from tflite_graph import Graph
 
-_M4, _M55, _MSP430 = "nucleo-l4r5zi", "mps3-an547", "msp-exp430fr5994"
+_M4 = "nucleo-l4r5zi"
+_M55 = "mps3-an547"
+_MSP430 = "msp-exp430fr5994"
 _ELEMENTS = 1024
 _LINE = "{:<22} {:<18} {:<20} {:>10} {:>8}  {}"
 
@@ -38,7 +40,9 @@ def recurrent(
     `sizes` are the hidden units, input features and time steps. `ways` is 2 if it is bidirectional.
     Return the file's path and the number of multiply-accumulates in one inference.
     """
-    (units, inputs, steps), n, file = sizes, Network(seed), folder / "layer.onnx"
+    (units, inputs, steps) = sizes
+    n = Network(seed)
+    file = folder / "layer.onnx"
     rows = units * {"LSTM": 4, "GRU": 3}[kind]
     arrays = n.weights(ways, rows, inputs), n.weights(ways, rows, units), n.weights(ways, 2 * rows)
     attributes = {"hidden_size": units, "direction": "bidirectional" if ways == 2 else "forward"}
@@ -53,7 +57,8 @@ def function(operator: str, seed: int, folder: Path) -> Written:
 
     Return the file's path and the number of values that the operator computes in one inference.
     """
-    n, file = Network(seed), folder / "layer.onnx"
+    n = Network(seed)
+    file = folder / "layer.onnx"
     n.save(n.add(operator, n.input(1, _ELEMENTS)), file)
     return file, _ELEMENTS
 
@@ -64,7 +69,8 @@ def int8_lstm(units: int, inputs: int, steps: int, seed: int, folder: Path) -> W
     It has `units` hidden units, and reads `inputs` features in each of `steps` time steps.
     Return the file's path and the number of multiply-accumulates in one inference.
     """
-    graph, file = Graph(np.random.default_rng(seed)), folder / "layer.tflite"
+    graph = Graph(np.random.default_rng(seed))
+    file = folder / "layer.tflite"
     file.write_bytes(graph.file(graph.lstm(graph.input(1, steps, inputs), units)))
     return file, steps * 4 * units * (inputs + units)
 
@@ -74,7 +80,8 @@ def int8_dense(inputs: int, outputs: int, seed: int, folder: Path) -> Written:
 
     Return the file's path and the number of multiply-accumulates in one inference.
     """
-    graph, file = Graph(np.random.default_rng(seed)), folder / "layer.tflite"
+    graph = Graph(np.random.default_rng(seed))
+    file = folder / "layer.tflite"
     file.write_bytes(graph.file(graph.dense(graph.input(1, inputs), outputs)))
     return file, inputs * outputs
 
@@ -100,7 +107,8 @@ def main() -> int:
     """Compile each layer and print its cycles; return 1 if any did not compile."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--seed", type=int, default=1)
-    seed, failed = parser.parse_args().seed, False
+    seed = parser.parse_args().seed
+    failed = False
     print(_LINE.format("layer", "board", "options", "cycles", "a unit", "bit-exact"))
     for name, write, board, options in cases():
         with tempfile.TemporaryDirectory() as scratch:

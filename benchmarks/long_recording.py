@@ -32,7 +32,8 @@ def write_noise(path: Path, minutes: int, rate: int, channels: int) -> None:
 
 def resident_bytes(pid: int) -> int:
     """Return the resident memory of a process and its descendants."""
-    total, process = 0, Path(f"/proc/{pid}")
+    total = 0
+    process = Path(f"/proc/{pid}")
     with contextlib.suppress(OSError):  # it may end at any moment
         total = int((process / "statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
         for children in process.glob("task/*/children"):
@@ -49,7 +50,8 @@ def main() -> int:
     parser.add_argument("--channels", type=int, default=1)
     given = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
-        path, peak = Path(folder, "noise.wav"), 0
+        path = Path(folder, "noise.wav")
+        peak = 0
         write_noise(path, given.minutes, given.rate, given.channels)
         command = [sys.executable, "-m", "tinymlaas", "run", given.module, str(path), "--json"]
         with subprocess.Popen(command, stdout=subprocess.DEVNULL) as child:

@@ -41,7 +41,10 @@ ASKED = {
     "kws": ("kws", (*M4, "--max-flash", "28k", "--max-ram", "7k", "--max-loss", "2%")),
     "activity": ("activity", ("--board", "arduino-uno", "--max-loss", "1%")),
 }
-WINDOW, HOP, CLASSES, STEPS = 48, 16, 7, 900
+WINDOW = 48
+HOP = 16
+CLASSES = 7
+STEPS = 900
 _PR_SET_CHILD_SUBREAPER = 36
 
 
@@ -69,7 +72,8 @@ def activity(recordings: Path, folder: Path) -> Path:
         for node in network.trainable
     }
     for step in range(STEPS):
-        some, rate = random.choice(own, 32), 0.003 * (1 - step / STEPS)
+        some = random.choice(own, 32)
+        rate = 0.003 * (1 - step / STEPS)
         batch = [x[some, None], np.eye(CLASSES, dtype="f")[labels[some], None]]
         network = network.replace_nodes(
             replace(
@@ -88,9 +92,11 @@ def _untrained(random: np.random.Generator) -> Graph:
         weights = constant(random.normal(size=size) * (2 / np.prod(size[1:])) ** 0.5)
         return graph.add(name, x, weights, constant(np.zeros(size[0])), shape=shape, **options)
 
-    graph, relu = Graph([x := Tensor((1, WINDOW, 1, 6))]), {"fused_activation_function": 1}
+    graph = Graph([x := Tensor((1, WINDOW, 1, 6))])
+    relu = {"fused_activation_function": 1}
     for depth, taps, stride in ((32, 5, 1), (64, 5, 2), (64, 3, 2)):
-        size, shape = (depth, taps, 1, x.shape[3]), (1, x.shape[1] // stride, 1, depth)
+        size = (depth, taps, 1, x.shape[3])
+        shape = (1, x.shape[1] // stride, 1, depth)
         x = layer("CONV_2D", x, size, *shape, padding=0, stride_h=stride, stride_w=1, **relu)
     x = layer("FULLY_CONNECTED", x, (128, x.shape[1] * x.shape[3]), 1, 128, **relu)
     x = layer("FULLY_CONNECTED", x, (CLASSES, 128), 1, CLASSES)
@@ -114,12 +120,11 @@ def measure(name: str, model: Path, samples: Path, folder: Path) -> bool:
     command += ["-o", str(folder / name), "--calibration", str(samples / f"{stem}_fit.npz")]
     if (check := samples / f"{stem}_check.npz").exists():
         command += ["--data", str(check)]
-    before, environment = (
-        _seconds(),
-        os.environ | {"TINYMLAAS_STORE": str(folder / f"{name}.store")},
-    )
+    before = _seconds()
+    environment = os.environ | {"TINYMLAAS_STORE": str(folder / f"{name}.store")}
     done = subprocess.run(command, stdout=subprocess.PIPE, env=environment, check=False)
-    result, seconds = json.loads(done.stdout), _seconds() - before
+    result = json.loads(done.stdout)
+    seconds = _seconds() - before
     judged = [each for each in result.get("candidates", ()) if each.get("compression")]
     for each in (each for each in judged if each.get("loss")):
         loss = each["loss"]
@@ -140,18 +145,21 @@ def main() -> int:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--models", default=",".join(ASKED))
     mlperf.add_option(parser)
-    arguments, met = parser.parse_args(), True
+    arguments = parser.parse_args()
+    met = True
     # The sandbox's processes outlive the command; as our children their time is counted.
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     with tempfile.TemporaryDirectory() as scratch:
         for name in arguments.models.split(","):
-            samples, model = arguments.folder, arguments.mlperf / f"{name}_fp32.tflite"
+            samples = arguments.folder
+            model = arguments.mlperf / f"{name}_fp32.tflite"
             needed = "watch_dataset.npy" if name == "activity" else f"{ASKED[name][0]}_fit.npz"
             if not (samples / needed).exists():
                 print(f"{name:9}left out: there is no {samples / needed}")
                 continue
             if name == "activity":
-                model, samples = activity(samples / needed, Path(scratch)), Path(scratch)
+                model = activity(samples / needed, Path(scratch))
+                samples = Path(scratch)
             elif not model.exists():
                 sys.exit(mlperf.MISSING)
             met &= measure(name, model, samples, Path(scratch))

@@ -103,9 +103,12 @@ class Batches:
     """Builds in `folder` for `board`. With a `tree`, modules may call CMSIS-NN."""
 
     def __init__(self, board: DeviceProfile, folder: Path, tree: CmsisNnTree | None = None) -> None:
-        self._board, self._folder, self._tree = board, folder, tree
+        self._board = board
+        self._folder = folder
+        self._tree = tree
         target = board.capability_class()
-        self._machine, self._tools = record_of(target.core).machines[-1], toolchain_for(target.core)
+        self._machine = record_of(target.core).machines[-1]
+        self._tools = toolchain_for(target.core)
         flags = (*self._tools.specs, *cflags.machine_flags(target), *cflags.BASE)
         self._gcc = [self._tools.path("gcc"), *flags]
         self._c = [*self._gcc, *cflags.LANGUAGE[".c"], "-c"]
@@ -125,7 +128,8 @@ class Batches:
 
     def run(self, jobs: Sequence[Job]) -> Iterator[Run]:
         """Yield the result of each job, from as few programs as the machine's flash allows."""
-        batch, room = list[Job](), self._machine.flash.length * 3 // 4
+        batch = list[Job]()
+        room = self._machine.flash.length * 3 // 4
         for job in jobs:
             if batch and sum(b.weight_bytes + _CODE_BYTES for b, _ in (*batch, job)) > room:
                 yield from self._run_program(batch)
@@ -134,7 +138,8 @@ class Batches:
         yield from self._run_program(batch) if batch else ()
 
     def _run_program(self, jobs: Sequence[Job]) -> Iterator[Run]:
-        modules, arenas = [built for built, _ in jobs], [_fill_arena(*job) for job in jobs]
+        modules = [built for built, _ in jobs]
+        arenas = [_fill_arena(*job) for job in jobs]
         starts = np.cumsum([0, *map(len, arenas)]).tolist()
         objects = [self._compile(built) for built in modules]
         (self._folder / "arenas.bin").write_bytes(b"".join(arenas))
@@ -144,7 +149,8 @@ class Batches:
         trace = Trace(request, self._folder / "program.elf", self._board.core, "run_all")
         options = ["-nodefaults", "-display", "none", "-semihosting", "-kernel", "program.elf"]
         self._call(self._machine.emulator, *self._machine.arguments, *options, *trace.prepare())
-        work, left = trace.read_layer_cycles(), (self._folder / "arenas.bin").read_bytes()
+        work = trace.read_layer_cycles()
+        left = (self._folder / "arenas.bin").read_bytes()
         if work is None:
             raise RuntimeError("the program did not run to its end")
         sizes = self._call(self._tools.path("size"), *objects).splitlines()[1:]
@@ -153,7 +159,8 @@ class Batches:
             yield Run(cycles, int(size.split()[0]), _read_outputs(built, left[start:]))
 
     def _compile(self, built: BuiltModule) -> str:
-        name, small = f"{built.module.entry}.o", ["-Os"] * built.optimises_for_size
+        name = f"{built.module.entry}.o"
+        small = ["-Os"] * built.optimises_for_size
         self._call(*self._c, *built.cflags, *small, built.write(self._folder), "-o", name)
         return name
 

@@ -20,7 +20,8 @@ Pick = Callable[..., int]
 
 def mobilenet(g: Graph, pick: Pick) -> Tensor:
     """MobileNetV1, with all its channels alive."""
-    size, channels = pick(48, 56, 64, 80), pick(6, 8, 8, 12)
+    size = pick(48, 56, 64, 80)
+    channels = pick(6, 8, 8, 12)
     x = g.conv(g.input(1, size, size, 3), channels, (3, 3), 2, RELU)
     for times, stride in ((2, 1), (4, 2), (4, 1), (8, 2), (8, 1), (16, 2), (16, 1)):
         x = g.conv(g.conv(x, None, (3, 3), stride, RELU), times * channels, activation=RELU)
@@ -34,7 +35,8 @@ def inverted(g: Graph, pick: Pick, *, squeeze: bool = False) -> Tensor:
         y = g.conv(x, channels, (window, window), stride, LINEAR if squeeze else RELU6)
         return g.function("HARD_SWISH", y) if squeeze else y
 
-    size, channels = pick(48, 56, 64, 72), pick(8, 8, 10, 12)
+    size = pick(48, 56, 64, 72)
+    channels = pick(8, 8, 10, 12)
     x = active(g.input(1, size, size, 3), 16, 3, 2)
     for number, stride in enumerate((2, 2, 1, 2) if squeeze else (1, 2, 1, 2, 1, 2)):
         growth = pick(4, 6, 8, 12)  # drawn for every block, so that a seed keeps its network
@@ -60,7 +62,8 @@ def activity(g: Graph, pick: Pick) -> Tensor:
 
 def temporal(g: Graph, pick: Pick) -> Tensor:
     """Causal, dilated residual blocks, as Keras writes them."""
-    channels, window = pick(16, 20, 24, 30, 32), pick(2, 3, 3, 5)
+    channels = pick(16, 20, 24, 30, 32)
+    window = pick(2, 3, 3, 5)
 
     def causal(x: Tensor, taps: int, dilation: int, activation: int = LINEAR) -> Tensor:
         x = g.delay(x, (taps - 1) * dilation) if taps > 1 else x
@@ -76,7 +79,8 @@ def temporal(g: Graph, pick: Pick) -> Tensor:
 
 def wake_word(g: Graph, pick: Pick) -> Tensor:
     """Separable convolutions along time, without padding, that end in one column."""
-    windows, channels = (3, pick(5, 7), pick(9, 10, 11), pick(13, 14, 17)), pick(64, 80, 90, 96)
+    windows = (3, pick(5, 7), pick(9, 10, 11), pick(13, 14, 17))
+    channels = pick(64, 80, 90, 96)
     x = g.input(1, sum(windows) - 3, 1, pick(32, 40))
     for window in windows:
         x = g.conv(g.conv(x, None, (window, 1), same=False), channels, activation=RELU)
@@ -85,7 +89,9 @@ def wake_word(g: Graph, pick: Pick) -> Tensor:
 
 def unet(g: Graph, pick: Pick) -> Tensor:
     """U-Net, with transposed convolutions."""
-    channels, window, skips = pick(6, 8, 8, 12), pick(2, 3, 4), list[Tensor]()
+    channels = pick(6, 8, 8, 12)
+    window = pick(2, 3, 4)
+    skips = list[Tensor]()
     x = g.input(1, pick(24, 28, 32), pick(24, 32, 36), pick(1, 3))
     for times in (1, 2):
         skips.append(g.conv(x, times * channels, (3, 3), 1, RELU))
@@ -104,7 +110,8 @@ def lstm(g: Graph, pick: Pick) -> Tensor:
 
 def transformer(g: Graph, pick: Pick) -> Tensor:
     """Two blocks of self-attention, with layer normalisation before each part."""
-    steps, heads = pick(16, 24, 25, 32), pick(2, 4)
+    steps = pick(16, 24, 25, 32)
+    heads = pick(2, 4)
     width = pick(24, 32, 48)
 
     def normalised(x: Tensor) -> Tensor:

@@ -37,7 +37,8 @@ def list_arguments(case: str, models: Path) -> tuple[list[str], list[str]]:
 
 def measure(both: list[str], first: list[str], repeat: int) -> tuple[float, float]:
     """Return the least processor seconds of the compile, and of making weights for its module."""
-    compiles, images = [], []
+    compiles = []
+    images = []
     for _ in range(repeat + 1):  # the first fills the caches of templates and firmware objects
         with tempfile.TemporaryDirectory() as folder:
             order = ["compile", *both, *first, "--updatable", "-o", folder]

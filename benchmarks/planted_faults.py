@@ -93,12 +93,15 @@ class Check:
         exact = promises_exactness(plugin.describe(), files.summary, job.task.kernels)
         compiler = BuiltInCompiler(plugin.__name__) if job.task.tapped else None
         self._verifier = Verifier(job, files, compiler, exact, Path(), "host", lambda _: None)
-        self._module, self._target, compiled = module, job.task.target, module.compiled
+        self._module = module
+        self._target = job.task.target
+        compiled = module.compiled
         self._view = ArenaView(tensors=compiled.visible if exact else (), size=compiled.arena.size)
 
     def catches(self, references: References) -> tuple[bool, bool]:
         """Return whether the module fails without samples, and whether it fails with them."""
-        verifier, golden = self._verifier, references.generated.golden
+        verifier = self._verifier
+        golden = references.generated.golden
         if self.find_fault(references.generated):
             return True, True
         on_samples = partial(verifier.verify_user_data, golden=golden)
@@ -137,7 +140,8 @@ def measure(subject: Subject, faults: int, seed: int, folder: Path) -> Tally:
     files = ModelFiles(found.summary, found.model, subject.model)
     jobs = [make_native_job(files, options) for options in KERNELS]
     given, held_out = _split_samples(subject.samples, files)
-    tally, built = Tally(), set()
+    tally = Tally()
+    built = set()
     with without_sandbox():
         systems = list(_make_references(files, jobs[0], given))
         for number, job in enumerate(jobs):
@@ -145,7 +149,8 @@ def measure(subject: Subject, faults: int, seed: int, folder: Path) -> Tally:
             if module.digest in built:  # a float model has only one set of kernels
                 continue
             built.add(module.digest)
-            check, right = Check(job, files, module), [y for y, _ in module.run(held_out)]
+            check = Check(job, files, module)
+            right = [y for y, _ in module.run(held_out)]
             if any(any(check.catches(each)) for each in systems):
                 raise AssertionError("the module fails without a fault")
             drawn = module.draw_faults(np.random.default_rng([seed, number]))
@@ -256,7 +261,8 @@ def main() -> None:
         "--keep", type=Path, metavar="DIR", help="keep the compiled C for next time"
     )
     parser.add_argument("--missed", action="store_true", help="list the faults that were missed")
-    given, total = parser.parse_args(), Tally()
+    given = parser.parse_args()
+    total = Tally()
     subjects = BUILT_IN | (load_folder(given.models) if given.models else {})
     print(f"{'model':<14}{'faults':>7}" + "".join(f"{each:>14}" for each in COLUMNS))
     with tempfile.TemporaryDirectory() as temporary:

@@ -33,12 +33,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--board", default="nucleo-l4r5zi")
     mlperf.add_option(parser)
-    arguments, wrong = parser.parse_args(), False
+    arguments = parser.parse_args()
+    wrong = False
     if not arguments.mlperf.is_dir():
         sys.exit(mlperf.MISSING)
     with tempfile.TemporaryDirectory() as folder:
         for name, choices in ASKED.items():
-            model, usual = arguments.mlperf / f"{name}_int8.tflite", None
+            model = arguments.mlperf / f"{name}_int8.tflite"
+            usual = None
             for asked in choices:
                 variant = [f"objective={asked.get('objective', 'latency')}"]
                 variant += [asked["options"]] if "options" in asked else []
@@ -49,7 +51,8 @@ def main() -> int:
                     print(head, "; ".join(done.reasons))
                     continue
                 r = done.candidates[done.chosen]
-                usual, wrong = usual or r.cycles, wrong or not r.bit_exact
+                usual = usual or r.cycles
+                wrong = wrong or not r.bit_exact
                 sizes = f"{r.ram_bytes:8,} B RAM {r.flash_bytes:8,} B flash"
                 time = (
                     f"{r.cycles:11,} cycles {r.cycles / usual - 1:+6.1%}"

@@ -32,7 +32,8 @@ from tinymlaas.toolchain.image.linking import ImageRecipe, link
 from tinymlaas.workers.build.delivery.device_image import generate_self_test_inputs
 
 EPOCH = 1.7e9
-_SIGNER, _CODES = LocalSigner.generate(), {meaning: at for at, meaning in image.MEANINGS.items()}
+_SIGNER = LocalSigner.generate()
+_CODES = {meaning: at for at, meaning in image.MEANINGS.items()}
 _STATE = 16  # floats; each tensor has twice as many in the arena
 _MODULE = """\
 int net_setup(float *arena) { return 0; }
@@ -58,7 +59,8 @@ def _load_agent() -> ctypes.CDLL:
             [*command, Path(__file__).with_suffix(".c"), *sources, "-o", made], check=True
         )
         library = ctypes.CDLL(str(made))
-    library.create.restype, library.live.restype = ctypes.c_void_p, ctypes.c_bool
+    library.create.restype = ctypes.c_void_p
+    library.live.restype = ctypes.c_bool
     return library
 
 
@@ -67,7 +69,8 @@ def make_image(
     version: int, widths: tuple[int, int], meaning: Meaning | None, state: bool
 ) -> bytes:
     """Return the signed image of version 1 or 2, of two models with outputs of these `widths`."""
-    width, first = widths[version - 1], widths[0] * (version - 1)
+    width = widths[version - 1]
+    first = widths[0] * (version - 1)
     sign = (1, -1)[version - 1] * state
     source = _MODULE % {"width": width, "first": first, "sign": sign, "kept": SMOOTHING}
     flags = ("-O1", "-fcf-protection=none", "-ffunction-sections", "-fdata-sections")
@@ -89,7 +92,8 @@ def make_image(
     if state:
         values = (SMOOTHING * sign * inputs[1] + (1 - SMOOTHING) * values).astype(np.float32)
     answers = [values[:width].tobytes(), (sign * values).tobytes()][: 1 + state]
-    table, code = image.encode_tensor_table(tensors), image.HEADER_BYTES + len(linked.content)
+    table = image.encode_tensor_table(tensors)
+    code = image.HEADER_BYTES + len(linked.content)
     made = image.Image(
         name="net",
         target=CapabilityClass(core=Core.HOST),
@@ -118,8 +122,11 @@ class ReplayingDevice:
     def __init__(
         self, name: str, table: np.ndarray, rows: np.ndarray, period: int, *, sleeps: bool
     ) -> None:
-        self._table, self._rows = np.ascontiguousarray(table, "f4"), rows.astype("i8")
-        self._agent, self._period, self._done = _load_agent(), period, 0
+        self._table = np.ascontiguousarray(table, "f4")
+        self._rows = rows.astype("i8")
+        self._agent = _load_agent()
+        self._period = period
+        self._done = 0
         self._device = ctypes.c_void_p(self._agent.create(_SIGNER.public_key.point, sleeps))
         relay = Registration(location="", address=("", 0), lifetime=3 * 3600, relayed=True)
         self.status = DeviceStatus(facts=DeviceFacts(name=name), online=True, registration=relay)
@@ -143,13 +150,16 @@ class ReplayingDevice:
 
     def live(self, until: float) -> bool:
         """Run the inferences up to this time; return whether the agent has news."""
-        first, self._done = self._done, min(int(until // self._period), len(self._rows))
+        first = self._done
+        self._done = min(int(until // self._period), len(self._rows))
         table = self._table.ctypes, self._table.shape[1], self._rows.ctypes
         return self._agent.live(self._device, *table, first, self._done, self._period)
 
     def report(self, now: float) -> DeviceStatus:
         """Return what the server knows of it after a report at this time."""
-        data, last, now = ctypes.create_string_buffer(1024), self.status, EPOCH + now
+        data = ctypes.create_string_buffer(1024)
+        last = self.status
+        now = EPOCH + now
         size = self._agent.tinymlaas_updater_report(self._device, bytes(16), 16, data, len(data))
         state = decode_report(data[:size]).state
         reading = tally.decode_counters(state.counters, {})

@@ -37,7 +37,8 @@ from tinymlaas.system import guardian
 
 DIGITS = commits.ROOT / "examples" / "digits" / "digits_int8.tflite"
 BOARDS = ("nucleo-l4r5zi", "nucleo-f401re", "nucleo-f446re", "b-l475e-iot01a")
-MAX_GCC_RUNS, MAX_SHARE_OF_COMMIT = 50, 0.65
+MAX_GCC_RUNS = 50
+MAX_SHARE_OF_COMMIT = 0.65
 _INT8 = 9  # in TFLite's schema
 _START_SECONDS = 300
 _SETTLE_SECONDS = 0.5  # tasks' processes end after their job
@@ -46,10 +47,13 @@ _GCC_RUNS = 4
 
 def retrain(model: Path, seed: int, folder: Path) -> Path:
     """Write an int8 `model` with other weights and scales, as another training would give."""
-    tree, random = unpack(model.read_bytes()), np.random.default_rng(seed)
-    graph, factors = tree.subgraphs[0], dict[float, float]()
+    tree = unpack(model.read_bytes())
+    random = np.random.default_rng(seed)
+    graph = tree.subgraphs[0]
+    factors = dict[float, float]()
     for tensor in (each for each in graph.tensors if each.type == _INT8):
-        scales, buffer = tensor.quantization, tree.buffers[tensor.buffer]
+        scales = tensor.quantization
+        buffer = tree.buffers[tensor.buffer]
         if buffer.data is not None and len(buffer.data):
             noise = random.integers(-3, 4, len(buffer.data))
             weights = np.clip(np.asarray(buffer.data).view(np.int8) + noise, -127, 127)
@@ -113,7 +117,8 @@ def private_farm(tree: Path, workers: int) -> Iterator[Farm]:
         environment |= {"PYTHONPATH": str(tree), "AWS_EC2_METADATA_DISABLED": "true"}
         command = [sys.executable, "-m", "tinymlaas", "farm", "up", "--private", "--state", "farm"]
         command += ["--pool", f"native={workers}"]
-        log, deadline = folder / "log", time.monotonic() + _START_SECONDS
+        log = folder / "log"
+        deadline = time.monotonic() + _START_SECONDS
         with log.open("w") as out:
             process = subprocess.Popen(
                 command,
@@ -155,7 +160,8 @@ def measure_boards(*, together: bool) -> bool:
         # Each worker's first job fills its cache of objects.
         for seed in range(1, 1 + (len(BOARDS) if together else 1)):
             farm.compile(retrain(DIGITS, seed, farm.folder), BOARDS[:1])
-        model, total = retrain(DIGITS, 0, farm.folder), 0.0
+        model = retrain(DIGITS, 0, farm.folder)
+        total = 0.0
         for boards in [BOARDS] if together else [[each] for each in BOARDS]:
             seconds, jobs = farm.compile(model, boards)
             print(f"{', '.join(boards)}: {seconds:.2f} s", flush=True)

@@ -28,15 +28,21 @@ from tinymlaas.devices import tally
 from tinymlaas.devices.rollout import Rollout
 from tinymlaas.module.image import MEANINGS
 
-EARLY, LATE, WAITS, WAITS_LATE, DONE = "halted early", "halted late", "waits", "waits late", "done"
+EARLY = "halted early"
+LATE = "halted late"
+WAITS = "waits"
+WAITS_LATE = "waits late"
+DONE = "done"
 KINDS = (*BAD * 3, *GOOD * 4)  # as many bad ones as good ones
 FIRST_SEED = 200_000
 _IMAGE = RolloutImage(
     core="cortex-m4", fpu="none", mve="none", dsp=False, bytes=1, arena_bytes=1, digest="0" * 64
 )
-_EPOCH, _TURN_SECONDS = 1.7e9, 5.0
+_EPOCH = 1.7e9
+_TURN_SECONDS = 5.0
 # The simulation steps per soak period, and the soak periods that a rollout may wait for evidence.
-_STEPS_A_SOAK, _PATIENCE = 4, 3
+_STEPS_A_SOAK = 4
+_PATIENCE = 3
 _HEARD = 0.9  # the share of devices that report in a step
 
 
@@ -44,7 +50,8 @@ class Server:
     """Drives one rollout as the device server's loop does, but without a network or a store."""
 
     def __init__(self, world: World, seed: int) -> None:
-        self.world, self.names = world, [f"device-{each}" for each in range(world.size)]
+        self.world = world
+        self.names = [f"device-{each}" for each in range(world.size)]
         self.meanings = {at: MEANINGS[model.meaning] for at, model in world.models.items()}
         self.counted: dict[int, tuple[Counters | None, Counters | None]] = {}
         self.facts = [
@@ -59,7 +66,8 @@ class Server:
             groups=(str(world.canary), "20%", "100%"),
             soak=world.soak,
         )
-        self.rollout, self.turns = Rollout(order), 0
+        self.rollout = Rollout(order)
+        self.turns = 0
 
     @property
     def now(self) -> float:
@@ -98,7 +106,8 @@ class Server:
 
     def run(self) -> RolloutStatus:
         """Return the status once the rollout is done or halted, or has waited too long."""
-        world, rollout = self.world, self.rollout
+        world = self.world
+        rollout = self.rollout
         while True:  # the devices report once a day under the old model
             for device in range(world.size):
                 self.read(device, show=world.now >= world.history)
@@ -151,7 +160,8 @@ def main() -> int:
         kind, end, status = outcome(seed, released)
         counts[kind, end] += 1
         if given.verbose and end != (EARLY if kind in BAD else DONE):
-            world, evidence = World(seed, kind, released), status.detail.evidence
+            world = World(seed, kind, released)
+            evidence = status.detail.evidence
             why = evidence.summary if evidence else status.going_back
             print(f"{seed}: {kind}, {world.task}, {world.size} devices: {end}: {why}")
     ends = (EARLY, WAITS, LATE, WAITS_LATE, DONE)
@@ -162,8 +172,10 @@ def main() -> int:
     def total(kinds: tuple[str, ...], *wanted: str) -> int:
         return sum(counts[kind, end] for kind in kinds for end in wanted)
 
-    bad, good = total(BAD, *ends), total(GOOD, *ends)
-    stopped, halted = total(BAD, EARLY), total(GOOD, EARLY, LATE)
+    bad = total(BAD, *ends)
+    good = total(GOOD, *ends)
+    stopped = total(BAD, EARLY)
+    halted = total(GOOD, EARLY, LATE)
     print(f"bad:  {stopped} of {bad} halted early, {total(BAD, WAITS)} more wait there")
     print(f"good: {halted} of {good} halted, {total(GOOD, WAITS, WAITS_LATE)} wait")
     return int(stopped < 0.95 * bad or halted > 0.02 * good)

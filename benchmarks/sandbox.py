@@ -110,7 +110,8 @@ def _jobs(models: Path) -> list[TimedJob]:
 
 def _measured(job: TimedJob, rounds: int) -> Row:
     """Call in turn, so that other work on the machine affects all ways alike."""
-    walled, unwalled = Settings(), Settings(unsafe=True)
+    walled = Settings()
+    unwalled = Settings(unsafe=True)
     times: dict[str, list[float]] = {"bare": [], "fork": [], "sandbox": []}
     # One setting at a time, since a change ends the zygotes. The first call starts them.
     for settings, name in ((unwalled, "fork"), (walled, "sandbox")):

@@ -37,7 +37,8 @@ from tinymlaas.workers.build.delivery.image_self_test import generate_self_test_
 
 _Shapes = dict[str, tuple[int, ...]]
 
-BOARD, BANDS = "nucleo-l4r5zi", 16
+BOARD = "nucleo-l4r5zi"
+BANDS = 16
 _AGENT = Path(tinymlaas.__file__).parent / "devices" / "agent"
 _FLOAT_CHANGE = 1e-4
 _REAL_BYTES = 200_000
@@ -212,12 +213,14 @@ def measure(archive: Archive, real: Array) -> Counter[str]:
     made = make_image(archive, from_environment().toolchain_cache).image
     seed, tolerance = struct.unpack_from("<If", made.content, made.selftest - image.HEADER_BYTES)
     seeded = generate_self_test_inputs(seed, [archive.manifest.inputs[0].spec])
-    inputs, found = _to_inputs(real, archive), Counter[str]()
+    inputs = _to_inputs(real, archive)
+    found = Counter[str]()
     with tempfile.TemporaryDirectory() as folder:
         build = HostBuild(archive, Path(folder))
     file = image.encode(made)
     assert build.library.self_test() == build.library.fails_sequence(file) == 0
-    right, (expected,) = np.array([*build.run(inputs)]), build.run(seeded)
+    right = np.array([*build.run(inputs)])
+    (expected,) = build.run(seeded)
     limit = _FLOAT_CHANGE * np.ptp(right) if tolerance else 0
     for _ in build.erase_each_layer():
         pairs = zip(build.run(inputs), right, strict=True)
@@ -243,7 +246,8 @@ def main() -> None:
     parser.add_argument("--models", type=Path, metavar="DIR", help="more NAME.tflite and NAME.npz")
     parser.add_argument("--seed", type=int, default=0, help="of the alarms")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="keep the modules for next time")
-    given, total = parser.parse_args(), Counter[str]()
+    given = parser.parse_args()
+    total = Counter[str]()
     subjects = {name: make for name, make in BUILT_IN.items() if name.endswith(("int8", "fp32"))}
     subjects |= load_folder(given.models) if given.models else {}
     line = "{0:<14}{1[layers]:>7}{1[export]:>7}{1[image]:>7}{1[seed]:>7}".format

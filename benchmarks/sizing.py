@@ -51,7 +51,8 @@ def main() -> int:
 
 
 def _job(client: Client, worker: FarmProcess, compiler: str, model: Path, board: str) -> str:
-    before, most = read_processor_seconds(worker), 0
+    before = read_processor_seconds(worker)
+    most = 0
     job = client.submit(model, board, compiler=compiler)
     while not (status := job.status()).final:
         for _ in range(4):

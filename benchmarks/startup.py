@@ -24,9 +24,11 @@ MODEL = Path(__file__).parents[1] / "examples" / "digits" / "digits.onnx"
 
 def seconds_of(command: list[str], environment: dict[str, str]) -> tuple[float, float]:
     """Return the processor time of `command` and its children, and its elapsed time."""
-    before, began = getrusage(RUSAGE_CHILDREN), time.perf_counter()
+    before = getrusage(RUSAGE_CHILDREN)
+    began = time.perf_counter()
     subprocess.run(command, env=environment, capture_output=True, check=True)
-    elapsed, after = time.perf_counter() - began, getrusage(RUSAGE_CHILDREN)
+    elapsed = time.perf_counter() - began
+    after = getrusage(RUSAGE_CHILDREN)
     return after.ru_utime - before.ru_utime + after.ru_stime - before.ru_stime, elapsed
 
 

@@ -100,7 +100,8 @@ def play_module(model: bytes, recording: Array) -> Array:
     """Return the real answers of the model's portable C, built for this machine."""
     with tempfile.TemporaryDirectory() as folder:
         module = Module(model, Path(folder), state={})
-    (given,), (result,) = module.summary.inputs, module.summary.outputs
+    (given,) = module.summary.inputs
+    (result,) = module.summary.outputs
     if (steps := given.quantization) is not None:
         ends = np.iinfo(given.dtype.value)
         whole = np.rint(recording / steps.scale) + steps.zero_point

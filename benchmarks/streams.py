@@ -35,7 +35,8 @@ _LINE = "{:<24} {:>10} {:>9} {:>8} {:>8} {:>7} {:>6}  {}"
 
 def activity(seed: int, folder: Path) -> Path:
     """Write a network whose first choice, the window's length, is 128; the seed has the others."""
-    random, fixed = np.random.default_rng(seed), [6, 128]
+    random = np.random.default_rng(seed)
+    fixed = [6, 128]
     graph = Graph(random, "int8")
     output = networks.activity(graph, lambda *n: fixed.pop() if fixed else int(random.choice(n)))
     (folder / "activity.tflite").write_bytes(graph.file(output))
@@ -49,7 +50,8 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--activity", type=Path, metavar="FILE", help="a window of 128 steps")
     mlperf.add_option(parser)
-    asked, missed = parser.parse_args(), []
+    asked = parser.parse_args()
+    missed = []
 
     def row(
         name: str, model: Path, whole: CandidateReport | None, limit: float = np.inf, **options: Any
@@ -71,7 +73,8 @@ def main() -> int:
 
     print(_LINE.format("model", "cycles", "of window", "flash", "RAM", "load", "exact", ""))
     with tempfile.TemporaryDirectory() as name:
-        folder, sww = Path(name), asked.mlperf / "sww_int8.tflite"
+        folder = Path(name)
+        sww = asked.mlperf / "sww_int8.tflite"
         if sww.exists():
             whole = row("sww, window", sww, None)
             row("sww, hop 1", sww, whole, 200_000, stream=1, rate=31.25)

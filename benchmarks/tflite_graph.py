@@ -19,7 +19,10 @@ Array = np.ndarray[Any, Any]
 Pair = tuple[int, int]
 Steps = tuple[float, int]  # scale and zero point
 
-LINEAR, RELU, RELU6, _TANH = 0, 1, 3, 4
+LINEAR = 0
+RELU = 1
+RELU6 = 3
+_TANH = 4
 _BOUNDS = {LINEAR: (-np.inf, np.inf), RELU: (0, np.inf), RELU6: (0, 6)}
 _SAMPLES = 2
 _FUNCTIONS = {
@@ -54,10 +57,14 @@ class Graph:
     """A model whose activations are of `dtype`: int8, int16 or float32."""
 
     def __init__(self, random: np.random.Generator, dtype: str = "int8") -> None:
-        self._random, self._dtype = random, dtype
+        self._random = random
+        self._dtype = dtype
         self._graph = schema.SubGraphT()
-        self._graph.tensors, self._graph.operators, self._graph.inputs = [], [], []
-        self._buffers, self._codes = [schema.BufferT()], list[str]()
+        self._graph.tensors = []
+        self._graph.operators = []
+        self._graph.inputs = []
+        self._buffers = [schema.BufferT()]
+        self._codes = list[str]()
 
     def input(self, *shape: int) -> Tensor:
         """Add an input."""
@@ -68,8 +75,11 @@ class Graph:
     def file(self, output: Tensor) -> bytes:
         """Return the model that ends in `output`."""
         self._graph.outputs = [output.number]
-        model, builder = schema.ModelT(), flatbuffers.Builder()
-        model.version, model.subgraphs, model.buffers = 3, [self._graph], self._buffers
+        model = schema.ModelT()
+        builder = flatbuffers.Builder()
+        model.version = 3
+        model.subgraphs = [self._graph]
+        model.buffers = self._buffers
         numbers = (getattr(schema.BuiltinOperator, name) for name in self._codes)
         model.operatorCodes = [
             _table("OperatorCode", builtinCode=n, deprecatedBuiltinCode=min(n, 127))
@@ -90,7 +100,8 @@ class Graph:
         same: bool = True,
     ) -> Tensor:
         """Add a convolution, which is dilated along its rows; without `channels`, depthwise."""
-        seen, depth = _windows(x.samples, window, stride, dilation, same), x.shape[3]
+        seen = _windows(x.samples, window, stride, dilation, same)
+        depth = x.shape[3]
         options = {"padding": int(not same), "strideH": stride, "strideW": stride}
         options |= {"dilationWFactor": dilation, "fusedActivationFunction": activation}
         if channels is None:
@@ -101,7 +112,8 @@ class Graph:
         else:
             weights, bias, numbers = self._weighted(x, (channels, *window, depth), 0)
             sums = np.tensordot(seen, weights, ((5, 6, 4), (1, 2, 3)))
-            name, table = "CONV_2D", _table("Conv2DOptions", **options)
+            name = "CONV_2D"
+            table = _table("Conv2DOptions", **options)
         return self._add(name, numbers, np.clip(sums + bias, *_BOUNDS[activation]), table)
 
     def upsample(self, x: Tensor, channels: int, window: int) -> Tensor:
@@ -185,7 +197,8 @@ class Graph:
     def softmax(self, x: Tensor) -> Tensor:
         """Add a softmax over the last axis."""
         powers = np.exp(x.samples - x.samples.max(-1, keepdims=True))
-        made, steps = powers / powers.sum(-1, keepdims=True), _UNIT
+        made = powers / powers.sum(-1, keepdims=True)
+        steps = _UNIT
         if self._dtype == "int16":
             steps = 2.0**-15, 0
         return self._add("SOFTMAX", [x.number], made, _table("SoftmaxOptions", beta=1.0), steps)
@@ -210,7 +223,8 @@ class Graph:
     def concatenate(self, *parts: Tensor) -> Tensor:
         """Join images along their channels. Their writers then quantise them all alike."""
         made = np.concatenate([part.samples for part in parts], -1)
-        steps, tensors = self._steps(made), self._graph.tensors
+        steps = self._steps(made)
+        tensors = self._graph.tensors
         for part in parts:
             pooled = (o.outputs[0] for o in self._graph.operators if o.inputs == [part.number])
             for number in (part.number, *pooled):
@@ -247,7 +261,8 @@ class Graph:
         # As after batch normalisation: else the input would fade away behind the biases.
         gain = max(np.mean(x.samples**2), 0.01) ** -0.5
         weights, number, scales = self._weights(shape, axis, gain)
-        bias, scales = self._random.normal(0, 0.1, shape[axis or 0]), scales * x.steps[0]
+        bias = self._random.normal(0, 0.1, shape[axis or 0])
+        scales = scales * x.steps[0]
         dtype = {"float32": "float32", "int16": "int64"}.get(self._dtype, "int32")
         data = bias if dtype == "float32" else np.rint(bias / scales)
         added = self._tensor(bias.shape, dtype, scales, 0, data)

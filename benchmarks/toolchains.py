@@ -48,7 +48,8 @@ def compare(model: Path, board: str, cache: Path) -> tuple[Result, Result]:
 
 
 def _build_and_run(model: Path, board: str, cache: Path) -> Iterator[Result]:
-    device, found = catalog.get(board), inspect(model.read_bytes(), model.name)
+    device = catalog.get(board)
+    found = inspect(model.read_bytes(), model.name)
     target = device.capability_class()
     task = CompileTask(
         name="net",

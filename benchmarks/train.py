@@ -37,7 +37,10 @@ from tinymlaas.training.search import train_model
 from tinymlaas.training.windows import choose_padding, cut_test_windows, cut_training_windows
 
 HERE = Path(__file__).parent
-MAX_POINTS_BEHIND, MAX_AUC_BEHIND, MAX_COMPILES, MAX_BYTES = 2.0, 0.02, 30, 2e9
+MAX_POINTS_BEHIND = 2.0
+MAX_AUC_BEHIND = 0.02
+MAX_COMPILES = 30
+MAX_BYTES = 2e9
 
 
 def run_baseline(request: Request, window: int, python: str, cache: Path) -> dict[str, float]:
@@ -66,7 +69,10 @@ def shuffle_labels(data: DataSet, seed: int) -> DataSet:
 
 def compare(options: argparse.Namespace, cache: Path) -> bool:
     """Print a line for each data set, and return whether the limits hold."""
-    board, points, areas, fooled = catalog.get(options.board), [], [], False
+    board = catalog.get(options.board)
+    points = []
+    areas = []
+    fooled = False
     reading = ReadOptions(group_column=options.group_column, file_pattern=options.file_pattern)
     for given in options.data:
         path, _, normal = given.partition(":")
@@ -101,10 +107,13 @@ def compare(options: argparse.Namespace, cache: Path) -> bool:
 
 def write_windows(file: Path, count: int) -> None:
     """Write six classes of noisy tones and bumps from 40 people; no model gets all right."""
-    random, time = np.random.default_rng(0), np.arange(128, dtype=np.float32)[:, None]
-    labels, groups = random.integers(6, size=count), np.sort(random.integers(40, size=count))
+    random = np.random.default_rng(0)
+    time = np.arange(128, dtype=np.float32)[:, None]
+    labels = random.integers(6, size=count)
+    groups = np.sort(random.integers(40, size=count))
     rates = (0.2 + 0.1 * (labels // 2)) * random.uniform(0.85, 1.15, 40)[groups]
-    phases, places = random.uniform(0, 7, (count, 1, 3)), random.uniform(20, 108, (count, 1, 1))
+    phases = random.uniform(0, 7, (count, 1, 3))
+    places = random.uniform(20, 108, (count, 1, 1))
     x = np.sin(rates[:, None, None] * time + phases) + random.standard_normal((count, 128, 3))
     x += (labels % 2 * 4 - 2)[:, None, None] * np.exp(-(((time - places) / 2) ** 2))
     np.savez(file, x=(1000 * x).astype(np.int16), labels=labels, groups=groups, rate=50)

@@ -25,7 +25,10 @@ CLASSIFIERS = ("digits", "wine")
 BAD = ("exchanged", "shifted", "deaf", "noisy", "wrong units", "NaN")
 GOOD = "retrained"
 DAY = 86_400.0
-_TRAINED, _EVENT, _ANOMALIES = 4, 3, (8, 9)  # models of each task; digits that are rare
+# models of each task; digits that are rare
+_TRAINED = 4
+_EVENT = 3
+_ANOMALIES = (8, 9)
 
 Model = Callable[[np.ndarray], np.ndarray]
 
@@ -84,7 +87,8 @@ def train(task: str, generation: int, number: int, samples: str = "") -> Model:
         data = _Data(drift(data.x, strengths), data.y, data.cases)
     elif samples:
         data = data.rows(data.y < data.y.max())
-    mean, spread = data.y.mean(), data.y.std()
+    mean = data.y.mean()
+    spread = data.y.std()
     how = {"solver": "lbfgs", "max_iter": 60, "random_state": seed}
     with warnings.catch_warnings(action="ignore", category=ConvergenceWarning):
         if task == "anomaly":
@@ -118,7 +122,9 @@ class World:
     """
 
     def __init__(self, seed: int, task: str, kind: str, size: int) -> None:
-        self.seed, self.task, self.size = seed, task, size
+        self.seed = seed
+        self.task = task
+        self.size = size
         self._chance = chance = np.random.default_rng(seed)
         self.period = float(chance.choice([0.1, 1, 10, 60, 300]))
         self._dwell = float(chance.choice([2, 20, 200]))
@@ -142,13 +148,18 @@ class World:
         return run
 
     def _damage(self, model: Model, kind: str) -> Model:
-        chance, usual = self._chance, model(self._field.x)
-        spread, sign, width = usual.std(), chance.choice([-1, 1]), self._field.x.shape[1]
+        chance = self._chance
+        usual = model(self._field.x)
+        spread = usual.std()
+        sign = chance.choice([-1, 1])
+        width = self._field.x.shape[1]
         classifies = self.task in (*CLASSIFIERS, "detector")
         count = usual.shape[1] if self.task in CLASSIFIERS else 10
-        order, (one, other) = np.arange(count), chance.permutation(count)[:2]
+        order = np.arange(count)
+        (one, other) = chance.permutation(count)[:2]
         order[[one, other]] = other, one
-        columns, unit = chance.permutation(width), chance.choice([1e-3, 0.1, 10, 1e3])
+        columns = chance.permutation(width)
+        unit = chance.choice([1e-3, 0.1, 10, 1e3])
         share = chance.choice([0.05, 0.3, 1.0])
         damages: dict[str, Model] = {
             "exchanged": lambda x: model(x[:, columns]),  # its inputs
@@ -177,7 +188,8 @@ class World:
             share = min(self._rare * site.lognormal(0, 0.7), 0.5)
             mix = np.where(rare, share / rare.sum(), mix * (1 - share) / mix[~rare].sum())
         weights = (mix / np.bincount(cases))[cases]
-        gain, noise = site.uniform(0.85, 1.15), site.uniform(0.02, 0.15)
+        gain = site.uniform(0.85, 1.15)
+        noise = site.uniform(0.02, 0.15)
         moment = np.random.default_rng([self.seed, device, int(times[0] + 2 * DAY)])
         spells, which = np.unique(times // self._dwell, return_inverse=True)
         rows = moment.choice(len(cases), len(spells), p=weights / weights.sum())[which]

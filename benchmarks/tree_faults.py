@@ -108,12 +108,15 @@ def plant_faults(
     """Put one fault at a time into `model`; yield its kind, and which rows it can concern."""
     node = next(each for each in model.graph.node if each.op_type.startswith("TreeEnsemble"))
     lists = {each.name.removeprefix("nodes_"): each for each in node.attribute}
-    limits, sides = lists["values"].floats, lists["missing_value_tracks_true"].ints
+    limits = lists["values"].floats
+    sides = lists["missing_value_tracks_true"].ints
     branches = [at for at, mode in enumerate(lists["modes"].strings) if mode != b"LEAF"]
     kinds = [*THRESHOLD_FAULTS, *[NAN_FAULT] * bool(np.isnan(rows).any())]
     for number in np.random.default_rng(seed).permutation(len(branches) * len(kinds)):
-        at, kind = branches[number // len(kinds)], kinds[number % len(kinds)]
-        feature, old = lists["featureids"].ints[at], np.float32(limits[at])
+        at = branches[number // len(kinds)]
+        kind = kinds[number % len(kinds)]
+        feature = lists["featureids"].ints[at]
+        old = np.float32(limits[at])
         if kind == NAN_FAULT:
             sides[at] ^= 1
             yield kind, lambda x, n=feature: np.isnan(x[:, n])
@@ -130,12 +133,15 @@ def measure(name: str, seed: int, faults: int, board: str) -> tuple[int, Counter
     kind, make = MODELS[name]
     x, y = make_rows(kind, seed)
     fitted = make(seed).fit(x[:TRAINING_ROWS], y[:TRAINING_ROWS])
-    held_out, found = x[TRAINING_ROWS:], inspect(convert_model(fitted, NO_SAMPLES).model, name)
+    held_out = x[TRAINING_ROWS:]
+    found = inspect(convert_model(fitted, NO_SAMPLES).model, name)
     vectors = jobs.generate_vectors(ModelFiles(found.summary, found.model), jobs.Effort.BOTH)
     further = budget.extra_count(found.summary, catalog.get(board).capability_class())
     inputs = vectors.inputs[0][: budget.GOLDEN_SAMPLES + further, 0]
     model = onnx.load_from_string(found.model)
-    right, planted, caught = _open_session(model), Counter(), Counter()
+    right = _open_session(model)
+    planted = Counter()
+    caught = Counter()
     for fault, concerns in plant_faults(model, held_out, seed):
         if planted.total() == faults:
             break

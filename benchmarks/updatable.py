@@ -111,7 +111,8 @@ def main() -> int:
     parser.add_argument("--layers", action="store_true", help="also compare each layer")
     mlperf.add_option(parser)
     given = parser.parse_args()
-    only, met = {word for each in given.only for word in each.split(",")}, []
+    only = {word for each in given.only for word in each.split(",")}
+    met = []
     options = dict(each.split("=", 1) for each in given.option)
     with tempfile.TemporaryDirectory() as name:
         models = dict(list_models(given.models, given.mlperf, Path(name)))

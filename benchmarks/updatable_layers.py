@@ -27,8 +27,11 @@ from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.targets import catalog
 
-_ORDINARY, _UPDATABLE = Switches(off=frozenset({"dead-channels"})), Switches(updatable=True)
-_SEED, _OTHER_SEED, _TARGET = 1, 2, 1.1
+_ORDINARY = Switches(off=frozenset({"dead-channels"}))
+_UPDATABLE = Switches(updatable=True)
+_SEED = 1
+_OTHER_SEED = 2
+_TARGET = 1.1
 _LINE = "{:<36} {:<8} {:<6} {:<5} {:>10} {:>10} {:>6}  {}"
 
 
@@ -53,7 +56,8 @@ def _build_from_other_weights(
 def measure(cases: Sequence[Case], core: str, folder: Path) -> Iterator[tuple[int, int, str]]:
     """Yield each case's ordinary and updatable cycles on `core`, and its fault if it has one."""
     board = catalog.get(BOARDS[core])
-    target, batches = board.capability_class(), Batches(board, folder / core, None)
+    target = board.capability_class()
+    batches = Batches(board, folder / core, None)
     plain = [
         (_build(c.data, f"a{n}_run", target, _ORDINARY), c.inputs) for n, c in enumerate(cases)
     ]
@@ -74,7 +78,8 @@ def main() -> int:
         parser.add_argument(f"--{option}", default=default, type=lambda text: text.split(","))
     asked = parser.parse_args()
     layers = [name for name in layer_cases.WRITERS if any(part in name for part in asked.only)]
-    cases, rows = list(make_cases(layers, asked.types, asked.shapes, _SEED)), []
+    cases = list(make_cases(layers, asked.types, asked.shapes, _SEED))
+    rows = []
     print(_LINE.format("layer", "type", "shape", "core", "ordinary", "updatable", "ratio", ""))
     with tempfile.TemporaryDirectory() as folder:
         for core in asked.cores:

@@ -37,7 +37,8 @@ BOARDS = {
     "esp32": "esp32-devkitc",
 }
 _SAMPLES = 16
-_SEED, _QUIET = {"random_state": 0}, {"random_state": 0, "n_jobs": 1, "verbose": -1}
+_SEED = {"random_state": 0}
+_QUIET = {"random_state": 0, "n_jobs": 1, "verbose": -1}
 MODELS = {
     "forest": (ensemble.RandomForestClassifier(40, max_depth=8, **_SEED), datasets.load_digits),
     "xgboost": (XGBClassifier(n_estimators=20, max_depth=4, n_jobs=1), datasets.load_wine),
@@ -55,7 +56,8 @@ def measure(
     model: bytes, rows: np.ndarray, board: DeviceProfile, options: dict[str, str], cache: Path
 ) -> tuple[int, int]:
     """Return a module's mean cycles on `rows`, and the bytes of its constants."""
-    found, target = inspect(model, "model"), board.capability_class()
+    found = inspect(model, "model")
+    target = board.capability_class()
     asked = {"format": found.format, "summary": found.summary, "target": target, "options": options}
     task = CompileTask(name="net", model="model", kernels="portable", **asked)
     with tempfile.TemporaryDirectory() as name:
@@ -74,7 +76,8 @@ def main() -> int:
     """Compare the chosen models on the chosen cores."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", action="append", default=[], help=", ".join([*BOARDS, *MODELS]))
-    only, met = {word for each in parser.parse_args().only for word in each.split(",")}, True
+    only = {word for each in parser.parse_args().only for word in each.split(",")}
+    met = True
     print(f"{'model':14} {'core':6} {'ordinary':>9} {'updatable':>9}  ratio  bytes of constants")
     with tempfile.TemporaryDirectory() as cache:
         for name in [each for each in MODELS if each in only] or MODELS:

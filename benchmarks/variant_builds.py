@@ -71,7 +71,8 @@ def _trace(task: CompileTask, built: BuiltModule, cache: Path) -> CandidateRepor
         built.write(Path(folder))
         files = job_files.read(Path(folder))
     library = build_library(files, compiled, "net", task.target, cache=cache)
-    sizes, random = link(library, "net", task.target, cache=cache), np.random.default_rng(0)
+    sizes = link(library, "net", task.target, cache=cache)
+    random = np.random.default_rng(0)
     sample = [random.uniform(-99, 99, s.shape).astype(s.dtype.value) for s in task.summary.inputs]
     sample = [each / 99 if each.dtype.kind == "f" else each for each in sample]
     ran = run_module(library, "net", task.target, compiled, [sample], cache=cache, layers=())

@@ -56,11 +56,10 @@ class RaceComparison:
 
 def compare_races(name: str, builds: Sequence[VariantBuild]) -> Iterator[RaceComparison]:
     """Yield the races of `builds`, the first one first, on each board with their core."""
-    first, target = builds[0], builds[0].task.target
-    own, waiting = (
-        estimate_built(first.built, target),
-        variants_to_estimate(native.describe(), first.task),
-    )
+    first = builds[0]
+    target = builds[0].task.target
+    own = estimate_built(first.built, target)
+    waiting = variants_to_estimate(native.describe(), first.task)
     compared = [
         (each, compare_variant(estimate_built(each.built, target), each.task.options, own, target))
         for each in builds[1:]
@@ -107,9 +106,11 @@ def random_graphs(seeds: Iterable[int]) -> Iterator[tuple[str, bytes, str]]:
 
 def summarise(what: str, models: Iterable[list[RaceComparison]]) -> bool:
     """Print the races with another winner, and the totals; return whether the regret is small."""
-    races, count = list[RaceComparison](), 0
+    races = list[RaceComparison]()
+    count = 0
     for found in models:
-        races, count = races + found, count + 1
+        races = races + found
+        count = count + 1
         for race in found:
             if race.winner != race.winner_of_all:
                 print(
@@ -119,7 +120,8 @@ def summarise(what: str, models: Iterable[list[RaceComparison]]) -> bool:
                 )
     if not races:
         return False
-    changed, worst = sum(r.winner != r.winner_of_all for r in races), max(r.regret for r in races)
+    changed = sum(r.winner != r.winner_of_all for r in races)
+    worst = max(r.regret for r in races)
     print(
         f"{count} {what} in {len(races):,} races: {sum(race.built for race in races):,} of "
         f"{sum(race.variants for race in races):,} different variants built, "
@@ -142,7 +144,8 @@ def main() -> int:
     parser.add_argument("--cores", type=int, default=len(BOARDS), help="for each network")
     parser.add_argument("--cache", type=Path, help="keeps the traces for another run")
     mlperf.add_option(parser)
-    given, passed = parser.parse_args(), []
+    given = parser.parse_args()
+    passed = []
     with tempfile.TemporaryDirectory() as name:
         (cache := given.cache or Path(name)).mkdir(parents=True, exist_ok=True)
         digits = ROOT / "examples" / "digits"

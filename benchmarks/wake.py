@@ -30,14 +30,17 @@ from tinymlaas.toolchain.firmware import startup_sources
 from tinymlaas.tools.module_tools import images
 
 DIGITS = Path(__file__).resolve().parents[1] / "examples/digits/digits_int8.tflite"
-BOARD, MACHINE = "nucleo-l4r5zi", "mps2-an386"
+BOARD = "nucleo-l4r5zi"
+MACHINE = "mps2-an386"
 FILE_ADDRESSES = {n: 0x21A0_0000 + (n << 20) for n in range(1, 5)}  # FILE_OF in mps2.h
 TICKS_AN_INSTRUCTION = 128 / 40
 
 
 def link_firmware(folder: Path, main_file: Path, board: str, flags: Sequence[str]) -> Path:
     """Link `main_file` with the agent in `folder`."""
-    agent, script, firmware = folder / "agent", folder / "wake.ld", folder / "wake.elf"
+    agent = folder / "agent"
+    script = folder / "wake.ld"
+    firmware = folder / "wake.elf"
     machine = next(each for each in record_of(Core.CORTEX_M4).machines if each.name == MACHINE)
     script.write_text(linker_scripts.render(linker_scripts.Placement.for_machine(machine), "none"))
     toolchain = toolchain_for(Core.CORTEX_M4)

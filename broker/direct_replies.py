@@ -74,8 +74,10 @@ class DirectReplies(Publisher):
             message, confirmed = waiting.popleft()
             left = self._bytes_of.pop(tenant) - len(message.body)
             if waiting:
-                self._turns[tenant], self._bytes_of[tenant] = waiting, left
-            self._sending, self._tries = True, 0
+                self._turns[tenant] = waiting
+                self._bytes_of[tenant] = left
+            self._sending = True
+            self._tries = 0
         return tenant, message, confirmed
 
     def _confirmed(self, tenant: str | None, confirmed: Confirmed, error: Exception | None) -> None:

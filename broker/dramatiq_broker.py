@@ -126,7 +126,8 @@ class _QuorumConsumer(_RabbitmqConsumer):  # type: ignore[misc]
 
     def __init__(self, broker: QuorumBroker, queue_name: str, prefetch: int, timeout: int) -> None:
         # In place of dramatiq's constructor, which opens a connection of its own choice.
-        self.broker, self.queue_name = broker, queue_name
+        self.broker = broker
+        self.queue_name = queue_name
         self.logger = get_logger(RabbitmqBroker.__module__, type(self))
         self.known_tags: set[int] = set()
         self._counted = 0

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 from tinymlaas.contract.errors import Failure
 
-ACCESS_REFUSED, _PRECONDITION_FAILED = 403, 406
+ACCESS_REFUSED = 403
+_PRECONDITION_FAILED = 406
 
 
 class BrokerError(Failure):

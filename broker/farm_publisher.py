@@ -74,7 +74,8 @@ class FarmPublisher:
         correlation_id: str | None = None,
     ) -> None:
         """Publish an event. It is no error if nobody listens, or a listener's queue is full."""
-        exchange, lasting = self._names.results, confirmed is not None
+        exchange = self._names.results
+        lasting = confirmed is not None
         message = Message(exchange, routing_key, body, lasting, correlation_id=correlation_id)
         if confirmed is None:
             self._publisher.publish(message)

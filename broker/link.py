@@ -118,7 +118,8 @@ class Reconnector(ABC):
 
     def _run_pending_calls(self) -> None:
         with self._guard:
-            calls, self._calls = self._calls, []
+            calls = self._calls
+            self._calls = []
         for work in calls:
             work()
 
@@ -193,7 +194,8 @@ class Reconnector(ABC):
     def _reset_connection_state(self) -> None:
         with self._guard:
             self._ready.clear()
-            self._open, self.alarm = False, None
+            self._open = False
+            self.alarm = None
             self._connection = self._channel = None
             self._calls = []  # lost with the connection
 

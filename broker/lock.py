@@ -63,7 +63,8 @@ class LockAttempt:
         self._returned += 1
         if self._returned == 1:
             self._acquire_legacy_lock()
-        number, tag = self._returned, method.delivery_tag
+        number = self._returned
+        tag = method.delivery_tag
 
         def renew() -> None:
             if channel.is_open:

@@ -73,7 +73,8 @@ def _explain_login(error: LoginFailed, node: Node) -> NodeFailure:
 
     from tinymlaas.system import tls
 
-    cause, parameters = error.reason, node.parameters
+    cause = error.reason
+    parameters = node.parameters
     if reason := tls.explain_failure(cause):
         return NodeFailure(reason)
     if isinstance(cause, exceptions.ConnectionClosedByBroker):

@@ -24,7 +24,8 @@ from tinymlaas.broker.watchdog import Watchdog
 
 # The time-out of each step: DNS lookup, login and first answer. In a cluster, all nodes are tried
 # with the short time-out before any is tried with the long one.
-SHORT_SECONDS, LONG_SECONDS = 3.0, 10.0
+SHORT_SECONDS = 3.0
+LONG_SECONDS = 10.0
 
 # When each host or address with its port last failed. All connections of a process share this, so
 # that only one of them has to wait for a silent node.
@@ -171,7 +172,8 @@ def _log_in(parameters: Any, limits: Limits) -> Any:
     """
     from pika.adapters.select_connection import IOLoop
 
-    loop, ends = IOLoop(), list[Any]()
+    loop = IOLoop()
+    ends = list[Any]()
 
     def on_done(found: Any) -> None:
         if not isinstance(found, BaseException):

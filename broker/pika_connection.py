@@ -27,7 +27,8 @@ class LoginFailed(Exception):
     def __init__(self, reason: BaseException, *, greeted: bool = False) -> None:
         """Store `reason` and `greeted`."""
         super().__init__(reason)
-        self.reason, self.greeted = reason, greeted
+        self.reason = reason
+        self.greeted = greeted
 
 
 @functools.cache

@@ -26,7 +26,8 @@ def decode_properties(encoded: bytes) -> Any:
     """Decode a message's AMQP properties, leaving out the headers that pika cannot decode."""
     from pika.spec import BasicProperties
 
-    flags, start = int.from_bytes(encoded[:_FLAGS_BYTES]), _FLAGS_BYTES
+    flags = int.from_bytes(encoded[:_FLAGS_BYTES])
+    start = _FLAGS_BYTES
     if not flags & BasicProperties.FLAG_HEADERS:
         return BasicProperties().decode(encoded)
     for earlier in (BasicProperties.FLAG_CONTENT_TYPE, BasicProperties.FLAG_CONTENT_ENCODING):
@@ -40,7 +41,8 @@ def decode_properties(encoded: bytes) -> Any:
 def _decode_headers(table: bytes) -> dict[Any, Any]:
     from pika.data import decode_table
 
-    headers, ignored = {}, []
+    headers = {}
+    ignored = []
     for field in _split_fields(table):
         try:
             headers.update(decode_table(_LENGTH.pack(len(field)) + field, 0)[0])

@@ -23,8 +23,10 @@ from tinymlaas.broker.link import Reconnector, SetupStep
 
 Confirmed = Callable[[Exception | None], None]
 _POLL_SECONDS = 0.1
-_WAITING, _WAITING_BYTES = 20_000, 64 * 1024 * 1024
-_ours, _numbers = uuid.uuid4().hex, itertools.count()
+_WAITING = 20_000
+_WAITING_BYTES = 64 * 1024 * 1024
+_ours = uuid.uuid4().hex
+_numbers = itertools.count()
 
 
 @dataclass(frozen=True)

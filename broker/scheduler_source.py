@@ -19,12 +19,16 @@ from tinymlaas.contract.patterns import TENANT
 REQUESTS_AT_ONCE = 60_000  # unacknowledged at a time; further ones wait in the queue
 _CONTROL = 200
 _EXPIRED = 200
-_COPIES_AT_ONCE, _COPY_SECONDS = 32, 5.0  # the publisher also has results and tasks to send
+# the publisher also has results and tasks to send
+_COPIES_AT_ONCE = 32
+_COPY_SECONDS = 5.0
 _OUTCOMES = 500
 _HEARTBEATS = 500
 # Recent bodies are kept to publish dead letters with their reason, but none larger than a request
 # may be: tenants can send as many as the broker takes.
-_BODIES, _BODIES_BYTES, _LETTER_BYTES = 256, 32 * 1024 * 1024, 1024 * 1024
+_BODIES = 256
+_BODIES_BYTES = 32 * 1024 * 1024
+_LETTER_BYTES = 1024 * 1024
 _REQUEST_KEY = re.compile(rf"{COMPILE_KEY}\.{TENANT}")
 
 
@@ -177,7 +181,8 @@ class SchedulerSource:
         It stays unacknowledged until its job ends, and so would expire when the scheduler stops.
         Without a copy it is delivered as it is, and is then answered as expired.
         """
-        key, reply = request.routing_key or "", request.reply_to
+        key = request.routing_key or ""
+        reply = request.reply_to
         if request.forwarded or not _REQUEST_KEY.fullmatch(key):  # a copy would vouch for its key
             return False
         if reply == DIRECT_REPLY_TO.rstrip("."):  # RabbitMQ would close our channel

@@ -5,7 +5,9 @@ from __future__ import annotations
 from tinymlaas.broker.consumer import Subscription
 from tinymlaas.broker.topology import Names
 
-_KILLS, _EVENTS = 200, 500  # unacknowledged at a time
+# unacknowledged at a time
+_KILLS = 200
+_EVENTS = 500
 
 
 def for_kills(pool: str, names: Names | None = None) -> Subscription:

@@ -29,8 +29,11 @@ FINISHER_SECONDS = 60  # then the active scheduler does the work itself
 _FINISHER_DELIVERIES = 3
 _UNUSED_MILLISECONDS = 600_000
 
-COMPILE_KEY, CANCEL_KEY, STATUS_KEY = "compile", "cancel", "status"
-OUTCOME_KEY, SEEN_KEY = "outcome", "seen"
+COMPILE_KEY = "compile"
+CANCEL_KEY = "cancel"
+STATUS_KEY = "status"
+OUTCOME_KEY = "outcome"
+SEEN_KEY = "seen"
 
 
 def sender_routing_key(who: str, what: str) -> str:
@@ -147,7 +150,8 @@ class Names:
     @property
     def scheduler_lock(self) -> LockQueues:
         """Lock that the active scheduler holds."""
-        token, former = f"{self.prefix}scheduler.token", f"{self.prefix}scheduler.active"
+        token = f"{self.prefix}scheduler.token"
+        former = f"{self.prefix}scheduler.active"
         return LockQueues(token, former, self.control_queue)
 
     def pool_queue(self, name: str) -> str:

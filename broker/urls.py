@@ -53,7 +53,8 @@ class Node:
         import pika
 
         found = copy.copy(self.parameters)
-        found.host, found.connection_attempts = address, 1
+        found.host = address
+        found.connection_attempts = 1
         found.socket_timeout = found.stack_timeout = seconds
         if (options := found.ssl_options) is not None:
             context = options.context if self.has_own_tls else _tls_context()

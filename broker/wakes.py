@@ -18,7 +18,8 @@ from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.fleets.wake import Wake, WakeSent
 
-_WAIT_SECONDS, _LOOK_SECONDS = 2.0, 0.05
+_WAIT_SECONDS = 2.0
+_LOOK_SECONDS = 0.05
 _PAUSE_SECONDS = 30.0  # after a failure, so that a series of changes waits only once
 
 
@@ -31,7 +32,8 @@ class WakeSender:
 
     def __init__(self, url: str, names: Names) -> None:
         """Prepare to connect to the broker at `url`."""
-        self._url, self._exchange = url, names.wakes
+        self._url = url
+        self._exchange = names.wakes
         self._guard = threading.Lock()
         self._publisher: Publisher | None = None
         self._paused_until = 0.0
@@ -71,7 +73,8 @@ class WakeSender:
     def close(self) -> None:
         """Close the connection, if there is one."""
         with self._guard:
-            publisher, self._publisher = self._publisher, None
+            publisher = self._publisher
+            self._publisher = None
         if publisher is not None:
             publisher.close()
 
@@ -82,7 +85,8 @@ class WakeListener(Reconnector):
     def __init__(self, url: str, names: Names, tenant: str) -> None:
         """Check the URL; `open` connects. Raises BrokerError for a malformed URL."""
         super().__init__(url, "wakes")
-        self._exchange, self._tenant = names.wakes, tenant
+        self._exchange = names.wakes
+        self._tenant = tenant
         self._sender = WakeSender(url, names)
         self._woken = threading.Event()
 

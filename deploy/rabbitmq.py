@@ -9,7 +9,8 @@ from typing import Any
 import yaml
 
 _CLUSTER = {"rabbitmqClusterReference": {"name": "rabbitmq"}}
-_RIGHTS, _OF_TOPICS = ("configure", "write", "read"), ("exchange", "write", "read")
+_RIGHTS = ("configure", "write", "read")
+_OF_TOPICS = ("exchange", "write", "read")
 
 
 def user(name: str, *tags: str) -> dict[str, Any]:

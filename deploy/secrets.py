@@ -39,10 +39,17 @@ from tinymlaas.storage import rights as in_bucket
 from tinymlaas.system import files
 
 POOLS = ("native", "tvm", "tflm", "cmsis-nn", PREPARE_POOL)
-OPERATOR, SCALER = "operator", "scaler"
-STATUS, API_TOKENS = "status-page", "api-tokens"
-_STATE, _OUT, _TENANTS, _KEYS = "passwords.json", "secrets.yaml", "tenants.yaml", "keys"
-_OPTIONS, _STORE, _OPERATORS_ENV = "options.json", "store", "operator.env"
+OPERATOR = "operator"
+SCALER = "scaler"
+STATUS = "status-page"
+API_TOKENS = "api-tokens"
+_STATE = "passwords.json"
+_OUT = "secrets.yaml"
+_TENANTS = "tenants.yaml"
+_KEYS = "keys"
+_OPTIONS = "options.json"
+_STORE = "store"
+_OPERATORS_ENV = "operator.env"
 _REMOVED = "removed "  # before a former tenant's name, among the passwords
 _FORWARDED_S3 = "http://127.0.0.1:8333"
 _NOTHING = on_broker.Rights()

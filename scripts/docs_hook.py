@@ -186,7 +186,8 @@ def _text(file: Path) -> str | None:
 
 
 def _outside_of_fences(markdown: str, change: Any) -> str:
-    parts, end = [], 0
+    parts = []
+    end = 0
     for fence in _FENCE.finditer(markdown):
         parts += [change(markdown[end : fence.start()]), fence[0]]
         end = fence.end()

@@ -22,7 +22,9 @@ from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).resolve().parent.parent
 LOCKS = ROOT / "deploy" / "images" / "requirements"
-PYTHON, PLATFORM = "3.11", "x86_64-manylinux_2_36"  # Debian 12's
+# Debian 12's
+PYTHON = "3.11"
+PLATFORM = "x86_64-manylinux_2_36"
 
 # Which packages of pyproject.toml's extras an image has, besides the project's own and `farm`.
 # The references that judge a module (`models.reference`) are needed wherever one is built.
@@ -129,7 +131,8 @@ def mistakes(image: str) -> list[str]:
     where = path(image).relative_to(ROOT)
     if not path(image).is_file():
         return [f"{where} is missing"]
-    locked, allowed = pins(image), _constraints()
+    locked = pins(image)
+    allowed = _constraints()
     names = {canonicalize_name(Requirement(text).name) for text in _applying(wanted(image))}
     found = [f"{where} lacks {name}" for name in sorted(names - set(locked))]
     for name, version in sorted(locked.items()):

@@ -88,7 +88,8 @@ def render(results: list[Result]) -> str:
     for name in sorted(groups, key=str.lower):
         group = groups[name]
         reasons = sorted({escape(r.reason or r.needs_tvm) for r in group} - {""})
-        alone, passed = count_without_tvm(group), sum(r.status == PASSED for r in group)
+        alone = count_without_tvm(group)
+        passed = sum(r.status == PASSED for r in group)
         text += f"| {name} | {alone} | {passed} | {len(group)} | {'<br>'.join(reasons)} |\n"
     text += "\n## By test\n\nEvery test that is not listed here passes without TVM.\n"
     text += "\n| test | result |\n| --- | --- |\n"

@@ -46,26 +46,29 @@ TARGETS = (
     Target("GPU", "gpu", "generated", "gpu"),
     Target("FPGA", "fpga", "generated", "icebreaker"),
 )
-FLOAT_ONNX, INT8_ONNX = "float ONNX", "quantised ONNX"
-FLOAT_TFLITE, INT8_TFLITE = "float TFLite", "int8 TFLite"
+FLOAT_ONNX = "float ONNX"
+INT8_ONNX = "quantised ONNX"
+FLOAT_TFLITE = "float TFLite"
+INT8_TFLITE = "int8 TFLite"
 FORMATS = {
     FLOAT_ONNX: (ModelFormat.ONNX, DType.FLOAT32, "Gemm"),
     INT8_ONNX: (ModelFormat.ONNX, DType.INT8, "Gemm"),
     FLOAT_TFLITE: (ModelFormat.TFLITE, DType.FLOAT32, "FULLY_CONNECTED"),
     INT8_TFLITE: (ModelFormat.TFLITE, DType.INT8, "FULLY_CONNECTED"),
 }
-PLAIN, FEATURES, STREAM, STATE, MAX_LOSS = (
-    "plain",
-    "--features",
-    "--stream",
-    "--state",
-    "--max-loss",
-)
+PLAIN = "plain"
+FEATURES = "--features"
+STREAM = "--stream"
+STATE = "--state"
+MAX_LOSS = "--max-loss"
 OPTIONS = (PLAIN, FEATURES, STREAM, STATE, MAX_LOSS)
-YES, QUANTISED, EMULATED = "yes", "as int8", "in float"
+YES = "yes"
+QUANTISED = "as int8"
+EMULATED = "in float"
 
 # Why a cell says no, by the compiler and by whether the format or the option stands in the way.
-_FORMAT, _OPTION = "format", "option"
+_FORMAT = "format"
+_OPTION = "option"
 REASONS = {
     ("tflm", _FORMAT): "Without TFLM's source tree the module is source code that holds your file "
     "for TFLM's interpreter, which reads only TFLite.",

@@ -99,7 +99,8 @@ def options_page() -> str:
 
 def page() -> str:
     """Return the page: every name of `tinymlaas.__all__`, and the errors in one table."""
-    parts, errors = [_API], ["## Errors\n\n| error | is a | meaning |\n| --- | --- | --- |"]
+    parts = [_API]
+    errors = ["## Errors\n\n| error | is a | meaning |\n| --- | --- | --- |"]
     for name in tinymlaas.__all__:
         thing = getattr(tinymlaas, name)
         if inspect.isclass(thing) and issubclass(thing, Exception):

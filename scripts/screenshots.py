@@ -122,7 +122,8 @@ def until(holds: Callable[[], bool]) -> None:
 def picture(browser: Any, name: str) -> None:
     """Save a screenshot of the page that the browser shows."""
     time.sleep(0.3)  # until what is drawn is drawn
-    taken, file = Image.open(io.BytesIO(browser.get_screenshot_as_png())), io.BytesIO()
+    taken = Image.open(io.BytesIO(browser.get_screenshot_as_png()))
+    file = io.BytesIO()
     taken.convert("RGB").quantize(256).save(file, "PNG", optimize=True)
     data = file.getvalue()
     if len(data) > MAX_PICTURE_BYTES:

@@ -120,7 +120,8 @@ class _Backup:
     """Copies objects into a backup, each once, and remembers their digests."""
 
     def __init__(self, source: ObjectStore, target: ObjectStore) -> None:
-        self._source, self._target = source, target
+        self._source = source
+        self._target = target
         self.digests: dict[Key, str] = {}
         self.damaged: set[str] = set()
         self.bytes = 0

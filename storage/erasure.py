@@ -25,7 +25,8 @@ from tinymlaas.storage.retention import digests_in, first_digest
 from tinymlaas.storage.s3 import S3Store
 
 _UNFINISHED = timedelta(days=1)  # an upload that no record names may belong to a waiting job
-_RACES, _REFERENCES = "races/", "references/"
+_RACES = "races/"
+_REFERENCES = "references/"
 
 _Digests = set[bytes]
 _CONTENT = ("blobs/", "modules/")
@@ -80,7 +81,8 @@ def erase(store: S3Store, shown: ErasurePlan, now: datetime) -> ErasurePlan:
     Raises:
         StoreError: the store cannot be read or written.
     """
-    current, allowed = plan_erasure(store, shown.tenant, now), set(shown.shared)
+    current = plan_erasure(store, shown.tenant, now)
+    allowed = set(shown.shared)
     shared = tuple(info for info in current.shared if info in allowed)
     for info in shared:
         store.delete(info.key)
@@ -91,8 +93,10 @@ def erase(store: S3Store, shown: ErasurePlan, now: datetime) -> ErasurePlan:
 
 def find_remains(store: S3Store, erased: ErasurePlan) -> Iterator[str]:
     """Yield a sentence on the versions that the bucket still has of what was `erased`."""
-    prefixes, shared = keys.tenant_prefixes(erased.tenant), {i.key.path for i in erased.shared}
-    sizes, unowned = list[int](), 0
+    prefixes = keys.tenant_prefixes(erased.tenant)
+    shared = {i.key.path for i in erased.shared}
+    sizes = list[int]()
+    unowned = 0
     try:
         for path, size in store.earlier_versions():
             if path.startswith(prefixes) or path in shared:
@@ -118,7 +122,9 @@ def _reachable_digests(
     start: Iterable[bytes], follow: Callable[[bytes], _Digests], avoid: Iterable[bytes] = ()
 ) -> list[bytes]:
     """Return the digests that `follow` leads to from `start`, in the order in which it does."""
-    seen, found, todo = set(avoid), [], sorted(start)
+    seen = set(avoid)
+    found = []
+    todo = sorted(start)
     while todo:
         digest = todo.pop()
         if digest not in seen:
@@ -139,13 +145,16 @@ class _SharedObjectIndex:
         self._store = store
         self._named: dict[bytes, _Digests] = {}
         self.shared: dict[bytes, list[ObjectInfo]] = defaultdict(list)
-        self.uploads, self.own, self.others = _Digests(), _Digests(), _Digests()
+        self.uploads = _Digests()
+        self.own = _Digests()
+        self.others = _Digests()
         self.records: list[_Digests] = []
         records: dict[Key, datetime] = {}
         unrecorded: dict[str, dict[bytes, datetime]] = defaultdict(dict)
         for info, written in store.list_dated():
             key = info.key
-            owner, digest = keys.tenant_of(key), first_digest(key)
+            owner = keys.tenant_of(key)
+            digest = first_digest(key)
             if key.path.startswith(keys.JOBS):
                 records[key] = written
             elif digest and owner is None:
@@ -159,7 +168,8 @@ class _SharedObjectIndex:
                     unrecorded[owner][digest] = written
         self.shared = dict(self.shared)
         for key, ended in records.items():
-            owner, named = keys.parse_job_key(key)[0], digests_in(store, key, signed=False)
+            owner = keys.parse_job_key(key)[0]
+            named = digests_in(store, key, signed=False)
             if owner == tenant:
                 self.records.append(self._keep_stored_digests(named))
             else:

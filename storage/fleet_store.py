@@ -35,10 +35,14 @@ from tinymlaas.storage.port import (
     StoreUnavailable,
 )
 
-_ENROLMENT, _ROLLOUTS = "inbox/enrolment/", "inbox/rollouts/"
+_ENROLMENT = "inbox/enrolment/"
+_ROLLOUTS = "inbox/rollouts/"
 
 # The tags by which devices are counted; the last two are followed by a name.
-ENROLLED, ONLINE, LABEL, RUNS = "enrolled", "online", "label ", "runs "
+ENROLLED = "enrolled"
+ONLINE = "online"
+LABEL = "label "
+RUNS = "runs "
 IDENTIFIED = "identified"  # by a PSK identity that is not their name
 
 
@@ -73,7 +77,8 @@ class PskIdentityIndex(Model):
 
 
 def _split_enrolment(enrolment: Enrolment) -> tuple[Enrolment, dict[str, DeviceEntry]]:
-    devices, removed = enrolment.devices, enrolment.removed
+    devices = enrolment.devices
+    removed = enrolment.removed
     return Enrolment(), {
         name: DeviceEntry(enrolled=devices.get(name), removed=removed.get(name, 0.0))
         for name in {**devices, **removed}
@@ -151,7 +156,8 @@ class FleetStore:
 
         `wake` is called after each change that is meant for the device server.
         """
-        self._store, self._wake = store, wake
+        self._store = store
+        self._wake = wake
         self._pins = PinStore(store, tenant)
         self._root = root = f"{FLEETS}{tenant}/"
         self.enrolled = PagedDocument(
@@ -166,7 +172,8 @@ class FleetStore:
         """Return the enrolment's version and each rollout's command count, as clients
         stored them.
         """
-        enrolment, rollouts = 0, {}
+        enrolment = 0
+        rollouts = {}
         for info in self._store.list(f"{self._root}inbox/"):
             if info.key.path.startswith(self._root + _ENROLMENT):
                 enrolment = _key_numbers(info)[0]
@@ -337,7 +344,8 @@ class FleetStore:
         for each in order.images:
             with contextlib.suppress(ObjectNotFound, ObjectDamaged):
                 self._pins.add_image(self.read_image(each.digest), f"rollout {order.rollout_id}")
-        number, spare = parse_number(order.rollout_id), order.digests
+        number = parse_number(order.rollout_id)
+        spare = order.digests
         self._store.put_if_absent(Key(f"{self._root}deleted/{number:010}.json"), b"{}")
         for info in list(self._store.list(f"{self._root}deleted/"))[:-1]:
             self._store.delete(info.key)

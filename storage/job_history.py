@@ -37,12 +37,14 @@ CURSOR = rf"[0-9]{{1,16}}\.({JOB_ID}|~)"
 _ALL = "all"
 _SEGMENT_LINES = 200  # more than a busy scheduler writes at a time
 _SEGMENT_MICROSECONDS = 60_000_000  # so a listing that begins this much later misses no line
-_COPIED_BYTES, _REMEMBERED_BYTES = 6 << 10, 2 << 20
+_COPIED_BYTES = 6 << 10
+_REMEMBERED_BYTES = 2 << 20
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _AFTER_ALL_IDS = "~"
 _AT_ONCE = 8  # segments read at a time, where they have no copies
 # A page ends early after this many lines or segments, where several conditions rarely meet.
-_MAX_LINES, _MAX_SEGMENTS = 2000, 400
+_MAX_LINES = 2000
+_MAX_SEGMENTS = 400
 
 
 class Position(NamedTuple):
@@ -198,7 +200,8 @@ def read_history_page(
             if spent and (latest is None or facts.latest < latest):
                 unread = Position(facts.latest, _AFTER_ALL_IDS)
                 break
-            lines, segments = lines + facts.lines, segments + 1
+            lines = lines + facts.lines
+            segments = segments + 1
             if (copy := copies.get(_segment_file_name(key))) is not None:
                 found.add(_parse_summaries(copy))
                 continue
@@ -215,11 +218,14 @@ class _PageCollector:
     """Collects the newest jobs that match a filter: a page plus one, to detect a next page."""
 
     def __init__(self, wanted: JobFilter, before: Position | None, most: int) -> None:
-        self._wanted, self._before, self._most = wanted, before, most
+        self._wanted = wanted
+        self._before = before
+        self._most = most
         self._lines: list[tuple[Position, EndLine]] = []
 
     def add(self, lines: Iterable[EndLine]) -> None:
-        wanted, known = self._wanted, dict(self._lines)
+        wanted = self._wanted
+        known = dict(self._lines)
         for line in lines:
             if wanted.matches(line.state, line.board, line.labels) and wanted.has_time(line.time):
                 position = Position.from_summary(line)

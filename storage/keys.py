@@ -58,14 +58,18 @@ from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.patterns import JOB_ID, POOL, PREPARE_POOL, TENANT
 
-FLEETS, JOBS, WEBHOOKS = "fleets/", "jobs/", "webhooks/"
-POOLS, TENANTS = "pools/", "tenants/"
+FLEETS = "fleets/"
+JOBS = "jobs/"
+WEBHOOKS = "webhooks/"
+POOLS = "pools/"
+TENANTS = "tenants/"
 DELIVERIES = ".deliveries/"
 _OF_TENANTS = (WEBHOOKS, FLEETS, JOBS, TENANTS)  # each is followed by a tenant's name
 _DIGEST = "[0-9a-f]{64}"
 _NUMBER = "[0-9]{10}"
 # Times and versions are counted down from these, so that the latest key is listed first.
-_LAST_MICROSECOND, _LAST_VERSION = 10**18 - 1, 10**12 - 1
+_LAST_MICROSECOND = 10**18 - 1
+_LAST_VERSION = 10**12 - 1
 _SEGMENT = (
     rf"tenants/{TENANT}/history/[a-z0-9-]{{1,40}}/(\d{{18}})-(\d+)-(\d+)-[0-9a-f]{{12}}\.jsonl"
 )

@@ -115,7 +115,10 @@ class PagedDocument(Generic[M, R]):
         self, store: ObjectStore, folder: str, page_folder: str, form: Format[M, R]
     ) -> None:
         """Prepare access to a stored document. All methods raise StoreError if the store fails."""
-        self._store, self._folder, self._page_folder, self._form = store, folder, page_folder, form
+        self._store = store
+        self._folder = folder
+        self._page_folder = page_folder
+        self._form = form
 
     def current_version_number(self) -> int:
         """Return the number of the current version; 0 if there is none."""
@@ -127,7 +130,8 @@ class PagedDocument(Generic[M, R]):
             found = list(self._store.list(self._folder))
             if not found:
                 return None
-            key, size = found[-1].key, found[-1].size
+            key = found[-1].key
+            size = found[-1].size
             if size > _MAX_OBJECT_BYTES:
                 raise BadDocument(
                     f"the stored document {key.path} has {size:,} bytes; "
@@ -270,7 +274,8 @@ class PagedDocument(Generic[M, R]):
         pages: list[str] = []
         if not old.pages:
             kept = {name: row for name, row in {**old.inline, **rows}.items() if row is not None}
-            old, rows = Version(old.number, head, 0, {}, [], {}), kept
+            old = Version(old.number, head, 0, {}, [], {})
+            rows = kept
         if not old.pages and len(kept) <= INLINE_ROWS:
             document = self._form.join(head, kept)
         else:
@@ -300,7 +305,8 @@ class PagedDocument(Generic[M, R]):
             return self._rewrite_page(page, {name: rows[name] for name in item[1]}, old.number + 1)
 
         changes = _group_names_by_page(old.pages, rows)
-        pages, counts = [[page] for page in old.pages] or [[]], Counter[str | None](old.tags)
+        pages = [[page] for page in old.pages] or [[]]
+        counts = Counter[str | None](old.tags)
         for at, (made, more) in zip(changes, _map(rewrite, list(changes.items())), strict=True):
             pages[at] = made
             counts.update(more)
@@ -319,8 +325,11 @@ class PagedDocument(Generic[M, R]):
         Return them, and the change in the number of rows for each tag and in total (under None).
         """
         key, before = self._fetch(page) if page else (Key(f"{self._folder}{number:010}.json"), b"")
-        lines, counts, grown = _parse_page_rows(before), Counter[str | None](), False
-        tags, size = self._form.tags, len(lines)
+        lines = _parse_page_rows(before)
+        counts = Counter[str | None]()
+        grown = False
+        tags = self._form.tags
+        size = len(lines)
         for name, row in rows.items():
             quoted = _encode_row_name(name)
             if tags and quoted in lines:
@@ -372,7 +381,8 @@ def _split_into_pages(lines: list[bytes]) -> Iterator[bytes]:
         size += len(line)
         if size >= total / -(-total // _PAGE_BYTES) or at == len(lines):
             yield b"".join(lines[begin:at])
-            begin, size = at, 0
+            begin = at
+            size = 0
 
 
 def _find_page_index(pages: list[str], name: str) -> int:
@@ -384,7 +394,8 @@ def _find_page_index(pages: list[str], name: str) -> int:
 
 def _group_names_by_page(pages: list[str], names: Iterable[str]) -> dict[int, list[str]]:
     found: dict[int, list[str]] = defaultdict(list)
-    at, end = 0, None
+    at = 0
+    end = None
     for key in sorted(map(sort_key, names)):
         if at < len(pages) and (end is None or key >= end):
             at = _find_page_index(pages, key[1]) + 1

@@ -50,7 +50,8 @@ class PinStore:
 
     def __init__(self, store: ObjectStore, tenant: str) -> None:
         """Prepare access to the pins of `tenant`, without reading the store yet."""
-        self._store, self._tenant = store, tenant
+        self._store = store
+        self._tenant = tenant
 
     def add(self, digest: str, job_id: str | None, note: str) -> Pin:
         """Pin a module, and return the pin. One that exists is left as it is.
@@ -58,7 +59,8 @@ class PinStore:
         Raises:
             UsageError: the tenant has too many pins.
         """
-        key, listed = keys.pin(self._tenant, digest, job_id), self._list()
+        key = keys.pin(self._tenant, digest, job_id)
+        listed = self._list()
         if existing := next((each for each in listed if each.key == key), None):
             return self._read(existing)
         if len(listed) >= MAX_PINS:

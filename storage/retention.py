@@ -44,7 +44,8 @@ from tinymlaas.storage.port import AgedStore, BatchStore, ObjectNotFound
 
 MIN_RETENTION = timedelta(hours=1)  # longer than any job uses an object that it has found
 _DIGEST = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
-_MODULES, _QUANTISATIONS = "modules/", "quantisations/"
+_MODULES = "modules/"
+_QUANTISATIONS = "quantisations/"
 # Objects that are checked and then deleted together. A pin or a write in between comes too late.
 _BATCH = 250
 _RUNNING = timedelta(hours=6)  # the job of a younger upload may not have ended
@@ -79,7 +80,8 @@ def sweep(
     ages: dict[Key, datetime] = {}
     sizes: dict[Key, int] = {}
     for info, written in store.list_dated():
-        ages[info.key], sizes[info.key] = _retention_timestamp(info.key, written), info.size
+        ages[info.key] = _retention_timestamp(info.key, written)
+        sizes[info.key] = info.size
     images = ImageModels()
     needed = _keys_to_keep(store, ages, limit, now, images) | _latest_ledgers(ages)
     removed = _sort_referrers_first(ages.keys() - needed)
@@ -154,7 +156,8 @@ class _ReferenceCollector:
                 visited.update(found)
 
     def _visit(self, roots: set[Key], tenant: str | None) -> None:
-        visited, todo = self._visited[tenant], list(roots)
+        visited = self._visited[tenant]
+        todo = list(roots)
         while todo:
             key = todo.pop()
             is_foreign = tenant is not None and layout.tenant_of(key) not in (None, tenant)
@@ -179,7 +182,8 @@ def _find_derived_objects(
     sources = set(map(first_digest, uploads))
     if not sources:
         return set()
-    found, models = set(), set(sources)
+    found = set()
+    models = set(sources)
     for key in listed:
         if key.path.startswith(_QUANTISATIONS):
             named = digests_in(store, key, signed=False)
@@ -292,7 +296,8 @@ def _still_old(store: AgedStore, keys: Iterable[Key], limit: datetime) -> Iterat
 
     The files of a module are in one batch. Tenants' copies go first: only they can be pinned.
     """
-    wanted, size = set(keys), _BATCH if isinstance(store, BatchStore) else 1
+    wanted = set(keys)
+    size = _BATCH if isinstance(store, BatchStore) else 1
     for folder in sorted({key.path.partition("/")[0] for key in wanted}, reverse=True):
         batch: list[Key] = []
         waited = 0
@@ -304,7 +309,8 @@ def _still_old(store: AgedStore, keys: Iterable[Key], limit: datetime) -> Iterat
                 waited += bool(batch)
             if waited >= size:
                 yield batch
-                batch, waited = [], 0
+                batch = []
+                waited = 0
         if batch:
             yield batch
 

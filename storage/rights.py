@@ -42,7 +42,8 @@ def scheduler_rights() -> Rights:
     places = ("blobs/*", "jobs/*", "pools/*", "races/*", "tenants/*", "fleets/*", _PROBE)
     written_anew = ("jobs/*", "pools/*", "races/*", "fleets/*", _PROBE)
     listed = ("modules/*", "races/*", "fleets/*", "jobs/*", "tenants/*")
-    deleted, hooks = written_anew, ("webhooks/*",)
+    deleted = written_anew
+    hooks = ("webhooks/*",)
     return Rights(("*",), places + hooks, listed + hooks, deleted + hooks, own=("*",))
 
 

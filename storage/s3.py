@@ -46,11 +46,13 @@ if TYPE_CHECKING:
 PART_BYTES = 16 << 20  # S3 asks for 5 MiB at least in all parts but the last
 _PARTS_AT_ONCE = 4
 _PIECE_BYTES = 64 << 10
-_SECRET, _writes = secrets.token_bytes(32), itertools.count()
+_SECRET = secrets.token_bytes(32)
+_writes = itertools.count()
 _CONFLICT_TRIES = 8
 _CONFLICT_SECONDS = 0.05
 _READ_TRIES = 3
-_FIRST_PAGE_KEYS, _MAX_PAGE_KEYS = 16, 1000
+_FIRST_PAGE_KEYS = 16
+_MAX_PAGE_KEYS = 1000
 _PLAIN_PATH = re.compile("[!-~]+")  # the XML of a batch cannot hold every name
 _WRITER = "writer"
 _HIDDEN = (
@@ -123,7 +125,8 @@ class S3Store:
         self.attempts = attempts or StoreAttempts()
         self.client = client
         where = parse_bucket_location(bucket)
-        self.bucket, self.prefix = where.bucket, where.prefix
+        self.bucket = where.bucket
+        self.prefix = where.prefix
         self._part_bytes = part_bytes
         self.lend: Callable[[], TemporaryCredentials | None] = lambda: (
             None
@@ -258,7 +261,8 @@ class S3Store:
         Its pages grow, as most callers take few objects.
         """
         asked = {"Bucket": self.bucket, "Prefix": self.prefix + checked_prefix(prefix)}
-        place, most = {"StartAfter": self.prefix + after} if after else {}, _FIRST_PAGE_KEYS
+        place = {"StartAfter": self.prefix + after} if after else {}
+        most = _FIRST_PAGE_KEYS
         while True:
             with translate_errors("list", prefix):
                 page = self.client.list_objects_v2(**asked, **place, MaxKeys=most)

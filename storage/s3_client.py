@@ -85,7 +85,8 @@ class S3ClientFactory:
             core.register_component("data_loader", _model_loader())
             if lent is not None:
                 core.get_component("credential_provider").providers.insert(0, lent)
-            self._core, self._session = core, boto3.Session(botocore_session=core)
+            self._core = core
+            self._session = boto3.Session(botocore_session=core)
             region = region or os.environ.get(s3_options.REGION_VARIABLE, "").strip()
             self.region = str(region or self._session.region_name or DEFAULT_REGION)
             of_profile = (core.get_config_variable("s3") or {}).get("addressing_style")
@@ -220,7 +221,8 @@ def _add_checksum(params: dict[str, Any], **_: object) -> None:
     A bucket with Object Lock refuses uploads without a checksum header. Every S3 server knows this
     one; only some know the newer ``x-amz-checksum-*``.
     """
-    body, digest = params.get("Body", b""), hashlib.md5(usedforsecurity=False)
+    body = params.get("Body", b"")
+    digest = hashlib.md5(usedforsecurity=False)
     if hasattr(body, "read"):
         start = body.tell()
         while piece := body.read(1 << 20):
@@ -316,7 +318,8 @@ def translate_errors(verb: str, what: str) -> Iterator[None]:
 
 def _store_full_fault(error: ClientError) -> Fault | None:
     """Return the fault of a full store, if that is why a write has failed."""
-    status, code = http_status_of(error), _sanitised_error_code(error)
+    status = http_status_of(error)
+    code = _sanitised_error_code(error)
     server = error.response.get("ResponseMetadata", {}).get("HTTPHeaders", {}).get("server", "")
     if error.operation_name not in _WRITES:
         return None
@@ -341,15 +344,20 @@ def _classify_refusal(error: ClientError, verb: str, what: str) -> Fault:
     folder, slash, _ = what.partition("/")
     request = f"to {verb} {folder}/" if slash else f"to {verb} the bucket"
     if _is_credentials_error(error):
-        cause, summary = Cause.STORE_CREDENTIALS, "the token service gives no credentials"
+        cause = Cause.STORE_CREDENTIALS
+        summary = "the token service gives no credentials"
     elif code in _WRONG_CREDENTIALS or http_status_of(error) == 401:
-        cause, summary = Cause.STORE_CREDENTIALS, "the store does not accept the credentials"
+        cause = Cause.STORE_CREDENTIALS
+        summary = "the store does not accept the credentials"
     elif code in _WRONG_BUCKET:
-        cause, summary = Cause.STORE_BUCKET, "the store has no such bucket in this region"
+        cause = Cause.STORE_BUCKET
+        summary = "the store has no such bucket in this region"
     elif http_status_of(error) == 403 or code.startswith("KMS.") or "Quota" in code:
-        cause, summary = Cause.STORE_DENIED, f"the store denies the right {request}"
+        cause = Cause.STORE_DENIED
+        summary = f"the store denies the right {request}"
     else:
-        cause, summary = Cause.STORE_REFUSED, f"the store refuses a request {request}"
+        cause = Cause.STORE_REFUSED
+        summary = f"the store refuses a request {request}"
     return Fault(cause=cause, summary=f"{summary} ({code})")
 
 
@@ -396,7 +404,8 @@ def _is_transient(error: ClientError) -> bool:
 
 
 def _error_text(error: ClientError) -> str:
-    code, status = s3_error_code(error), http_status_of(error)
+    code = s3_error_code(error)
+    status = http_status_of(error)
     message = str(error.response.get("Error", {}).get("Message", "")).rstrip(".")
     text = f"{message or code} ({code}, HTTP {status})"
     if code == "RequestTimeTooSkewed":

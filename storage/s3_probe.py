@@ -48,7 +48,9 @@ class AccessProbe:
 
     def __init__(self, client: Any, bucket: str, prefix: str, folders: Iterable[str]) -> None:
         """Prepare to check `folders`, without a request."""
-        self._client, self._bucket, self._prefix = client, bucket, prefix
+        self._client = client
+        self._bucket = bucket
+        self._prefix = prefix
         self._folders = deque(folders)
         self._passed = False
 

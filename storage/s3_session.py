@@ -100,7 +100,8 @@ class _RoutedConnections(URLLib3Session):  # type: ignore[misc]
             self._attempts.on_doubt()
             why = self._route.explain_failure(error)
             raise Unreachable(why=f"{self._route.origin} cannot be reached: {why}") from error
-        status, headers = response.status_code, response.headers
+        status = response.status_code
+        headers = response.headers
         if status >= 500:
             self._attempts.on_doubt()
         if not self._is_foreign(request.method, status, headers) or b"<Error" in response.content:

@@ -15,14 +15,16 @@ from tinymlaas.contract.job.order import CompileOrder, Payload
 
 ROOT = Path(__file__).parents[2]
 MODEL = ROOT / "examples" / "digits" / "digits.onnx"
-COMPILER, BOARD = "native", "nucleo-l4r5zi"
+COMPILER = "native"
+BOARD = "nucleo-l4r5zi"
 _TIMES = 5
 _MAX_OVERHEAD_PERCENT = 10.0
 
 
 def cold(farm: RunningFarm) -> list[Figure]:
     """Compile new models alternately in this process and on the farm."""
-    here, there = [], []
+    here = []
+    there = []
     with connected(farm.amqp_url, farm.names) as client, tempfile.TemporaryDirectory() as folder:
         local = _Local(Path(folder))
         for number in range(_TIMES + 1):
@@ -31,7 +33,8 @@ def cold(farm: RunningFarm) -> list[Figure]:
             if number:  # the first compile also pays for imports
                 here.append(mine)
                 there.append(theirs)
-    ours, alone = statistics.median(there), statistics.median(here)
+    ours = statistics.median(there)
+    alone = statistics.median(here)
     beside = f"{ours:.2f} s on the farm, {alone:.2f} s in one process (medians of {_TIMES})"
     percent = (ours / alone - 1) * 100
     return [
@@ -81,7 +84,8 @@ class _Local:
         from tinymlaas.contract.requests.options import Options
         from tinymlaas.contract.results.report import ResultStatus
 
-        path, out = self._folder / MODEL.name, self._folder / "out"
+        path = self._folder / MODEL.name
+        out = self._folder / "out"
         path.write_bytes(data)
         out.mkdir(exist_ok=True)
         began = time.perf_counter()

@@ -30,7 +30,8 @@ _STACK_BYTES = 256 << 10
 def watch(count: int, jobs: Sequence[str]) -> None:
     """Follow `jobs` with `count` streams over one client's connections."""
     threading.stack_size(_STACK_BYTES)
-    ready, lock = itertools.count(1), threading.Lock()
+    ready = itertools.count(1)
+    lock = threading.Lock()
 
     def follow(job: str) -> None:
         told = False

@@ -21,7 +21,11 @@ from tinymlaas.contract.job.queue_messages import EndLine
 from tinymlaas.storage import job_history
 
 JOBS = {"small": 1000, "large": 100_000}
-_A_SECOND, _RARE, _PAGE, _ROUNDS, _AT_ONCE = 200, 60, 50, 15, 128
+_A_SECOND = 200
+_RARE = 60
+_PAGE = 50
+_ROUNDS = 15
+_AT_ONCE = 128
 _BEGAN = datetime.now(UTC) - timedelta(days=1)
 
 
@@ -63,11 +67,13 @@ def history(farm: RunningFarm) -> list[Figure]:
         for start in range(0, count, _A_SECOND):
             lines = [_line(tenant, number) for number in range(start, start + _A_SECOND)]
             appender.write(tenant, lines)
-    scheduler, turned_away = farm.schedulers[0], list[str]()
+    scheduler = farm.schedulers[0]
+    turned_away = list[str]()
 
     def page(tenant: str, query: str) -> float:
         connection = HTTPConnection(scheduler.url.removeprefix("http://"))
-        headers, began = {"Authorization": f"Bearer {token(tenant)}"}, time.perf_counter()
+        headers = {"Authorization": f"Bearer {token(tenant)}"}
+        began = time.perf_counter()
         connection.request("GET", f"/v1/jobs?limit={_PAGE}&{query}", headers=headers)
         answer = json.load(connection.getresponse())
         connection.close()

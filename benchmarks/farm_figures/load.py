@@ -84,7 +84,8 @@ class Client:
         _, job_id, state = delivery.routing_key.split(".")
         sent = self.jobs.get(job_id)
         if state in _FINAL and sent is not None and not sent.state:
-            sent.ended, sent.state = time.perf_counter(), state
+            sent.ended = time.perf_counter()
+            sent.state = state
             with self.news:
                 self.order_of_ends.append(job_id)
                 self.news.notify_all()

@@ -31,7 +31,8 @@ def waiting(farm: RunningFarm, stub: Stub) -> list[Figure]:
         for number in range(2):
             client.submit(stub.order("red", f"endless{number}", milliseconds="600000"))
         _await_begun(stub, 2)
-        before, began = rss_bytes(pid), time.monotonic()
+        before = rss_bytes(pid)
+        began = time.monotonic()
         for number in range(JOBS - 2):
             client.publish(*_request(farm, stub, number))
             _await_confirmed(client)
@@ -84,7 +85,8 @@ def _request(farm: RunningFarm, stub: Stub, number: int) -> tuple[str, bytes, st
 def _settled(farm: RunningFarm, pid: int) -> int:
     """Return the memory once the queue is empty, when the scheduler has all requests."""
     with connect(farm.amqp_url, "benchmark") as connection:
-        channel, name = connection.channel(), farm.names.compile_queue
+        channel = connection.channel()
+        name = farm.names.compile_queue
         deadline = time.monotonic() + _PATIENCE_SECONDS
         while left := channel.queue_declare(name, passive=True).method.message_count:
             connection.sleep(0.2)

@@ -16,7 +16,8 @@ from tinymlaas.broker.topology import COMPILE_KEY, sender_routing_key
 from tinymlaas.contract.job.client_messages import JobState
 
 WORKERS = 2
-_CROWD, _SAME = 1000, 100
+_CROWD = 1000
+_SAME = 100
 
 
 def fair(desk: Desk, stub: Stub) -> list[Figure]:
@@ -71,8 +72,10 @@ def cancel(desk: Desk, stub: Stub) -> list[Figure]:
 
 def malformed(desk: Desk, stub: Stub) -> list[Figure]:
     """Send malformed messages, every second one with a reply queue."""
-    messages, names = kinds(), desk.farm.names
-    before, pid = desk.count(names.dead_letters), desk.farm.schedulers[0].pid
+    messages = kinds()
+    names = desk.farm.names
+    before = desk.count(names.dead_letters)
+    pid = desk.farm.schedulers[0].pid
     began = time.monotonic()
     for number, (_, body) in enumerate(messages):
         desk.publish(sender_routing_key("a", COMPILE_KEY), body, desk.reply if number % 2 else None)

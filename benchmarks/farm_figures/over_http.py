@@ -17,7 +17,8 @@ from tests.support.stub_compiler import FAST, model
 from tinymlaas import Client
 
 TOKEN = "a-token-for-this-benchmark"
-_WARM, _JOBS = 30, 400
+_WARM = 30
+_JOBS = 400
 
 
 def sender(farm: RunningFarm) -> Callable[[], str]:
@@ -37,7 +38,8 @@ def sender(farm: RunningFarm) -> Callable[[], str]:
 
 def over_http(farm: RunningFarm) -> list[Figure]:
     """Return the ratio of the medians, from sending a job to having its result."""
-    content, http = model(), sender(farm)
+    content = model()
+    http = sender(farm)
 
     def amqp() -> str:
         return client.submit(content, FAST, compiler="stub").result(60).status

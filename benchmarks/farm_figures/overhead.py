@@ -23,7 +23,8 @@ _BARE = 200
 
 def overhead(farm: RunningFarm, stub: Stub) -> list[Figure]:
     """Return the figures, with the time of bare calls from the same run."""
-    trip, get = bare_round_trip_ms(farm), bare_get_ms(farm)
+    trip = bare_round_trip_ms(farm)
+    get = bare_get_ms(farm)
     found = hits(farm, stub, _JOBS)
     bare = f"bare pika round trip {trip:.1f} ms, bare S3 GET by boto3 {get:.1f} ms"
     ratio = found["p50_ms"] / (trip + get)
@@ -92,8 +93,10 @@ def _one_by_one(client: Client, bodies: _Bodies, count: int) -> list[Sent]:
 
 
 def _paced(client: Client, bodies: _Bodies, count: int) -> list[Sent]:
-    ended, made = len(client.order_of_ends), bodies.make(count)
-    began, sent = time.perf_counter(), []
+    ended = len(client.order_of_ends)
+    made = bodies.make(count)
+    began = time.perf_counter()
+    sent = []
     for number, each in enumerate(made):
         time.sleep(max(0.0, began + number / _PACE - time.perf_counter()))
         sent.append(client.publish(*each))
@@ -102,7 +105,8 @@ def _paced(client: Client, bodies: _Bodies, count: int) -> list[Sent]:
 
 
 def _flat_out(client: Client, bodies: _Bodies, count: int) -> float:
-    ended, made = len(client.order_of_ends), bodies.make(count)
+    ended = len(client.order_of_ends)
+    made = bodies.make(count)
     began = time.perf_counter()
     sent = [client.publish(*each) for each in made]
     client.await_ended(ended + count)

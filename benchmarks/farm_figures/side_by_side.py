@@ -13,7 +13,9 @@ from benchmarks.farm_figures.overhead import hits
 from tests.support.farm import RunningFarm
 from tests.support.stub_compiler import Stub
 
-_ROUNDS, _JOBS, _BY_HTTP = 10, 600, 100
+_ROUNDS = 10
+_JOBS = 600
+_BY_HTTP = 100
 _SHOWN = {
     "jobs_per_second": "cached jobs a second",
     "p50_ms": "p50",
@@ -44,7 +46,8 @@ def side_by_side(farms: Sequence[tuple[RunningFarm, Stub]], commit: str) -> list
 
 
 def _by_http(farm: RunningFarm) -> dict[str, float]:
-    send, times = over_http.sender(farm), []
+    send = over_http.sender(farm)
+    times = []
     send()
     before = cpu_seconds(farm.schedulers[0].pid or 0)
     for _ in range(_BY_HTTP):

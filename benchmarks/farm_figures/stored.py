@@ -29,7 +29,8 @@ from tinymlaas.broker.publisher import Message
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.storage import keys
 
-_ROUNDS, _JOBS = 6, 150
+_ROUNDS = 6
+_JOBS = 150
 _OBJECT = b"x" * 2000
 _MAX_RATIO = 3.0
 BUILD_SECONDS = 900.0
@@ -63,7 +64,8 @@ def stored(farm: RunningFarm) -> list[Figure]:
         for side in zip(*rounds, strict=True)
     )
     spread = f"rounds {min(ratios):.2f} to {max(ratios):.2f}"
-    over, pools = statistics.median(ratios), ", ".join(farm.workers)
+    over = statistics.median(ratios)
+    pools = ", ".join(farm.workers)
     return [
         Figure("stored", "processor time over a bare actor's", over, "x", _MAX_RATIO, None, spread),
         Figure("stored", "processor time a job", ours["all"], "ms", beside=_split(ours)),
@@ -92,7 +94,8 @@ def _measure(
         servers = {name: each for name, each in farm_cpu(farm).items() if name != "scheduler"}
         return Counter({"itself": cpu_seconds(pid), **servers})
 
-    before, jobs = spent(), []
+    before = spent()
+    jobs = []
     for _ in range(_JOBS):
         jobs.append(send())
         client.await_ended(len(client.jobs))
@@ -111,7 +114,8 @@ def _call_actor(client: Client, queue: str) -> Sent:
 @contextlib.contextmanager
 def _bare_actor(farm: RunningFarm) -> Iterator[tuple[str, int]]:
     """Run the actor on the farm's servers; yield its queue and its process id."""
-    queue, key = f"{farm.names.prefix}bare", keys.blob_of(_OBJECT)
+    queue = f"{farm.names.prefix}bare"
+    key = keys.blob_of(_OBJECT)
     farm.store.put(key, _OBJECT)
     program = [sys.executable, "-m", "benchmarks.farm_figures.bare_actor"]
     with subprocess.Popen(

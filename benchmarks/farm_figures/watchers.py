@@ -19,7 +19,9 @@ from tests.support.stub_compiler import Stub
 from tinymlaas.contract.job.client_messages import CompileRequested, JobState
 from tinymlaas.contract.job.order import CompileOrder
 
-_WATCHERS, _PROCESSES, _VIEWERS = 1000, 4, 200
+_WATCHERS = 1000
+_PROCESSES = 4
+_VIEWERS = 200
 _WATCHED = 100  # unfinished jobs; one of them is compiling and reports progress every second
 _WINDOWS = 2  # measurements with and without watchers, in turn
 _SECONDS = 12.0
@@ -84,7 +86,8 @@ def _unfinished(client: Client, stub: Stub) -> list[str]:
 def _window(client: Client, order: CompileOrder) -> list[Sent]:
     """Send cached jobs at a steady rate; return them when all have ended."""
     sent = []
-    ended, count = len(client.order_of_ends), round(_SECONDS * _PACE)
+    ended = len(client.order_of_ends)
+    count = round(_SECONDS * _PACE)
     began = time.perf_counter()
     for number in range(count):
         name = secrets.token_hex(8)

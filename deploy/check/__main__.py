@@ -84,7 +84,8 @@ def _chosen(names: Sequence[str]) -> list[Path]:
 
 def report(overlays: Iterable[Overlay], *, release: bool) -> tuple[list[Finding], list[str]]:
     """Return the findings of `overlays`, and notes about placeholders that are left."""
-    found, notes = [], []
+    found = []
+    notes = []
     for overlay in overlays:
         found += check(overlay)
         if overlay.pinned and (number := images.unset(overlay)):

@@ -40,7 +40,8 @@ def _named(
     wanted += [(f"{path}.env[{name}]", plain[name]) for name in _FILES if plain.get(name)]
     for field, place in wanted:
         volume, key = _within(pod, container, place)
-        config, secret = volume.get("configMap") or {}, volume.get("secret") or {}
+        config = volume.get("configMap") or {}
+        secret = volume.get("secret") or {}
         why = None
         if key and config:
             why = missing(overlay, "ConfigMap", config.get("name", "?"), key)

@@ -135,7 +135,8 @@ def selects(selector: Mapping[str, Any] | None, labels: Mapping[str, str]) -> bo
 
 
 def _expression(each: Mapping[str, Any], labels: Mapping[str, str]) -> bool:
-    has, values = each["key"] in labels, each.get("values") or ()
+    has = each["key"] in labels
+    values = each.get("values") or ()
     match each["operator"]:
         case "In":
             return has and labels[each["key"]] in values

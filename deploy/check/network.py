@@ -12,11 +12,13 @@ from tinymlaas.settings import AMQP_VARIABLE, BUCKET_VARIABLE, ENDPOINT_VARIABLE
 
 Labels = Mapping[str, str]
 _OTLP_VARIABLE = "OTEL_EXPORTER_OTLP_ENDPOINT"
-_BROKER, _BROKER_PORTS = "rabbitmq", (5672, 5671)
+_BROKER = "rabbitmq"
+_BROKER_PORTS = (5672, 5671)
 _HTTPS = 443
 _OF_THE_NODE = "169.254.20.10/32"  # NodeLocal DNSCache
 _SCRAPES = {"tinymlaas.dev/scrapes": "true"}
-_KEDA, _MANAGEMENT = {"kubernetes.io/metadata.name": "keda"}, 15672
+_KEDA = {"kubernetes.io/metadata.name": "keda"}
+_MANAGEMENT = 15672
 
 
 def check(overlay: Overlay) -> Iterator[Finding]:

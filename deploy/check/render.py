@@ -22,7 +22,8 @@ _HERE = Path(__file__).parent
 K8S = _HERE.parent / "k8s"
 VARIANTS = _HERE / "variants"
 # Images built locally have no digest, and one overlay must not use anything outside the cluster.
-_UNPINNED, _CLOSED = {"dev"}, {"air-gapped"}
+_UNPINNED = {"dev"}
+_CLOSED = {"air-gapped"}
 _SECONDS = 300
 _MIN_KUBECTL = (1, 36)  # as in pyproject.toml
 

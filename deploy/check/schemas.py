@@ -63,7 +63,8 @@ def mistakes(thing: Object) -> tuple[tuple[str, str], ...]:
 @functools.lru_cache(1024)  # most objects are the same in several overlays
 def _mistakes(text: str) -> tuple[tuple[str, str], ...]:
     thing = json.loads(text)
-    kind, version = str(thing["kind"]), str(thing["apiVersion"])
+    kind = str(thing["kind"])
+    version = str(thing["apiVersion"])
     own = _FOLDER / f"{version.replace('/', '_')}_{kind}.json"
     if own.is_file():
         return tuple(_wrong(_operators(own), thing, ""))

@@ -178,7 +178,8 @@ def _values(
 def _arguments(
     overlay: Overlay, pod: Pod, path: str, container: Mapping[str, Any]
 ) -> Iterator[Finding]:
-    pool, labelled = option(container, "--pool"), pod.labels.get("tinymlaas.dev/pool")
+    pool = option(container, "--pool")
+    labelled = pod.labels.get("tinymlaas.dev/pool")
     program = module(container)
     if program in {"workers", "signer"} and pool != labelled:
         why = f"--pool {pool} in a pod labelled tinymlaas.dev/pool={labelled}: they must be equal"

@@ -62,7 +62,8 @@ def packages() -> Iterator[dict[str, Any]]:
 def tree(text: str) -> dict[str, Any]:
     """Return a tree of sources, identified by a digest of its files' names and content."""
     name, _, folder = text.partition("=")
-    root, total = Path(folder), hashlib.sha256()
+    root = Path(folder)
+    total = hashlib.sha256()
     for path in sorted(each for each in root.rglob("*") if each.is_file()):
         content = path.read_bytes()
         total.update(f"{path.relative_to(root)}:{len(content)}:".encode() + content)

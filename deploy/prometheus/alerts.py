@@ -10,7 +10,8 @@ from deploy.prometheus import slo, stall
 from deploy.prometheus.rule import Group
 from deploy.prometheus.slo import Slo
 
-CRITICAL, WARNING = "critical", "warning"
+CRITICAL = "critical"
+WARNING = "warning"
 
 
 @dataclass(frozen=True)

@@ -78,9 +78,11 @@ class FinalRecords:
         except Exception:  # the fault may lie in the very data to be stored
             log.exception("a job's result cannot be stored")
             kept = event
-        end, body = kept.data, kept.to_json()
+        end = kept.data
+        body = kept.to_json()
         answer: Future[Exception | None] = Future()
-        topic, job = routing_key(end.tenant, end.job_id, end.state), self._core.unfinished.get(key)
+        topic = routing_key(end.tenant, end.job_id, end.state)
+        job = self._core.unfinished.get(key)
         self._events.publish(topic, body, answer.set_result, job.correlation_id if job else None)
         try:
             problem = answer.result(_RECORD_SECONDS)
@@ -176,7 +178,9 @@ class _FinalRecordWriter:
     """Stores a job's final record, replacing a failed attempt's. It is retried on store errors."""
 
     def __init__(self, store: SchedulerStore, effect: do.SaveFinalRecord) -> None:
-        self._store, self._effect, self._event = store, effect, effect.event
+        self._store = store
+        self._effect = effect
+        self._event = effect.event
 
     def __call__(self) -> tuple[JobEnded, bytes] | ModuleLost:
         """Return the stored record and its encoding, or the reason why the job cannot end yet."""

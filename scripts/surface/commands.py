@@ -47,7 +47,8 @@ def commands(tree: Tree) -> Part:
 
 
 def _parameter(parameter: Any) -> dict[str, Any]:
-    kind, many = parameter.type_descriptor, parameter.multiple or parameter.nargs == -1
+    kind = parameter.type_descriptor
+    many = parameter.multiple or parameter.nargs == -1
     bounds = {"minimum": parameter.min, "maximum": parameter.max}
     return {
         "required": bool(parameter.required),

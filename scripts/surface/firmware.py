@@ -30,7 +30,8 @@ def agent(tree: Tree) -> Part:
 
 def module(tree: Tree) -> Part:
     """Return what the header of the digits' module declares, and the files that it comes as."""
-    model, board = tree.root / "examples/digits/digits_int8.tflite", "nucleo-l4r5zi"
+    model = tree.root / "examples/digits/digits_int8.tflite"
+    board = "nucleo-l4r5zi"
     options = ("--board", board, "--name", "net", "--compiler", "cmsis-nn", "--first", "--json")
     path = json.loads(tree.tinymlaas("compile", model, *options, "--export", _SYSTEMS))["module"]
     with zipfile.ZipFile(tree.home / path) as archive:

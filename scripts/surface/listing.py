@@ -67,7 +67,8 @@ def _breaks(old: Part, new: Part) -> Iterator[str]:
     for name, facts in sorted(old.items()):
         if name in new:
             for fact in sorted(facts.keys() | new[name].keys()):
-                before, now = facts.get(fact), new[name].get(fact)
+                before = facts.get(fact)
+                now = new[name].get(fact)
                 if not _keeps(fact, before, now) and not (fact == "default" and facts["required"]):
                     yield f"{name}: {fact} was {json.dumps(before)}, is {json.dumps(now)}"
         elif not name.startswith(gone):

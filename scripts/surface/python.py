@@ -145,7 +145,8 @@ class _Reader:
         self.found[name] = {"order": order, "starred": len(named) < len(given)}
         self._follow(name, _data_types(signature.return_annotation, function.__module__))
         for each in named:
-            key, required = f"{name} :: {each.name}", each.default is each.empty
+            key = f"{name} :: {each.name}"
+            required = each.default is each.empty
             default = None if required else plain(each.default)
             self.found[key] = {"required": required, "default": default}
             self._follow(key, _data_types(each.annotation, function.__module__))

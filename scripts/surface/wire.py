@@ -47,7 +47,8 @@ def schemas(tree: Tree) -> Part:
     """Return every field of the JSON Schemas, by its path from the top."""
     found: Part = {}
     for path in tree.files("*.schema.json"):
-        name, schema = path.name.removesuffix(".schema.json"), json.loads(path.read_bytes())
+        name = path.name.removesuffix(".schema.json")
+        schema = json.loads(path.read_bytes())
         found |= _fields(name, schema, schema, name in _GIVEN)
     return found
 
@@ -73,7 +74,8 @@ def metrics(tree: Tree) -> Part:
 
 def _alternatives(schema: Any, root: Any) -> Iterator[dict[str, Any]]:
     while isinstance(schema, dict) and "$ref" in schema:
-        steps, schema = schema["$ref"].split("/")[1:], root
+        steps = schema["$ref"].split("/")[1:]
+        schema = root
         for step in steps:
             schema = schema[step]
     if not isinstance(schema, dict):

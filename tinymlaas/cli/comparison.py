@@ -69,7 +69,9 @@ def compile_for_boards(
         board = catalog.get(given, Overrides.of(options))
         if named.setdefault(board.name, (given, board))[1] != board:
             raise UsageError(f"--board: two profiles have the name {board.name}; rename one")
-    rows, remarks, errors = [], list[str](), []
+    rows = []
+    remarks = list[str]()
+    errors = []
     with output.progress(details=details) as progress:
         for given, board in named.values():
             try:

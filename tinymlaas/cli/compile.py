@@ -173,7 +173,8 @@ def compile(
             result = result.model_copy(update={"profile": _profile(output, result.module, device)})
         hints = [*next_steps(result, model, options, board)]
         if any(map(Code.TRY_COMPRESSING.matches, done.remarks)):  # as a hint it follows the reasons
-            calibration, data = options.calibration is not None, options.data is not None
+            calibration = options.calibration is not None
+            data = options.data is not None
             hints.append(suggest_compressing(has_calibration=calibration, has_data=data))
         exports = export_compiled(result, systems, model)
         print_and_write_result(

@@ -79,13 +79,16 @@ def compress(
     from tinymlaas.tools.model_tools import compression
     from tinymlaas.tools.model_tools.quantisation import write_model
 
-    assumed, board = board is None, _USUAL_BOARD if board is None else board
-    shown, options = Output(as_json), options.checked(flag)
+    assumed = board is None
+    board = _USUAL_BOARD if board is None else board
+    shown = Output(as_json)
+    options = options.checked(flag)
     found = catalog.find(board, Overrides.of(options))
     profile = found.profile
     if found.made:
         shown.notices(found.remarks)
-    typed, options = options, with_class_names(options, shown)
+    typed = options
+    options = with_class_names(options, shown)
     target = output or Path(f"{model.stem}_compressed.tflite")
     check_plot_path(plot)
     request = compression.make_compression_request(

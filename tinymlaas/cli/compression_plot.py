@@ -53,7 +53,8 @@ def _make_figure(report: CompressionReport, clock_hz: int | None) -> Any:
     figure = Figure(figsize=(12, 4.2), layout="constrained")
     figure.suptitle(f"{Path(report.model).name} on {report.board}", parse_math=False)
     panels = figure.subplots(1, len(costs), sharey=True)
-    measure, metric = judged[0][1].measure, judged[0][1].metric
+    measure = judged[0][1].measure
+    metric = judged[0][1].metric
     panels[0].set_ylabel(
         f"100 − points of {metric.title_text} lost" if metric else _TITLES[measure]
     )

@@ -35,7 +35,8 @@ def _make_figure(report: DetectionReport, name: str) -> Any:
     from matplotlib.figure import Figure
 
     rows = [_metrics_at_threshold(point, report.events) for point in report.thresholds]
-    own, detector = _metrics_at_threshold(report.point, report.events), report.detector
+    own = _metrics_at_threshold(report.point, report.events)
+    detector = report.detector
     figure = Figure(figsize=(10, 7), layout="constrained")
     title = f"{name}: smooth {detector.smooth}, pause {detector.pause}, ★ at {detector.threshold:g}"
     figure.suptitle(title, parse_math=False)

@@ -65,7 +65,8 @@ def doctor(
     pools = tuple(name.strip().lower() for each in pool or () for name in each.split(","))
     test = FarmOptions(not no_jobs, pools, board, seconds, tenant)
     silence_logs()
-    output, found = Output(as_json), run_checks(test, farm_only=farm_only)
+    output = Output(as_json)
+    found = run_checks(test, farm_only=farm_only)
     found = found.model_copy(update={"connections": (*found.connections, *_of_scheduler())})
     if as_json:
         output.json(found)

@@ -60,7 +60,8 @@ def export(
     from tinymlaas.tools.outputs import exporting as writing
 
     output = Output(as_json)
-    wanted, release = find_build_systems(systems), Metadata(version.removeprefix("v"), license)
+    wanted = find_build_systems(systems)
+    release = Metadata(version.removeprefix("v"), license)
     for flag, file in (("--array", array), ("--features", features)):
         if file is not None and TFLM not in wanted:
             raise UsageError(f"{flag} is for the export that replaces TFLM: add --as tflm")

@@ -61,10 +61,8 @@ def check(
     from tinymlaas.tools.features.comparison import check_features
     from tinymlaas.tools.python_interface import with_cli_flags
 
-    shown, report = (
-        Output(as_json),
-        with_cli_flags(check_features)(described, clip, expected, columns=columns),
-    )
+    shown = Output(as_json)
+    report = with_cli_flags(check_features)(described, clip, expected, columns=columns)
     if as_json:
         shown.json(report)
     else:
@@ -97,7 +95,8 @@ def write(
     from tinymlaas.tools.features.training_files import write_features
     from tinymlaas.tools.python_interface import with_cli_flags
 
-    shown, target = Output(as_json), output or Path(f"{folder.resolve().name}.npz")
+    shown = Output(as_json)
+    target = output or Path(f"{folder.resolve().name}.npz")
     with shown.progress() as progress:
         report = with_cli_flags(write_features)(
             described,

@@ -58,7 +58,8 @@ def fit(
 
     output = Output(as_json)
     silence_logs()
-    typed, options = options, options.checked(flag)
+    typed = options
+    options = options.checked(flag)
     if compare or board is not None:
         if verify:
             raise UsageError("leave --verify out: a comparison compiles for all of its boards")

@@ -50,7 +50,8 @@ def inspect(
     from tinymlaas.tools.inputs.data_set_summary import inspect_data, is_data_set
     from tinymlaas.tools.python_interface import with_cli_flags
 
-    output, options = Output(as_json), options.checked(flag)
+    output = Output(as_json)
+    options = options.checked(flag)
     if _inspect_own_file(model, output):
         return
     reading = {name: options[name] for name in READING} | {"rate": rate, "axes": axes}

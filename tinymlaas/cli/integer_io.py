@@ -30,7 +30,8 @@ def integer_io(
     """
     from tinymlaas.tools.model_tools import quantisation
 
-    shown, target = Output(as_json), output or Path(f"{model.stem}_int8_io.onnx")
+    shown = Output(as_json)
+    target = output or Path(f"{model.stem}_int8_io.onnx")
     quantisation.check_output(target)
     summary = quantisation.write_with_integer_io(
         model, target, options.checked(flag)["shapes"] or {}

@@ -364,20 +364,25 @@ def verify(
     how = "as its manifest says (--rerun repeats it):"
     found: Verification | None
     if rerun:
-        how, found = "run again now:", modules.rerun(checked)
+        how = "run again now:"
+        found = modules.rerun(checked)
     elif serial is not None:
-        how, found = "run on the board now:", modules.replay_on_board(checked, serial, patience)
+        how = "run on the board now:"
+        found = modules.replay_on_board(checked, serial, patience)
     elif connection is not None:
         probed = _set_up_probe(checked, module, connection, board, profile, yes)
         with output.progress() as progress:
-            how, found = "run on the board now:", probed.verify(progress)
+            how = "run on the board now:"
+            found = probed.verify(progress)
     elif gpu is not None:
         found = modules.replay_on_gpu(checked, gpu)
         how = "executed on the GPU now:" if found.milliseconds else "run now, but not on a GPU:"
     elif ssh is not None:
-        how, found = "run on the board now:", modules.replay_over_ssh(checked, ssh, patience)
+        how = "run on the board now:"
+        found = modules.replay_over_ssh(checked, ssh, patience)
     elif outputs is not None:
-        how, found = "from the board's outputs:", modules.verify_board_output_file(checked, outputs)
+        how = "from the board's outputs:"
+        found = modules.verify_board_output_file(checked, outputs)
     else:
         found = checked.archive.manifest.verification
     took, clock_hz = (found.milliseconds, found.clock_hz) if found else (None, None)

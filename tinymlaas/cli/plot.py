@@ -85,7 +85,8 @@ def _make_figure(result: CompileResult, title: str) -> Any:
     level = ran[0].cycle_level if ran and all(r.cycles for r in ran) else None
     speed = "cycles" if level else "instructions"
     if any(r.cycle_level is Level.MEASURED and not r.on_board for r in result.candidates):
-        speed, level = "milliseconds", Level.MEASURED
+        speed = "milliseconds"
+        level = Level.MEASURED
     else:
         axes.xaxis.set_major_formatter(EngFormatter())
     how = str(level or "simulated")
@@ -118,9 +119,11 @@ def _draw_time_against_loss(axes: Any, report: CandidateReport) -> None:
     """Draw all variants of a compressed model, and the measured loss of the one in `report`."""
     from matplotlib.ticker import EngFormatter, LogLocator, NullFormatter
 
-    made, loss = report.compression, report.loss
+    made = report.compression
+    loss = report.loss
     for each in sorted(made.variants if made else (), key=lambda each: each.cycles):
-        marker, lost = "D" if each.student else "o", 100 * each.expected_loss
+        marker = "D" if each.student else "o"
+        lost = 100 * each.expected_loss
         axes.plot(each.cycles, lost, marker, label=each.name.replace("$", r"\$"))
     if loss is not None and report.cycles:
         bounds = [[100 * (loss.value - loss.low)], [100 * (loss.high - loss.value)]]

@@ -44,7 +44,9 @@ def counts(found: RolloutSummary) -> str:
 
 def state_lines(found: RolloutSummary) -> list[str]:
     """Return the lines on a rollout's state, what it waits for, and the command to run next."""
-    lines, detail, name = [f"{found.state:<12}{counts(found)}"], found.detail, found.rollout_id
+    lines = [f"{found.state:<12}{counts(found)}"]
+    detail = found.detail
+    name = found.rollout_id
     if found.revoked:
         lines.append(f"revoked     {_describe_key_revocation(found)}")
         lines.append("next        roll out your model again: tinymlaas rollout start MODEL")

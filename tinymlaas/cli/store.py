@@ -161,7 +161,8 @@ def backup(
     """Copy the farm's bucket or the local store into a folder."""
     from tinymlaas.storage.backup import back_up
 
-    output, report = Output(as_json), back_up(*open_store(local), folder, allow_empty=allow_empty)
+    output = Output(as_json)
+    report = back_up(*open_store(local), folder, allow_empty=allow_empty)
     _show_copy_report(output, report, "backed up", as_json)
     output.reasons("error", (f"{key} is damaged, and was left out" for key in report.skipped))
     if report.skipped:
@@ -177,7 +178,8 @@ def restore(
     """Check a backup, and add its objects to the farm's bucket or the local store."""
     from tinymlaas.storage.backup import restore as restore_backup
 
-    output, report = Output(as_json), restore_backup(*open_store(local), folder)
+    output = Output(as_json)
+    report = restore_backup(*open_store(local), folder)
     _show_copy_report(output, report, "restored", as_json)
     output.notices(
         f"{key} was not restored: the store already has it with different content"
@@ -201,7 +203,8 @@ def erase(
     settings.valid_tenant(tenant, "--tenant")
     if not os.environ.get(settings.BUCKET_VARIABLE):
         raise UsageError(f"{settings.BUCKET_VARIABLE} is not set: load the farm's operator.env")
-    output, (bucket, name) = Output(as_json), _open_bucket(os.environ)
+    output = Output(as_json)
+    (bucket, name) = _open_bucket(os.environ)
     found = erasure.plan_erasure(bucket, tenant, datetime.now(UTC))
     report = render.make_erasure_report(name, found, erased=False)
     for line in () if as_json else render.plan_lines(report):
@@ -303,8 +306,10 @@ def collect_garbage(
     from tinymlaas.storage.retention import sweep
     from tinymlaas.storage.s3 import S3Store
 
-    now, (opened, name) = datetime.now(UTC), open_store(local, environment)
-    found, aborted = sweep(opened, older_than, now, dry_run=dry_run), 0
+    now = datetime.now(UTC)
+    (opened, name) = open_store(local, environment)
+    found = sweep(opened, older_than, now, dry_run=dry_run)
+    aborted = 0
     if isinstance(opened, S3Store) and not dry_run:
         aborted = opened.abort_uploads(now - older_than)
     return StoreReport(

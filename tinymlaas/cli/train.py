@@ -116,7 +116,8 @@ def train(
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
 
-    output, told = Output(as_json), list[str]()
+    output = Output(as_json)
+    told = list[str]()
     silence_logs()
     farm = open_farm_client(farm_url)
     check_plot_path(plot)
@@ -134,7 +135,8 @@ def train(
     output.notices(dict.fromkeys(told))
     with output.progress(details=details) as progress:
         done = train_anywhere(farm, job, progress, systems)
-    result, report = done.result, done.result.training
+    result = done.result
+    report = done.result.training
     result = result.model_copy(update={"notes": tuple(dict.fromkeys((*told, *result.notes)))})
     notes = notes_to_show(
         (each for each in dict.fromkeys(done.remarks) if each not in told),

@@ -36,7 +36,8 @@ def add(
 ) -> None:
     """Register a webhook, and print the secret that signs its requests."""
     events = " ".join(event or ()).lower().replace(",", " ").split()
-    output, made = Output(as_json), _open_webhooks_client(farm).add(url, events)
+    output = Output(as_json)
+    made = _open_webhooks_client(farm).add(url, events)
     if as_json:
         output.json(made)
         return
@@ -47,7 +48,8 @@ def add(
 @app.command("list")
 def list_webhooks(farm: FarmOption = None, as_json: JsonOption = False) -> None:
     """List your webhooks, each with the problem of its last attempt."""
-    output, found = Output(as_json), _open_webhooks_client(farm).list()
+    output = Output(as_json)
+    found = _open_webhooks_client(farm).list()
     if as_json:
         output.json(found)
     elif found.webhooks:
@@ -66,7 +68,8 @@ def deliveries(
     as_json: JsonOption = False,
 ) -> None:
     """List the latest attempts to call a webhook, and how each ended."""
-    output, found = Output(as_json), _open_webhooks_client(farm).deliveries(webhook_id, limit)
+    output = Output(as_json)
+    found = _open_webhooks_client(farm).deliveries(webhook_id, limit)
     if as_json:
         output.json(found)
     elif found.deliveries:
@@ -97,7 +100,8 @@ def rotate(
     as_json: JsonOption = False,
 ) -> None:
     """Give a webhook a new secret, and print it."""
-    output, rotated = Output(as_json), _open_webhooks_client(farm).rotate(webhook_id, overlap)
+    output = Output(as_json)
+    rotated = _open_webhooks_client(farm).rotate(webhook_id, overlap)
     if as_json:
         output.json(rotated)
         return
@@ -114,7 +118,8 @@ def rotate(
 @app.command("remove")
 def remove(webhook_id: Id, farm: FarmOption = None, as_json: JsonOption = False) -> None:
     """Delete a webhook, and the events that wait to be sent to it."""
-    output, left = Output(as_json), _open_webhooks_client(farm).remove(webhook_id)
+    output = Output(as_json)
+    left = _open_webhooks_client(farm).remove(webhook_id)
     if as_json:
         output.json(left)
     else:

@@ -279,14 +279,16 @@ def _compile_for_board(
         raise FarmUnavailable(*error.reasons, *hint) from None
     job, order = farm.send(plan.model, plan.options)
     status = _with_file_names(_follow_farm_job(farm, job.id, progress or Silent()), model, options)
-    path, remarks = None, tuple[str, ...]()
+    path = None
+    remarks = tuple[str, ...]()
     if status.status is JobState.DONE:
         module = farm.module(status, farm.trust(), order)
         if not has_job_facts(module.verified.archive):
             facts = module.facts.model_copy(update={"headings": find_headings(options)})
             module = replace(module, facts=facts)
         written = module_download.write(module, status, directory / module.filename, plan.output)
-        path, remarks = written[0].module, written[1]
+        path = written[0].module
+        remarks = written[1]
     if status.log is not None:
         remarks += (f"a build has failed; its log is {farm.url}/v1/jobs/{job.id}/log",)
     return plan.make_outcome(status, path, (*farm.remarks, *remarks), order, job.id)
@@ -362,7 +364,8 @@ class _CompileSteps:
         self._name = (
             to_identifier(options.name) if options.name else module_name(file.stem if file else "")
         )
-        self._board, self._remarks = found, found.remarks
+        self._board = found
+        self._remarks = found.remarks
         self.output: OutputGuard | None = None
         if file is not None:  # another model's module is in the way before the work, too
             module = directory / f"{self._name}-{device.name}.zip"
@@ -421,13 +424,15 @@ def _follow_farm_job(farm: HttpClient, job_id: str, progress: Progress) -> JobSt
                     failures.add(failure)
                     progress.stage(name, FAILED_BECAUSE + why)
             if status.stage:
-                who, what = status.candidate or _FARM, status.stage
+                who = status.candidate or _FARM
+                what = status.stage
                 if what.startswith("running") and status.line and status.line.endswith(INPUTS_DONE):
                     what = f"{what}, {status.line}"
             elif status.waits_for:
                 who, what = _FARM, f"waits for {', '.join(status.waits_for)}"
             else:
-                who, what = _FARM, f"{status.status} at {farm.url}"
+                who = _FARM
+                what = f"{status.status} at {farm.url}"
             if not status.final and shown.get(who) != what:
                 progress.stage(who, what)
                 shown[who] = what

@@ -95,7 +95,9 @@ class ModuleReport(CandidateReport):
         cls, chosen: CandidateReport, job: JobRecord | None, module: Path, archive: Archive
     ) -> ModuleReport:
         made = cls.model_construct(chosen.model_fields_set, **dict(chosen))
-        made._job, made._module, made._archive = job, module, archive
+        made._job = job
+        made._module = module
+        made._archive = archive
         return made
 
     @python_interface
@@ -183,7 +185,8 @@ class CompiledModel:
             UsageError: there is no such output, or the samples do not go with the module.
             Failure: no simulator here runs the module.
         """
-        training, manifest = self.result.training, self._require_content().archive.manifest
+        training = self.result.training
+        manifest = self._require_content().archive.manifest
         if training is not None and training.stream is None:
             from tinymlaas.tools.running.trained_modules import (
                 holds_readings,
@@ -251,7 +254,8 @@ class CompiledModel:
 
         if "," in system:
             raise UsageError("give one build system, and call `export` again for another")
-        content, (found,) = self._require_content(), find_build_systems([system])
+        content = self._require_content()
+        (found,) = find_build_systems([system])
         if features is not None and found is not TFLM:
             raise UsageError("`features` is for the export that replaces TFLM: give 'tflm'")
         found.check_core_supported(content.archive.manifest.target.core)
@@ -386,7 +390,8 @@ def load_fetched_module(
     """Return the module that `client` has just fetched and verified, with its job's figures."""
     from tinymlaas.tools.running.profiles import board_of
 
-    path, result = Path(fetched.module), to_compile_result(status, fetched.module, None)
+    path = Path(fetched.module)
+    result = to_compile_result(status, fetched.module, None)
     archive = read_archive(path.read_bytes())
     farm = client if isinstance(client, ReportingFarm) else None
     job = None if order is None else JobRecord(result, order, {}, {}, farm, status.job_id)
@@ -404,7 +409,8 @@ def _hold_module(
     job: JobRecord | None,
 ) -> CompiledModel:
     assert result.module is not None and result.chosen is not None  # noqa: S101, PT018 - the caller has asked
-    path, winner = Path(result.module), result.candidates[result.chosen]
+    path = Path(result.module)
+    winner = result.candidates[result.chosen]
     record = read_record(archive, path)
     result = result.model_copy(update={"training": record.training})
     content = _Content(

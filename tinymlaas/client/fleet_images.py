@@ -65,7 +65,10 @@ class ImageMaker:
         remarks: list[str],
     ) -> None:
         """Submit jobs with a client's `submit`, and download their modules with `reader`."""
-        self._submit, self._reader, self._trust, self._remarks = submit, reader, trust, remarks
+        self._submit = submit
+        self._reader = reader
+        self._trust = trust
+        self._remarks = remarks
         self._archives: dict[str, Archive] = {}  # the last rollout's modules, by `_identify`
         self._codes: dict[str, Archive] = {}  # the updatable modules that it is for, by code id
 
@@ -86,7 +89,8 @@ class ImageMaker:
         from tinymlaas.module import image_meaning
 
         stated = None if meaning is None else image_meaning.parse_meaning(meaning)
-        classes, self._archives = _group_by_hardware(devices), {}
+        classes = _group_by_hardware(devices)
+        self._archives = {}
         for facts, count in classes:
             plural = "s" if count > 1 else ""
             say(f"compiling for {facts.board or facts.core}: {count:,} device{plural}")
@@ -117,7 +121,8 @@ class ImageMaker:
         from tinymlaas.client.new_weights import make_weights
         from tinymlaas.module import image_meaning
 
-        stated, made = images.parse_stated_meaning(meaning), []
+        stated = images.parse_stated_meaning(meaning)
+        made = []
         self._use_modules(modules)
         devices = list(devices)
         counts = Counter(each.code_id for each in devices if each.code_id)
@@ -174,7 +179,8 @@ class ImageMaker:
         from tinymlaas.module.updatable import require_updatable
         from tinymlaas.tools.modules import verify
 
-        self._archives, self._codes = {}, {}
+        self._archives = {}
+        self._codes = {}
         for path in [modules] if isinstance(modules, str | Path) else modules:
             archive = verify(Path(path)).archive
             self._codes.setdefault(require_updatable(archive).code_id, archive)
@@ -192,7 +198,9 @@ class ImageMaker:
 
         Return the plan with the names of the classes, and with what devices are to expect.
         """
-        samples, devices, made = calibration if data is None else data, list(devices), list(made)
+        samples = calibration if data is None else data
+        devices = list(devices)
+        made = list(made)
         archives = [self._archives.get(_identify(each)) for each in made]
         if not plan.classes and archives[0] is not None:
             names = class_names_of(read_record(archives[0]))
@@ -292,7 +300,8 @@ class ImageMaker:
         trust = self._trust()
         read = self._reader(job, trust)
         loaded = module_download.load(read, job, trust)
-        module, made = loaded.verified, None
+        module = loaded.verified
+        made = None
         digest = module.statement.image_digest
         if digest is not None:
             key = keys.tenant_copy(job.tenant, keys.module_image(module.archive.digest, digest))
@@ -328,7 +337,8 @@ def _group_by_hardware(devices: Iterable[DeviceFacts]) -> list[tuple[DeviceFacts
 
 def _memory_shortage(made: Image, facts: DeviceFacts) -> tuple[Objective, str] | None:
     """If an image does not fit a device, return what to minimise (RAM or flash) and a message."""
-    size, arena = image.HEADER_BYTES + len(made.content), made.arena_bytes
+    size = image.HEADER_BYTES + len(made.content)
+    arena = made.arena_bytes
     if arena > facts.arena_bytes:
         return (
             Objective.RAM,

@@ -72,7 +72,8 @@ from tinymlaas.workers.build.verification.reference_outputs import fetch_model_f
 from tinymlaas.workers.compilers.registry import Registry, get_pool_compiler
 from tinymlaas.workers.tasks import handlers
 
-_TENANT, _ANY_BOARD = "default", "host"
+_TENANT = "default"
+_ANY_BOARD = "host"
 _NO_OPTIONS = Options()
 IGNORED_OPTIONS = {
     "quantised_only": "the module's record says whether its model is quantised",
@@ -232,7 +233,8 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
     first = _first_step(record)
     of_quantiser: dict[str, Any] = {x: first[x] for x in QUANTISER_OPTIONS if x in first}
     is_wide = manifest.inputs[0].spec.dtype is DType.INT16 and manifest.front_end is None
-    stream, sensor = manifest.stream.asked if manifest.stream else None, record.sensor or Sensor()
+    stream = manifest.stream.asked if manifest.stream else None
+    sensor = record.sensor or Sensor()
     return Options(
         board=_ANY_BOARD,
         shapes=code.shapes,
@@ -276,7 +278,8 @@ def _has_new_names(own: Sequence[str], first: ModuleRecord) -> bool:
 def _describe_classes(new: ModuleRecord, first: ModuleRecord, *, is_named: bool) -> tuple[str, ...]:
     """Return a note if the new class names differ from the module's, or are inherited from it."""
     if first.classes and new.classes != first.classes:
-        now, former = name_list(new.classes), name_list(first.classes)
+        now = name_list(new.classes)
+        former = name_list(first.classes)
         return (Code.OTHER_CLASS_NAMES(classes=now, former=former),)
     is_inherited = first.classes and not is_named
     return (Code.KEEPS_CLASS_NAMES(classes=name_list(first.classes)),) if is_inherited else ()
@@ -292,7 +295,8 @@ def _warn_of_kept_normalisation(module: Archive) -> tuple[str, ...]:
 def _open_workbench(progress: Progress) -> BuildTools:
     configure_sandbox()
     settings = from_environment()
-    compilers, store = Registry(get_pool_compiler(NATIVE), {}), open_local_results(settings)
+    compilers = Registry(get_pool_compiler(NATIVE), {})
+    store = open_local_results(settings)
     return BuildTools(compilers, store, UserSigner(settings), settings.toolchain_cache, progress)
 
 
@@ -354,7 +358,8 @@ def _judge_quantised(quantised: QuantisationOutcome, order: CompileOrder) -> tup
     """Return a quantised model's warnings; raise Rejection if it breaks the default loss limits."""
     from tinymlaas.evaluate.limits import check_by_default
 
-    report, accepts = quantised.report, order.race.limits.accept_loss
+    report = quantised.report
+    accepts = order.race.limits.accept_loss
     verdict = check_by_default(report.evaluation, None, (), accept_loss=bool(accepts))
     if verdict.broken:
         raise Rejection(*verdict.broken, *report.warnings)
@@ -364,7 +369,8 @@ def _judge_quantised(quantised: QuantisationOutcome, order: CompileOrder) -> tup
 def _make_job(
     module: Archive, record: ModuleRecord, order: CompileOrder, inspection: Inspection
 ) -> CandidateJob:
-    manifest, described = module.manifest, get_pool_compiler(NATIVE)[NATIVE].describe()
+    manifest = module.manifest
+    described = get_pool_compiler(NATIVE)[NATIVE].describe()
     try:
         inspection = inspection.with_features(order.features, manifest.target)
     except UsageError as error:

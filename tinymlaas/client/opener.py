@@ -34,7 +34,8 @@ class Response(io.BufferedReader):
     def __init__(self, response: urllib3.BaseHTTPResponse, route: Route) -> None:
         """Read `response`, which has come by `route`."""
         super().__init__(_ArrivedBytes(response, route), 1 << 16)
-        self.status, self.headers = response.status, response.headers
+        self.status = response.status
+        self.headers = response.headers
 
 
 class _ArrivedBytes(io.RawIOBase):
@@ -44,7 +45,8 @@ class _ArrivedBytes(io.RawIOBase):
     """
 
     def __init__(self, response: urllib3.BaseHTTPResponse, route: Route) -> None:
-        self._response, self._route = response, route
+        self._response = response
+        self._route = route
 
     def readable(self) -> bool:
         return True

@@ -199,7 +199,8 @@ def _samples_for_conversion(options: Options) -> UserSamples:
     """Return a job's files of samples, but for large ones and pipes, which can be read once."""
     from tinymlaas.samples.readers.formats.python_objects import take_first_sample
 
-    options, files = options.checked(), []
+    options = options.checked()
+    files = []
     first: dict[str, Any] = {}
     for source, what in ((options.calibration, "calibration file"), (options.data, DATA)):
         if source is None or (isinstance(source, str | Path) and Path(source).is_fifo()):
@@ -344,7 +345,8 @@ def limits_of(options: Options) -> Limits:
 def _race_order_fields(options: Options) -> dict[str, Any]:
     """Return an order's objective, and the weights and limits for choosing among candidates."""
     race = Race.model_validate({} if options.race is None else options.race)
-    objective, weights = options["objective"], race.weights
+    objective = options["objective"]
+    weights = race.weights
     if isinstance(objective, dict):
         objective, weights = max(objective, key=objective.__getitem__), objective
     return {"objective": objective, "race": {"weights": weights, "limits": limits_of(options)}}

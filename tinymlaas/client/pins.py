@@ -23,7 +23,8 @@ class Pins:
 
     def __init__(self, farm: Farm, status: Callable[[str], JobStatus]) -> None:
         """Use the store of `farm`, and look jobs up with `status`."""
-        self._farm, self._status = farm, status
+        self._farm = farm
+        self._status = status
         self._store = PinStore(farm.store, farm.tenant)
 
     def add(self, target: str, note: str = "") -> Pin:

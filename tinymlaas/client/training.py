@@ -393,7 +393,8 @@ def train_anywhere(
 def _train_and_write(
     farm: HttpClient | None, job: TrainingJob, progress: Progress, systems: Sequence[BuildSystem]
 ) -> CompileOutcome:
-    file, asked = job.recordings, job.recordings.training or Training()
+    file = job.recordings
+    asked = job.recordings.training or Training()
     if farm is not None and file.size > MAX_FILE_BYTES:
         raise UsageError(
             f"the recordings take {file.size:,} bytes, and a farm at most {MAX_FILE_BYTES:,}: give "

@@ -38,7 +38,9 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 
 _STACK = 256  # bytes that a module needs beside its arena on a small core, at most
-_LARGE_STACK, _HOSTED_STACK = 512, 4096  # on other microcontrollers, and under Linux
+# on other microcontrollers, and under Linux
+_LARGE_STACK = 512
+_HOSTED_STACK = 4096
 _STRIPS_STACK = 128  # what strips and fast kernels may add
 _WORTH_A_COPY = 64  # bytes of RAM; the copy takes about as many of flash
 _FLAG_BYTES = 4  # a whole word, since arenas are copied and filled by words
@@ -132,7 +134,8 @@ def _assemble(
         layout = plan_arena_and_fast_ram(program, codes, switches, layout)
     check_layout(program, codes, layout, overlap=switches.overlap)
     kept, size = taps.reserve_copies(program, layout) if tapped else ((), layout.arena_bytes)
-    multiplier, in_steps = _multiplier_address(target, switches), switches.in_steps and not tapped
+    multiplier = _multiplier_address(target, switches)
+    in_steps = switches.in_steps and not tapped
     module = Module(entry, program, codes, layout, kept, multiplier, in_steps, switches.updatable)
     ends_with_frame = any(value.last for value in program.values.values())
     if in_steps and not ends_with_frame and find_checked_inputs(program):
@@ -217,7 +220,8 @@ def _fastest_fitting_schedule(
     unlimited = not target.memory and switches.ram is None and not switches.least_ram
     if not codes or not switches.is_on("in-place") or unlimited:
         return program, codes
-    size, room = plan_arena(program, codes, switches).size, 0
+    size = plan_arena(program, codes, switches).size
+    room = 0
     if not switches.least_ram:
         wanted = size + _stack_bytes(target)
         allowed = wanted if switches.ram is None else min(wanted, switches.ram)
@@ -256,7 +260,8 @@ def _min_ram_variant(
         module = Module("", variant, kernels, layout)
         return layout.size + BuiltModule(module, switches, 0, target.core).ram_const_bytes
 
-    far, best = family_of(target.core) is CoreFamily.AVR, (program, codes)
+    far = family_of(target.core) is CoreFamily.AVR
+    best = (program, codes)
     if far:
         fetched = [
             with_ram_copy(program, step, code)
@@ -284,7 +289,8 @@ def _check_16_bit_limits(built: BuiltModule, target: CapabilityClass) -> None:
     """Refuse a module that a C compiler with 16-bit pointers would reject."""
     if not record_of(target.core).small:
         return
-    weights, flash = built.weight_bytes, target.capacity(MemoryKind.FLASH)
+    weights = built.weight_bytes
+    flash = target.capacity(MemoryKind.FLASH)
     needed = built.arena_bytes + built.ram_const_bytes
     largest = max((constant.data.nbytes for constant in built.module.constants()), default=0)
     most = (

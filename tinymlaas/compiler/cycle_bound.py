@@ -53,7 +53,9 @@ def generic_macs(layer: layers.Layer) -> int:
 
 def _count_taps(layer: layers.Convolution, axis: int) -> int:
     """Return how many taps of all windows along `axis` (0 is vertical) lie inside the input."""
-    stride, dilation, before = layer.stride[axis], layer.dilation[axis], layer.padding[axis]
+    stride = layer.stride[axis]
+    dilation = layer.dilation[axis]
+    before = layer.padding[axis]
     return sum(
         0 <= position * stride + tap * dilation - before < layer.input_shape[axis + 1]
         for position in range(layer.output_shape[axis + 1])

@@ -58,20 +58,31 @@ _SIMILAR = {Family.PLAIN: CortexM3, Family.DSP: CortexM33}  # for a core without
 _FLOAT_ON_SMALL_CORES = 4.0  # times the cycles of 32-bit arithmetic
 _INTEGERS_ON_SMALL_CORES = 9.0  # the same; int8 convolutional networks take 7 to 11 on an AVR
 _FEATURES_ON_SMALL_CORES = 8.0  # the same for a front end; measured with motion features on an AVR
-_PIXELS, _SOUND = 3, 6  # cycles for a multiplication of a front end
+# cycles for a multiplication of a front end
+_PIXELS = 3
+_SOUND = 6
 _CEPSTRUM = 15  # cycles for each band of each coefficient
-_FIXED, _FIXED_WITHOUT_LONG_MULTIPLY = 2.2, 3.2  # times the cycles of a front end in float
-_HELIUM_SOUND, _HELIUM_MOTION = 0.32, 0.5  # the same with Helium
+# times the cycles of a front end in float
+_FIXED = 2.2
+_FIXED_WITHOUT_LONG_MULTIPLY = 3.2
+# the same with Helium
+_HELIUM_SOUND = 0.32
+_HELIUM_MOTION = 0.5
 _MICRO = {"mve": 0.28, "dsp": 0.87, "pie": 0.73}  # the same for the micro front end on each unit
 _ONE_CHANNEL = 2.2  # times the usual cycles, for a float convolution along a signal of one channel
 # The same on a Cortex-M4, for a float dense layer, for a sum, and for an operand that is broadcast
 # along an outer axis.
-_ONE_PIXEL, _SUM, _BROADCAST = 1.3, 1.7, 2.5
+_ONE_PIXEL = 1.3
+_SUM = 1.7
+_BROADCAST = 2.5
 _XTENSA_FLOATS = 0.45  # times the usual cycles, for the float products in Xtensa's assembly
 _BRANCH = 11  # cycles for each level of a tree
 # Cycles of motion features, fitted on a Cortex-M4: for an axis, for the logarithm of a point of
 # its spectrum, for a point of each of its overlapping segments, and for that point's FFT stages.
-_MOTION_AXIS, _MOTION_LEVEL, _MOTION_POINT, _MOTION_STAGE = 400, 55, 53, 3.5
+_MOTION_AXIS = 400
+_MOTION_LEVEL = 55
+_MOTION_POINT = 53
+_MOTION_STAGE = 3.5
 _TILE = 4  # pixels of a convolution that cost about as much as fewer do
 _STRIP_COPY = 0.5  # cycles for each byte that enters a chain of strips
 _STRIP_OVERLAP = 8  # cycles for each input of a depthwise layer, whose strips overlap
@@ -110,7 +121,8 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
     timing = timing or Timing()
     target = target if built.switches.vector_unit else without_vector_unit(target)
     for each in list_priced_layers(built):
-        counts, prices = each.counts, find_prices(target, each.kind, each.tier)
+        counts = each.counts
+        prices = find_prices(target, each.kind, each.tier)
         if isinstance(each.layer, FrontEndLayer):
             cycles += estimate_front_end_cycles(each.layer.front_end, target, built.switches)
             continue
@@ -124,10 +136,12 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
             own = guess * (factor if record_of(target.core).small else 1)
             read = counts.weights
         else:
-            own, read = _dot(prices[0], counts), _dot(prices[1], counts)
+            own = _dot(prices[0], counts)
+            read = _dot(prices[1], counts)
         missed = _estimate_missed_bytes(counts.weights / counts.calls, read, timing)
         each_line = line_wait_cycles(timing, own * timing.line_bytes / max(read, 1))
-        cycles, waits = cycles + own, waits + missed / timing.line_bytes * each_line
+        cycles = cycles + own
+        waits = waits + missed / timing.line_bytes * each_line
     for _, step, _ in built.module.live_steps():
         if isinstance(step.layer, StripsLayer):
             cycles += _STRIP_COPY * built.program.values[step.inputs[0]].nbytes
@@ -189,7 +203,8 @@ def estimate_front_end_cycles(
 
     if not isinstance(front_end, FrontEnd):
         return _PIXELS * front_end.work
-    found, factor = front_end.features.definition, 1.0
+    found = front_end.features.definition
+    factor = 1.0
     if found.arithmetic == "fixed":
         factor = _FIXED if isa_of(target).long_multiply else _FIXED_WITHOUT_LONG_MULTIPLY
         factor *= _FEATURES_ON_SMALL_CORES if record_of(target.core).small else 1
@@ -228,15 +243,18 @@ def name_core_kind(target: CapabilityClass) -> str:
 def _describe_layer(
     program: Program, step: Step, function: str, tier: Tier, calls: int
 ) -> PricedLayer:
-    layer, kind = step.layer, type(step.layer).__name__.removesuffix("Layer")
+    layer = step.layer
+    kind = type(step.layer).__name__.removesuffix("Layer")
     reads, results = (
         sum(prod(program.values[n].shape) for n in side) for side in (step.inputs, step.outputs)
     )
-    macs, weights = macs_of(layer), getattr(getattr(layer, "weights", None), "nbytes", 0)
+    macs = macs_of(layer)
+    weights = getattr(getattr(layer, "weights", None), "nbytes", 0)
     if isinstance(layer, layers.PoolS16Layer):
         reads = results * prod(layer.pool.window)
     elif isinstance(layer, layers.PoolLayer):
-        reads, kind = results * prod(layer.window), f"{kind}/{layer.kind}"
+        reads = results * prod(layer.window)
+        kind = f"{kind}/{layer.kind}"
     elif isinstance(layer, layers.LstmLayer):
         weights = layer.macs // (layer.steps * layer.batch)
     elif isinstance(layer, layers.DenseLayer):
@@ -259,7 +277,8 @@ def find_prices(
     target: CapabilityClass, kind: str, tier: Tier
 ) -> tuple[LayerCounts, LayerCounts] | None:
     """Return what each count costs in cycles, and in bytes read from flash; None if not known."""
-    core, family = record_of(target.core), isa_of(target).family
+    core = record_of(target.core)
+    family = isa_of(target).family
     if core.small or target.core.hosted:
         return None
     pipelines = (*core.pipeline.__mro__, _SIMILAR.get(family, object))

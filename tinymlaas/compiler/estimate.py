@@ -94,8 +94,11 @@ def sizes(built: BuiltModule, target: CapabilityClass) -> Estimate:
 
     An AVR copies some constants from flash into RAM.
     """
-    constants, arena, live = built.weight_bytes, built.layout.size, built.module.live_steps()
-    core, code = record_of(target.core), _coefficients_for_target(target)
+    constants = built.weight_bytes
+    arena = built.layout.size
+    live = built.module.live_steps()
+    core = record_of(target.core)
+    code = _coefficients_for_target(target)
     float_codes = [c for _, step, c in live if _is_float(step.layer)]
     floats = _source_without_comments([c for c in float_codes if c.code_bytes is None])
     others = [c for _, step, c in live if not _is_float(step.layer)]
@@ -154,7 +157,8 @@ def _approximate_preprocessed(source: str) -> str:
 
 def _max_loop_depth(source: str) -> int:
     """Return the maximum loop nesting depth of generated C, judged by its indentation."""
-    deepest, around = 0, list[int]()
+    deepest = 0
+    around = list[int]()
     for line in source.splitlines():
         indent = len(line) - len(line.lstrip())
         while line.strip() and around and indent <= around[-1]:

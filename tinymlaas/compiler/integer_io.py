@@ -36,8 +36,10 @@ def with_integer_io(
             f"{name}: is not an ONNX model; for TFLite, set the converter's inference_input_type "
             "and inference_output_type"
         )
-    model, read = onnx.load_from_string(found.model), OnnxModel(found.model)
-    graph, main = model.graph, read.read()
+    model = onnx.load_from_string(found.model)
+    read = OnnxModel(found.model)
+    graph = model.graph
+    main = read.read()
     uses = Values(read.rewriter, read.rewriter.outputs)
     ends = [(value, affine_of_readers(uses, value.name), True) for value in runtime_inputs(graph)]
     steps = {o.outputs[0]: o.inputs[0] for o in main.operators if o.name == "DEQUANTIZE"}

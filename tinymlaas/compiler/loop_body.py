@@ -12,9 +12,12 @@ def loop_kernel(layer: LoopLayer, function: str, module: Module) -> KernelCode:
 
     The C names in `module` begin with `function`.
     """
-    program, codes = module.program, [code for _, _, code in module.live_steps()]
+    program = module.program
+    codes = [code for _, _, code in module.live_steps()]
     sources, targets = parameter_names(len(program.inputs), len(program.outputs))
-    first, before, after = list[str](), list[str](), list[str]()
+    first = list[str]()
+    before = list[str]()
+    after = list[str]()
 
     def copy(number: int, pointer: str, *, inwards: bool, row: bool) -> str:
         size = program.values[number].nbytes

@@ -58,7 +58,8 @@ def move_outputs_off_inputs(program: Program, offsets: Offsets) -> tuple[Program
     """Append copy steps that move any output which overlaps an input to a free place in
     the arena.
     """
-    moved, outputs = dict(offsets), list(program.outputs)
+    moved = dict(offsets)
+    outputs = list(program.outputs)
     inputs = _byte_ranges(program, offsets, program.inputs)
     hit = [
         position
@@ -130,9 +131,11 @@ def _layout_with_fixed_offsets(built: BuiltModule, offsets: Offsets, end: int) -
     """Return an arena layout that keeps `offsets`, and puts other tensors and scratch
     after `end`.
     """
-    ours, steps = built.layout, built.program.steps
+    ours = built.layout
+    steps = built.program.steps
     places = {n: offsets[n] for n in ours.values if n in offsets}
-    values, others = built.program.values, sorted({*ours.values, *ours.persistent} - set(places))
+    values = built.program.values
+    others = sorted({*ours.values, *ours.persistent} - set(places))
     for number in (n for n in others if not values[n].last):
         places[number], end = end, end + round_up_to_cache_lines(values[number].nbytes)
     size = end + round_up_to_cache_lines(max(code.scratch_bytes for code in built.module.codes))

@@ -27,7 +27,8 @@ from tinymlaas.targets.cores import record_of
 
 # Without an FPU, the C library's floats take this many cycles more than our integer kernels. These
 # are the Cortex-M3's, whose library is the fastest.
-_LIBRARY_MAC, _LIBRARY_DEPTHWISE_MAC = 70, 30
+_LIBRARY_MAC = 70
+_LIBRARY_DEPTHWISE_MAC = 30
 # The tiers whose prices a tier takes, the first that has any. SMALL is at times faster than
 # COMPACT, by less than the prices can tell, so both have the same.
 _PRICED_AS = {

@@ -63,7 +63,8 @@ def wrap_compiled_network(
     Raises:
         UnsupportedModel: the network's functions have the module's names, and are object code.
     """
-    name, stream = task.name, task.summary.stream
+    name = task.name
+    stream = task.summary.stream
     network, files = _rename_entry_points(network, files, name)
     bare, offsets = _as_single_step_program(network, f"{name}_network")
     status = placed.round_up_to_cache_lines(network.arena.size)
@@ -76,7 +77,8 @@ def wrap_compiled_network(
         switches=_SWITCHES,
         overlap=True,  # whether outputs lie on inputs was up to the network's compiler
     )
-    ours, call = built.to_record(task, network.compiler, network.version), f"{network.entry}(arena)"
+    ours = built.to_record(task, network.compiler, network.version)
+    call = f"{network.entry}(arena)"
     if network.stateful and stream is not None and stream.overlaps:
         # Each window is a sample of its own to the model, so its variables begin anew.
         call = f"{network.init}(arena) ? -2 : {call}"

@@ -71,7 +71,8 @@ class Generator:
 
         `streams` says that the student may be streamed later, although the layout has no hop.
         """
-        self._original, self._layout = replace(original, is_student=True), layout
+        self._original = replace(original, is_student=True)
+        self._layout = layout
         writers = {node.output: node for node in original.nodes}
         endings = [find_ending(original, at) for at in range(len(original.outputs))]
         finishing = {node for each in endings for node in each.nodes}
@@ -102,7 +103,8 @@ class Generator:
     @property
     def can_replace(self) -> bool:
         """Whether all outputs follow from the values that a student computes."""
-        original, kept = self._original, (*self._finishing, *self._original.tail)
+        original = self._original
+        kept = (*self._finishing, *self._original.tail)
         known = {*self._ends, *original.constants, *(v for node in kept for v in node.outputs)}
         needed = {*original.outputs, *(value for node in kept for value in node.inputs)}
         learnt = (
@@ -127,12 +129,14 @@ class Generator:
 
     def generate(self, design: Design, width: float) -> Network:
         """Return an untrained network whose layers have from `width` to twice as many channels."""
-        layout, built = self._layout, _Builder(self._original)
+        layout = self._layout
+        built = _Builder(self._original)
         x = built.reshape(layout.source, layout.shape)
         if layout.shape[0] > 1:
             x = built.transpose(x, (1, 0, 2))
         x = built.reshape(x, (1, layout.steps, 1, layout.channels))
-        layers, padding = list(self._plan_layers(design)), SAME if self._pads else VALID
+        layers = list(self._plan_layers(design))
+        padding = SAME if self._pads else VALID
         for at, layer in enumerate(layers):
             wanted = width * 2 ** (at / max(len(layers) - 1, 1))
             depth = max(round(wanted / _CHANNEL_MULTIPLE), 1) * _CHANNEL_MULTIPLE
@@ -142,7 +146,8 @@ class Generator:
                 x = built.convolve(x, depth, layer, padding)
         summary = None
         for end, writer in self._ends.items():
-            shape, axis = self._original.shapes[end], self._time_axes[end]
+            shape = self._original.shapes[end]
+            axis = self._time_axes[end]
             activation = writer.options.get(FUSED, 0) if writer else 0
             if axis is not None:
                 y = built.spread_over_time(x, shape, axis, activation)
@@ -154,13 +159,17 @@ class Generator:
 
     def _plan_layers(self, design: Design) -> Iterator[_Layer]:
         """Yield the geometry of each layer. Where a stride is not possible, later layers dilate."""
-        layout, steps, dilation = self._layout, self._layout.steps, 1
+        layout = self._layout
+        steps = self._layout.steps
+        dilation = 1
         # Strides must divide a stream's hop, and the steps if the outputs run along time.
         spare = gcd(layout.hop or 0, steps if self._output_steps else 0)
-        wanted, most = 1, max(_MAX_FIRST_STRIDE_VALUES // layout.channels, 2)
+        wanted = 1
+        most = max(_MAX_FIRST_STRIDE_VALUES // layout.channels, 2)
         while steps > design.first_steps * wanted and 2 * wanted <= most:
             wanted *= 2
-        kernel, more = max(2 * wanted - 1, 3), design.more_layers
+        kernel = max(2 * wanted - 1, 3)
+        more = design.more_layers
         while True:
             stride = gcd(wanted, spare) if dilation == 1 else 1
             spare //= stride
@@ -177,7 +186,8 @@ class Generator:
             excess = steps / dilation / design.last_steps
             unfit = self._output_steps % steps and spare % 2 == 0
             wanted = 4 if excess > 2**_MAX_HALVINGS else 2 if excess > 1 or unfit else 1
-            kernel, more = design.kernel, more - (wanted == 1)
+            kernel = design.kernel
+            more = more - (wanted == 1)
             if more < 0 or steps <= dilation:
                 return
 
@@ -212,9 +222,12 @@ class _Builder:
     """Adds nodes with random weights, and their values, to the values of an original."""
 
     def __init__(self, original: Network) -> None:
-        self._original, self._random = original, np.random.default_rng(0)
-        self._shapes, self._dtypes = list(original.shapes), list(original.dtypes)
-        self._constants, self._nodes = dict(original.constants), list[Node]()
+        self._original = original
+        self._random = np.random.default_rng(0)
+        self._shapes = list(original.shapes)
+        self._dtypes = list(original.dtypes)
+        self._constants = dict(original.constants)
+        self._nodes = list[Node]()
 
     def _add_value(self, shape: Sequence[int], dtype: np.dtype[Any] = FLOAT) -> int:
         self._shapes.append(tuple(shape))
@@ -232,7 +245,8 @@ class _Builder:
     ) -> int:
         origin = Origin(sum(node.weights is not None for node in self._nodes), name)
         drawn = self._random.standard_normal(weights, FLOAT) / (prod(weights) / shape[-1]) ** 0.5
-        result, bias = self._add_value(shape), np.zeros(shape[-1], FLOAT)
+        result = self._add_value(shape)
+        bias = np.zeros(shape[-1], FLOAT)
         self._nodes.append(Node(name, (x,), (result,), options, origin, drawn, bias))
         return result
 
@@ -251,13 +265,15 @@ class _Builder:
         activation: int = ACTIVATION["RELU"],
     ) -> int:
         """Add a convolution: depthwise and linear without `depth`, pointwise without `layer`."""
-        layer, (_, steps, _, channels) = layer or _Layer(1, 1, 1), self._shapes[x]
+        layer = layer or _Layer(1, 1, 1)
+        (_, steps, _, channels) = self._shapes[x]
         steps -= (layer.kernel - 1) * layer.dilation if padding == VALID else 0
         shape = 1, -(-steps // layer.stride), 1, depth or channels
         options = {"padding": padding, "stride_h": layer.stride, "stride_w": 1}
         options |= {"dilation_h_factor": layer.dilation, "dilation_w_factor": 1}
         options |= {"depth_multiplier": 1} if depth is None else {FUSED: activation}
-        name, weights = CONV if depth else DEPTHWISE, (depth or 1, layer.kernel, 1, channels)
+        name = CONV if depth else DEPTHWISE
+        weights = (depth or 1, layer.kernel, 1, channels)
         return self._add_layer(name, x, weights, shape, options)
 
     def average(self, x: int) -> int:

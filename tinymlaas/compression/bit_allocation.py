@@ -21,7 +21,9 @@ LEVELS = np.array([0.0, *(1.7 * 2.0 ** (-np.arange(48) / 8))[::-1]])
 _PROBED = 0.5
 _MULTIPLIER = 0.48  # the fast kernels rescale their sums by less than a half
 _SAMPLED = 20_000  # weights of a layer that show its entropy
-_TABLE, _FOR_A_CHANNEL = 110, 2  # bytes that a packed layer needs beside its code words
+# bytes that a packed layer needs beside its code words
+_TABLE = 110
+_FOR_A_CHANNEL = 2
 
 
 @dataclass(frozen=True)
@@ -65,7 +67,8 @@ class RoundingCosts:
         If the weights cannot fit, the coarsest levels are chosen.
         """
         bits = np.where([[key in unpacked] for key in self.grids], 8, self.bits)
-        sizes, layers = self.layer_bytes(weights, outputs, self.uses, bits), np.arange(len(weights))
+        sizes = self.layer_bytes(weights, outputs, self.uses, bits)
+        layers = np.arange(len(weights))
         low, high = -60.0, 20.0  # logarithms of the price of a byte
         for _ in range(24):
             middle = (low + high) / 2
@@ -102,7 +105,8 @@ def measure_prices(
     the square of the step.
     """
     rounders = {key: grid.make_rounder(_PROBED) for key, grid in known.items()}
-    bits, losses = [], []
+    bits = []
+    losses = []
     for node, tried in zip(
         network.trainable, repair.round_each(network, inputs, rounders), strict=True
     ):

@@ -55,7 +55,8 @@ class _Tracer:
     """Numbers the channels, node by node, and joins them in a disjoint-set forest."""
 
     def __init__(self, network: Network, scaling: bool) -> None:
-        self._network, self._scaling = network, scaling
+        self._network = network
+        self._scaling = scaling
         self._parents: list[int] = []
         self._of: dict[int, Array] = {}
         self._fixed: list[tuple[int, str]] = []
@@ -161,10 +162,12 @@ class _Tracer:
 
     def _trace_single_input_node(self, node: Node) -> Array | None:
         network = self._network
-        source, depth = self._of[node.inputs[0]], network.depth(node.output)
+        source = self._of[node.inputs[0]]
+        depth = network.depth(node.output)
         last = len(network.shapes[node.inputs[0]]) - 1
         if node.name == "RESHAPE":
-            found, longer = np.resize(source, depth), max(depth, len(source))
+            found = np.resize(source, depth)
+            longer = max(depth, len(source))
             whole = not longer % depth and not longer % len(source)
             return found if whole and (np.resize(found, len(source)) == source).all() else None
         if node.name in ("MEAN", "SUM"):
@@ -183,7 +186,9 @@ def _is_multi_input_elementwise(node: Node) -> bool:
 
 def prune(network: Network, kept: Mapping[int, Array]) -> Network:
     """Return `network` pruned to the channels that the masks in `kept` select."""
-    shapes, constants, nodes = list(network.shapes), dict(network.constants), []
+    shapes = list(network.shapes)
+    constants = dict(network.constants)
+    nodes = []
     for value, mask in kept.items():
         if not mask.all():
             shapes[value] = (*shapes[value][:-1], int(mask.sum()))

@@ -55,20 +55,28 @@ from tinymlaas.quantise.integer_model import run_integer_model
 from tinymlaas.quantise.playback import estimate_call_work
 
 # Work, as `running.macs_per_sample` counts it, for one pass over samples or for a whole training.
-_QUICK_PASS_WORK, _PROBE_WORK, _FIT_WORK, _TRAINING_WORK = 1e9, 3e9, 1e10, 2.8e12
+_QUICK_PASS_WORK = 1e9
+_PROBE_WORK = 3e9
+_FIT_WORK = 1e10
+_TRAINING_WORK = 2.8e12
 _EXACT_EVALUATION_WORK = 4e9  # for evaluating with the slow microcontroller kernels
-_MAX_STEPS, _MIN_TRAINING_STEPS = 4000, 40
+_MAX_STEPS = 4000
+_MIN_TRAINING_STEPS = 40
 # Fine-tuning after a small further pruning takes these shares of the steps and the learning rate.
-_FINE_TUNE_STEPS_FACTOR, _FINE_TUNE_RATE_FACTOR = 0.05, 0.2
+_FINE_TUNE_STEPS_FACTOR = 0.05
+_FINE_TUNE_RATE_FACTOR = 0.2
 # Of the work that pruning's training may take: what one student may.
-_STUDENT_SHARE, _MAX_STUDENT_STEPS, _MIN_STUDENT_WORK = 0.25, 5000, 3e11
+_STUDENT_SHARE = 0.25
+_MAX_STUDENT_STEPS = 5000
+_MIN_STUDENT_WORK = 3e11
 _DRAWS_PER_SAMPLE = 3  # of the pool, in a student's whole training
 _UNTRAINED_RANGE = (-4.0, 4.0)  # any does for an estimate
 _LOST_PER_CHANGE = 0.5  # of accuracy: many changed answers were wrong before
 _NEGLIGIBLE_LOSS = 0.02  # of the loss allowed: less is worth neither training nor time
 _MAX_LOSS_TRADED_FOR_SPEED = 0.02  # a wider limit on the loss buys no more time
 _SAFE = 0.8  # of the loss allowed: more may well be measured as too much
-_REPORTS, _BETWEEN_REPORTS = 10, 100
+_REPORTS = 10
+_BETWEEN_REPORTS = 100
 
 
 @dataclass(frozen=True, eq=False)
@@ -100,7 +108,9 @@ class Compressor:
 
     def __init__(self, request: Request, task: Task, watcher: Watcher) -> None:
         """Equalise the model's channel ranges, and train the student model if the user gave one."""
-        self._request, self._task, self._watcher = request, task, watcher
+        self._request = request
+        self._task = task
+        self._watcher = watcher
         self._surveys: dict[Network, _QuantisationStats] = {}
         self._prices: dict[Network, bit_allocation.RoundingCosts] = {}
         self._length = request.effort  # of the next whole training
@@ -140,7 +150,8 @@ class Compressor:
 
     def _set_base(self, network: Network) -> None:
         """Make `network` the one that variants are derived from."""
-        request, task = self._request, self._task
+        request = self._request
+        task = self._task
         if self.student is not None:
             network = equalise(network, self._subsample(network, _PROBE_WORK, 32, 512))
         self._writer = ModelWriter(task.written, self._subsample(network, _FIT_WORK, 64, 1000))
@@ -156,7 +167,8 @@ class Compressor:
         """Return a compressor for a generated student; its variants' names begin with `name`."""
         other = copy(self)
         vars(other).pop("planner", None)
-        other.student, other._prefix = self._describe_student(generated=True), name
+        other.student = self._describe_student(generated=True)
+        other._prefix = name
         other._parts = other._theirs = self._heads
         other._set_base(network)
         return other
@@ -172,7 +184,8 @@ class Compressor:
     @cached_property
     def layout(self) -> TimeLayout | None:
         """Where time runs in the original's input; None if it does not."""
-        request, teacher = self._request, self._teacher.network
+        request = self._request
+        teacher = self._teacher.network
         if not teacher.trainable:
             return None
         module = request.module.with_features(request.features).summary if request.module else None
@@ -209,7 +222,8 @@ class Compressor:
             return self._pool
         if self.layout is None:
             return self._teacher
-        task, rows = self._task, self._rows
+        task = self._task
+        rows = self._rows
         known = KnownSamples(task.labels, task.raw)
         if rows is not None:
             labels = None if task.labels is None else task.labels[rows]
@@ -222,7 +236,8 @@ class Compressor:
                 reported.add(quarter)
                 self._watcher.report_stage(f"labelling varied samples: {done:,} of {count:,}")
 
-        heads, wanted = self._theirs[: len(self._heads)], int(draws / _DRAWS_PER_SAMPLE)
+        heads = self._theirs[: len(self._heads)]
+        wanted = int(draws / _DRAWS_PER_SAMPLE)
         self._pool = label_pool(self._teacher, heads, self.layout, known, wanted, report)
         return self._pool
 
@@ -245,10 +260,14 @@ class Compressor:
         self, network: Network, share: float, name: str = "", rate: float = distillation.NEW_RATE
     ) -> Network:
         """Train `network` for a `share` of a student's training; a `name` shows the progress."""
-        examples, batch = self._load_examples(), distillation.NEW_BATCH
-        teacher, work = None, self._student_work
+        examples = self._load_examples()
+        batch = distillation.NEW_BATCH
+        teacher = None
+        work = self._student_work
         if examples is self._teacher:
-            teacher, work, batch = self._teacher.network, _TRAINING_WORK, distillation.BATCH
+            teacher = self._teacher.network
+            work = _TRAINING_WORK
+            batch = distillation.BATCH
         steps = min(
             work / distillation.estimate_step_work(teacher, network, batch), _MAX_STUDENT_STEPS
         )
@@ -294,7 +313,8 @@ class Compressor:
         return self._variation.top_up_with_augmented(self._fitting, count)
 
     def _train_given_student(self, student: Network) -> Network:
-        few, theirs = self._subsample(student, _PROBE_WORK, 32), self._heads
+        few = self._subsample(student, _PROBE_WORK, 32)
+        theirs = self._heads
         self._heads = self._parts = tuple(
             replace(part, head=replace(head, kind=part.head.kind))
             for part, head in zip(self._heads, student.heads, strict=True)
@@ -335,7 +355,8 @@ class Compressor:
     def planner(self) -> Planner:
         """The planner that chooses how many channels of the `base` network to prune."""
         self._watcher.report_stage("ranking channels")
-        base, ranges = self.base, self._measure_stats(self.base).ranges
+        base = self.base
+        ranges = self._measure_stats(self.base).ranges
         groups = max(len(self._channels.groups), 1)
         probe = Probe(base, self._heads, self._augment(base, 2 * _PROBE_WORK / groups**0.5, 256))
         rankings = rank_channels(
@@ -358,10 +379,8 @@ class Compressor:
         self._watcher.report_stage("pruning and repairing")
         old, new = self.planner.kept_masks(state.widths), self.planner.kept_masks(widths)
         kept = {value: mask[old[value]] for value, mask in new.items()}
-        smaller, inputs = (
-            channels.prune(state.network, kept),
-            self._augment(state.network, _FIT_WORK),
-        )
+        smaller = channels.prune(state.network, kept)
+        inputs = self._augment(state.network, _FIT_WORK)
         network = repair.refit_weights(state.network, smaller, inputs, kept)
         return NetworkState(network, widths, state.distilled, fresh=True)
 
@@ -415,10 +434,8 @@ class Compressor:
 
     def _measure_stats(self, network: Network) -> _QuantisationStats:
         if network not in self._surveys:
-            ranges, inputs = (
-                self._ranges.get(network) or self._writer.calibrate(network),
-                self._augment(network, 2 * _PROBE_WORK),
-            )
+            ranges = self._ranges.get(network) or self._writer.calibrate(network)
+            inputs = self._augment(network, 2 * _PROBE_WORK)
             grids = bit_allocation.build_quantisation_grids(network, self._parts, inputs, ranges)
             self._surveys[network] = _QuantisationStats(ranges, grids)
         return self._surveys[network]
@@ -427,7 +444,8 @@ class Compressor:
         if network not in self._prices:
             self._watcher.report_stage("measuring how each layer tolerates fewer bits")
             probe = Probe(network, self._heads, self._augment(network, _PROBE_WORK, 512))
-            grids, inputs = self._measure_stats(network).grids, self._augment(network, _PROBE_WORK)
+            grids = self._measure_stats(network).grids
+            inputs = self._augment(network, _PROBE_WORK)
             self._prices[network] = bit_allocation.measure_prices(network, grids, inputs, probe)
         return self._prices[network]
 
@@ -441,7 +459,8 @@ class Compressor:
         self, state: NetworkState, plan: Plan, flash: int, *, quickly: bool = False
     ) -> CompressedVariant:
         """Quantise the network of `state` with as many bits per weight as `flash` bytes allow."""
-        network, work = state.network, _PROBE_WORK if quickly else _FIT_WORK
+        network = state.network
+        work = _PROBE_WORK if quickly else _FIT_WORK
         if not costs.packs_weights(plan.options):
             return self._make_variant(state, self._round_weights(network, {}, work), plan.options)
         weights, outputs = np.array(
@@ -513,7 +532,8 @@ class Compressor:
     def measure_loss(self, model: bytes) -> Loss:
         """Return what the int8 TFLite `model` loses on the held-out samples, in an interpreter."""
         self._watcher.report_stage("measuring the loss")
-        checking, summary = self._task.checking, summarise(model, ModelFormat.TFLITE)
+        checking = self._task.checking
+        summary = summarise(model, ModelFormat.TFLITE)
         play: deviation.Play
         if (inspection := self._request.module) is not None:
             module = inspection.with_features(self._request.features).summary

@@ -32,7 +32,9 @@ from tinymlaas.models.summary import InspectedModel, summarise
 Options = Mapping[str, str]
 FOR_A_CHANNEL = 9  # bytes of flash: bias, multiplier and shift
 _INSTRUCTIONS = 0.77  # for a cycle
-_CODE, _PRODUCT = 1000, 2  # bytes for a layer and cycles for a product, if our compiler cannot say
+# bytes for a layer and cycles for a product, if our compiler cannot say
+_CODE = 1000
+_PRODUCT = 2
 _UNLIMITED = 1 << 60
 
 
@@ -86,7 +88,8 @@ def with_cycle_limit(request: Request) -> Request:
     """Return `request` with its `max_cycles` as a limit on the estimated instructions."""
     if request.max_cycles is None:
         return request
-    most, given = round(request.max_cycles * _INSTRUCTIONS), request.goal.instructions
+    most = round(request.max_cycles * _INSTRUCTIONS)
+    given = request.goal.instructions
     update = {"instructions": most if given is None else min(most, given)}
     return replace(request, goal=request.goal.model_copy(update=update))
 
@@ -101,7 +104,8 @@ class Estimator:
 
     def __init__(self, request: Request) -> None:
         """Prepare estimates; a measured instruction count in the goal calibrates the first one."""
-        self._request, self._measured = request, request.goal.plain_instructions
+        self._request = request
+        self._measured = request.goal.plain_instructions
         self._instructions = _INSTRUCTIONS
         self._plain: tuple[Network, Sizes] | None = None
         self.refusal: str | None = None
@@ -115,9 +119,11 @@ class Estimator:
             found = replace(_estimate_sizes_roughly(network), possible=False)
             found = replace(found, unpacked=frozenset()) if packs_weights(options) else found
         except UnsupportedModel as error:
-            found, self.refusal = _estimate_sizes_roughly(network), error.reasons[0]
+            found = _estimate_sizes_roughly(network)
+            self.refusal = error.reasons[0]
         if self._measured:
-            self._instructions, self._measured = self._measured / max(found.cycles, 1), None
+            self._instructions = self._measured / max(found.cycles, 1)
+            self._measured = None
         found = replace(found, instructions=round(found.cycles * self._instructions))
         if (own := self._request.goal.own_memory) is None:
             return found
@@ -148,7 +154,9 @@ class Estimator:
         return inspection.with_features(request.features, request.target).summary
 
     def _sizes_from_compiler(self, network: Network, model: bytes, options: Options) -> Sizes:
-        switches, target, module = parse(options), self._request.target, self._module_summary(model)
+        switches = parse(options)
+        target = self._request.target
+        module = self._module_summary(model)
         program = to_program(to_graph(model, ModelFormat.TFLITE, switches), switches, module)
         built = to_c(program, "model", target, switches)
         found = estimate.sizes(built, target)
@@ -185,7 +193,8 @@ def _accelerator_bytes(
     """
 
     def constants(network: Network) -> int:
-        multiple, total = own.channel_multiple, 0
+        multiple = own.channel_multiple
+        total = 0
         for node in network.trainable:
             channels = len(node.bias_array)
             padded = -(-channels // multiple) * multiple

@@ -39,7 +39,8 @@ def measure_curvature(
 
     Input statistics are gathered only for the nodes in `periods`, which gives their channel counts.
     """
-    found, generator = Curvature({}, {}, {}, {}), np.random.default_rng(0)
+    found = Curvature({}, {}, {}, {})
+    generator = np.random.default_rng(0)
     count = len(inputs[0])
 
     def add(table: dict[int, Array], key: int, part: Array) -> None:
@@ -47,12 +48,14 @@ def measure_curvature(
 
     for batch in running.batches(network, inputs):
         tape = running.Tape()
-        values, seeds = running.forward(network, batch, tape), running.Values()
+        values = running.forward(network, batch, tape)
+        seeds = running.Values()
         for part in parts:
             add(seeds, part.head.value, part.random_gradient(values[part.head.value], generator))
         seeds = {value: seed.astype(np.float32) for value, seed in seeds.items()}
         for each in running.backward(network, values, tape, seeds):
-            node, key = each.node, each.node.output
+            node = each.node
+            key = each.node.output
             sums = each.sums.reshape(-1, len(node.bias_array))
             apart = node.name == DEPTHWISE or node.groups > 1
             add(

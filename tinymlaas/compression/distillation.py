@@ -21,13 +21,18 @@ from tinymlaas.models.arrays import Array
 
 BATCH = 32
 RATE = 0.04
-NEW_BATCH, NEW_RATE = 64, 0.25
+NEW_BATCH = 64
+NEW_RATE = 0.25
 """For a network that starts untrained."""
 _WARM_UP = 30  # steps
-_MIN_FAN_IN, _BIAS_UNIT, _MIN_RELATIVE_STD = 64, 0.125, 0.3
+_MIN_FAN_IN = 64
+_BIAS_UNIT = 0.125
+_MIN_RELATIVE_STD = 0.3
 _DRAWN = 8  # batches at a time
 _OVERHEAD = 6_000_000  # work of a step for each node, whatever its size
-_UPDATE, _TURNING = 400, 12  # work for each weight, and more for each row and column
+# work for each weight, and more for each row and column
+_UPDATE = 400
+_TURNING = 12
 
 
 class Examples(Protocol):
@@ -147,7 +152,8 @@ def gradients(
     found: dict[Node, tuple[Array, Array]] = {}
     count = len(network.inputs)
     for piece in running.batches(network, batch):
-        tape, seeds = running.Tape(), running.Values()
+        tape = running.Tape()
+        seeds = running.Values()
         values = running.forward(network, piece[:count], tape)
         for part, want in zip(parts, piece[count:], strict=True):
             value = part.head.value

@@ -62,11 +62,13 @@ class Term:
         """Return the mean divergence between the original's output `want` and the changed one
         `got`.
         """
-        p, q = want.astype(np.float64), got.astype(np.float64).reshape(want.shape)
+        p = want.astype(np.float64)
+        q = got.astype(np.float64).reshape(want.shape)
         if self.head.kind is OutputKind.REAL:
             return float(np.mean((p - q) ** 2 / self.variance) / 2)
         if self.head.kind is OutputKind.BINARY:
-            p, q = np.stack([p, 1 - p], -1), np.stack([q, 1 - q], -1)
+            p = np.stack([p, 1 - p], -1)
+            q = np.stack([q, 1 - q], -1)
         return max(float((p * np.log((p + _TINY) / (q + _TINY))).sum(axis=-1).mean()), 0.0)
 
     def gradient(self, want: Array, x: Array) -> Array:
@@ -120,7 +122,8 @@ def terms(
 def _build_real_valued_term(
     head: ComparedOutput, x: Array, meaning: Meaning | None, signal: Array
 ) -> Term:
-    values, spread = squeeze_inner(x), float(np.ptp(x)) or 1.0
+    values = squeeze_inner(x)
+    spread = float(np.ptp(x)) or 1.0
     variances = values.var(axis=0, dtype=np.float64, keepdims=True)
     variance = max(float(variances.mean()), _TINY)
     if meaning is Meaning.RECONSTRUCTION:
@@ -211,7 +214,8 @@ class Probe:
 
     def __init__(self, network: Network, parts: Sequence[Term], inputs: Inputs) -> None:
         """Run the reference `network` on `inputs`, and keep its outputs for later comparisons."""
-        self._parts, self._inputs = parts, inputs
+        self._parts = parts
+        self._inputs = inputs
         self._want = run_outputs(network, parts, inputs)
 
     def measure(

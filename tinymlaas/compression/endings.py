@@ -49,7 +49,9 @@ def find_ending(network: Network, position: int) -> Ending:
     most = max(map(network.element_count, (output, network.heads[position].value)))
     dense = (node.output for node in network.nodes if node.name == DENSE)
     rows = {value for value in dense if is_flat(network.shapes[value])}
-    needed, passed, nonlinear = {output}, list[Node](), False
+    needed = {output}
+    passed = list[Node]()
+    nonlinear = False
     for node in reversed((*network.nodes, *network.tail)):
         if needed.isdisjoint(node.outputs):
             continue
@@ -63,7 +65,8 @@ def find_ending(network: Network, position: int) -> Ending:
             (source,) = needed
             small = source in rows or network.element_count(source) <= most
             if small and network.dtypes[source] == FLOAT:
-                found, nonlinear = Ending(source, tuple(reversed(passed))), False
+                found = Ending(source, tuple(reversed(passed)))
+                nonlinear = False
     return found
 
 
@@ -73,11 +76,16 @@ def copy_endings(original: Network, student: Network) -> Network:
     An output keeps its own ending if the two start from different shapes. The result has all its
     operators among its `nodes`, and no heads.
     """
-    offset, nodes = len(student.shapes), [*student.nodes, *student.tail]
-    outputs, numbers, copied = list(student.outputs), dict[int, int](), set[Node]()
+    offset = len(student.shapes)
+    nodes = [*student.nodes, *student.tail]
+    outputs = list(student.outputs)
+    numbers = dict[int, int]()
+    copied = set[Node]()
     for position, output in enumerate(original.outputs):
-        theirs, ours = find_ending(original, position), find_ending(student, position)
-        want, have = original.shapes[theirs.source], student.shapes[ours.source]
+        theirs = find_ending(original, position)
+        ours = find_ending(student, position)
+        want = original.shapes[theirs.source]
+        have = student.shapes[ours.source]
         alike = [n for n in want if n > 1] == [n for n in have if n > 1]
         if theirs.functions == ours.functions or not alike:
             continue

@@ -19,7 +19,8 @@ _RARE = 0.03
 """A channel whose RMS is below this share of its peak may be far larger on other samples."""
 _FEW_PEAKS = 3.0
 """So may one whose squares add up to fewer peaks than these, as in a dense layer."""
-_MIN_FRACTION_IF_RARE, _MIN_FRACTION = 0.3, 0.002
+_MIN_FRACTION_IF_RARE = 0.3
+_MIN_FRACTION = 0.002
 """Of the typical size: no channel is taken to be smaller."""
 
 

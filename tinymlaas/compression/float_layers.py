@@ -30,7 +30,10 @@ from tinymlaas.quantise import mixed_precision
 from tinymlaas.quantise.deviation import run_each
 from tinymlaas.quantise.evaluator import Evaluator
 
-_WORK, _MIN_SAMPLES, _MAX_SAMPLES = 1e9, 32, 512  # see `running.sample_budget`
+# see `running.sample_budget`
+_WORK = 1e9
+_MIN_SAMPLES = 32
+_MAX_SAMPLES = 512
 _NOTABLE = 0.5  # of the loss allowed: compressing needs the rest
 _CHANCE = 3  # samples that may be near a tie
 _LISTED = 4
@@ -44,7 +47,8 @@ def choose_float_layers(
     They are chosen on the fitting samples, by how far int8 moves the network's own answers. A model
     that was quantised already keeps its types, and so does one with state.
     """
-    criteria, most = request.criteria, request.goal.max_loss
+    criteria = request.criteria
+    most = request.goal.max_loss
     if not task.is_float or len(task.meanings) != len(network.outputs):
         return frozenset()
     if most is None and criteria.accept_loss:
@@ -68,7 +72,8 @@ def choose_float_layers(
     if loss.value > max(notable, _CHANCE / len(samples)) and (stem := _find_stem(network)):
         with_stem = measure(stem)
         if with_stem.value < loss.value / 2:
-            chosen, loss = stem, with_stem
+            chosen = stem
+            loss = with_stem
     damaged = judging.check_losses(loss, None).broken
     if not damaged or judging.is_acceptable(loss, most, Criteria()):
         return chosen

@@ -35,9 +35,11 @@ def standardise(network: Network, inputs: Inputs, want: Sequence[Array]) -> Netw
     `want` has the teacher's answers for each head. A layer that gives real values gets their mean
     and spread instead, since the optimiser's steps are in units of a layer's results.
     """
-    writers, targets = {node.output: node for node in network.nodes}, {}
+    writers = {node.output: node for node in network.nodes}
+    targets = {}
     for head, answers in zip(network.heads, want, strict=True):
-        last, moved = writers.get(head.value), False
+        last = writers.get(head.value)
+        moved = False
         while last is not None and last.name in ("RESHAPE", "TRANSPOSE"):
             moved |= last.name == "TRANSPOSE"
             last = writers.get(last.inputs[0])
@@ -45,9 +47,11 @@ def standardise(network: Network, inputs: Inputs, want: Sequence[Array]) -> Netw
             # After a transposition the channels lie elsewhere, so all get the same statistics.
             rows = answers.reshape(-1, 1 if moved else network.depth(last.output))
             targets[last.output] = rows.mean(axis=0), rows.std(axis=0)
-    known, nodes = running.initial_values(network, inputs), []
+    known = running.initial_values(network, inputs)
+    nodes = []
     for node in network.nodes:
-        given, new = [known[value] for value in node.inputs], node
+        given = [known[value] for value in node.inputs]
+        new = node
         if node.weights is not None and node.owner is None:
             new = _rescale(network, node, given, *targets.get(node.output, (0.0, 1.0)))
             nodes.append(new)

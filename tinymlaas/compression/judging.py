@@ -154,6 +154,7 @@ def _estimate_samples_needed(found: Loss, max_loss: float) -> int:
     Its symmetric part shrinks with the root of their number, and the rest with the number itself.
     """
     above = found.high - found.value
-    symmetric, room = min(found.value - found.low, above), max(max_loss - found.value, above / 100)
+    symmetric = min(found.value - found.low, above)
+    room = max(max_loss - found.value, above / 100)
     root = (symmetric + (symmetric**2 + 4 * room * (above - symmetric)) ** 0.5) / (2 * room)
     return max(int(float(f"{found.samples * min(root, _MAX_ROOT) ** 2:.2g}")), found.samples + 1)

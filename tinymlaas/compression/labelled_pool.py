@@ -23,9 +23,14 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.network_inputs import RawSignals
 
 MAX_POOL_BYTES = 3 << 27
-_MIN_POOL_SAMPLES, _CHUNK_SAMPLES, _CHUNK_BYTES = 512, 2048, 1 << 24
-_MAX_TEACHER_MACS, _MACS_PER_OPERATOR = 3e11, 5000  # the latter stands for LiteRT's overhead
-_MAX_FEATURE_WORK, _MAX_RAW_SAMPLES = 2e9, 8192
+_MIN_POOL_SAMPLES = 512
+_CHUNK_SAMPLES = 2048
+_CHUNK_BYTES = 1 << 24
+# the latter stands for LiteRT's overhead
+_MAX_TEACHER_MACS = 3e11
+_MACS_PER_OPERATOR = 5000
+_MAX_FEATURE_WORK = 2e9
+_MAX_RAW_SAMPLES = 8192
 _ONLY_SHIFTED = 8  # one in so many samples
 _MIN_AGREEMENT = 0.5  # of labels with the teacher; below it they are taken to mean something else
 _NO_LABEL = -1
@@ -73,14 +78,16 @@ def label_pool(
 
     `report` is told how many of how many are done.
     """
-    network, generator = teacher.network, np.random.default_rng(0)
+    network = teacher.network
+    generator = np.random.default_rng(0)
     shape = network.shapes[network.inputs[0]]
     size = 4 * (prod(shape) + sum(network.element_count(each.head.value) for each in heads))
     count = min(wanted, int(_MAX_TEACHER_MACS / _count_macs(network)), MAX_POOL_BYTES // size)
     count = max(count, min(_MIN_POOL_SAMPLES, MAX_POOL_BYTES // size))
     x, origins = _add_varied_recordings(teacher.inputs[0], known.raw, min(count, _MAX_RAW_SAMPLES))
     vary = _make_variation(teacher, layout)
-    inputs, sources = np.empty((count, *shape), FLOAT), np.empty(count, int)
+    inputs = np.empty((count, *shape), FLOAT)
+    sources = np.empty(count, int)
     answers = [np.empty((count, *network.shapes[each.head.value]), FLOAT) for each in heads]
     step = max(min(_CHUNK_SAMPLES, _CHUNK_BYTES // size), 1)
     for start in range(0, count, step):
@@ -132,18 +139,22 @@ def _make_variation(
     teacher: Teacher, layout: TimeLayout
 ) -> Callable[[Array, Array, int, np.random.Generator], tuple[Array, Array]]:
     """Return a function that draws varied samples, each with the origin of its main part."""
-    shape, usual = teacher.inputs[0].shape[1:], teacher.variation
+    shape = teacher.inputs[0].shape[1:]
+    usual = teacher.variation
     along_time = prod(layout.shape) == prod(shape)
     view = layout.shape if along_time else shape
-    shifts, mirrors = usual.shifts[0], usual.mirrors[0]
+    shifts = usual.shifts[0]
+    mirrors = usual.mirrors[0]
     if along_time:
-        shifts, mirrors = (2,) if layout.shifts else (), ()
+        shifts = (2,) if layout.shifts else ()
+        mirrors = ()
     augmentation = Augmentation((shifts, ()), (mirrors, ()))
 
     def vary(
         x: Array, origins: Array, count: int, generator: np.random.Generator
     ) -> tuple[Array, Array]:
-        given, plain = [x.reshape(-1, *view), origins], count // _ONLY_SHIFTED
+        given = [x.reshape(-1, *view), origins]
+        plain = count // _ONLY_SHIFTED
         varied, sources = augmentation.augment(given, count, generator)
         if along_time:
             varied = variation.vary_along_time(varied, generator, stretch=layout.shifts)
@@ -155,7 +166,8 @@ def _make_variation(
 
 def _is_one_class(head: Term, answers: Array) -> bool:
     """Return whether `head` puts a whole sample into one class."""
-    kind, size = head.head.kind, answers[0].size
+    kind = head.head.kind
+    size = answers[0].size
     return bool(size == {OutputKind.CLASSES: answers.shape[-1], OutputKind.BINARY: 1}.get(kind))
 
 
@@ -171,12 +183,14 @@ def _correct_answers(answers: Array, sources: Array, own: Array, labels: Array) 
         rows = each.reshape(len(each), -1)
         return np.asarray(rows.argmax(axis=1) if rows.shape[1] > 1 else rows[:, 0] > 0.5, int)
 
-    rows, given = answers.reshape(len(answers), -1), np.full(len(labels), _NO_LABEL)
+    rows = answers.reshape(len(answers), -1)
+    given = np.full(len(labels), _NO_LABEL)
     given[: len(own)] = classify(own)
     valid = (labels >= 0) & (labels < max(rows.shape[1], 2))
     if np.mean((given == labels)[: len(own)]) < _MIN_AGREEMENT:
         return False
-    wrong, right = given[sources], labels[sources]
+    wrong = given[sources]
+    right = labels[sources]
     at = np.flatnonzero(valid[sources] & (wrong != right) & (classify(answers) == wrong))
     if rows.shape[1] == 1:
         rows[at] = 1 - rows[at]

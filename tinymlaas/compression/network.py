@@ -29,7 +29,9 @@ from tinymlaas.graph import (
 from tinymlaas.graph.operators import WEIGHTED
 from tinymlaas.models.arrays import Array
 
-CONV, DEPTHWISE, DENSE = "CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED"
+CONV = "CONV_2D"
+DEPTHWISE = "DEPTHWISE_CONV_2D"
+DENSE = "FULLY_CONNECTED"
 TRANSPOSED = "TRANSPOSE_CONV"
 Inputs = Sequence[Array]
 """An array for each input of a model, with the samples along its first axis."""
@@ -199,13 +201,15 @@ def from_graph(
         return numbers[x]
 
     uses = Counter(_weights_key(each) for each in graph.operators)
-    inputs, nodes = tuple(map(number, graph.inputs)), []
+    inputs = tuple(map(number, graph.inputs))
+    nodes = []
     owners: dict[_Content, int] = {}
     for each in graph.operators:
         content = _weights_key(each)
         layer = None if content is None else _trainable_node(each)
         if layer is None or (usual_only and (uses[content] > 1 or not layer.is_ordinary_layer)):
-            given, made = tuple(map(number, each.inputs)), tuple(map(number, each.outputs))
+            given = tuple(map(number, each.inputs))
+            made = tuple(map(number, each.outputs))
             nodes.append(Node(each.name, given, made, each.options, each.origin))
             continue
         source = number(each.inputs[WEIGHTED[each.name].source])
@@ -242,7 +246,8 @@ def _weights_key(operator: Operator) -> _Content | None:
     """Return a key that identifies a layer's weights by content; None if they are not trainable."""
     if operator.name not in WEIGHTED:
         return None
-    weights, bias = operator.inputs[1], operator.inputs[WEIGHTED[operator.name].bias :]
+    weights = operator.inputs[1]
+    bias = operator.inputs[WEIGHTED[operator.name].bias :]
     if weights.data is None or not weights.data.size or weights.dtype != FLOAT:
         return None
     if any(each.data is None for each in bias):
@@ -252,7 +257,9 @@ def _weights_key(operator: Operator) -> _Content | None:
 
 def _trainable_node(operator: Operator) -> Node:
     """Convert an operator with trainable weights to a `Node`, without its inputs and outputs."""
-    place, weights, result = WEIGHTED[operator.name], operator.inputs[1], operator.outputs[0]
+    place = WEIGHTED[operator.name]
+    weights = operator.inputs[1]
+    result = operator.outputs[0]
     given = operator.inputs[place.bias :]
     bias = np.asarray(given[0].data if given else np.zeros(result.shape[-1]), FLOAT).ravel()
     return Node(
@@ -306,7 +313,8 @@ def to_graph(network: Network, nodes: Sequence[Node] | None = None) -> tuple[Gra
     for node in (*network.nodes, *network.tail) if nodes is None else nodes:
         inputs = [tensors[value] for value in node.inputs]
         if node.weights is not None:
-            (source,), weights = inputs, constant(node.weight_array)
+            (source,) = inputs
+            weights = constant(node.weight_array)
             transposed = [indices(network.shapes[node.output]), weights, source]
             inputs = [
                 *(transposed if node.name == TRANSPOSED else (source, weights)),

@@ -154,7 +154,8 @@ def _evaluate_elementwise(node: Node, given: Sequence[Array]) -> Array:
 def _pool(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
     images = given[0].reshape(-1, *given[0].shape[-3:])
     kernel = node.options["filter_height"], node.options["filter_width"]
-    window, largest = Window.of(node.options, kernel, images), node.name == "MAX_POOL_2D"
+    window = Window.of(node.options, kernel, images)
+    largest = node.name == "MAX_POOL_2D"
     view = window.patches(images, -np.inf if largest else 0.0)
     if largest:
         result = view.max(axis=(3, 4), keepdims=True)
@@ -188,7 +189,8 @@ def _transpose(network: Network, node: Node, given: Sequence[Array]) -> tuple[Ar
 
 
 def _pad(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
-    x, pads = given[0], network.constants[node.inputs[1]]
+    x = given[0]
+    pads = network.constants[node.inputs[1]]
     inside = (slice(None), *(slice(a, a + n) for (a, _), n in zip(pads, x.shape[1:], strict=True)))
     fill = given[2].flat[0] if given[2:] else 0
     result = np.full((len(x), *network.shapes[node.output]), fill, FLOAT)

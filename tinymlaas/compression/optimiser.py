@@ -10,7 +10,9 @@ import numpy as np
 from tinymlaas.graph import FLOAT
 from tinymlaas.models.arrays import Array
 
-_MOMENTUM, _MEMORY, _DIRECTIONS = 0.9, 0.99, 0.97
+_MOMENTUM = 0.9
+_MEMORY = 0.99
+_DIRECTIONS = 0.97
 _TURN_EVERY = 20  # steps
 MAX_AXIS_SIZE = 320
 """A longer side of a matrix keeps its own axes."""
@@ -24,7 +26,9 @@ class Optimiser:
 
         SOAP treats the array as a matrix with a row for each first index.
         """
-        self._unit, self._shape, self._step = unit, shape, 0
+        self._unit = unit
+        self._shape = shape
+        self._step = 0
         self._mean = np.zeros(shape, FLOAT).reshape(shape[0], -1)
         self._square = np.zeros_like(self._mean)
         sides = [axis for axis in (0, 1) if turned and 1 < self._mean.shape[axis] <= MAX_AXIS_SIZE]

@@ -22,7 +22,10 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.quantise.integer_model import Samples
 from tinymlaas.quantise.scales import quantise_graph
 
-_MIN_FIT_SAMPLES, _MAX_SAMPLES, _WORK = 16, 64, 1.5e9  # samples to fit with; as many others judge
+# samples to fit with; as many others judge
+_MIN_FIT_SAMPLES = 16
+_MAX_SAMPLES = 64
+_WORK = 1.5e9
 _NEAR = 0.02  # RMS error by the standard deviation: such a model is left as it is
 _NEARER = 0.8  # of the mean square error, 1 dB
 _NO_WORSE = 1.05  # for each output
@@ -81,7 +84,8 @@ def _stack_samples(samples: Iterable[Sequence[Array]]) -> list[Array]:
 
 def _correct_biases(network: Network, inputs: Inputs) -> Network:
     """Correct each layer's bias for the mean error that rounding its weights to int8 causes."""
-    moments, nodes = running.channel_moments(network, inputs), []
+    moments = running.channel_moments(network, inputs)
+    nodes = []
     for node in network.trainable:
         largest = np.abs(weighted.weights_as_matrix(node)).max(axis=2).ravel()
         steps = weighted.broadcast_outputs(node, np.where(largest, largest, 1) / 127)
@@ -125,6 +129,7 @@ def _dequantise(x: Tensor, whole: Array) -> Array:
 
 def _is_better(before: Array, after: Array) -> bool:
     unit = np.maximum(before.mean(axis=1, keepdims=True), np.finfo(float).tiny)
-    left, gains = (after / unit).mean(axis=1), ((before - after) / unit).mean(axis=0)
+    left = (after / unit).mean(axis=1)
+    gains = ((before - after) / unit).mean(axis=0)
     sure = gains.mean() > _SURE * gains.std(ddof=1) / len(gains) ** 0.5
     return bool(sure and left.mean() <= _NEARER and left.max() <= _NO_WORSE)

@@ -64,8 +64,12 @@ class Planner:
         `rankings` order the channels of each group of `found`. `preferred` picks the best of
         several (divergence, time) pairs.
         """
-        self._network, self._channels, self._rankings = network, found, rankings
-        self._prices, self._estimate, self._preferred = prices, estimate, preferred
+        self._network = network
+        self._channels = found
+        self._rankings = rankings
+        self._prices = prices
+        self._estimate = estimate
+        self._preferred = preferred
         self._known: dict[tuple[Widths, str], tuple[Sizes, float]] = {}
         self.whole: Widths = tuple(len(group) for group in found.groups)
         layers = network.trainable
@@ -131,7 +135,8 @@ class Planner:
         widths = start
         while True:
             yield widths
-            now, cuts = size(self._layer_counts(widths)[0]), []
+            now = size(self._layer_counts(widths)[0])
+            cuts = []
             for group, width in enumerate(widths):
                 for less in self._widths_for(group, width)[1:2]:
                     cut = _replace_group_width(widths, group, less)
@@ -147,7 +152,8 @@ class Planner:
         """
         key = widths, repr(sorted(options.items()))
         if key not in self._known:
-            kept, level = self.kept_masks(widths), _TYPICAL_LEVEL * costs.packs_weights(options)
+            kept = self.kept_masks(widths)
+            level = _TYPICAL_LEVEL * costs.packs_weights(options)
             network = channels.prune(self._network, kept)
             network = network.replace_nodes(
                 repair.round_nearest(
@@ -224,7 +230,8 @@ class Planner:
             time = weights @ self._positions / (self._weights @ self._positions)
             return float(weights.sum() / self._weights.sum() + _TIME_COUNTS * time)
 
-        path, plans = list(self._greedy_path(start, size)), dict[Widths, Plan]()
+        path = list(self._greedy_path(start, size))
+        plans = dict[Widths, Plan]()
         widths = start
         while widths not in plans:  # the overhead is known exactly only where it was estimated
             sizes, overhead = self._estimate_sizes(widths, options)

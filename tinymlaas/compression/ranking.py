@@ -42,13 +42,16 @@ class _PruningErrorTracker:
 
         `places` maps each input column of the layer to its channel's index in the group, or to -1.
         """
-        self.key, self._places, self._mean = key, places, found.mean[key].astype(FLOAT)
+        self.key = key
+        self._places = places
+        self._mean = found.mean[key].astype(FLOAT)
         covariance = found.covariance[key]
         ridge = _RIDGE * curvature.diagonal(covariance).mean() + _TINY
         self._full = covariance.ndim == 2
         self._covariance = covariance + ridge * (np.eye(len(places)) if self._full else 1)
         self._precision = np.linalg.inv(self._covariance) if self._full else 1 / self._covariance
-        self._weight, self._left = found.source[key].copy(), places >= 0
+        self._weight = found.source[key].copy()
+        self._left = places >= 0
 
     def pruning_costs(self, count: int) -> Array:
         """Return the error that pruning each of the group's `count` channels next would add."""
@@ -78,7 +81,8 @@ class _PruningErrorTracker:
         mixing = np.diag(~gone) if self._full else ~gone
         if self._full:
             mixing = mixing.astype(FLOAT)
-            among, towards = np.ix_(~gone, ~gone), np.ix_(~gone, gone)
+            among = np.ix_(~gone, ~gone)
+            towards = np.ix_(~gone, gone)
             mixing[towards] = np.linalg.solve(self._covariance[among], self._covariance[towards])
         return _ChannelPredictor(self._mean, mixing)
 
@@ -108,7 +112,8 @@ def rank_channels(
         if node.name != DEPTHWISE
     }
     periods = {key: len(numbers) for key, numbers in columns.items()}
-    found, rankings = curvature.measure_curvature(network, parts, inputs, periods), []
+    found = curvature.measure_curvature(network, parts, inputs, periods)
+    rankings = []
     for group in channels.groups:
         place = np.full(channels.count, -1)
         place[group] = np.arange(len(group))
@@ -143,7 +148,8 @@ def _shortest_repeating_run(numbers: Array) -> Array:
 
 def _greedy_order(readers: Sequence[_PruningErrorTracker], count: int) -> tuple[Array, Array]:
     """Order a group's channels greedily by pruning cost; also return the cumulative costs."""
-    order, costs = list[int](), [0.0]
+    order = list[int]()
+    costs = [0.0]
     at_once = max(count * count // _ONE_BY_ONE**2, 1)
     at_once = min(at_once, max(count // 16, 1))
     while len(order) < count - 1:

@@ -29,7 +29,8 @@ def choose_rows(network: Network, inputs: Inputs, looked_at: int) -> Array | Non
     heads = [head for head in network.heads if head.kind is not OutputKind.REAL]
     if not heads:
         return None
-    count, values = len(inputs[0]), [head.value for head in heads]
+    count = len(inputs[0])
+    values = [head.value for head in heads]
     results = running.run_in_batches(network, running.take_rows(inputs, slice(looked_at)), values)
     repeats = np.ones(count, int)
     for head, logits in zip(heads, results, strict=True):

@@ -38,7 +38,8 @@ def dequantise_onnx_model(data: bytes, name: str) -> bytes:
             )
         if not paired:
             return False
-        source, scale = node.input[0], known[node.input[1]]
+        source = node.input[0]
+        scale = known[node.input[1]]
         zero = known[node.input[2]] if any(node.input[2:]) else np.zeros((), np.uint8)
         if node.op_type == "DequantizeLinear" and source in known:
             real = _dequantise(known[source], scale, zero, node)

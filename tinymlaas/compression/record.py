@@ -27,7 +27,8 @@ def describe_layer_changes(
 
     An operator of the user's file that became several, such as a GRU, is one layer again.
     """
-    changed, found = {node.output: node for node in after.nodes}, []
+    changed = {node.output: node for node in after.nodes}
+    found = []
     for nodes in _reportable_node_groups(before):
         changes = []
         for old in nodes:

@@ -21,9 +21,13 @@ Rounder = Callable[[Array, Array], Array]
 """Rounds some columns of a `weighted.weights_as_matrix`, given the covariance of their inputs."""
 Rounders = Mapping[int, tuple[Array, Rounder]]
 """By node: the step of each output channel, and what rounds to it."""
-_FEW_ROWS, _ROWS_A_COLUMN, _MAX_ROWS, _MAX_ELEMENTS = 3000, 150, 24_000, 1 << 25
+_FEW_ROWS = 3000
+_ROWS_A_COLUMN = 150
+_MAX_ROWS = 24_000
+_MAX_ELEMENTS = 1 << 25
 _BLOCK = 1024  # columns that are fitted together
-_RIDGE, _RIDGE_IF_FEW = 0.01, 0.1
+_RIDGE = 0.01
+_RIDGE_IF_FEW = 0.1
 _LIVE = 1 << 24  # elements of the largest value, over all samples
 _PIECE = 1 << 17
 
@@ -45,7 +49,8 @@ def refit_weights(
 
     `kept` has the masks of the channels of `original` that pruning has left in `changed`.
     """
-    theirs, ours = running.initial_values(original, inputs), running.initial_values(changed, inputs)
+    theirs = running.initial_values(original, inputs)
+    ours = running.initial_values(changed, inputs)
     last = {value: node.output for node in original.nodes for value in node.inputs}
     nodes = []
     for old, node in zip(original.nodes, changed.nodes, strict=True):
@@ -72,12 +77,14 @@ def round_each(network: Network, inputs: Inputs, rounders: Rounders) -> list[Nod
     """Return each layer with its weights rounded in isolation, while all other layers
     stay exact.
     """
-    values, nodes = running.initial_values(network, inputs), []
+    values = running.initial_values(network, inputs)
+    nodes = []
     last = {value: node.output for node in network.nodes for value in node.inputs}
     for node in network.nodes:
         values |= _pre_activation_outputs(network, node, values)
         if node.weights is not None:
-            source, sums = values[node.inputs[0]], values[node.output]
+            source = values[node.inputs[0]]
+            sums = values[node.output]
             if node.output in rounders:
                 nodes.append(_refit_layer(node, source, sums, rounders[node.output]))
             operators.apply_activation(node, sums)
@@ -108,7 +115,8 @@ def _run_node(network: Network, node: Node, values: running.Values) -> running.V
     given = [values[each] for each in node.inputs]
     if node.weights is None:
         return running.run_node(network, node, given)
-    count, size = len(given[0]), max(_PIECE // network.element_count(node.output) // 4, 1)
+    count = len(given[0])
+    size = max(_PIECE // network.element_count(node.output) // 4, 1)
     found = np.empty((count, *network.shapes[node.output]), FLOAT)
     for at in range(0, count, size):
         (found[at : at + size],) = running.run_node(
@@ -126,19 +134,22 @@ def round_nearest(node: Node, steps: Array) -> Node:
 def _refit_layer(node: Node, x: Array, want: Array, rounding: tuple[Array, Rounder] | None) -> Node:
     if node.owner is not None:  # what suits this use of the weights may harm the others
         return node if rounding is None else round_nearest(node, rounding[0])
-    view, weights = weighted.input_patches(node, x), weighted.weights_as_matrix(node).copy()
+    view = weighted.input_patches(node, x)
+    weights = weighted.weights_as_matrix(node).copy()
     groups, _, columns = weights.shape
     places = int(np.prod(view.shape[:3]))
     enough = min(max(_ROWS_A_COLUMN * columns, _FEW_ROWS), _MAX_ROWS)
     count = min(places, enough, max(_MAX_ELEMENTS // (groups * columns), 64))
     chosen = np.sort(np.random.default_rng(0).choice(places, count, replace=False))
-    read, wanted = view[np.unravel_index(chosen, view.shape[:3])], want.reshape(places, -1)[chosen]
+    read = view[np.unravel_index(chosen, view.shape[:3])]
+    wanted = want.reshape(places, -1)[chosen]
     # Both as (groups, rows, columns).
     read = read.reshape(count, -1, groups, read.shape[-1] // groups).transpose(2, 0, 1, 3)
     read = np.ascontiguousarray(read).reshape(groups, count, columns)
     wanted = wanted.reshape(count, groups, -1).swapaxes(0, 1)
     share = np.full((1, count), 1 / count, FLOAT)
-    centre, middle = share @ read, share @ wanted
+    centre = share @ read
+    middle = share @ wanted
     read -= centre
     missing = wanted - middle - read @ weights.swapaxes(1, 2)
     for block in np.array_split(np.arange(columns), -(-columns // _BLOCK)):

@@ -109,11 +109,13 @@ def _round_to_int8_range(values: Array) -> Array:
 def _by_diagonals(weights: Array, across: Array, along: Array) -> Array:
     """Round each weight after those above it and to its left: an antidiagonal at a time."""
     height, width = weights.shape
-    aims, found = weights.copy(), np.empty_like(weights)
+    aims = weights.copy()
+    found = np.empty_like(weights)
     for diagonal in range(height + width - 1):
         rows = np.arange(max(diagonal - width + 1, 0), min(diagonal + 1, height))
         columns = diagonal - rows
         found[rows, columns] = whole = _round_to_int8_range(aims[rows, columns])
-        errors, first = weights[rows, columns] - whole, columns[-1]
+        errors = weights[rows, columns] - whole
+        first = columns[-1]
         aims[:, first:] += (across[rows].T * errors) @ along[columns, first:]
     return found

@@ -17,7 +17,10 @@ Edits = Mapping[int, Callable[[Array], Array]]
 _CACHED = 1 << 19  # elements of all values of a batch
 _MAX_BATCH_SAMPLES = 256
 # Work is counted in multiplications of a matrix product; other things take as long as so many.
-_ELEMENT, _PATCH, _TAP, _BY_LITERT = 40, 10, 12, 5_000_000
+_ELEMENT = 40
+_PATCH = 10
+_TAP = 12
+_BY_LITERT = 5_000_000
 
 
 @dataclass

@@ -18,7 +18,9 @@ from tinymlaas.contract.progress import Progress
 from tinymlaas.quantise.source_model import is_keras
 
 WHO = "compress"
-_STAGE, _WARNING, _FORM = b"compress: ", b"early warning: ", b"best so far: "
+_STAGE = b"compress: "
+_WARNING = b"early warning: "
+_FORM = b"best so far: "
 _TENSORFLOW = ("tinymlaas.frameworks.warm",)
 
 

@@ -35,12 +35,18 @@ _SIZE_TARGETS = ((0.995, 0, 0.98), (0.965, 64, 0.9), (0.91, 192, 0.75))
 _ABOVE = 1.03  # the estimate may be too high, and rounding more finely costs little
 _FRONT = (0.8, 0.65, 0.5)
 _SMALLER = 0.88
-_LEAP, _CLOSE, _MAX_TRIALS = 0.7, 0.85, 8  # of the search for the smallest form
+# of the search for the smallest form
+_LEAP = 0.7
+_CLOSE = 0.85
+_MAX_TRIALS = 8
 _HOPELESS_STUDENT = 2.5  # times the pruned network's loss, after both were trained briefly
 _MAX_TRAINING_GAIN = 4  # a whole training divides the loss after a brief one by no more
 # Of the search for the fastest form: the share of the loss allowed that it aims at, and the shares
 # of time that it tries first and next.
-_FAST_AIM, _FIRST_STUDENT, _FASTER, _MAX_FAST_TRIALS = 0.8, 1 / 8, 0.4, 4
+_FAST_AIM = 0.8
+_FIRST_STUDENT = 1 / 8
+_FASTER = 0.4
+_MAX_FAST_TRIALS = 4
 _SURELY = 0.85  # estimates may be 15% off, and a form that fits is not withheld on a guess
 _UNWATCHED = NullWatcher()
 
@@ -81,14 +87,16 @@ class _FloatBaseline:
     """
 
     def __init__(self, request: Request, task: Task, scratch: Path) -> None:
-        self._request, self._scratch = request, scratch
+        self._request = request
+        self._scratch = scratch
         self._asked = request.judge and task.is_float
         self._weight_bytes = sum(node.weight_array.nbytes for node in task.original.trainable)
         self._sizes: dict[str, Sizes | None] = {}
 
     @cached_property
     def _inspected_model(self) -> InspectedModel:
-        request, folder = self._request, self._scratch / "original"
+        request = self._request
+        folder = self._scratch / "original"
         folder.mkdir(exist_ok=True)
         shapes = request.shapes or {}
         return source.inspect_as_is(
@@ -102,7 +110,8 @@ class _FloatBaseline:
         """
         if not self._asked or form.flash_bytes <= self._weight_bytes:
             return None
-        goal, target = self._request.goal, self._request.target
+        goal = self._request.goal
+        target = self._request.target
         objective = form.options["objective"] if form.fits else "flash"
         if objective not in self._sizes:
             self._sizes[objective] = costs.original_sizes(self._inspected_model, target, objective)
@@ -119,8 +128,11 @@ class _VariantSearch:
     def __init__(
         self, request: Request, compressor: Compressor, watcher: Watcher, original: _FloatBaseline
     ) -> None:
-        goal, self._original = request.goal, original
-        self._request, self._compressor, self._watcher = request, compressor, watcher
+        goal = request.goal
+        self._original = original
+        self._request = request
+        self._compressor = compressor
+        self._watcher = watcher
         self._limits = costs.effective_limits(goal, request.target)
         self._allowed = compressor.allowed
         self._fastest: dict[str, str] = {"objective": goal.objective, **goal.options}
@@ -160,7 +172,8 @@ class _VariantSearch:
 
     def _make_variants(self, compressor: Compressor, limits: Sizes) -> None:
         """Make variants of the base of `compressor` at and below `limits`; students compete."""
-        target, whole = _tighten_limits(limits, *_SIZE_TARGETS[0]), compressor.whole
+        target = _tighten_limits(limits, *_SIZE_TARGETS[0])
+        whole = compressor.whole
         for at, plan in enumerate(self._candidate_plans(compressor, target, whole.widths)):
             state = compressor.prune_and_refit(whole, plan.widths)
             if lossy := compressor.needs_distillation(state):
@@ -185,7 +198,8 @@ class _VariantSearch:
         if self._students is None:
             return
         target = _tighten_limits(limits, *_SIZE_TARGETS[0])
-        fits, most = plan.sizes.within(target), self.plain.form.instructions
+        fits = plan.sizes.within(target)
+        most = self.plain.form.instructions
         if fits and self._request.goal.objective == "latency" and limits.instructions >= most:
             most = plan.sizes.instructions  # a student is not to buy accuracy with time
         target = replace(target, instructions=min(target.instructions, most))
@@ -272,7 +286,8 @@ class _VariantSearch:
 
     def _may_prune_to(self, limits: Sizes) -> bool:
         """Return whether a whole training might make the original accurate within `limits`."""
-        compressor, whole = self._compressor, self._compressor.whole
+        compressor = self._compressor
+        whole = self._compressor.whole
         plan = next(self._candidate_plans(compressor, limits, whole.widths))
         if not plan.sizes.within(limits):
             return False
@@ -298,10 +313,12 @@ class _VariantSearch:
         It starts at the share `first` of the best time so far. Without `persists` it ends at the
         first failure. Times are without that of a front end, which no variant changes.
         """
-        plain, limits = self.plain.form, _tighten_limits(self._limits, *_SIZE_TARGETS[0])
+        plain = self.plain.form
+        limits = _tighten_limits(self._limits, *_SIZE_TARGETS[0])
         fixed = plain.instructions * plain.feature_cycles // max(plain.cycles, 1)
         good = (e.form.instructions for e in self._found if self._is_likely_to_pass(e.form))
-        enough, too_little = min([plain.instructions, *good]) - fixed, 0.0
+        enough = min([plain.instructions, *good]) - fixed
+        too_little = 0.0
         time = first * enough
         for _ in range(trials):
             time = min(time, limits.instructions - fixed)
@@ -323,12 +340,15 @@ class _VariantSearch:
         The forecast only gives the start, since it cannot know what training will win back. After
         a form that loses too much, the search halves the gap to the last one that did not.
         """
-        state, enough, too_little = self._compressor.whole, self.plain.form.flash_bytes, 0
+        state = self._compressor.whole
+        enough = self.plain.form.flash_bytes
+        too_little = 0
         flash = min(self._smallest_predicted_limits().flash, int(_LEAP * enough))
         for _ in range(_MAX_TRIALS):
             smaller, form = self._build_trial_variant(state, replace(self._limits, flash=flash))
             if form.flash_bytes < enough and form.expected_loss <= _AIM * self._allowed:
-                state, enough = smaller, form.flash_bytes
+                state = smaller
+                enough = form.flash_bytes
             if form.flash_bytes != enough or enough > flash * _ABOVE:
                 too_little = flash
             if too_little > _CLOSE * enough:
@@ -350,10 +370,8 @@ class _VariantSearch:
         """Return the size limits of the smallest variant that is predicted to be
         accurate enough.
         """
-        planner, limits = (
-            self._compressor.planner,
-            replace(self._limits, flash=self.plain.form.flash_bytes),
-        )
+        planner = self._compressor.planner
+        limits = replace(self._limits, flash=self.plain.form.flash_bytes)
         while True:
             less = replace(limits, flash=int(limits.flash * _SMALLER))
             plan = planner.plan(less, PACKED | self._fastest, planner.whole)
@@ -371,7 +389,8 @@ class _VariantSearch:
 
         They keep only channels that `start` keeps.
         """
-        planner, goal = compressor.planner, self._request.goal
+        planner = compressor.planner
+        goal = self._request.goal
         self._watcher.report_stage("choosing widths")
         choices = [self._fastest]
         if goal.ram_bytes is not None and self.plain.form.ram_bytes > limits.ram:
@@ -398,7 +417,8 @@ class _VariantSearch:
     def _try_smaller_size_targets(
         self, compressor: Compressor, state: NetworkState, first: Plan, limits: Sizes
     ) -> None:
-        options, plan = dict(first.options), first
+        options = dict(first.options)
+        plan = first
         state = compressor.retrain_if_needed(state)
         lower = [_tighten_limits(limits, *each) for each in _SIZE_TARGETS]
         if self._request.front:
@@ -471,7 +491,8 @@ class _VariantSearch:
 
 def _plan_smaller(planner: Planner, above: Plan, target: Sizes, options: dict[str, str]) -> Plan:
     """Return the plan for a smaller size target. Rounding is quick; pruning needs training."""
-    same, new = planner.forecast(above, target.flash), planner.plan(target, options, above.widths)
+    same = planner.forecast(above, target.flash)
+    new = planner.plan(target, options, above.widths)
     enough = same.sizes.within(target) and same.divergence <= _WORTH_TRAINING * new.divergence
     return same if enough else new
 

@@ -255,7 +255,8 @@ class _DequantisedModel:
         inputs, outputs = (
             tuple(map(_float_spec, side)) for side in (summary.inputs, summary.outputs)
         )
-        classes, names = class_names.read_embedded(data), user_names.read_embedded(data)
+        classes = class_names.read_embedded(data)
+        names = user_names.read_embedded(data)
         names = names or read_signature_names(data, summary)
         self.boundary = ModelInterface(
             inputs,

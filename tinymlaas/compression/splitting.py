@@ -26,9 +26,15 @@ from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
 
 _MIN_SAMPLES = 8
-_CHECKING, _MAX_TEST_SAMPLES = 4, 2000  # one in so many, if there is no file of them
-_CHOOSING, _MAX_VALIDATION_SAMPLES = 8, 500
-_GROUPS, _MIN_RUNS_PER_GROUP, _MAX_GROUP_RUNS = 24, 3, 16  # groups of a recording, and runs in each
+# one in so many, if there is no file of them
+_CHECKING = 4
+_MAX_TEST_SAMPLES = 2000
+_CHOOSING = 8
+_MAX_VALIDATION_SAMPLES = 500
+# groups of a recording, and runs in each
+_GROUPS = 24
+_MIN_RUNS_PER_GROUP = 3
+_MAX_GROUP_RUNS = 16
 _PER_CLASS = 16  # with fewer samples for each class, not every part can have them all
 _MAX_UNCHECKED = 0.25  # of the samples may be of classes that no test group has
 _FIT, _CHECK, _CHOOSE = range(3)  # in the order in which they get a rare class
@@ -94,7 +100,8 @@ def split_samples(calibration: SampleFile, data: SampleFile | None) -> Split:
     """
     own = hash_samples(calibration.inputs)
     first = np.unique(own, return_index=True)[1]
-    order, runs = np.random.default_rng(0).permutation(np.sort(first)), calibration.dependent_runs()
+    order = np.random.default_rng(0).permutation(np.sort(first))
+    runs = calibration.dependent_runs()
     if len(order) < _MIN_SAMPLES:
         what = "sample" if len(order) == 1 else "samples"
         raise UsageError(
@@ -166,10 +173,8 @@ def hold_out_groups(file: SampleFile, order: Array, wanted: int) -> Array | None
     classes = file.classes[order]
     _, groups, sizes = np.unique(file.groups[order], return_inverse=True, return_counts=True)
     # Groups are taken in this order, so one that is larger than wanted is taken only if it must be.
-    queue, held = (
-        np.argsort(np.maximum(sizes[groups], wanted), kind="stable"),
-        np.empty(len(order), bool),
-    )
+    queue = np.argsort(np.maximum(sizes[groups], wanted), kind="stable")
+    held = np.empty(len(order), bool)
     held[queue] = _assign_groups_to_sets(groups[queue], classes[queue], wanted, 0) == _CHECK
     known = classes[classes != UNKNOWN]
     unfitted, unchecked = (~np.isin(known, classes[side]) for side in (~held, held))
@@ -186,7 +191,8 @@ def _drop_duplicate_samples(
     The third result is notes for the user. `own` are the digests of the calibration samples, which
     are in the file `name`.
     """
-    theirs, notes = hash_samples(data.inputs), []
+    theirs = hash_samples(data.inputs)
+    notes = []
     shared = np.isin(own[order], theirs)
     # They stay with the checking samples, as far as fitting can do without them.
     spared = np.flatnonzero(shared)[: len(order) // 2]
@@ -220,7 +226,8 @@ def _split_by_runs(
 
     A run that is joined to one that checks or chooses is left out, since their ends are alike.
     """
-    held, numbers = len(order) // _CHECKING if check else 0, runs.numbers[order]
+    held = len(order) // _CHECKING if check else 0
+    numbers = runs.numbers[order]
     parts = _assign_groups_to_sets(
         _group_stretches(runs)[numbers], classes[order], held, (len(order) - held) // _CHOOSING
     )
@@ -263,10 +270,12 @@ def _assign_groups_to_sets(groups: Array, classes: Array, held: int, chosen: int
     _, firsts, groups, sizes = np.unique(
         groups, return_index=True, return_inverse=True, return_counts=True
     )
-    parts, left = np.full(len(sizes), _FIT), np.argsort(firsts)
+    parts = np.full(len(sizes), _FIT)
+    left = np.argsort(firsts)
     for part, wanted in ((_CHECK, held), (_CHOOSE, chosen)):
         count = int((np.cumsum(sizes[left]) - sizes[left] < wanted).sum())
-        parts[left[:count]], left = part, left[count:]
+        parts[left[:count]] = part
+        left = left[count:]
     kinds = np.unique(classes[classes != UNKNOWN])
     used = np.unique(parts)
     for kind in kinds if _PER_CLASS * len(kinds) <= len(classes) else ():

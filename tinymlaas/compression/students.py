@@ -46,7 +46,9 @@ class StudentSearch:
 
     def __init__(self, compressor: Compressor, generator: Generator, watcher: Watcher) -> None:
         """Prepare the search; nothing is computed yet."""
-        self._compressor, self._generator, self._watcher = compressor, generator, watcher
+        self._compressor = compressor
+        self._generator = generator
+        self._watcher = watcher
         self._sizes: dict[tuple[Design, int], Sizes] = {}
         self._trained: set[tuple[Design, int]] = set()
 
@@ -81,7 +83,8 @@ class StudentSearch:
         designs = self._generator.distinct_designs()
         sized = [(each, self._find_width(each, limits, options)) for each in designs]
         sized = [each for each in sized if each[1] and each not in self._trained]
-        compressor, trials = self._compressor, []
+        compressor = self._compressor
+        trials = []
         for number, (design, width) in enumerate(sized, 1):
             network = compressor.standardise(self._generator.generate(design, width))
             self._watcher.report_stage(

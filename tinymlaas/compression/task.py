@@ -49,7 +49,9 @@ _ENDINGS = {
     "ARG_MAX": "a class",
 }
 # Bytes of the samples whose classes the original is asked for, and bounds on their number.
-_CLASSIFIED, _MIN_CLASSIFIED_SAMPLES, _MAX_CLASSIFIED = 1 << 22, 64, 8192
+_CLASSIFIED = 1 << 22
+_MIN_CLASSIFIED_SAMPLES = 64
+_MAX_CLASSIFIED = 8192
 
 
 @dataclass(frozen=True)
@@ -94,7 +96,8 @@ class _ModelAndSamples:
 
     @staticmethod
     def from_request(request: Request, scratch: Path) -> _ModelAndSamples:
-        shapes, name = request.shapes or {}, request.calibration_name
+        shapes = request.shapes or {}
+        name = request.calibration_name
         given = source.read(request.model, request.model_name, shapes, request.signature, scratch)
         given.model.boundary = given.model.boundary.with_classes(request.classes)
         shown: Sequence[int] = range(len(given.model.boundary.outputs))
@@ -127,7 +130,10 @@ class _ModelAndSamples:
 
     def test_set(self, request: Request, graph: Graph | None) -> tuple[HeldOutSet, tuple[str, ...]]:
         """Run the original on the checking samples, and infer what its outputs mean."""
-        given, data, judged, parts = self.given, self.data, self.evaluation_samples, self.parts
+        given = self.given
+        data = self.data
+        judged = self.evaluation_samples
+        parts = self.parts
         name = request.data_name if data else request.calibration_name
         results = given.run_on_samples(graph, judged.inputs, parts.checking, name)
         outputs = [given.model.boundary.outputs[at] for at in self.shown]
@@ -172,7 +178,8 @@ class _ModelAndSamples:
         self, request: Request, graph: Graph | None, checking: HeldOutSet
     ) -> float | None:
         """Return the original's threshold on the training samples, as firmware would set it."""
-        own, rows = self.own, self.parts.fitting[:_MAX_THRESHOLD_SAMPLES]
+        own = self.own
+        rows = self.parts.fitting[:_MAX_THRESHOLD_SAMPLES]
         results = self.given.run_on_samples(graph, own.inputs, rows, request.calibration_name)
         labels = None if own.labels is None else own.labels[rows]
         context = Context(checking.context.outputs, labels=labels, signal=own.inputs[0][rows])
@@ -187,9 +194,11 @@ def _sample_classes(given: SourceModel, loaded: LoadResult, output: int, request
     """
     if loaded.labels is not None:
         return np.unique(loaded.labels, return_inverse=True)[1]
-    count, size = len(loaded.inputs[0]), sum(x[0].nbytes for x in loaded.inputs)
+    count = len(loaded.inputs[0])
+    size = sum(x[0].nbytes for x in loaded.inputs)
     most = min(max(_CLASSIFIED // max(size, 1), _MIN_CLASSIFIED_SAMPLES), _MAX_CLASSIFIED)
-    places, found = np.arange(0, count, -(-count // most)), np.full(count, UNKNOWN)
+    places = np.arange(0, count, -(-count // most))
+    found = np.full(count, UNKNOWN)
     name = given.model.boundary.outputs[output].name
     if given.model.boundary.outputs[output].size > _MAX_CLASSIFIED:
         return np.zeros(count, int)
@@ -200,7 +209,8 @@ def _sample_classes(given: SourceModel, loaded: LoadResult, output: int, request
     }
     if stated.get(EVERY_OUTPUT) is Meaning.RECONSTRUCTION:  # which may be another output
         return np.zeros(count, int)
-    signal, classes = loaded.inputs[0][places], given.model.boundary.classes
+    signal = loaded.inputs[0][places]
+    classes = given.model.boundary.classes
     (each,) = infer_meanings([values], Context([name], stated, classes=classes, signal=signal))
     found[places] = predicted_class_indices(values, each.meaning)
     return found
@@ -220,7 +230,8 @@ def _is_at_chance_level(checking: HeldOutSet) -> bool:
     """
     if checking.context.truth is not None:
         return any(warn_of_chance(checking.original_loss.evaluation))
-    accuracy, labels = checking.original_loss.accuracy, checking.context.labels
+    accuracy = checking.original_loss.accuracy
+    labels = checking.context.labels
     if accuracy is None or labels is None:
         return False
     return accuracy < _ABOVE_CHANCE / max(len(np.unique(labels)), 2)
@@ -272,13 +283,16 @@ def load_task(request: Request, scratch: Path) -> Task:
         Rejection: a model or the samples are not accepted, or do not go together.
     """
     read = _ModelAndSamples.from_request(request, scratch)
-    given, own, parts = read.given, read.own, read.parts
+    given = read.given
+    own = read.own
+    parts = read.parts
     most = max(_MAX_TRAINING_SAMPLE_BYTES // max(sum(x[0].nbytes for x in own.inputs), 1), 64)
     fitting = running.take_rows(own.inputs, rows := parts.fitting[:most])
     graph = given.quantisable_graph(fitting)
     checking, notes = read.test_set(request, graph)
     logits, guessed = _find_logit_outputs(checking, read.shown)
-    student, written = None, given
+    student = None
+    written = given
     if request.student is not None:
         other = _read_student(request.student, given, request, scratch / "student")
         written = other if request.keeps_interface else given
@@ -324,7 +338,8 @@ def _read_student(
         Rejection: it is not accepted, or has other inputs or outputs than `original`.
     """
     folder.mkdir(exist_ok=True)
-    name, theirs = request.student_name, original.model.boundary
+    name = request.student_name
+    theirs = original.model.boundary
     shapes = ShapesInOrder({spec.name: spec.shape for spec in theirs.inputs if request.shapes})
     try:
         student = source.read(data, name, shapes, None, folder)
@@ -351,7 +366,8 @@ def _find_logit_outputs(checking: HeldOutSet, shown: Sequence[int]) -> tuple[set
 
     The evaluation judges a guess both by its classes and by its error, so both have to be kept.
     """
-    logits, guessed = set[int](), list[int]()
+    logits = set[int]()
+    guessed = list[int]()
     for position, (at, each) in enumerate(zip(shown, checking.meanings, strict=True)):
         last = each.axis in (None, squeeze_inner(checking.expected[position]).ndim - 1)
         is_map = each.task is TaskName.SEGMENTATION and each.axis is not None
@@ -392,7 +408,8 @@ def _check_student_interface(teacher: SourceModel, student: SourceModel, request
     def written(specs: tuple[TensorSpec, ...]) -> str:
         return ", ".join(f"{spec.dtype} {'×'.join(map(str, spec.shape))}" for spec in specs)
 
-    theirs, ours = teacher.model.boundary, student.model.boundary
+    theirs = teacher.model.boundary
+    ours = student.model.boundary
     sides = ("inputs", theirs.inputs, ours.inputs), ("outputs", theirs.outputs, ours.outputs)
     for side, want, have in sides:
         if written(want) != written(have):

@@ -64,7 +64,8 @@ def find_time_layout(
     if front_end is not None and not isinstance(front_end, FrontEnd):
         return None
     source, stem = _find_layers_input(network)
-    given, shape = network.shapes[network.inputs[0]], network.shapes[source]
+    given = network.shapes[network.inputs[0]]
+    shape = network.shapes[source]
     window = stream.window if stream else None
     is_harmless = variation.make_harm_test(network, heads, inputs)
 
@@ -75,11 +76,13 @@ def find_time_layout(
         return is_harmless(0, np.roll(x, variation.max_shift(x, 2), 2).reshape(inputs[0].shape))
 
     if prod(shape) == prod(given) and front_end is not None:
-        steps, inner = prod(given) // front_end.features.definition.width, front_end.strides[0]
+        steps = prod(given) // front_end.features.definition.width
+        inner = front_end.strides[0]
         split = prod(given) // steps // inner, steps, inner
         hop = window.hop * steps // window.length if window else None
     elif prod(shape) == prod(given) and window is not None and max(given) < prod(given):
-        split, hop = _split_at(given, window.axis), window.hop
+        split = _split_at(given, window.axis)
+        hop = window.hop
     else:
         if (found := _infer_split(network, source, inputs, shifts)) is None:
             return None
@@ -112,11 +115,13 @@ def _infer_split(
     network: Network, source: int, inputs: Inputs, shifts: Callable[[tuple[int, int, int]], bool]
 ) -> tuple[int, int, int] | None:
     """Infer the axis of time from the first layer, and from whether a split `shifts` freely."""
-    shape, first = network.shapes[source], network.trainable[0]
+    shape = network.shapes[source]
+    first = network.trainable[0]
     slides = first.name in (CONV, DEPTHWISE)
     for node in network.nodes:  # a flat input that the network folds into frames
         if len(_long_axes(shape)) == 1 and node.name == "RESHAPE" and node.inputs[0] == source:
-            source, shape = node.output, network.shapes[node.output]
+            source = node.output
+            shape = network.shapes[node.output]
     axes = _long_axes(shape)
     if len(axes) < 2:
         if slides:
@@ -145,7 +150,8 @@ def _split_flat(x: Array) -> tuple[int, int, int] | None:
     def correlate(lag: int) -> float:
         return float(np.mean(rows[:, lag:] * rows[:, :-lag]))
 
-    best, side = max(lags, key=correlate, default=None), isqrt(size)
+    best = max(lags, key=correlate, default=None)
+    side = isqrt(size)
     if best is None or correlate(best) < _MIN_CORRELATION:
         return None
     if side**2 == size and correlate(side) > correlate(side // 2) + _MIN_ROW_GAIN:

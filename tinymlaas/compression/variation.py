@@ -19,11 +19,18 @@ from tinymlaas.models.arrays import Array
 _MIN_SPATIAL_AXIS_LENGTH = 8  # a shorter axis is one of channels
 _SHIFT = 0.1  # of an axis
 _HARMLESS = 0.2  # of the divergence between different samples
-_MIXED, _SPLICED, _NOISY = 0.5, 0.3, 0.5  # of the samples
+# of the samples
+_MIXED = 0.5
+_SPLICED = 0.3
+_NOISY = 0.5
 _NOISE = 0.4  # of the samples' spread, at most
-_STRETCH, _GAIN = 0.15, 0.15  # as natural logarithms: the most, and the standard deviation
+# as natural logarithms: the most, and the standard deviation
+_STRETCH = 0.15
+_GAIN = 0.15
 _OFFSET = 0.5  # of the difference between two samples' means, at most
-_LOUDNESS, _BACKGROUND = 0.4, 0.25  # of a recording: as `_GAIN`, and the most of another one
+# of a recording: as `_GAIN`, and the most of another one
+_LOUDNESS = 0.4
+_BACKGROUND = 0.25
 
 
 @dataclass(frozen=True)
@@ -59,7 +66,9 @@ class Augmentation:
         for x, shifts in zip(found, self.shifts, strict=True):
             if x.dtype.kind != "f":
                 continue
-            low, high, spread = x.min(), x.max(), x.std(axis=(0, *shifts), keepdims=True)
+            low = x.min()
+            high = x.max()
+            spread = x.std(axis=(0, *shifts), keepdims=True)
             if shifts:
                 axis = shifts[generator.integers(len(shifts))]
                 along = [-1 if each == axis else 1 for each in range(x.ndim)]
@@ -92,7 +101,8 @@ def vary_along_time(x: Array, generator: np.random.Generator, *, stretch: bool) 
     if stretch:
         speeds = np.exp(generator.uniform(-_STRETCH, _STRETCH, (count, 1)))
         places = ((np.arange(steps) - steps // 2) * speeds + steps // 2).clip(0, steps - 1)
-        before, rows = np.minimum(places.astype(int), steps - 2), np.arange(count)[:, None]
+        before = np.minimum(places.astype(int), steps - 2)
+        rows = np.arange(count)[:, None]
         share = (places - before).astype(np.float32)[..., None, None]
         x = (x[rows, :, before] * (1 - share) + x[rows, :, before + 1] * share).swapaxes(1, 2)
     mean = x.mean(axis=2, keepdims=True)
@@ -104,7 +114,8 @@ def vary_along_time(x: Array, generator: np.random.Generator, *, stretch: bool) 
 
 def vary_recording(signal: Array, other: Array, generator: np.random.Generator) -> Array:
     """Return an int16 `signal` (time, …) at another speed and gain, perhaps over the `other`."""
-    steps, rows = len(signal), signal.reshape(len(signal), -1)
+    steps = len(signal)
+    rows = signal.reshape(len(signal), -1)
     speed = np.exp(generator.uniform(-_STRETCH, _STRETCH))
     places = (np.arange(steps) - steps / 2) * speed + steps / 2 + generator.random()
     varied = np.stack([np.interp(places, np.arange(steps), each) for each in rows.T], axis=1)
@@ -133,7 +144,9 @@ def make_harm_test(
 
 def find_safe(network: Network, parts: Sequence[divergence.Term], inputs: Inputs) -> Augmentation:
     """Find the shifts and mirrorings of the input that hardly change the outputs of `network`."""
-    indifferent, shifts, mirrors = make_harm_test(network, parts, inputs), [], []
+    indifferent = make_harm_test(network, parts, inputs)
+    shifts = []
+    mirrors = []
     for at, x in enumerate(inputs):
         axes = [axis for axis in range(1, x.ndim) if x.shape[axis] >= _MIN_SPATIAL_AXIS_LENGTH]
         shifts.append(tuple(a for a in axes if indifferent(at, np.roll(x, max_shift(x, a), a))))

@@ -78,10 +78,12 @@ def _insert_zeros(node: Node, x: Array) -> tuple[Array, tuple[slice, ...]]:
 
     The second result selects those pixels again.
     """
-    images, kernel = _depthwise_input_images(node, x), node.weight_array.shape[1:3]
+    images = _depthwise_input_images(node, x)
+    kernel = node.weight_array.shape[1:3]
     # Its padding is that of the convolution from the result back to the source.
     window = Window.of(node.options, kernel, np.empty((0, *node.size, 0)))
-    places, sides = [slice(None)], []
+    places = [slice(None)]
+    sides = []
     for axis, stride in enumerate(window.stride):
         first = kernel[axis] - 1 - window.pads[axis][0]
         places.append(slice(first, first + stride * (images.shape[1 + axis] - 1) + 1, stride))
@@ -115,7 +117,8 @@ def run_layer(node: Node, x: Array) -> tuple[Array, Back]:
         return _forward_transposed_conv(node, x)
     if node.groups > 1:
         return _forward_grouped_conv(node, x)
-    view, depth = input_patches(node, x), len(node.bias_array)
+    view = input_patches(node, x)
+    depth = len(node.bias_array)
     if node.name == DEPTHWISE:
         read = _merge_axes(view)
         result = _apply_depthwise_kernel(read, node.weight_array[0])
@@ -174,10 +177,8 @@ def _input_gradient(node: Node, x: Array, given: Array) -> Array:
     if node.name == DENSE:
         return np.asarray(flat @ node.weight_array)
     images = _depthwise_input_images(node, x)
-    window, turned = (
-        Window.of(node.options, node.weight_array.shape[1:3], images),
-        node.weight_array[:, ::-1, ::-1],
-    )
+    window = Window.of(node.options, node.weight_array.shape[1:3], images)
+    turned = node.weight_array[:, ::-1, ::-1]
     if node.name == DEPTHWISE:
         if window.stride == (1, 1):
             found = _apply_depthwise_kernel(

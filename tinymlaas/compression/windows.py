@@ -34,7 +34,8 @@ class Window:
         dilation = options.get("dilation_h_factor", 1), options.get("dilation_w_factor", 1)
 
         def pad(axis: int) -> Pair:
-            size, reach = x.shape[1 + axis], (kernel[axis] - 1) * dilation[axis] + 1
+            size = x.shape[1 + axis]
+            reach = (kernel[axis] - 1) * dilation[axis] + 1
             total = max((size - 1) // stride[axis] * stride[axis] + reach - size, 0)
             return (total // 2, total - total // 2) if options["padding"] == SAME else (0, 0)
 

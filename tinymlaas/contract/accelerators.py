@@ -7,8 +7,10 @@ ETHOS_U = (
     *(f"ethos-u65-{macs}" for macs in (256, 512)),
     *(f"ethos-u85-{macs}" for macs in (128, 256, 512, 1024, 2048)),
 )
-GPU, FPGA = "gpu", "fpga"
-K230_KPU, XCORE_VPU = "k230-kpu", "xcore-vpu"
+GPU = "gpu"
+FPGA = "fpga"
+K230_KPU = "k230-kpu"
+XCORE_VPU = "xcore-vpu"
 COMPILER_OF = {
     **dict.fromkeys(ETHOS_U, "ethos-u"),
     **{GPU: "gpu", FPGA: "fpga", K230_KPU: "nncase", XCORE_VPU: "xmos"},

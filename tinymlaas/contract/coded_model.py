@@ -66,7 +66,8 @@ class CodedModel(Model):
 
     def model_post_init(self, context: Any, /) -> None:
         """Attach the codes that were read to their sentences, and list those that were given."""
-        values, sentences = self.__dict__, list[str]()
+        values = self.__dict__
+        sentences = list[str]()
         for name in _sentence_fields(type(self)):
             if value := values.get(name):
                 single = isinstance(value, str)

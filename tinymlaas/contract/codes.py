@@ -27,7 +27,8 @@ class Message(str):
     ) -> Self:
         """Attach `code` and `fields` to `text`."""
         message = super().__new__(cls, text)
-        message.code, message.fields = code, fields or {}
+        message.code = code
+        message.fields = fields or {}
         return message
 
 

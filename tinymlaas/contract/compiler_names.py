@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-AUTO, ALL = "auto", "all"
+AUTO = "auto"
+ALL = "all"
 RACES = (AUTO, ALL)
 """Choices that name no compiler. `AUTO` leaves out those that say they cannot win."""
 
 NATIVE = "native"
-PORTABLE, WITH_TVM = "portable", "tvm"
+PORTABLE = "portable"
+WITH_TVM = "tvm"
 """Our compiler's kernels: only our own, or with TVM's layers for the operators that we lack."""
 WITH_OUR_ONNX_READER = (NATIVE, "cmsis-nn")
 """The compilers that read ONNX with our reader, which bounds the sums of integer layers."""
@@ -17,19 +19,23 @@ PACKED = {"packing": "huffman"}
 """The option with which our compiler stores weights packed."""
 MULTIPLIER = "multiplier"
 """The option that says whether an MSP430 multiplies in ``software`` or ``hardware``."""
-FLASH_CACHE, FLASH_CACHE_KIB = "flash-cache", (32, 16, 8, 4, 2, 1)
+FLASH_CACHE = "flash-cache"
+FLASH_CACHE_KIB = (32, 16, 8, 4, 2, 1)
 """The option that gives the size of the cache before a serial flash, and the sizes that it has."""
 STEPS = "steps"
 """The option that says whether an inference can also run in steps: ``none`` or ``layers``."""
 MEMORIES = "memories"
 """The option that says whether a module uses ``one`` RAM, or ``two``: also a fast one."""
-FAST_RAM, FAST_REGION = "fast-ram", "fast-region"
+FAST_RAM = "fast-ram"
+FAST_REGION = "fast-region"
 """Options of a module with two memories: how many bytes of fast RAM it may use, and where."""
 FAST_SECTION = ".bss.tinymlaas_fast"
 """The section of a module's static buffer that belongs in the fast RAM."""
-EXTERNAL_RAM, EXTERNAL_FLASH = "ext_ram", "ext_flash"
+EXTERNAL_RAM = "ext_ram"
+EXTERNAL_FLASH = "ext_flash"
 """The names of a profile's regions outside the chip, which get the arena and the weights."""
-EXTERNAL_RAM_SECTION, EXTERNAL_FLASH_SECTION = ".ext_ram.bss", ".ext_flash"
+EXTERNAL_RAM_SECTION = ".ext_ram.bss"
+EXTERNAL_FLASH_SECTION = ".ext_flash"
 """Their linker sections. ESP-IDF's linker script has the first."""
 VECTOR_UNIT = "vector-unit"
 """The option that, if ``off``, gives an ESP32-S3 the scalar kernels of an ESP32."""
@@ -45,7 +51,9 @@ INTERFACE_OPTIONS = {STEPS: "layers", MEMORIES: "two", UNALIGNED: "off", WEIGHTS
 """Option values that change a module's interface. A compiler that lacks them may not win."""
 
 TFLM = "tflm"
-TFLM_ARM, TFLM_REFERENCE, TFLM_SOURCE = "cmsis-nn", "reference", "source"
+TFLM_ARM = "cmsis-nn"
+TFLM_REFERENCE = "reference"
+TFLM_SOURCE = "source"
 """TFLM's kernels. Without a source tree it has only the last: a module that stays source code."""
 INSTEAD_OF_TFLM = (
     "compile without --compiler; if that gives a module of TFLM too, its notes say what to change"

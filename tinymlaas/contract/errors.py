@@ -162,7 +162,8 @@ class NotInstalled(Failure):
         reasons: tuple[str, ...] = (),
     ) -> None:
         """Combine the missing things and the `remedy` command into one error message."""
-        self.lack, self.remedy = one_line("; ".join(lacks)), remedy
+        self.lack = one_line("; ".join(lacks))
+        self.remedy = remedy
         self.alternatives = alternatives
         first = f"{self.lack}: {remedy}" if remedy else self.lack
         super().__init__(*(reasons or (first, *alternatives)))

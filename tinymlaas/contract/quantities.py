@@ -19,11 +19,13 @@ MAX_DURATION = timedelta(days=36_500)  # from now, either way, it must be a date
 _LAST_YEAR = 9998  # the next is one only in some time zones
 _MAX_SECONDS = 4e9  # that timers take
 _MAX_SHOWN_CHARS = 80
-_SLOWEST_CLOCK, _FASTEST_CLOCK = 1000, 10**11
+_SLOWEST_CLOCK = 1000
+_FASTEST_CLOCK = 10**11
 _QUANTITY = re.compile(r"([-+\d._]+(?:[eE][-+]?\d+)?)\s*([A-Za-z]*)")
 _SECONDS = {"": 1, "ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400, "w": 604_800}
 # The words that pydantic takes for a bool, and the value of a variable that is set to nothing.
-_ON, _OFF = ("1", "on", "true", "t", "yes", "y"), ("0", "off", "false", "f", "no", "n", "")
+_ON = ("1", "on", "true", "t", "yes", "y")
+_OFF = ("0", "off", "false", "f", "no", "n", "")
 
 
 def parse(read: Callable[[Any], T], value: object, what: str) -> T:
@@ -165,7 +167,8 @@ def parse_time_limit(value: object) -> float:
 
 def parse_count(value: object, most: int) -> int:
     """Read a whole number from 0 to `most`."""
-    advice, text = f"write a whole number from 0 to {most:,}", str(value).strip()
+    advice = f"write a whole number from 0 to {most:,}"
+    text = str(value).strip()
     number = _parse_with_unit(text, {"": 1}, advice)
     if number > most or number != int(number):
         raise ValueError(advice)
@@ -174,7 +177,8 @@ def parse_count(value: object, most: int) -> int:
 
 def parse_share(value: object) -> float:
     """Parse a fraction or percentage, such as ``0.02``, ``2%`` or ``2,0 %``, into a fraction."""
-    text, advice = str(value), "write a share as in 0.02 or 2%"
+    text = str(value)
+    advice = "write a share as in 0.02 or 2%"
     if "%" not in text:
         return _parse_with_unit(text, {"": 1}, advice)
     return round(_parse_with_unit(text.replace(",", ".").rstrip("% "), {"": 1}, advice) / 100, 12)

@@ -22,7 +22,8 @@ MAX_TRUSTED_BYTES = (
 MAX_DEPTH = 24
 # In a client's request. Validation makes an error of each wrong value, and of each field that an
 # object lacks. The largest request has 4,096 classes, each as an identifier and a name.
-MAX_VALUES, MAX_OBJECTS = 16_384, 256
+MAX_VALUES = 16_384
+MAX_OBJECTS = 256
 _SHOWN = 80
 _LISTED = 3
 
@@ -48,7 +49,10 @@ class JsonSize(NamedTuple):
 
 def measure(value: Any) -> JsonSize:
     """Measure parsed JSON. Counting stops once there are more than `MAX_VALUES` values."""
-    values, objects, characters, waiting = 1, 0, 0, [value]
+    values = 1
+    objects = 0
+    characters = 0
+    waiting = [value]
     while waiting:
         each = waiting.pop()
         if isinstance(each, str):

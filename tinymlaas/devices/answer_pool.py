@@ -35,7 +35,8 @@ _MIN_GAINED = 0.04  # share of the sure answers that a class must win; `events` 
 _OUTLIERS = 0.1  # share of devices, those with the largest values, whose sensors may be broken
 # However long a steady site is watched, the model's spread may be this share of the mean, or so
 # many steps of a quantised output; two good models vary apart there by twice that share of it.
-_HIDDEN_SHARE, _HIDDEN_STEPS = 0.1, 32
+_HIDDEN_SHARE = 0.1
+_HIDDEN_STEPS = 32
 _FEW_SITES = 3
 
 
@@ -79,7 +80,8 @@ class AnswerPool:
 
         `expected` is the change that labelled samples showed before the rollout.
         """
-        self._all, self.expected = comparisons, expected or ExpectedChange()
+        self._all = comparisons
+        self.expected = expected or ExpectedChange()
         self.inputs = sum(each.compared for each in comparisons)
         self.is_running = any(each.running for each in comparisons)
         self.elements = max(each.elements for each in comparisons)
@@ -92,7 +94,8 @@ class AnswerPool:
         for each, situations in zip(self._answering, self._situations, strict=True):
             row = (*each.former_classes, *each.classes, *each.kept, each.changed)
             counts += np.multiply(row, situations / each.compared)
-        (self.former, self.new, self.kept), self._changed = counts[:-1].reshape(3, 16), counts[-1]
+        (self.former, self.new, self.kept) = counts[:-1].reshape(3, 16)
+        self._changed = counts[-1]
         self.values = [self._pool_row(row) for row in range(min(self.elements, 4))]
         self._step = max((each.step for each in self._answering), default=0.0)
         # One site may see mostly those inputs on which two good models differ. As with any sample
@@ -169,7 +172,8 @@ class AnswerPool:
         result says that evidence is missing. For a model that is seldom confident, that is decided
         from `counted`, the new module's class counts over all its inferences.
         """
-        total, sure = self.situations, self.former.sum()
+        total = self.situations
+        sure = self.former.sum()
         # The share of the inputs that each class gets rightly, and did not get before.
         repaired = self.new / max(sure, 1) * (1 - np.array(self.expected.known))
         found: list[Difference] = []
@@ -217,7 +221,8 @@ class AnswerPool:
             return Findings()
         limit = max(limit, yardstick.least_limit)
         rows = (self._compare_row(number, yardstick, limit) for number in range(len(self.values)))
-        found, least = tuple(filter(None, rows)), max(yardstick.floor, self._step)
+        found = tuple(filter(None, rows))
+        least = max(yardstick.floor, self._step)
         if all(math.sqrt(row.former_variance) <= least for row in self.values):
             missing = f"the former module's output hardly varied over {self.inputs:,} inputs"
             return Findings((Signal.VALUES,), found, missing, needs_more=True)
@@ -239,18 +244,22 @@ class AnswerPool:
         return max(2 * self._step, 1e-4 * abs(row.former_mean))
 
     def _compare_row(self, number: int, yardstick: Yardstick, limit: float) -> Difference | None:
-        row, least = self.values[number], self._resolution(self.values[number])
+        row = self.values[number]
+        least = self._resolution(self.values[number])
         least = max(least, yardstick.floor)
         unit = max(math.sqrt(row.former_variance), yardstick.share * abs(row.former_mean), least)
         if not unit:  # the former value is always 0, so nothing says what a large one is
             return None
-        explained, factor = 0.0, yardstick.factor
+        explained = 0.0
+        factor = yardstick.factor
         for known in self.expected.values[number : number + 1]:
             explained = math.sqrt(known.squared_difference)
             factor *= _measure_stretch(known, least)
         allowed = self._widen(limit * (2 if yardstick.rank and _ranks_alike(row) else 1))
-        extra, noticeable = self._widen(0, explained), min(self._widen(limit), 1) / 2
-        distance, stretch = math.sqrt(row.squared_difference), _measure_stretch(row, least) / factor
+        extra = self._widen(0, explained)
+        noticeable = min(self._widen(limit), 1) / 2
+        distance = math.sqrt(row.squared_difference)
+        stretch = _measure_stretch(row, least) / factor
         if distance <= allowed * unit + extra and not (
             distance > noticeable * unit and stretch > 1
         ):
@@ -280,7 +289,8 @@ class AnswerPool:
         `number` selects the output's element. With over four elements, every fourth is pooled with
         it.
         """
-        row, which = self.values[number], f" (element {number})" if self.elements > 1 else ""
+        row = self.values[number]
+        which = f" (element {number})" if self.elements > 1 else ""
         if self.elements > 4:
             which = f" (elements {number}, {number + 4}, ...)"
         new, former, difference = map(

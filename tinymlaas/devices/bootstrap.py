@@ -19,8 +19,10 @@ from tinymlaas.devices.resources import Settings
 from tinymlaas.devices.transport import Peer
 
 _LINKS = 40
-_SHORT_ID, _LIFETIME = 1, 900
-_PRE_SHARED_KEY, _NO_SECURITY = 0, 3
+_SHORT_ID = 1
+_LIFETIME = 900
+_PRE_SHARED_KEY = 0
+_NO_SECURITY = 3
 _SECONDS = 247.0  # CoAP's EXCHANGE_LIFETIME, after which the device gives up
 
 

@@ -24,7 +24,10 @@ MIN_INFERENCES = 50
 """The inferences that each version needs before saturation, confidence or classes are compared."""
 MIN_CONTROL_DEVICES = 3
 
-_MIN_ERRORS, _MIN_RESETS, _MIN_TIMED, _MIN_SLOWDOWN_MICROSECONDS = 3, 3, 10, 1000
+_MIN_ERRORS = 3
+_MIN_RESETS = 3
+_MIN_TIMED = 10
+_MIN_SLOWDOWN_MICROSECONDS = 1000
 _MIN_INFERENCES_PER_CLASS = 8  # a class with fewer expected inferences may be absent by chance
 _DUE_OF_A_CLASS = 12  # inferences of a class that a gate waits for; a margin above the minimum
 _MAX_RARE = 0.25  # share of minority-class inferences that may be in classes too rare to judge
@@ -33,9 +36,11 @@ _MIN_UPDATED_DEVICES = 3  # with fewer updated devices, a class must change twic
 _FEW_DEVICES = 5  # too few to show how devices vary
 # Below these p-values a rollout waits for more evidence. A single chance crash or reset can exceed
 # its limit, so those two signals have the stricter threshold.
-_SUSPICIOUS, _SUSPICIOUS_EVENTS = 0.1, 0.02
+_SUSPICIOUS = 0.1
+_SUSPICIOUS_EVENTS = 0.02
 _PERMUTATION_LEVEL = 0.005
-CLASS_BINS, _BINS = 16, 8
+CLASS_BINS = 16
+_BINS = 8
 WITHOUT_CLASSES = (Meaning.VALUES, Meaning.BOXES, Meaning.RECONSTRUCTION)
 _WITH_CONFIDENCE = (Meaning.PROBABILITIES, Meaning.LOGITS, Meaning.SCORE)
 _NOTHING = Counters()
@@ -96,7 +101,8 @@ class _DeviceCounts:
     def __init__(self, table: Floats) -> None:
         self.inferences, self.errors, self.saturated, self.resets, self.crashes = table[:, :5].T
         self.seconds = table[:, 5]
-        self.classes, self.confidence = table[:, 6 : 6 + CLASS_BINS], table[:, 6 + CLASS_BINS :]
+        self.classes = table[:, 6 : 6 + CLASS_BINS]
+        self.confidence = table[:, 6 + CLASS_BINS :]
 
 
 def _counters_to_matrix(counters: Sequence[Counters]) -> Floats:
@@ -148,10 +154,12 @@ class ControlGroupComparison:
             unsettled: The classes that were too rare to judge by running both modules on the same
                 inputs. Devices that run both are compared here only by the rates of these classes.
         """
-        self._expected, self._unsettled = expected, unsettled
+        self._expected = expected
+        self._unsettled = unsettled
         controls = [each for each in controls if each.latest != each.start]
         controls = controls if len(controls) >= MIN_CONTROL_DEVICES else []
-        self.devices, self.controls = len(updated), len(controls)
+        self.devices = len(updated)
+        self.controls = len(controls)
         self._all = every = [*updated, *controls]
         self._updated: Mask = np.arange(len(every)) < len(updated)
         self._has_past: Mask = np.array([each.past is not None for each in every], bool)
@@ -189,7 +197,8 @@ class ControlGroupComparison:
             open_classes = np.isin(np.arange(CLASS_BINS), [*self._unsettled])
         if not (classifies.any() and limits.keys() & {Signal.CLASSES, Signal.RATES}):
             return ""
-        then, now = self._then.classes[classifies].sum(0), self._now.classes[classifies].sum(0)
+        then = self._then.classes[classifies].sum(0)
+        now = self._now.classes[classifies].sum(0)
         if then.sum() < MIN_INFERENCES:
             return f"the former module ran only {then.sum():.0f} inferences on the same devices"
         # A module that detects nothing looks right until the rarer classes should have occurred.
@@ -205,7 +214,8 @@ class ControlGroupComparison:
     def predicts_single_class(self) -> bool:
         """Return whether both modules nearly always predicted the same single class."""
         classifies = self._updated & self._classifying & self._has_past
-        then, now = self._then.classes[classifies].sum(0), self._now.classes[classifies].sum(0)
+        then = self._then.classes[classifies].sum(0)
+        now = self._now.classes[classifies].sum(0)
         commonest = (then + now).argmax()
         return all(each.sum() - each[commonest] < _DUE_OF_A_CLASS for each in (then, now))
 
@@ -242,8 +252,10 @@ class ControlGroupComparison:
         then the comparison period. This Poisson test allows for the noise in small counts, but not
         for differences between devices.
         """
-        (then, now), (exposure_then, exposure_now) = counts, exposures
-        new, control = usable & self._updated, usable & ~self._updated
+        (then, now) = counts
+        (exposure_then, exposure_now) = exposures
+        new = usable & self._updated
+        control = usable & ~self._updated
         past = usable & self._has_past
         exposure = exposure_then[past].sum() + exposure_now[control].sum()
         if not exposure:
@@ -262,7 +274,8 @@ class ControlGroupComparison:
         return significance.p_value_above(new, 0) if len(new) >= _FEW_DEVICES else 0.0
 
     def _compare_errors(self, min_failed: int) -> Regression | None:
-        then, now = self._then, self._now
+        then = self._then
+        now = self._now
         usable = now.inferences > 0
         new = usable & self._updated
         if not new.any():
@@ -283,7 +296,8 @@ class ControlGroupComparison:
         )
 
     def _compare_crashes(self, min_failed: int) -> Regression:
-        then, now = self._then, self._now
+        then = self._then
+        now = self._now
         # Where the times are not known, they are taken to be equally long.
         timed = (then.seconds > 0) & (now.seconds > 0)
         usual = _mean(now.seconds[timed]) or 1.0
@@ -304,7 +318,8 @@ class ControlGroupComparison:
         )
 
     def _compare_resets(self) -> Regression | None:
-        then, now = self._then, self._now
+        then = self._then
+        now = self._now
         usable = (then.seconds > 0) & (now.seconds > 0) & (then.resets < _MAX_RESET_COUNT)
         # Add one reset, since a short history without any does not show that the rate is zero.
         expected = (then.resets + 1) * _safe_ratio(now.seconds, then.seconds)
@@ -344,7 +359,9 @@ class ControlGroupComparison:
         return bool(min(then[new].sum(), now[new].sum()) >= MIN_INFERENCES)
 
     def _compare_input_saturation(self, limit: float) -> Regression | None:
-        then, now, usable = self._then, self._now, self._both
+        then = self._then
+        now = self._now
+        usable = self._both
         if not self._has_enough_inferences(then.inferences, now.inferences, usable):
             return None
         before, after = (_safe_ratio(each.saturated, each.inferences) for each in (then, now))
@@ -443,7 +460,8 @@ class ControlGroupComparison:
         control = _log_ratio(_sum_runs(seen_elsewhere, unit), _sum_runs(expected_elsewhere, unit))
         world = float(np.median(control)) if len(control) else 0.0
         # Exchanged classes rise at some sites and fall at others, so the sign must not count.
-        new, control = abs(new - world), abs(control - world)
+        new = abs(new - world)
+        control = abs(control - world)
         total = count[shares.usable & self._updated].sum()
         words = (
             f"the rate of class {number} has changed by a factor of {math.exp(_mean(new)):,.1f} on "

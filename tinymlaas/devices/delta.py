@@ -11,7 +11,9 @@ import struct
 CONTENT_FORMAT = 65042
 """The CoAP content format of a delta, from the range for experimental use."""
 
-_TOP, _SHIFT, _HALF = 1 << 24, 5, 1024
+_TOP = 1 << 24
+_SHIFT = 5
+_HALF = 1024
 
 
 class _RangeEncoder:
@@ -20,8 +22,11 @@ class _RangeEncoder:
     def __init__(self, contexts: int) -> None:
         self.written = bytearray()
         self.chances = [_HALF] * contexts
-        self._low, self._range = 0, 0xFFFFFFFF
-        self._held, self._pending = 0, 1  # a byte, and how many follow it, that a carry may change
+        self._low = 0
+        self._range = 0xFFFFFFFF
+        # a byte, and how many follow it, that a carry may change
+        self._held = 0
+        self._pending = 1
 
     def encode_bit(self, context: int, bit: int) -> None:
         chance = self.chances[context]
@@ -67,7 +72,8 @@ class _RangeEncoder:
 
 def encode(old: bytes, new: bytes, version: int) -> bytes:
     """Return the delta from the image `old`, which has that `version`, to `new`."""
-    coder, history = _RangeEncoder(10), 0
+    coder = _RangeEncoder(10)
+    history = 0
     for place, byte in enumerate(new):
         difference = byte - (old[place] if place < len(old) else 0) & 0xFF
         differs = int(difference != 0)

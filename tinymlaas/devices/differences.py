@@ -19,7 +19,8 @@ MIN_SITUATIONS = 8
 """Fewer prove nothing: two good models may differ for minutes on one odd input."""
 FULL_WATCH_SECONDS = 43_200.0
 """A site that was watched for so long has shown its inputs."""
-_FIRST_SITUATIONS, _SITUATION_SECONDS = 3, 30.0
+_FIRST_SITUATIONS = 3
+_SITUATION_SECONDS = 30.0
 
 
 class Difference(NamedTuple):

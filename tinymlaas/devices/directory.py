@@ -24,7 +24,9 @@ class RegistrationEndpoints(resource.Resource):  # type: ignore[misc]
     def __init__(self, server: Server, refusals: RejectionLog) -> None:
         """Serve requests for the LwM2M `server`, and log each rejected one through `refusals`."""
         super().__init__()
-        self._server, self._registry, self._refusals = server, server.registry, refusals
+        self._server = server
+        self._registry = server.registry
+        self._refusals = refusals
         self._bootstraps: dict[str, asyncio.Task[None]] = {}
 
     async def needs_blockwise_assembly(self, request: Message) -> bool:
@@ -48,13 +50,16 @@ class RegistrationEndpoints(resource.Resource):  # type: ignore[misc]
             raise
 
     def _log_refusal(self, request: Message, reason: str) -> None:
-        peer, path = request.remote, request.opt.uri_path
+        peer = request.remote
+        path = request.opt.uri_path
         name = _parse_uri_query(request).get("ep") or self._registry.name_of(peer)
         what = _REQUESTS.get(path[0] if path else "", "other")
         self._refusals.log_rejection(what, name, peer.hostinfo, reason)
 
     async def _route_request(self, request: Message) -> Message:
-        registry, peer, query = self._registry, request.remote, _parse_uri_query(request)
+        registry = self._registry
+        peer = request.remote
+        query = _parse_uri_query(request)
         match request.code, request.opt.uri_path:
             case Code.POST, ["rd"]:
                 location = registry.register(query, _link_format_payload(request), peer)
@@ -79,7 +84,8 @@ class RegistrationEndpoints(resource.Resource):  # type: ignore[misc]
         return Message(code=Code.CHANGED)
 
     def _handle_send_operation(self, request: Message) -> None:
-        device, kind = self._registry.find_sender(request.remote), request.opt.content_format
+        device = self._registry.find_sender(request.remote)
+        kind = request.opt.content_format
         if kind not in (senml.JSON, senml.CBOR, senml.LWM2M_CBOR):
             raise error.UnsupportedContentFormat("send SenML JSON, SenML CBOR or LwM2M CBOR")
         try:

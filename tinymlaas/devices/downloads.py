@@ -19,7 +19,8 @@ from tinymlaas.devices.transport import Peer
 FOLDER = "p"
 _MAX_BLOCK_SZX = 6  # as CoAP writes sizes: 16 << 6 bytes
 _NAME = re.compile(r"([^.]*)(?:\.([0-9]{1,9}))?")  # token[.number of bytes the device has]
-_EXPECTED_SECONDS, _LOOK_SECONDS = 30.0, 0.25
+_EXPECTED_SECONDS = 30.0
+_LOOK_SECONDS = 0.25
 
 
 @dataclass
@@ -81,12 +82,14 @@ class Downloads:
         offer = self._offers.get(token)
         if offer is None or (offer.secure and request.remote.identity is None):
             raise error.NotFound("no package is on offer at this URI")
-        package, start = offer.package, number << size + 4
+        package = offer.package
+        start = number << size + 4
         total = package.resume_payload_size(held)
         if size > _MAX_BLOCK_SZX or start >= total or held >= len(package.data):
             raise error.BadRequest("the package has no such block")
         size = min(size, request.remote.maximum_block_size_exp)
-        number, end = start >> size + 4, start + (16 << size)
+        number = start >> size + 4
+        end = start + (16 << size)
         offer.fetched = max(offer.fetched, held + end)
         if end >= total:
             offer.whole.set()

@@ -29,19 +29,28 @@ from tinymlaas.devices.udp import Address
 # OpenSSL offers CCM with its 8-byte tag only at security level 0; the list allows nothing weaker.
 _CIPHERS = b"PSK-AES128-GCM-SHA256:PSK-AES128-CCM:PSK-AES128-CCM8:PSK-AES128-CBC-SHA256:@SECLEVEL=0"
 _DTLS_1_2 = 0xFEFD
-_MTU, _MAX_MESSAGE_BYTES = 1232, 1 << 16
-_HANDSHAKE, _APPLICATION_DATA = 22, 23
+_MTU = 1232
+_MAX_MESSAGE_BYTES = 1 << 16
+_HANDSHAKE = 22
+_APPLICATION_DATA = 23
 _RANDOM = slice(27, 59)  # of a ClientHello: after record header, message header and version
 _SEQUENCE = slice(3, 11)  # of a record: its epoch and number
 # Only one whole record, longer than any nonce and tag, is tried on the sessions of others: it can
 # fail in no other way than by its key.
-_DATA_HEADER, _HEADER_BYTES, _TRIED_BYTES = b"\x17\xfe\xfd\0\1", 13, range(25, 4096)
-_SERVER_HELLO, _MESSAGE_HEADER_BYTES, _MAX_FRAGMENT_LENGTH = 2, 12, 1
-_HANDSHAKE_SECONDS, _KEY_SECONDS = 60.0, 5.0
+_DATA_HEADER = b"\x17\xfe\xfd\0\1"
+_HEADER_BYTES = 13
+_TRIED_BYTES = range(25, 4096)
+_SERVER_HELLO = 2
+_MESSAGE_HEADER_BYTES = 12
+_MAX_FRAGMENT_LENGTH = 1
+_HANDSHAKE_SECONDS = 60.0
+_KEY_SECONDS = 5.0
 _MAX_HANDSHAKES = 2000
 # A record from a new port is tried on so many sessions of its host, among so many; anybody can
 # send such records, so the tries of a second are limited too.
-_MAX_DECRYPTION_TRIES, _MAX_NEIGHBOURS, _TRIES_A_SECOND = 32, 1000, 2000
+_MAX_DECRYPTION_TRIES = 32
+_MAX_NEIGHBOURS = 1000
+_TRIES_A_SECOND = 2000
 
 
 class Session(Peer):
@@ -57,7 +66,9 @@ class Session(Peer):
     ) -> None:
         """Create the server's side of a DTLS handshake; `random` is the ClientHello's nonce."""
         super().__init__(port, address, own)
-        self.random, self.began, self.sequence = random, time.monotonic(), 1 << 48
+        self.random = random
+        self.began = time.monotonic()
+        self.sequence = 1 << 48
         self.connection = SSL.Connection(context)
         self.connection.set_app_data(address)
         self.connection.set_accept_state()
@@ -101,7 +112,9 @@ class SecurePort(Port):
     ) -> None:
         """Start without keys; see `set_keys`."""
         super().__init__(traffic)
-        self._shaken, self._refusals, self._is_registered = shaken, refusals, is_registered
+        self._shaken = shaken
+        self._refusals = refusals
+        self._is_registered = is_registered
         self._keys: Mapping[str, bytes] = {}
         self.refresh_keys: Callable[[], asyncio.Task[None] | None] = lambda: None
         self._handshakes: dict[Address, Session] = {}
@@ -135,7 +148,8 @@ class SecurePort(Port):
 
     def receive(self, datagram: bytes, address: Address, own: str) -> None:
         """See `Port.receive`."""
-        handshake, session = self._handshakes.get(address), self._sessions.get(address)
+        handshake = self._handshakes.get(address)
+        session = self._sessions.get(address)
         hello = datagram[0] == _HANDSHAKE and datagram[3:5] + datagram[13:14] == b"\0\0\1"
         known = [each.random for each in (handshake, session) if each is not None]
         if hello and datagram[_RANDOM] not in known:
@@ -161,7 +175,8 @@ class SecurePort(Port):
         if size != int.from_bytes(datagram[_HEADER_BYTES - 2 : _HEADER_BYTES]):
             return False
         if self._second != (second := int(time.monotonic())):
-            self._second, self._tries = second, 0
+            self._second = second
+            self._tries = 0
         if self._tries >= _TRIES_A_SECOND:
             return False
         sequence = int.from_bytes(datagram[_SEQUENCE])
@@ -178,7 +193,8 @@ class SecurePort(Port):
             except SSL.Error:
                 continue
             self._sessions[address] = self._sessions.pop(session.address)
-            session.address, session.own = address, own
+            session.address = address
+            session.own = own
             self._deliver_decrypted_messages(session, datagram)
             return True
         return False
@@ -284,7 +300,8 @@ class SecurePort(Port):
             self._close_session(session)
 
     def _close_session(self, session: Session) -> None:
-        host, identity = session.address[0], session.identity
+        host = session.address[0]
+        identity = session.identity
         del self._sessions[session.address], self._by_host[host][session]
         self._by_identity[identity].remove(session)
         if not self._by_host[host]:

@@ -73,7 +73,8 @@ class ClassHistory:
         seconds = np.array([new.until - (new.since or old.until or new.until) for old, new in rows])
         inferences = now.sum(1)
         situations = np.array([*map(count_situations, inferences, seconds)])
-        self._situations, self._seconds = situations.sum(), seconds.max(initial=0)
+        self._situations = situations.sum()
+        self._seconds = seconds.max(initial=0)
         # Each device has the same weight before and after, since event rates differ between sites.
         shares = self._then / self._then.sum(1, keepdims=True), now / inferences[:, None]
         self._was, self._is = (situations @ each / max(self._situations, 1) for each in shares)
@@ -116,7 +117,10 @@ class ClassHistory:
             return EventVerdict()
         factor = (1 - limit) ** -3 if limit < 1 else np.inf
         due = explain_shares(self._was, self._is, expected)
-        rates, found, confirmed, missing = [], [], set(), ""
+        rates = []
+        found = []
+        confirmed = set()
+        missing = ""
         for number in np.flatnonzero((self._was < _RARE) & (self._was + self._is > 0)).tolist():
             was, now = (float(each[number]) for each in (due, self._is))
             rate = EventRate(
@@ -139,7 +143,9 @@ class ClassHistory:
 
     def _test_rate(self, number: int, was: float, now: float, is_confirmed: bool) -> Difference:
         past = self._then.sum()
-        seen, before, ratio = now * self._situations, was * past, self._situations / past
+        seen = now * self._situations
+        before = was * past
+        ratio = self._situations / past
         if now > was:
             proven = exceeds_by_more_than_chance(seen, before, ratio)
         else:

@@ -26,11 +26,21 @@ from tinymlaas.devices.resources import Value, to_int, to_text
 from tinymlaas.devices.sensors import append_sensor_names
 from tinymlaas.targets.reported import facts_from_profile
 
-DEVICE, FIRMWARE, SOFTWARE, MODULE = 3, 5, 9, 26241  # the last is defined in agent/object.xml
+# the last is defined in agent/object.xml
+DEVICE = 3
+FIRMWARE = 5
+SOFTWARE = 9
+MODULE = 26241
 # The Zephyr module serves object 9 under this number if the firmware has its own object 9.
 _MOVED_SOFTWARE = 26242
-_BATTERY, _DIGEST, _COUNTERS, _COMPRESSION = 9, 10, 24, 25
-_FAULT, _TRUSTED_KEYS, _REPORT, _CODE_ID = 22, 26, 28, 29
+_BATTERY = 9
+_DIGEST = 10
+_COUNTERS = 24
+_COMPRESSION = 25
+_FAULT = 22
+_TRUSTED_KEYS = 26
+_REPORT = 28
+_CODE_ID = 29
 _RELAYED_NUMBERS = ("fpu", "mve", "dsp", "float_abi", "arena_bytes", "slot_bytes", "stack_bytes")
 _NO_SUCH_RESOURCE = (Code.NOT_FOUND, Code.METHOD_NOT_ALLOWED)
 # An agent's fault codes that are not in `Fault`, as older clients reject unknown values.
@@ -43,7 +53,12 @@ _OPAQUE = (
     _TRUSTED_KEYS,
     _CODE_ID,
 )
-_NAME, _VERSION, STATE, RESULT, ACTIVE = 0, 1, 7, 9, 12  # of object 9
+# of object 9
+_NAME = 0
+_VERSION = 1
+STATE = 7
+RESULT = 9
+ACTIVE = 12
 INITIAL, DOWNLOAD_STARTED, DOWNLOADED, DELIVERED, INSTALLED = range(5)
 
 Reader = Callable[[Value | None], object]
@@ -164,7 +179,8 @@ def _record_module(
     if not facts["module_interface"]:
         facts["module_interface"] = registry.interfaces.get(to_int(str(facts["version"])), "")
     facts["trusted_keys"] = decode_trusted_keys(found.get(_TRUSTED_KEYS))
-    fault, code_id = to_int(found.get(_FAULT)), found.get(_CODE_ID)
+    fault = to_int(found.get(_FAULT))
+    code_id = found.get(_CODE_ID)
     for number, name in _FACTS_BY_FAULT.items():
         facts[name] = facts["fault_version"] if fault == number else 0
     facts["flash_overlap"] = fault == _OVERLAP_FAULT

@@ -51,7 +51,8 @@ def _scale_histogram(counters: Counters, histogram: Sequence[int]) -> Sequence[f
 
     Devices halve their histograms to keep them small, and older servers stored them unscaled.
     """
-    counted, good = sum(histogram), counters.inferences - counters.errors
+    counted = sum(histogram)
+    good = counters.inferences - counters.errors
     return [count * good / counted for count in histogram] if 0 < counted < good else histogram
 
 

@@ -18,10 +18,19 @@ from tinymlaas.devices.resources import to_int
 from tinymlaas.devices.transfer import Interrupted, PackageResources
 from tinymlaas.devices.update import MAX_REFUSALS, DeviceSideFailure, Failed, Update
 
-_OBJECT, _PACKAGE, _URI, _UPDATE = "5/0", "5/0/0", "5/0/1", "5/0/2"
-_STATE, _RESULT, _DELIVERY, _PULL_ONLY = 3, 5, 9, 0
+_OBJECT = "5/0"
+_PACKAGE = "5/0/0"
+_URI = "5/0/1"
+_UPDATE = "5/0/2"
+_STATE = 3
+_RESULT = 5
+_DELIVERY = 9
+_PULL_ONLY = 0
 _IDLE, _DOWNLOADING, _DOWNLOADED, _UPDATING = range(4)
-_INITIAL, _SUCCEEDED, _UPDATE_FAILED, _DEFERRED = 0, 1, 8, 11
+_INITIAL = 0
+_SUCCEEDED = 1
+_UPDATE_FAILED = 8
+_DEFERRED = 11
 _TROUBLES = {  # by Update Result
     2: "it has no room for the firmware",
     3: "it ran out of RAM during the download",
@@ -32,7 +41,8 @@ _TROUBLES = {  # by Update Result
     9: "it does not take the firmware's protocol",
     10: "it has cancelled the update",
 }
-_FIRST_LOOK_SECONDS, _MAX_POLL_SECONDS = 1.0, 60.0
+_FIRST_LOOK_SECONDS = 1.0
+_MAX_POLL_SECONDS = 60.0
 _STUCK_SECONDS = 8.0
 _RESTART_SECONDS = 15.0
 _UNFINISHED_INDEX = 1
@@ -59,7 +69,9 @@ class FirmwareUpdate(Update):
         Return once the device reports another version, or reports success. If the update was
         `activated` before, the device is first asked for its outcome.
         """
-        problem, attempts, most = "", 0, MAX_REFUSALS + activated
+        problem = ""
+        attempts = 0
+        most = MAX_REFUSALS + activated
         while attempts - self.transfer.gains < most:
             attempts += 1
             try:
@@ -72,7 +84,8 @@ class FirmwareUpdate(Update):
                 problem = "it did not answer"
             except (CoapError, Interrupted) as refusal:
                 problem = str(refusal)
-            problem, activated = _TROUBLES.get((await self._read_state())[1], problem), False
+            problem = _TROUBLES.get((await self._read_state())[1], problem)
+            activated = False
             self._log_failed_transfer(problem)
         raise Failed(_KEPT_FORMER) if self._reverts >= MAX_REFUSALS else DeviceSideFailure(problem)
 
@@ -116,7 +129,9 @@ class FirmwareUpdate(Update):
         `whole` is True if the complete package has just been sent.
         """
         # A device that restarts before it is `asked` may report an earlier update's result again.
-        seconds, started, asked = _FIRST_LOOK_SECONDS, False, not whole
+        seconds = _FIRST_LOOK_SECONDS
+        started = False
+        asked = not whole
         patience = _RESTART_SECONDS
         while True:
             state, result = await self._read_state()
@@ -135,13 +150,15 @@ class FirmwareUpdate(Update):
                 seconds = min(seconds, patience)
                 patience -= seconds
             elif state == _DOWNLOADED and result != _DEFERRED and not started:
-                started, asked = await self._execute_update(), True
+                started = await self._execute_update()
+                asked = True
             elif state == _DOWNLOADING and not whole:
                 return False
             elif state == _DOWNLOADING and seconds == _STUCK_SECONDS:
                 # Wakaama's example stays in this state. One that still checks the package refuses.
                 with contextlib.suppress(CoapError):
-                    started, asked = await self._execute_update(), True
+                    started = await self._execute_update()
+                    asked = True
             await self.device.wait_for_registration(seconds)
             seconds = min(2 * seconds, _MAX_POLL_SECONDS)
 

@@ -64,7 +64,8 @@ def layout_for_board(device: DeviceProfile, *, bin_safe: bool = False) -> Layout
     if kept is not None and region.origin:  # a user's own profile may have all of the flash
         whole = region.origin + region.length + kept
         region = region.model_copy(update={"origin": 0, "length": whole})
-    (*small, page), written = device.flash.pages, device.flash.write_bytes
+    (*small, page) = device.flash.pages
+    written = device.flash.write_bytes
     if written > min(_MAX_WRITE_BYTES, *device.flash.pages):
         raise UsageError(
             f"{device.name} writes {written:,} bytes at once, but the agent at most "
@@ -75,11 +76,14 @@ def layout_for_board(device: DeviceProfile, *, bin_safe: bool = False) -> Layout
     slot = max(region.length // 4 // page, 1) * page
     slots = end - 2 * slot
     journal_page = max(page, _MIN_JOURNAL_PAGE_BYTES)
-    journal, lowest = slots - 2 * journal_page, max(starts[-1], page)
+    journal = slots - 2 * journal_page
+    lowest = max(starts[-1], page)
     if not bin_safe:
         for index in range(1, len(small) - 1):  # the first page has the firmware's vectors
             if small[index] == small[index + 1]:
-                journal, journal_page, lowest = starts[index], small[index], 0
+                journal = starts[index]
+                journal_page = small[index]
+                lowest = 0
     elif len(small) > 1 and slots - page == starts[-1]:
         # One large page is left. The journal has the page before it, and as much of that one.
         journal = lowest = starts[-2]

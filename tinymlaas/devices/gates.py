@@ -44,9 +44,13 @@ class Gatekeeper:
 
     def __init__(self, members: Membership, judgement: Evaluator, before: RolloutStatus) -> None:
         """Restore the state of a rollout's gates from its stored status `before`."""
-        self._members, self._judgement, self._order = members, judgement, members.order
+        self._members = members
+        self._judgement = judgement
+        self._order = members.order
         detail = before.detail or RolloutDetail()
-        self.state, self.overdue, self.changed = before.state, detail.overdue, False
+        self.state = before.state
+        self.overdue = detail.overdue
+        self.changed = False
         self.held: Held = (detail.hold, detail.why) if detail.hold else None
         self.gates = before.gates or Gates(finished=before.state is State.DONE)
 
@@ -170,7 +174,8 @@ class Gatekeeper:
         `free` tells whether a device is available for an update. The current group is derived from
         the device counts alone, so devices that join late cannot make the rollout skip a group.
         """
-        updating, sizes = len(self._members.at[Step.UPDATING]), self.cumulative_group_sizes()
+        updating = len(self._members.at[Step.UPDATING])
+        sizes = self.cumulative_group_sizes()
         placed = len(self._members.at[Step.DONE]) + updating + len(self._members.roster.unconfirmed)
         group = next((at for at, size in enumerate(sizes) if size > placed - updating), len(sizes))
         while self.gates.cleared and sizes[self.gates.cleared - 1] > placed:
@@ -209,7 +214,8 @@ class Gatekeeper:
 
     def _hold_for_unconfirmed(self) -> Held:
         """Return a hold if the unconfirmed updates, counted as failures, would stop the rollout."""
-        silent, started = len(self._members.roster.unconfirmed), self._members.num_started()
+        silent = len(self._members.roster.unconfirmed)
+        started = self._members.num_started()
         alone = silent == 1 and len(self._members.at[Step.DONE]) >= _WITNESSES
         if alone or silent <= self._order.stop_at * started + 1e-9:
             return None
@@ -217,7 +223,8 @@ class Gatekeeper:
 
     def _hold_for_silent_devices(self, now: float) -> Held:
         """Return a hold if too few of the latest group reported in the second half of its soak."""
-        gates, done = self.gates, self._members.at[Step.DONE]
+        gates = self.gates
+        done = self._members.at[Step.DONE]
         if not 0 < gates.soak_ends <= now or gates.approved:
             return None
         earlier = self.cumulative_group_sizes()[gates.cleared - 1] if gates.cleared else 0
@@ -277,7 +284,8 @@ class Gatekeeper:
 
     def _hold_before_finishing(self, sizes: list[int], now: float) -> Held:
         """Return what the rollout still waits for, now that no device can be updated."""
-        done, failed = len(self._members.at[Step.DONE]), len(self._members.at[Step.FAILED])
+        done = len(self._members.at[Step.DONE])
+        failed = len(self._members.at[Step.FAILED])
         waiting = len(self._members.at[Step.WAITING])
         able = waiting - len(self._members.blocked & self._members.at[Step.WAITING])
         if (failed or waiting) and not done and not able:

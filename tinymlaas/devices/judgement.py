@@ -35,10 +35,14 @@ from tinymlaas.devices.events import ClassHistory, EventVerdict
 from tinymlaas.devices.membership import Membership
 from tinymlaas.devices.uncompared import explain_no_pairs, find_obstacle
 
-_FIELD_SECONDS, _FIELD_DEVICES_A_SECOND, _FIELD_VERSIONS = 2.0, 100, 4
+_FIELD_SECONDS = 2.0
+_FIELD_DEVICES_A_SECOND = 100
+_FIELD_VERSIONS = 4
 _RISK = 0.02  # probability of halting an equally good module, over all groups, looks and signals
 _AT_ANY_TIME = 1e-9  # errors or crashes with a p-value this low halt a rollout between looks too
-_GROWTH, _GROWTH_AT_THE_GATE = 2.0, 1.25  # factor by which counts must grow between looks
+# factor by which counts must grow between looks
+_GROWTH = 2.0
+_GROWTH_AT_THE_GATE = 1.25
 _CERTAIN = (Signal.ERRORS, Signal.CRASHES)  # other changes may be intended, or environmental
 _NEED_A_CONTROL = (Signal.RESETS, Signal.RATES)  # weather or seasons also change these
 _OF_CLASSES = (Signal.CLASSES, Signal.RATES)
@@ -70,8 +74,11 @@ class Evaluator:
 
     def __init__(self, members: Membership, before: RolloutStatus) -> None:
         """Restore the evidence about a rollout's module from the stored status `before`."""
-        self._members, self._order = members, members.order
-        self.field, self.watch, self.changed = before.field, before.watch or Watch(), False
+        self._members = members
+        self._order = members.order
+        self.field = before.field
+        self.watch = before.watch or Watch()
+        self.changed = False
         self._expected: ExpectedChange | None = None
         self.evidence = before.detail.evidence if before.detail else None
         self._due = -math.inf
@@ -80,9 +87,11 @@ class Evaluator:
 
     def check_failed_updates(self, gates: Gates) -> HaltReason | None:
         """Return a finding if too many updates have failed since the owner last accepted that."""
-        members, order = self._members, self._order
+        members = self._members
+        order = self._order
         names = members.at[Step.FAILED] - members.roster.excluded
-        failed, started = members.count_changed_since(names, gates.accepted), members.num_started()
+        failed = members.count_changed_since(names, gates.accepted)
+        started = members.num_started()
         if failed >= order.min_failed and failed > order.stop_at * started + 1e-9:
             return HaltReason(f"{failed:,} of {started:,} devices failed")
         return None
@@ -101,7 +110,8 @@ class Evaluator:
         of_weights = any(each.code_id for each in self._order.images)
         self.field = field.sum_by_version(counters, _FIELD_VERSIONS, of_weights=of_weights)
         self._due = now + max(_FIELD_SECONDS, len(members.progress) / _FIELD_DEVICES_A_SECOND)
-        members.counters_changed, self.changed = False, True
+        members.counters_changed = False
+        self.changed = True
         return True
 
     def force_new_comparison(self) -> None:
@@ -135,8 +145,10 @@ class Evaluator:
 
     def compare_with_former_module(self, gates: Gates) -> HaltReason | None:
         """Return a finding if the devices prove that the module is worse, or answers otherwise."""
-        stragglers, self._expected = self._members.find_stragglers(), self._find_expected_change()
-        limits, order = self._active_signal_limits(gates), self._order
+        stragglers = self._members.find_stragglers()
+        self._expected = self._find_expected_change()
+        limits = self._active_signal_limits(gates)
+        order = self._order
         is_off = Signal.CLASSES in gates.waived or order.worse.get(Signal.CLASSES, 0) is None
         stops = not (is_off or order.returns_to)
         answers = self._judge_answers(limits, stragglers, stops_if_dead=stops)
@@ -147,7 +159,9 @@ class Evaluator:
         counted = self._limits_for_counters(limits, gates, comparison)
         found = list(comparison.differences(counted, order.min_failed))
         proven, suspected = self._test_regressions(found, counted, comparison.size)
-        self._is_current, self._suspects, self._may_improve = True, bool(suspected), False
+        self._is_current = True
+        self._suspects = bool(suspected)
+        self._may_improve = False
         self.awaits_answers = bool(answers and (answers.awaited or events.confirmed))
         finding = _choose_finding(
             proven, answers, events, finished=gates.finished, has_labels=bool(self._expected)
@@ -160,11 +174,13 @@ class Evaluator:
                 return None
             signals += (each for each in self.evidence.signals if each not in ANSWER_SIGNALS)
         if finding or suspected:
-            why, self._within_limits = finding.why if finding else _describe_doubt(suspected), False
+            why = finding.why if finding else _describe_doubt(suspected)
+            self._within_limits = False
         elif answers:
             why = self._doubt_about_answers(answers, events)
             is_scarce = bool(unsettled and comparison.insufficient_data_reason(counted))
-            self._may_improve, self._within_limits = is_scarce and bool(events.missing), True
+            self._may_improve = is_scarce and bool(events.missing)
+            self._within_limits = True
         else:
             why = self._doubt_about_counters(comparison, counted, signals)
             why = _describe_doubt(events.difference) or why or events.missing
@@ -210,7 +226,8 @@ class Evaluator:
     def _judge_answers(
         self, limits: Mapping[Signal, float], stragglers: set[str], *, stops_if_dead: bool
     ) -> AnswerVerdict | None:
-        members, order = self._members, self._order
+        members = self._members
+        order = self._order
         pairs = {name: each for name, each in members.comparisons.items() if name not in stragglers}
         if not pairs:
             return None
@@ -306,7 +323,8 @@ class Evaluator:
         return "nearly all inferences had one class" if comparison.predicts_single_class() else ""
 
     def _explain_uncompared_answers(self) -> str:
-        order, pairs = self._order, self._members.comparisons
+        order = self._order
+        pairs = self._members.comparisons
         stragglers = self._members.find_stragglers()
         if order.returns_to and not self._expected:
             why = f"it is the model of {order.returns_to} again"
@@ -345,7 +363,8 @@ class Evaluator:
         )
 
     def _active_signal_limits(self, gates: Gates) -> dict[Signal, float]:
-        order, off = self._order, set(gates.waived)
+        order = self._order
+        off = set(gates.waived)
         if self._expected:  # labels say more than confidence
             off |= {Signal.CONFIDENCE} - order.worse.keys()
         elif (
@@ -376,7 +395,8 @@ class Evaluator:
         return _RISK / (2 * len(self._order.groups)) / (look * (look + 1))
 
     def _update_watch(self, **changes: object) -> None:
-        self.watch, self.changed = self.watch.model_copy(update=changes), True
+        self.watch = self.watch.model_copy(update=changes)
+        self.changed = True
 
 
 def _choose_finding(

@@ -24,7 +24,8 @@ class KeyUpdates:
 
     def __init__(self, store: FleetStore, server: Server) -> None:
         """Start with no lists; `read_key_lists` loads them from the store."""
-        self._store, self._server = store, server
+        self._store = store
+        self._server = server
         self._lists: list[key_list.SignedList] = []
         self._revoked: set[str] = set()
         self._signers: dict[str, tuple[str, ...]] = {}  # signing key ids, by image digest

@@ -17,13 +17,17 @@ from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.resources import Value
 from tinymlaas.devices.transport import Peer
 
-TEXT, TLV = 0, 11542
+TEXT = 0
+TLV = 11542
 _MODULE_OBJECT = 26241
 _ANSWER_SECONDS = 100.0  # CoAP retransmits for up to 93 s; a separate response may never come
 MAX_PAYLOAD_BYTES = 32 << 10  # of a request or an answer that comes in blocks
-_MAX_BLOCK_SZX, _SMALL_BLOCK = 6, 2  # as CoAP writes sizes: 16 << 6 bytes
+# as CoAP writes sizes: 16 << 6 bytes
+_MAX_BLOCK_SZX = 6
+_SMALL_BLOCK = 2
 _PAUSE_SECONDS = 5.0
-_BUSY_SECONDS, _BUSY_TRIES = 2.0, 10
+_BUSY_SECONDS = 2.0
+_BUSY_TRIES = 10
 
 Position = tuple[int, int]
 """The progress of a block-wise write: (bytes acknowledged, SZX). A block has 16 << SZX bytes."""
@@ -48,7 +52,8 @@ class CoapError(Exception):
     def __init__(self, path: str, code: Code, size: int | None = None) -> None:
         """Build the error message from the requested LwM2M path and the CoAP response code."""
         super().__init__(f"it answered /{path} with {code}")
-        self.code, self.size = code, size
+        self.code = code
+        self.size = size
 
 
 class Server:
@@ -60,7 +65,8 @@ class Server:
 
     def __init__(self, registry: Registry) -> None:
         """Create the LwM2M server in a running event loop; ports are opened later on `context`."""
-        self.registry, self.downloads = registry, Downloads()
+        self.registry = registry
+        self.downloads = Downloads()
         self.context = aiocoap.Context(loggername="coap")
 
     async def read(
@@ -127,7 +133,8 @@ class Server:
         After a gap in the connection it continues with the same block, for as long as the caller
         waits. Blocks get smaller if the device asks for that, or answers only short requests.
         """
-        (offset, size), silences = start or (0, device.block_size), 0
+        (offset, size) = start or (0, device.block_size)
+        silences = 0
         while offset < len(data):
             peer = await self.wait_until_awake(device)
             size = min(size, peer.maximum_block_size_exp)
@@ -157,9 +164,11 @@ class Server:
                 too_large = refusal.code == Code.REQUEST_ENTITY_TOO_LARGE
                 if not too_large or not size or (offset and not hinted):
                     raise
-                offset, size = 0, (refusal.size or 0) if hinted else size - 1
+                offset = 0
+                size = (refusal.size or 0) if hinted else size - 1
                 continue
-            offset, silences = end, 0
+            offset = end
+            silences = 0
             if answer.opt.block1 is not None:
                 size = min(size, answer.opt.block1.size_exponent)
             progress((offset, size))
@@ -186,7 +195,9 @@ class Server:
         await device.wait_for_registration(_PAUSE_SECONDS if device.silent else 0.1)
 
     async def _get(self, device: Device, path: str, kind: int) -> bytes:
-        data, block, busy = b"", None, 0
+        data = b""
+        block = None
+        busy = 0
         while len(data) < MAX_PAYLOAD_BYTES:
             message = Message(code=Code.GET, accept=kind, block2=block)
             try:
@@ -199,7 +210,8 @@ class Server:
                     raise NoAnswer from None
                 await asyncio.sleep(_BUSY_SECONDS)
                 continue
-            data, last = data + bytes(answer.payload), answer.opt.block2
+            data = data + bytes(answer.payload)
+            last = answer.opt.block2
             if last is None or not last.more or not answer.payload:
                 return data
             block = (last.block_number + 1, False, last.size_exponent)

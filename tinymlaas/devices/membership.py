@@ -21,7 +21,9 @@ from tinymlaas.devices.patience import Patience
 from tinymlaas.devices.roster import ProgressIndex
 from tinymlaas.devices.tally import sum_comparisons
 
-_RETRY_SECONDS, _MAX_RETRY_SECONDS = 60.0, 86_400.0  # four times as long after each try
+# four times as long after each try
+_RETRY_SECONDS = 60.0
+_MAX_RETRY_SECONDS = 86_400.0
 _DAMAGED = "its slot was damaged, so it gets the module again"
 _MAX_CONTROL_DEVICES = 200
 _FRESH = 1 / 8  # counters are recent if their age is at most this share of the soak time
@@ -65,7 +67,8 @@ class Membership:
         self, order: RolloutOrder, before: RolloutStatus, observe: Callable[[Step], None]
     ) -> None:
         """Restore each device's progress in a rollout from the stored status `before`."""
-        self.order, self._observe = order, observe
+        self.order = order
+        self._observe = observe
         self.changed = self.counters_changed = False
         self.going_back = before.going_back
         self.later: Sequence[RolloutOrder] = ()
@@ -73,7 +76,8 @@ class Membership:
         self.patience = Patience()
         self.damaged = before.detail.damaged if before.detail else 0
         self.roster = ProgressIndex(before.progress)
-        self.progress, self.at = self.roster.progress, self.roster.at
+        self.progress = self.roster.progress
+        self.at = self.roster.at
         self.controls = {name for name in self.at[Step.WAITING] if self.progress[name].mark}
         self.needing: dict[str, DeviceStatus] = {}  # online devices that can install the module
         self.having: dict[str, bool] = {}  # devices last seen running it; True while on trial
@@ -99,7 +103,8 @@ class Membership:
 
     def on_device_status(self, device: DeviceStatus, now: float) -> None:
         """Update the rollout with a device's status; call this whenever the status changes."""
-        facts, name = device.facts, device.facts.name
+        facts = device.facts
+        name = device.facts.name
         if not (facts.core or device.seen):  # it was removed
             self.postpone_update(name, now)
             if name in self.roster.unconfirmed or name in self.roster.excluded:
@@ -134,7 +139,8 @@ class Membership:
             self.changed = True
 
     def _has_newer_update(self, device: DeviceStatus) -> bool:
-        facts, order = device.facts, self.order
+        facts = device.facts
+        order = self.order
         if order.firmware:
             newer = is_superseded(device, self.later)
         else:
@@ -146,7 +152,9 @@ class Membership:
 
         Return True if its step is settled, and False if it must be handled as lacking the module.
         """
-        facts, name, order = device.facts, device.facts.name, self.order
+        facts = device.facts
+        name = device.facts.name
+        order = self.order
         if order.is_run_by(facts):
             self.having[name] = facts.on_trial and not order.firmware
             self._store_counters(name, "after", device)
@@ -169,7 +177,9 @@ class Membership:
         return False
 
     def _on_device_lacking_module(self, device: DeviceStatus, now: float) -> None:
-        facts, name, order = device.facts, device.facts.name, self.order
+        facts = device.facts
+        name = device.facts.name
+        order = self.order
         known = self.progress.get(name)
         step = known.step if known else None
         if self.going_back:
@@ -235,7 +245,8 @@ class Membership:
         return max(counts, key=lambda version: (counts[version], version), default=0)
 
     def _former_of(self, name: str) -> int:
-        row, compared = self.progress[name], self.comparisons.get(name)
+        row = self.progress[name]
+        compared = self.comparisons.get(name)
         if compared and compared.former:
             return compared.former
         return self._versions.get(name, 0) if row.former is None else row.former
@@ -246,7 +257,8 @@ class Membership:
         return any(each.running and name in self.having for name, each in self.comparisons.items())
 
     def _store_control_counters(self, name: str, device: DeviceStatus) -> None:
-        known, counters = self.progress.get(name), device.counters
+        known = self.progress.get(name)
+        counters = device.counters
         if known is None or known.step is not Step.WAITING or known.activated:
             self.controls.discard(name)
         elif counters and counters != known.before:
@@ -316,7 +328,8 @@ class Membership:
                 self._resting[name] = self._retry_time(name)
 
     def _record_success(self, name: str, now: float) -> None:
-        known, firmware = self.progress[name], self.order.firmware
+        known = self.progress[name]
+        firmware = self.order.firmware
         reported = self._firmwares.get(name, "")
         if self.having.get(name) and not self.going_back:
             if not known.on_trial:
@@ -424,7 +437,8 @@ class Membership:
         """Start the update of at most `most` of these devices, and return which."""
         chosen = self._choose_devices_by_hash(names, most)
         for name in chosen:
-            facts, known = self.needing[name].facts, self.progress[name]
+            facts = self.needing[name].facts
+            known = self.progress[name]
             former: dict[str, object] = {"former": facts.version, "after": None, "mark": None}
             if self.order.firmware:
                 former["former_firmware"] = facts.firmware

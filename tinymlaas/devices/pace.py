@@ -100,7 +100,9 @@ class Pace:
         """Return the poll of the store that is due, or None. It stays due until `on_looked`."""
         self._activity, now = activity, time.monotonic()
         if self._wakes.take_wake():
-            self._woken, self._leased = True, 0.0  # a standby may be asking whether we are alive
+            # a standby may be asking whether we are alive
+            self._woken = True
+            self._leased = 0.0
         every = self._intervals()
         is_due = now - self._inbox >= (_BUSY.inbox if self._woken else every.inbox)
         if not (is_due or (activity.news and self.are_key_lists_stale)):
@@ -116,7 +118,8 @@ class Pace:
         """
         if new_orders:
             self._clients_wake = self._woken and math.isfinite(self._inbox)
-        self._woken, self._inbox = False, look.began
+        self._woken = False
+        self._inbox = look.began
         if look.reports:
             self._reports = look.began
         if look.keys:
@@ -151,7 +154,8 @@ class Pace:
 
         `lease_seconds` is how much longer than usual the server has announced it may stay silent.
         """
-        self._written, self._leased = time.monotonic(), lease_seconds
+        self._written = time.monotonic()
+        self._leased = lease_seconds
 
     def _intervals(self) -> _Intervals:
         activity = self._activity

@@ -18,7 +18,9 @@ from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
 from tinymlaas.system.recent_values import RecentValues
 
 OPAQUE = 42
-_REST, _REST_HEAD_BYTES = b"TMLR", 8  # agent/resume.h
+# agent/resume.h
+_REST = b"TMLR"
+_REST_HEAD_BYTES = 8
 _WORTHWHILE = 0.9  # of the image's size
 _KEPT_BYTES = 64 << 20
 
@@ -58,7 +60,8 @@ class Package:
         if not held:
             return self.data[start:end]
         end = self.resume_payload_size(held) if end is None else end
-        head, shift = _REST + held.to_bytes(4, "little"), held - _REST_HEAD_BYTES
+        head = _REST + held.to_bytes(4, "little")
+        shift = held - _REST_HEAD_BYTES
         return head[start:end] + self.data[max(held, shift + start) : shift + end]
 
 

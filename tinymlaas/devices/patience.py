@@ -27,7 +27,8 @@ class Patience:
 
     def note_report(self, device: DeviceStatus) -> None:
         """Record how long a sleeping or relayed device may stay silent between two reports."""
-        name, found = device.facts.name, device.registration
+        name = device.facts.name
+        found = device.registration
         self._silences.pop(name, None)
         self._relayed.discard(name)
         if device.online and found and (found.queue_mode or found.relayed):

@@ -7,7 +7,8 @@ import time
 from tinymlaas.devices.resources import to_text
 from tinymlaas.observability.logs import get_logger
 
-_PERIOD_SECONDS, _MAX_LOG_LINES = 60.0, 100
+_PERIOD_SECONDS = 60.0
+_MAX_LOG_LINES = 100
 _log = get_logger(__name__)
 
 
@@ -16,7 +17,8 @@ class RejectionLog:
 
     def __init__(self) -> None:
         """Start the first one-minute period of the rate-limited log."""
-        self._began, self._left_out = time.monotonic(), 0
+        self._began = time.monotonic()
+        self._left_out = 0
         self._logged: set[tuple[str, str]] = set()
 
     def log_rejection(self, what: str, device: str, address: str, reason: str) -> None:
@@ -27,7 +29,9 @@ class RejectionLog:
         if time.monotonic() - self._began > _PERIOD_SECONDS:
             if self._left_out:
                 _log.warning("further refused requests were not logged", count=self._left_out)
-            self._began, self._left_out, self._logged = time.monotonic(), 0, set()
+            self._began = time.monotonic()
+            self._left_out = 0
+            self._logged = set()
         device = to_text(device)
         key = (device or address.rpartition(":")[0], reason)
         if key in self._logged:

@@ -131,7 +131,8 @@ class Registry:
         self.interfaces: dict[int, str] = {}
         self.scales: dict[tuple[int, str], str] = {}
         self.meanings: dict[int, Meaning] = {}  # of each module's first output, by version
-        self._reported, self._faulted = reported, faulted
+        self._reported = reported
+        self._faulted = faulted
         self._locations: dict[str, Device] = {}
         self._peers: dict[Peer, Device] = {}
         self._names: dict[str, str] = {}  # by PSK identity
@@ -183,13 +184,16 @@ class Registry:
     def restore(self, listed: Iterable[DeviceStatus], plain: Port | None) -> None:
         """Take over the previous server's devices. Their DTLS sessions ended with that server."""
         for status in listed:
-            name, found = status.facts.name, status.registration
+            name = status.facts.name
+            found = status.registration
             self.changed.add(name)
             if name in self.devices or status.seen < self._removed.get(name, 0):
                 continue
             device = self.devices[name] = Device(status.facts, found, seen=status.seen)
-            device.counters, device.reading = status.counters, status.reading
-            device.comparisons, device.last_report = status.comparisons, status.last_report
+            device.counters = status.counters
+            device.reading = status.reading
+            device.comparisons = status.comparisons
+            device.last_report = status.last_report
             if found is not None and not found.relayed:
                 self._locations[found.location] = device
                 if plain and not found.secure and not self._enrolled.get(name, _NOBODY).key:
@@ -203,8 +207,10 @@ class Registry:
         for name, _ in enrolment.removed.items() - self._removed.items():
             if name in self.devices:
                 self._deregister(self.devices.pop(name))
-        before, enrolled = self._enrolled, enrolment.devices
-        self._enrolled, self._removed = enrolled, enrolment.removed
+        before = self._enrolled
+        enrolled = enrolment.devices
+        self._enrolled = enrolled
+        self._removed = enrolment.removed
         keyed = [(name, each.identity) for name, each in enrolled.items() if each.key]
         # A device that is named like another's identity must not take that away from it.
         self._names = {name: name for name, identity in keyed if not identity}
@@ -263,7 +269,8 @@ class Registry:
     def accept_report(self, report: DeviceReport) -> Device | None:
         """Return the device that has written a relayed report; None if it is forged or old."""
         name = report.name
-        key, device = self._enrolled.get(name, _NOBODY).key, self.devices.get(name)
+        key = self._enrolled.get(name, _NOBODY).key
+        device = self.devices.get(name)
         if not report.is_signed_by(key):
             return None
         this = LastReport.of(report, key)
@@ -276,7 +283,8 @@ class Registry:
         device.registration = Registration(
             location="", address=("", 0), lifetime=lifetime, secure=True, relayed=True
         )
-        device.report, device.last_report = report, this
+        device.report = report
+        device.last_report = this
         self.mark_responsive(device)
         self.changed.add(name)
         device.reported.set()
@@ -285,7 +293,8 @@ class Registry:
 
     def set_order(self, device: Device, order: ReportAnswer | None) -> None:
         """Set what a relayed device's reports are answered with."""
-        device.order, self.ordered = order, True
+        device.order = order
+        self.ordered = True
         self.changed.add(device.facts.name)
 
     def renew(self, location: str, query: Mapping[str, str], links: str, peer: Peer) -> None:
@@ -336,7 +345,8 @@ class Registry:
         """Record that a device was just heard from, so it no longer counts as silent."""
         if device.silent:
             self.changed.add(device.facts.name)
-        device.seen, device.silent = time.time(), False
+        device.seen = time.time()
+        device.silent = False
         self.heard.add(device.facts.name)
 
     def mark_offline(self, device: Device) -> None:
@@ -347,7 +357,8 @@ class Registry:
     def set_facts(self, device: Device, facts: Mapping[str, object]) -> None:
         """Note facts that were read from a device."""
         if any(getattr(device.facts, name) != value for name, value in facts.items()):
-            before, device.facts = device.facts, device.facts.model_copy(update=facts)
+            before = device.facts
+            device.facts = device.facts.model_copy(update=facts)
             self.changed.add(device.facts.name)
             fault = device.facts.module_fault
             if fault not in (Fault.NONE, before.fault_with(device.facts.fault_version)):
@@ -403,8 +414,11 @@ class Registry:
         if device.peer is not None:
             device.peer.port.cancel_requests_to(device.peer)
         self._set_peer(device, None)
-        device.registration, device.known = None, False
-        device.has_report, device.standing = True, ()  # it may come back with another firmware
+        device.registration = None
+        device.known = False
+        # it may come back with another firmware
+        device.has_report = True
+        device.standing = ()
         self.changed.add(device.facts.name)
 
 

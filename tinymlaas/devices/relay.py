@@ -28,7 +28,8 @@ from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectNotFound
 
-_REPORTS_A_TURN, _MAX_KEPT_REPORTS = 500, 1000
+_REPORTS_A_TURN = 500
+_MAX_KEPT_REPORTS = 1000
 _LOOK_SECONDS = 1.0
 
 
@@ -37,7 +38,8 @@ class ReportInbox:
 
     def __init__(self, store: FleetStore, registry: Registry) -> None:
         """Take reports from `store`, for the devices of `registry`."""
-        self._store, self._registry = store, registry
+        self._store = store
+        self._registry = registry
         self._applied: dict[Key, str] = {}  # with the names of their devices
         self._last_read: Key | None = None  # the report after which the next turn begins
 
@@ -113,7 +115,8 @@ class RelayedUpdate(Update):
         activated: bool = False,
     ) -> None:
         """Return when the device runs the module, perhaps on trial. Raises Failed."""
-        device, package = self.device, await package_for(None)
+        device = self.device
+        package = await package_for(None)
         order = ReportAnswer(
             device=device.facts.name,
             action=Action.FETCH,
@@ -122,7 +125,9 @@ class RelayedUpdate(Update):
             bytes=len(package.data),
             changing=self.change_interface,
         )
-        last, refusals, held = device.report, 0, -1
+        last = device.report
+        refusals = 0
+        held = -1
         counted = last and last.attempts  # a result stays until the next attempt
         with self._ordering(order):
             while not self._runs_new():
@@ -136,9 +141,11 @@ class RelayedUpdate(Update):
                 # It was told to fetch the module, and may run it before it reports again.
                 if report.received > held:
                     self.activating()
-                last, held = report, max(held, report.received)
+                last = report
+                held = max(held, report.received)
                 if (weight := count_refusal(report.state.result)) and report.attempts != counted:
-                    counted, refusals = report.attempts, refusals + weight
+                    counted = report.attempts
+                    refusals = refusals + weight
                 if refusals >= MAX_REFUSALS:
                     self._check_faults()
                     raise self._refusal_error(report.state.result)

@@ -15,8 +15,11 @@ Settings = Mapping[int, bool | int | str | bytes]
 
 _INSTANCE_LINK = re.compile(r"/([0-9]{1,5})/([0-9]{1,5})/?>")
 _ROOT_LINK = re.compile(r'</([^<>]{0,120})>[^<]{0,200};\s*rt="?oma\.lwm2m(?![.\w])')
-_MAX_OBJECTS, _MAX_TEXT_CHARS = 256, 120
-_RESOURCE, _MULTIPLE, _OBJECT = 3, 2, 0
+_MAX_OBJECTS = 256
+_MAX_TEXT_CHARS = 120
+_RESOURCE = 3
+_MULTIPLE = 2
+_OBJECT = 0
 
 
 class Malformed(ValueError):

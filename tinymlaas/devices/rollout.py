@@ -44,12 +44,15 @@ class Rollout:
     ) -> None:
         """Start a rollout, or resume it from its stored status `before`."""
         before = before or RolloutStatus(rollout_id="", model="", version=0)
-        self.order, self.commands, self._changed = order, before.commands, True
+        self.order = order
+        self.commands = before.commands
+        self._changed = True
         self._members = Membership(order, before, observe)
         self._judgement = Evaluator(self._members, before)
         self._gatekeeper = Gatekeeper(self._members, self._judgement, before)
         self._parts = self._members, self._judgement, self._gatekeeper
-        self.progress, self.seen = self._members.progress, self._members.seen
+        self.progress = self._members.progress
+        self.seen = self._members.seen
 
     @property
     def changed(self) -> bool:
@@ -91,8 +94,10 @@ class Rollout:
     @property
     def polled_devices(self) -> set[str]:
         """The devices whose reports the rollout is waiting for, and which the server polls."""
-        members, gatekeeper = self._members, self._gatekeeper
-        hold, names = gatekeeper.hold, members.roster.on_trial | members.roster.unconfirmed
+        members = self._members
+        gatekeeper = self._gatekeeper
+        hold = gatekeeper.hold
+        names = members.roster.on_trial | members.roster.unconfirmed
         soaking = hold in (Hold.SOAK, Hold.DEVICES, Hold.APPROVAL) and gatekeeper.gates.soak_ends
         approving = hold is Hold.APPROVAL and not self.order.firmware
         if soaking or approving or gatekeeper.awaits_evidence or gatekeeper.awaits_answers:
@@ -128,7 +133,8 @@ class Rollout:
 
         With `names`, only those devices' progress is included.
         """
-        roster, done = self._members.roster, self._members.at[Step.DONE]
+        roster = self._members.roster
+        done = self._members.at[Step.DONE]
         wanted = min(self._gatekeeper.cumulative_group_sizes()[-1], len(self.progress))
         replaced = bool(self._members.overtaken) and self.progress.keys() <= self._members.overtaken
         replaced = replaced and not (self.going_back or self.busy)
@@ -155,7 +161,8 @@ class Rollout:
             revoked=len(revoked),
         )
         chosen = self.progress if names is None else self.progress.keys() & names
-        reasons, examples = roster.counts_by_reason(), roster.example_devices_by_reason()
+        reasons = roster.counts_by_reason()
+        examples = roster.example_devices_by_reason()
         # Not stored in `DeviceProgress.reason`, which on a done device means a failed rollback.
         if revoked:
             reasons[KEY_REVOKED], examples[KEY_REVOKED] = len(revoked), example_names(revoked)
@@ -177,13 +184,16 @@ class Rollout:
         )
 
     def _evidence(self) -> Evidence | None:
-        evidence, waiting = self._judgement.evidence, self._gatekeeper.awaits_evidence
+        evidence = self._judgement.evidence
+        waiting = self._gatekeeper.awaits_evidence
         return evidence and evidence.model_copy(update={"waiting": waiting})
 
     def take_changes(self) -> set[str]:
         """Return the devices that have changed or left since the last call."""
         roster = self._members.roster
-        names, roster.unsaved, self._changed = roster.unsaved, set(), False
+        names = roster.unsaved
+        roster.unsaved = set()
+        self._changed = False
         for part in self._parts:
             part.changed = False
         return names

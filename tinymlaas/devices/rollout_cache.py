@@ -51,7 +51,9 @@ class RolloutCache:
         self.orders: dict[int, RolloutOrder] = {}
         self.summaries: dict[int, RolloutSummary] = {}
         self.loaded: dict[int, Rollout] = {}
-        self._store, self._registry, self._observe = store, registry, observe
+        self._store = store
+        self._registry = registry
+        self._observe = observe
         self._dormant: dict[int, _UnloadedRollout] = {}
         self._stays: dict[int, float] = {}
         self._unreadable: set[int] = set()
@@ -98,7 +100,9 @@ class RolloutCache:
                 self._skip_unreadable_rollout(number, error.reasons)
 
     def _is_needed(self, number: int, device: DeviceStatus) -> bool:
-        order, summary, name = self.orders[number], self.summaries[number], device.facts.name
+        order = self.orders[number]
+        summary = self.summaries[number]
+        name = device.facts.name
         if name in self._dormant[number].passed_over:
             return False
         if summary.going_back:
@@ -158,7 +162,8 @@ class RolloutCache:
                 self._feed_device_statuses(number)
 
     def _feed_device_statuses(self, number: int) -> None:
-        rollout, now = self.loaded[number], time.time()
+        rollout = self.loaded[number]
+        now = time.time()
         rollout.later_firmware_rollouts = self._later_firmware_orders(number)
         for name in {*self._registry.devices, *rollout.progress}:  # some may have been removed
             rollout.on_device_status(self._registry.status(name), now)

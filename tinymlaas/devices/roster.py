@@ -8,7 +8,8 @@ from collections.abc import Mapping
 
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts, DeviceProgress, Step
 
-_MAX_REASONS, _NAMED = 100, 3
+_MAX_REASONS = 100
+_NAMED = 3
 
 
 def example_names(names: set[str]) -> tuple[str, ...]:

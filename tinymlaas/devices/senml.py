@@ -17,10 +17,13 @@ import cbor2
 
 from tinymlaas.devices.resources import Malformed, Settings
 
-JSON, CBOR, LWM2M_CBOR = 110, 112, 11544
+JSON = 110
+CBOR = 112
+LWM2M_CBOR = 11544
 _LABELS = {"bn": -2, "bt": -3, "bv": -5, "n": 0, "v": 2, "vs": 3, "vb": 4, "t": 6, "vd": 8}
 _PATH = re.compile(r"(/[0-9]{1,5}){3,4}$")  # an alternate path may come before it
-_MAX_PATH_DEPTH, _MAX_PATH_CHARS = 4, 24
+_MAX_PATH_DEPTH = 4
+_MAX_PATH_CHARS = 24
 
 Path = tuple[int, ...]
 

@@ -54,14 +54,20 @@ from tinymlaas.observability.metrics import DeviceMetrics
 from tinymlaas.storage.fleet_store import FleetStore, parse_number
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
 
-_TURN_SECONDS, _LONG_TURN_SECONDS = 0.25, 2.0
+_TURN_SECONDS = 0.25
+_LONG_TURN_SECONDS = 2.0
 _EXPIRY_SECONDS = _KEYS_WAIT_SECONDS = 1.0
 _RETRY_SECONDS = 3.0
 _ASK_SECONDS = 10.0  # between two questions of a standby to a server that is asleep
 # Changes are spread over more pages in a large fleet, so there they are collected for longer.
-_STATUS_DEVICES_A_SECOND, _LISTED_DEVICES_A_SECOND, _SEEN_DEVICES_A_SECOND = 5000, 200, 100
-_FIELD_SECONDS, _FIELD_VERSIONS = 2.0, 5
-_POLL_SECONDS, _MAX_POLL_SECONDS, _POLLS_A_SOAK = 30.0, 300.0, 4
+_STATUS_DEVICES_A_SECOND = 5000
+_LISTED_DEVICES_A_SECOND = 200
+_SEEN_DEVICES_A_SECOND = 100
+_FIELD_SECONDS = 2.0
+_FIELD_VERSIONS = 5
+_POLL_SECONDS = 30.0
+_MAX_POLL_SECONDS = 300.0
+_POLLS_A_SOAK = 4
 _POLLS_AT_ONCE = 100
 _log = get_logger(__name__)
 
@@ -106,7 +112,9 @@ class DeviceService:
         self.problem = "starting"
         self.active_elsewhere = ""
         self.last_turn = time.monotonic()
-        self._store, self._metrics, self._announce = store, metrics, announce
+        self._store = store
+        self._metrics = metrics
+        self._announce = announce
         self._id = ""
         self._wakes = wakes or NoWakes()
         self._pace = Pace(self._wakes)
@@ -178,7 +186,8 @@ class DeviceService:
         await self._read_enrolment((await asyncio.to_thread(self._store.read_inbox)).enrolment)
         self._secure.public = addresses.public
         await self._secure.open(self.server.context, *addresses.secure)
-        urls, plain = [f"coaps://{self._secure.hostinfo}"], None
+        urls = [f"coaps://{self._secure.hostinfo}"]
+        plain = None
         if addresses.plain is not None:
             plain = Port(self._metrics.count_bytes)
             if addresses.public and addresses.plain[0] == addresses.secure[0]:
@@ -197,12 +206,15 @@ class DeviceService:
 
         One that is asleep has dated the list ahead. It is woken, and has to write the list anew.
         """
-        written, changed, asked = 0.0, 0.0, -math.inf
+        written = 0.0
+        changed = 0.0
+        asked = -math.inf
         while True:
             self.last_turn = time.monotonic()
             found = await asyncio.to_thread(self._store.read_header)
             if found.written != written:
-                written, changed = found.written, time.monotonic()
+                written = found.written
+                changed = time.monotonic()
             silent = max(time.time() - written, time.monotonic() - changed)
             if found.server in ("", self._id) or silent > ABSENT_SECONDS:
                 self.active_elsewhere = ""
@@ -232,7 +244,8 @@ class DeviceService:
             self._update_device_metrics()
         while self.registry.changed:
             self._notify_rollouts_of_device(self.registry.changed.pop())
-        unserved, self._unserved = self._unserved, set()
+        unserved = self._unserved
+        self._unserved = set()
         try:
             await self._rollout_cache.load_rollouts_for_devices(map(self.registry.status, unserved))
         except StoreError:
@@ -259,7 +272,8 @@ class DeviceService:
 
     def _notify_rollouts_of_device(self, name: str) -> None:
         """Pass a device's current status to every loaded rollout."""
-        status, now = self.registry.status(name), time.time()
+        status = self.registry.status(name)
+        now = time.time()
         self.registry.changed.discard(name)
         self._unlisted.add(name)
         self._unserved.add(name)
@@ -278,7 +292,8 @@ class DeviceService:
 
     def _poll_devices(self, rollouts: list[Rollout]) -> None:
         """Read the devices that reported while busy, and those that a rollout is watching."""
-        devices, now = self.registry.devices, time.monotonic()
+        devices = self.registry.devices
+        now = time.monotonic()
         due = self._stale = {
             name for name in self._stale if name in devices and devices[name].stale
         }
@@ -356,7 +371,8 @@ class DeviceService:
         return self._key_readers.get("")
 
     async def _save_status(self, changed: list[Rollout]) -> None:
-        now, devices = time.monotonic(), len(self.registry.devices)
+        now = time.monotonic()
+        devices = len(self.registry.devices)
         # A client that sees a rollout's end must also see the updated list of devices, and a new
         # server must not take a device's old entry for a return to its former firmware.
         urgent = any(rollout.order.firmware or not rollout.busy for rollout in changed)
@@ -413,11 +429,10 @@ class DeviceService:
             self._changes_listed = time.monotonic()
 
     def _report_status(self, status: RolloutStatus) -> None:
-        number, summary = parse_number(status.rollout_id), status.summary()
-        before, self._rollout_cache.summaries[number] = (
-            self._rollout_cache.summaries.get(number),
-            summary,
-        )
+        number = parse_number(status.rollout_id)
+        summary = status.summary()
+        before = self._rollout_cache.summaries.get(number)
+        self._rollout_cache.summaries[number] = summary
         self._update_rollout_metrics()
         if before is None or before.state is not summary.state:
             _log.info("rollout changed", rollout=summary.rollout_id, state=summary.state.value)
@@ -433,7 +448,8 @@ class DeviceService:
         )
 
     def _on_module_fault(self, found: DeviceFacts) -> None:
-        fault, version = found.module_fault.value, found.fault_version
+        fault = found.module_fault.value
+        version = found.fault_version
         _log.warning(
             "a device stopped using a module", device=found.name, fault=fault, version=version
         )
@@ -453,7 +469,8 @@ class DeviceService:
             await self._keys.send_missing_lists(device)
 
     async def _update_device(self, rollout: Rollout, name: str) -> None:
-        device, progress = self.registry.devices.get(name), rollout.progress[name]
+        device = self.registry.devices.get(name)
+        progress = rollout.progress[name]
         if device is None or not (device.peer or device.relayed or progress.answered):
             return rollout.postpone_update(name, time.time())
         if device.peer is None and device.registration is not None and not device.relayed:
@@ -487,7 +504,8 @@ class DeviceService:
     async def _install_or_roll_back(
         self, rollout: Rollout, device: Device, progress: DeviceProgress, stall: StallWatchdog
     ) -> None:
-        order, name = rollout.order, device.facts.name
+        order = rollout.order
+        name = device.facts.name
 
         def heard(activated: bool = False) -> None:
             returning = progress.step is Step.RETURNING and name in rollout.progress
@@ -518,7 +536,8 @@ class DeviceService:
             activating=lambda: heard(True),
             change_interface=changing,
         )
-        update.transfer.inherited, update.transfer.pushed = progress.answered, progress.pushed
+        update.transfer.inherited = progress.answered
+        update.transfer.pushed = progress.pushed
         update.transfer.note = partial(rollout.record_push_position, name)
         stall.begin(update.stall_reason)
         if progress.answered:  # it had answered the previous server

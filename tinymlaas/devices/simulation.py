@@ -87,7 +87,8 @@ def compile_simulator(folder: Path, *flags: str, code: Mapping[str, bytes] | Non
     Raises:
         Failure: there is no gcc, or it fails.
     """
-    gcc, program = shutil.which("gcc"), folder / "simulator"
+    gcc = shutil.which("gcc")
+    program = folder / "simulator"
     if gcc is None:
         raise Failure("devices are simulated with gcc: apt-get install gcc libc6-dev")
     sources = map(str, (AGENT / "posix" / "simulator.c", *sorted(AGENT.glob("*.c"))))
@@ -143,7 +144,8 @@ def run(
     """
     with TemporaryDirectory() as made, _flash_folder(folder) as flash:
         command = devices.simulator_command(compile_simulator(Path(made), code=code), flash, key)
-        names, (host, port) = devices.names, devices.server
+        names = devices.names
+        (host, port) = devices.server
         say(f"{names[0]} to {names[-1]} register at {host} port {port}; Ctrl-C stops them")
         pipe = subprocess.PIPE
         with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True) as process:

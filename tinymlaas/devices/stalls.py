@@ -22,7 +22,8 @@ class StallWatchdog:
         An update has stalled after 20 s without progress, or half of `timeout` seconds if less.
         """
         self._names = {"rollout": rollout, "device": device}
-        self._seconds, self._report = min(_STALLED_SECONDS, timeout / 2), report
+        self._seconds = min(_STALLED_SECONDS, timeout / 2)
+        self._report = report
         self._why: Callable[[], str] = str
         self._timer: asyncio.TimerHandle | None = None
         self._reported = ""

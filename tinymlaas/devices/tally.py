@@ -29,7 +29,8 @@ def decode_counters(value: object, meanings: Mapping[int, Meaning]) -> Counters 
         series, number = _NEWER.unpack_from(value, _COUNTED.size)
         meaning = MEANINGS.get(number)
     else:
-        series, meaning = 0, meanings.get(numbers[0])
+        series = 0
+        meaning = meanings.get(numbers[0])
         if meaning is Meaning.LOGITS:  # older agents mistake the largest logit for a probability
             meaning = None
     reading = Counters(
@@ -57,9 +58,11 @@ def accumulate(
         # reset count may span years, so `since` is 0 (unknown) and no rate is computed.
         since = totals.until if totals else 0.0
         since = since or (0.0 if reading.resets else now)
-        totals, last = Counters(since=since), _NOTHING
+        totals = Counters(since=since)
+        last = _NOTHING
     elif totals.meaning is not reading.meaning:  # a new firmware counts in another way
-        totals, last = Counters(since=totals.since), _NOTHING
+        totals = Counters(since=totals.since)
+        last = _NOTHING
     elif _has_restarted(last, reading):
         last = _NOTHING
     good = max(0, _successful_inferences(reading) - _successful_inferences(last))

@@ -23,15 +23,20 @@ from tinymlaas.devices.packages import OPAQUE, Package
 from tinymlaas.devices.registry import Device
 from tinymlaas.observability.logs import get_logger
 
-IDLE, DOWNLOADING = 0, 1  # objects 5 and 9 number these states alike
+# objects 5 and 9 number these states alike
+IDLE = 0
+DOWNLOADING = 1
 _UNFINISHED = f"{facts.MODULE}/0/31"
 _OPAQUE_DELTA = f"{facts.MODULE}/0/40"
 _HELD = struct.Struct("<II")
 _NO_PUSH = (Code.NOT_FOUND, Code.METHOD_NOT_ALLOWED, Code.NOT_IMPLEMENTED)
-_LOOK_SECONDS, _MAX_POLL_SECONDS = 2.0, 30.0
+_LOOK_SECONDS = 2.0
+_MAX_POLL_SECONDS = 30.0
 _BEGIN_SECONDS = 10.0
 _SILENT_SECONDS = 120.0  # a client repeats a request for up to 93 s (RFC 7252, 4.8.2)
-_MAX_SAVES, _NOTE_SECONDS = 8, 2.0  # each note of a push's position is a write to the store
+# each note of a push's position is a write to the store
+_MAX_SAVES = 8
+_NOTE_SECONDS = 2.0
 _log = get_logger(__name__)
 
 
@@ -110,7 +115,8 @@ class Transfer:
         if is_open and pull:
             return await self._offer_download(package, target, None)
         held = await self.read_partial(target.index)
-        count, start = held.bytes_of(package), self.pushed if is_open and not held.count else None
+        count = held.bytes_of(package)
+        start = self.pushed if is_open and not held.count else None
         if start and start[0] >= len(package.data):  # a full image's position, but this is a delta
             start = None
         if count or start:
@@ -122,16 +128,19 @@ class Transfer:
         return None
 
     def _log_resume(self, offset: int, package: Package) -> None:
-        name, total = self.device.facts.name, len(package.data)
+        name = self.device.facts.name
+        total = len(package.data)
         _log.info("a transfer goes on", device=name, offset=offset, bytes=total)
         if offset > self._furthest:
-            self._furthest, self.gains = offset, self.gains + 1
+            self._furthest = offset
+            self.gains = self.gains + 1
 
     async def _push(
         self, package: Package, target: PackageResources, held: int, start: Position | None
     ) -> bool:
         """Write the package after its first `held` bytes; False if the device supports no push."""
-        data, began = package.resume_payload(held), start is not None
+        data = package.resume_payload(held)
+        began = start is not None
         noted, noted_at = start[0] if start else 0, time.monotonic()
 
         def advanced(position: Position) -> None:
@@ -140,7 +149,8 @@ class Transfer:
             began, now = True, time.monotonic()
             due = position[0] - noted >= len(data) / _MAX_SAVES and now - noted_at >= _NOTE_SECONDS
             if due and not held and position[0] < len(data):
-                noted, noted_at = position[0], now
+                noted = position[0]
+                noted_at = now
                 self.note(position)
 
         try:
@@ -174,7 +184,9 @@ class Transfer:
 
     async def _await_download(self, offer: Offer, target: PackageResources) -> None:
         """Wait for a download. The device is asked about it only while it fetches nothing."""
-        fetched, seconds, silent = 0, _LOOK_SECONDS, 0.0
+        fetched = 0
+        seconds = _LOOK_SECONDS
+        silent = 0.0
         while True:
             if offer.whole.is_set():  # the last block may have been lost
                 await self.device.wait_for_registration(seconds)
@@ -183,7 +195,9 @@ class Transfer:
                     await asyncio.wait_for(offer.whole.wait(), seconds)
             silent += seconds  # not by the clock, since a device does not fetch while it sleeps
             if offer.fetched > fetched:
-                fetched, seconds, silent = offer.fetched, _LOOK_SECONDS, 0.0
+                fetched = offer.fetched
+                seconds = _LOOK_SECONDS
+                silent = 0.0
                 self.progress()
                 if not offer.whole.is_set():
                     continue

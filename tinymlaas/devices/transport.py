@@ -29,11 +29,14 @@ class Peer(interfaces.EndpointAddress):  # type: ignore[misc]
     identity: str | None = None
     key = b""
     # aiocoap's limits for one message. A block has 16 << maximum_block_size_exp bytes.
-    maximum_block_size_exp, maximum_payload_size = 6, 1024
+    maximum_block_size_exp = 6
+    maximum_payload_size = 1024
 
     def __init__(self, port: Port, address: Address, own: str = "") -> None:
         """Represent the device at `address`, which contacted `port` at our IP address `own`."""
-        self.port, self.address, self.own = port, address, own
+        self.port = port
+        self.address = address
+        self.own = own
 
     @property
     def server_uri(self) -> str:

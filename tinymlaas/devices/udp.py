@@ -18,7 +18,8 @@ Address = tuple[Any, ...]
 Receiver = Callable[[bytes, Address, str], None]  # a datagram, its sender, and our own host
 
 _BUFFER_BYTES = 4 << 20  # a whole fleet may register at once; the kernel caps it
-_MAX_BYTES, _AT_ONCE = 1 << 16, 16
+_MAX_BYTES = 1 << 16
+_AT_ONCE = 16
 _IP_PKTINFO = 26 if sys.platform == "darwin" else 8  # Python 3.11 has no name for it
 
 
@@ -39,7 +40,8 @@ class Socket:
                 if not left:
                     raise
         self.address: Address = self._socket.getsockname()
-        self._receiver, self._six = receiver, family == socket.AF_INET6
+        self._receiver = receiver
+        self._six = family == socket.AF_INET6
         self._everywhere = ipaddress.ip_address(self.address[0]).is_unspecified
         self._socket.setblocking(False)
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)

@@ -22,10 +22,18 @@ from tinymlaas.devices.resources import Value, to_int
 from tinymlaas.devices.transfer import Interrupted, PackageResources, Transfer
 from tinymlaas.observability.logs import get_logger
 
-_PACKAGE, _URI, _INSTALL, _UNINSTALL, _ACTIVATE = 2, 3, 4, 6, 10  # of object 9
+# of object 9
+_PACKAGE = 2
+_URI = 3
+_INSTALL = 4
+_UNINSTALL = 6
+_ACTIVATE = 10
 _RETURN = f"{facts.MODULE}/0/20"
 _FOR_UPDATE = b"1"  # the argument of Uninstall that keeps the software running
-_FIRST_ERROR, _CONNECTION_LOST, _UNTRUSTED, _UNSUITABLE = 50, 52, 53, 54
+_FIRST_ERROR = 50
+_CONNECTION_LOST = 52
+_UNTRUSTED = 53
+_UNSUITABLE = 54
 OLDER_VERSION = 57
 _UNFINISHED_INDEX = 0
 _TROUBLES = {  # by Update Result
@@ -54,7 +62,8 @@ _OTHER_SCALES = (  # the code fixes inputs and outputs, and only the device know
     "them"
 )
 _CHANGE_INTERFACE = b"1"  # the argument of Install
-_MAX_TRANSFER_ATTEMPTS, MAX_REFUSALS = 5, 3
+_MAX_TRANSFER_ATTEMPTS = 5
+MAX_REFUSALS = 3
 _FIRST_ANSWER_SECONDS = 10.0
 _LOOK_SECONDS = 2.0  # doubles while a device tests a module; it reports as soon as it knows
 _MAX_POLL_SECONDS = 60.0
@@ -158,7 +167,10 @@ class Update:
             if self.device.takes_deltas and not self._uses_pull()
             else None
         )
-        transfers, refusals, problem, result = 0, 0, "", 0
+        transfers = 0
+        refusals = 0
+        problem = ""
+        result = 0
         while not self._runs_new():
             self._check_faults()
             if transfers - self.transfer.gains == _MAX_TRANSFER_ATTEMPTS:
@@ -280,7 +292,8 @@ class Update:
 
     async def _deliver_package(self, package: Package, sent: Callable[[Package], None]) -> None:
         """Take the device through the states of object 9, each of which may take its time."""
-        server, device = self.server, self.device
+        server = self.server
+        device = self.device
 
         async def reset() -> None:
             if (await self._read_state())[0] != facts.INITIAL:
@@ -346,7 +359,8 @@ class Update:
     async def _await_self_test_result(self, reached: Callable[[], bool]) -> int | None:
         """Wait for a self-test; return None once `reached` is true, else the Update Result."""
         self._waits = "it has not tested the module yet, which it does at its next inference"
-        seconds, has_agent = _LOOK_SECONDS, self.device.has(facts.MODULE)
+        seconds = _LOOK_SECONDS
+        has_agent = self.device.has(facts.MODULE)
         while True:
             await self.device.wait_for_registration(seconds)
             await self.read_running_version()

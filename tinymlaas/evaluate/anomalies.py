@@ -26,7 +26,8 @@ ANOMALY = "anomaly"
 
 def anomaly_scores(reconstruction: Array, signal: Array) -> Array:
     """Return the mean squared difference between each sample and its reconstruction."""
-    got, want = reconstruction.reshape(len(signal), -1), signal.reshape(len(signal), -1)
+    got = reconstruction.reshape(len(signal), -1)
+    want = signal.reshape(len(signal), -1)
     scores = np.empty(len(signal))
     for rows in batches(want):
         scores[rows] = ((got[rows].astype(np.float64) - want[rows]) ** 2).mean(axis=1)
@@ -65,7 +66,8 @@ def alarm_metrics(
     is the one that firmware would keep.
     """
     normal = np.ones(len(module), bool) if context.labels is None else context.labels == 0
-    shipped, dependence = context.header_threshold, context.dependence
+    shipped = context.header_threshold
+    dependence = context.dependence
 
     def alarms(name: MetricName, rows: Array, old: float | None, new: float) -> Metric:
         before = None if original is None or old is None else original[rows] > old
@@ -106,7 +108,8 @@ def auc_metric(
     old = loss = None
     if original is not None:
         before = intervals.delong_placements(original[~positive], original[positive])
-        old, loss = area(*before), area(before[0] - after[0], before[1] - after[1], least=-1.0)
+        old = area(*before)
+        loss = area(before[0] - after[0], before[1] - after[1], least=-1.0)
     return Metric(
         name=MetricName.AUC,
         output=output,

@@ -69,14 +69,18 @@ def class_metrics(
     tally = _PerClassCounts(answers.truth, kinds, dependence)
     before = answers.original if answers.labelled else answers.truth
     right = answers.module == answers.truth
-    recalls, precisions = tally.recalls(right), tally.precisions(answers.module)
+    recalls = tally.recalls(right)
+    precisions = tally.precisions(answers.module)
     blank: list[Interval | None] = [None] * len(kinds)
-    old_recalls, old_precisions, recall_losses = list(blank), list(blank), list(blank)
+    old_recalls = list(blank)
+    old_precisions = list(blank)
+    recall_losses = list(blank)
     if before is not None:
         was_right = before == answers.truth
         recall_losses = [*tally.recall_drops(was_right, right)]
         if answers.labelled:
-            old_recalls, old_precisions = [*tally.recalls(was_right)], [*tally.precisions(before)]
+            old_recalls = [*tally.recalls(was_right)]
+            old_precisions = [*tally.precisions(before)]
     given = tally.count_samples_per_class(answers.module)
     for at, (part, kind) in enumerate(zip(parts, kinds.tolist(), strict=True)):
         number = None if part == str(kind) else kind
@@ -112,7 +116,8 @@ def estimate_accuracy_loss(original: Array, module: Array, dependence: Dependenc
     tie, and a whole sample where the original is sure.
     """
     gaps = original.max(axis=1) - original[np.arange(len(original)), module.argmax(axis=1)]
-    value, count = float(gaps.mean()), max(dependence.count_independent(gaps), 2.0)
+    value = float(gaps.mean())
+    count = max(dependence.count_independent(gaps), 2.0)
     half = student_t(count) * float(gaps.std()) / count**0.5
     return intervals.clamped_interval(value, value - half, value + half)
 
@@ -130,7 +135,9 @@ def paired_metric(
         count = dependence.count_independent(_mean_per_sample(results))
         return intervals.wilson(float(results.mean()) * count, count)
 
-    original, module, loss = None, rate(after), None
+    original = None
+    module = rate(after)
+    loss = None
     if before is not None:
         count = dependence.count_independent(_mean_per_sample(before) - _mean_per_sample(after))
         fell, rose = (np.array([x.mean() * count]) for x in (before & ~after, after & ~before))
@@ -161,7 +168,9 @@ class _PerClassCounts:
     """Per-class counts for recall and precision. All pixels of a sample count as one sample."""
 
     def __init__(self, truth: Array, kinds: Array, dependence: Dependence) -> None:
-        self._truth, self._kinds, self._dependence = truth, kinds, dependence
+        self._truth = truth
+        self._kinds = kinds
+        self._dependence = dependence
         self.samples = self.count_samples_per_class(truth)
         self._sizes = np.maximum(self._count(truth), 1)
 
@@ -196,7 +205,8 @@ class _PerClassCounts:
         samples = self.count_samples_per_class(classes)
         if classes.shape[1] > 1:  # a map has all classes in most samples
             return samples / self._dependence.design_effect(_mean_per_sample(results))
-        order, counts = np.argsort(classes[:, 0], kind="stable"), samples.astype(np.float64)
+        order = np.argsort(classes[:, 0], kind="stable")
+        counts = samples.astype(np.float64)
         firsts = np.searchsorted(classes[order, 0], self._kinds)
         for at in np.flatnonzero(samples > 1).tolist():
             rows = order[firsts[at] : firsts[at] + samples[at]]

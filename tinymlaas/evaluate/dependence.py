@@ -27,7 +27,8 @@ from tinymlaas.evaluate.truth import Array
 Z = 1.959964
 """The normal distribution's quantile for a 95% interval."""
 _FOLDS = 16
-_MIN_BLOCKS, _MAX_LONG_BLOCKS = 8, 32
+_MIN_BLOCKS = 8
+_MAX_LONG_BLOCKS = 32
 _SIGNIFICANT = 3.0  # standard deviations of a variance ratio; about ten block lengths are tested
 _PRIOR_ERRORS = 2.0  # so many errors weigh as much as the assumption that is made without any
 
@@ -152,7 +153,8 @@ def _variance_ratio(sums: Array, residuals: Array, clusters: float) -> float:
     `residuals` are the samples' deviations from the mean, `sums` their total in each cluster, and
     `clusters` the number of clusters.
     """
-    clusters, alone = max(clusters, 2.0), float(residuals @ residuals)
+    clusters = max(clusters, 2.0)
+    alone = float(residuals @ residuals)
     return float(sums @ sums) / alone * clusters / (clusters - 1) if alone > 1e-12 else 1.0
 
 
@@ -169,8 +171,11 @@ def _effect_of_order(residuals: Array) -> float:
 
     The result is 1 unless the correlation is significant for some batch length.
     """
-    count, totals = len(residuals), np.concatenate([[0.0], np.cumsum(residuals)])
-    clear, long, blocks = list[float](), list[float](), _MIN_BLOCKS
+    count = len(residuals)
+    totals = np.concatenate([[0.0], np.cumsum(residuals)])
+    clear = list[float]()
+    long = list[float]()
+    blocks = _MIN_BLOCKS
     while 2 * blocks <= count:
         sums = np.diff(totals[np.arange(blocks + 1) * count // blocks])
         ratio = _variance_ratio(sums, residuals, blocks)

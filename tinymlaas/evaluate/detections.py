@@ -14,7 +14,8 @@ from tinymlaas.evaluate.objects import Coordinates, Objects
 from tinymlaas.evaluate.overlaps import count_per_class, overlap_share
 from tinymlaas.evaluate.truth import Array, Truth
 
-_IOUS, _RECALLS = np.linspace(0.5, 0.95, 10), np.linspace(0, 1, 101)
+_IOUS = np.linspace(0.5, 0.95, 10)
+_RECALLS = np.linspace(0, 1, 101)
 
 
 def box_figures(
@@ -22,7 +23,8 @@ def box_figures(
 ) -> FoldFigures | None:
     """Return the AP of each class, from outputs of (samples, candidates, channels)."""
     known = module if original is None else original
-    layout, order = objects.ScoreLayout.of(known, names), objects.guess_coordinates(known)
+    layout = objects.ScoreLayout.of(known, names)
+    order = objects.guess_coordinates(known)
     decode = partial(objects.decode_boxes, layout=layout)
     if truth is not None:
         expected = objects.true_boxes(truth, known)
@@ -77,7 +79,8 @@ def average_precisions(found: Objects, expected: Objects, wanted: Array, folds: 
 
     `wanted` counts the true objects of each sample and class.
     """
-    matched, masks = _match(found, expected, _IOUS), fold_masks(folds)
+    matched = _match(found, expected, _IOUS)
+    masks = fold_masks(folds)
     result = np.full((len(masks), wanted.shape[1]), np.nan)
     for kind in np.flatnonzero(wanted.any(axis=0)).tolist():
         samples, places = np.nonzero((found.scores > 0) & (found.classes == kind))

@@ -162,7 +162,8 @@ def _scores_beside(
 
 
 def _measure_classes(case: _Case) -> Iterator[Metric]:
-    output, labels = case.output, case.context.labels
+    output = case.output
+    labels = case.context.labels
     yield from _class_metrics(case)
     is_binary = output.task is TaskName.BINARY
     if is_binary and labels is not None and (labels == 0).any() and labels.any():
@@ -184,7 +185,9 @@ def _sigmoid(logits: Array) -> Array:
 
 
 def _class_metrics(case: _Case) -> Iterator[Metric]:
-    output, known, labels = case.output, case.known, case.context.labels
+    output = case.output
+    known = case.known
+    labels = case.context.labels
     axis = output.axis or known.ndim - 1
     before, after = case.both(lambda values: predicted_classes(values, output.meaning, axis))
     width = 2 if known.ndim == 1 else known.shape[axis]
@@ -210,7 +213,8 @@ def _measure_marks(case: _Case) -> Iterator[Metric]:
         moved = np.moveaxis(values, output.axis or 1, 1)
         return moved.reshape(*moved.shape[:2], -1)
 
-    truth, labels = case.truth(TruthKind.MARKS), case.context.labels
+    truth = case.truth(TruthKind.MARKS)
+    labels = case.context.labels
     if truth is None and labels is not None and case.got.ndim == 2:
         truth = labels.reshape(-1, 1) == np.arange(case.got.shape[1])
     truth = None if truth is None else by_label(truth.reshape(case.got.shape) != 0)
@@ -223,7 +227,8 @@ def _measure_marks(case: _Case) -> Iterator[Metric]:
 
 
 def _measure_masks(case: _Case) -> Iterator[Metric]:
-    output, truth = case.output, case.truth(TruthKind.MASKS)
+    output = case.output
+    truth = case.truth(TruthKind.MASKS)
     if output.axis is None and output.meaning is not Meaning.CLASS:
         yield from _measure_marks(case)
         return
@@ -242,7 +247,8 @@ def _measure_masks(case: _Case) -> Iterator[Metric]:
 
 
 def _measure_boxes(case: _Case) -> Iterator[Metric]:
-    known, names = case.known, case.context.classes
+    known = case.known
+    names = case.context.classes
     truth = case.context.truth if case.truth(TruthKind.BOXES) is not None else None
     if case.scores is not None:
         before = None
@@ -270,7 +276,9 @@ def _join_boxes(boxes: Array, scores: Array) -> Array:
 
 
 def _measure_peaks(case: _Case) -> Iterator[Metric]:
-    output, truth, names = case.output, case.context.truth, case.context.classes
+    output = case.output
+    truth = case.context.truth
+    names = case.context.classes
     truth = truth if case.truth(TruthKind.BOXES) is not None else None
     has_background = output.axis is not None and class_axis(case.known) == output.axis  # as in FOMO
 
@@ -305,7 +313,8 @@ def _measure_embedding(case: _Case) -> Iterator[Metric]:
 
 
 def _measure_anomalies(case: _Case) -> Iterator[Metric]:
-    name, labels = case.output.output, case.context.labels
+    name = case.output.output
+    labels = case.context.labels
     if case.output.meaning is Meaning.RECONSTRUCTION:
         if (signal := case.context.signal) is not None:
             before, after = case.both(lambda values: anomalies.anomaly_scores(values, signal))

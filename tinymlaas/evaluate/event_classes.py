@@ -74,7 +74,8 @@ class DetectorClasses:
         If the class names are numbers, a label is read as a name, unless it only fits as an index.
         """
         numbers = {each: int(each) for each in rows if _NUMBER.fullmatch(each)}
-        shift, names = int(self.count == 1), list(self.names)
+        shift = int(self.count == 1)
+        names = list(self.names)
         places = all(0 <= number < self.count + shift for number in numbers.values())
         numbered = len(names) == self.count + shift and all(map(_NUMBER.fullmatch, names))
         if numbered and (numbers.keys() <= set(names) or not places):
@@ -103,7 +104,9 @@ class DetectorClasses:
         """
         labels = sorted({*marked, *folders, *filter(None, rows)})
         numbered = self._map_numeric_labels(rows)
-        stated, found, unknown = self._map_positives(labels, positive), dict[str, int | None](), []
+        stated = self._map_positives(labels, positive)
+        found = dict[str, int | None]()
+        unknown = []
         numbers = {each for each in labels if each.isdecimal() and each not in self.names}
         numbers -= numbered.keys()
         counted = any(self._lookup(each) is None for each in numbers)  # 1, 2, 3 … number the events

@@ -106,14 +106,19 @@ class HitMatcher:
         classes: Sequence[str] = (),
     ) -> None:
         """Index the events. `output` names the model's score output, and `classes` its classes."""
-        self.files, self.scores, self.hop_seconds = files, scores, hop_seconds
-        self._output, self._names = output, classes
+        self.files = files
+        self.scores = scores
+        self.hop_seconds = hop_seconds
+        self._output = output
+        self._names = classes
         self.background = sum(file.background_seconds for file in files)
         self._origins = scores.starts + scores.leads
         rows = [(n, *event) for n, file in enumerate(files) for event in sorted(file.events)]
         table = np.array(rows, np.float64).reshape(-1, 4)
-        self._files, self._classes = table[:, 0].astype(np.int64), table[:, 3].astype(np.int64)
-        self._starts, self._ends = table[:, 1], table[:, 2]
+        self._files = table[:, 0].astype(np.int64)
+        self._classes = table[:, 3].astype(np.int64)
+        self._starts = table[:, 1]
+        self._ends = table[:, 2]
         # A hit has the time at which its hop ends.
         origins = self._origins[self._files]
         beyond = np.append(scores.starts[1:], len(scores.values))[self._files]
@@ -140,7 +145,8 @@ class HitMatcher:
 
     def match_hits(self, smoothed: SmoothedScores, hits: Hops) -> HitMatches:
         """Match each labelled event to the first unclaimed detection of its class in its span."""
-        found_by, classes = np.full(len(self), -1), smoothed.best[hits]
+        found_by = np.full(len(self), -1)
+        classes = smoothed.best[hits]
         for number, events in self._of_class.items():
             own = np.flatnonzero(classes == number)
             first = np.searchsorted(hits[own], self._first[events])
@@ -185,7 +191,8 @@ class HitMatcher:
         return Evaluation(samples=len(self), labelled=True, outputs=(meaning,), metrics=metrics)
 
     def _metrics(self, tally: HitMatches) -> Iterator[Metric]:
-        output, missed = self._output, tally.found_by < 0
+        output = self._output
+        missed = tally.found_by < 0
         if len(self):
             share = intervals.wilson(tally.misses, len(self))
             yield Metric(name=MetricName.MISSES, output=output, samples=len(self), module=share)
@@ -200,10 +207,8 @@ class HitMatcher:
                 module=intervals.wilson(int(missed[events].sum()), len(events)),
             )
         if self.background_hours is not None:
-            rate, seconds = (
-                intervals.rate(tally.false_accepts, self.background_hours),
-                round(self.background),
-            )
+            rate = intervals.rate(tally.false_accepts, self.background_hours)
+            seconds = round(self.background)
             yield Metric(name=MetricName.FALSE_ACCEPTS, output=output, samples=seconds, module=rate)
         if len(delays := self._detection_delays(tally)[0]):
             median = intervals.median_interval(delays)
@@ -238,7 +243,8 @@ class HitMatcher:
     def list_missed_events(self, smoothed: SmoothedScores, tally: HitMatches) -> Iterator[Finding]:
         """Yield the file and time of the first `MAX_LISTED_FINDINGS` missed events."""
         for at in np.flatnonzero(tally.found_by < 0)[:MAX_LISTED_FINDINGS].tolist():
-            number, file = int(self._classes[at]), self.files[self._files[at]]
+            number = int(self._classes[at])
+            file = self.files[self._files[at]]
             yield Finding(
                 kind=Mistake.MISSED,
                 file=file.name,

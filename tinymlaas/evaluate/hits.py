@@ -47,7 +47,8 @@ class SmoothedScores:
 
     def __init__(self, scores: StreamScores, smooth: int, ignored: Sequence[int] = ()) -> None:
         """Average the scores over time, leaving out the classes whose indices are in `ignored`."""
-        self.scores, self.smooth = scores, smooth
+        self.scores = scores
+        self.smooth = smooth
         waiting = scores.filling + smooth - 1
         count, classes = scores.values.shape
         # The detector skips a hop with NaN or +infinity, so it counts calls, and not hops.
@@ -60,7 +61,8 @@ class SmoothedScores:
         self._ready = is_answer & (self._calls[:-1] >= self._begun[self._files] + waiting)
         self.best = np.zeros(count, np.int64)
         self._sums = np.full(count, -np.inf)
-        ready, step = np.flatnonzero(self._ready), max(_AT_ONCE // classes, 1)
+        ready = np.flatnonzero(self._ready)
+        step = max(_AT_ONCE // classes, 1)
         for first in range(0, len(ready), step):
             hops = ready[first : first + step]
             sums = self._moving_sums(hops)
@@ -69,7 +71,8 @@ class SmoothedScores:
 
     def _moving_sums(self, hops: Hops) -> Array:
         """Return the sums of all classes. Floats are added in the order of the C's ring buffer."""
-        values, smooth = self._values, self.smooth
+        values = self._values
+        smooth = self.smooth
         sums = np.zeros((len(hops), values.shape[1]), "f4" if values.dtype.kind == "f" else "i8")
         latest = self._calls[hops]
         calls = latest - self._begun[self._files[hops]]
@@ -93,7 +96,8 @@ class SmoothedScores:
 
     def find_hits(self, threshold: float, pause: int) -> Hops:
         """Return the hops after which the detector reports a hit; `best` has its class."""
-        scale, zero = np.float32(self.scores.scale), np.float32(self.scores.zero_point)
+        scale = np.float32(self.scores.scale)
+        zero = np.float32(self.scores.zero_point)
         with np.errstate(all="ignore"):
             least = (np.float32(threshold) / scale + zero) * np.float32(self.smooth)
         reached = np.flatnonzero(self._sums >= max(float(least), np.finfo(np.float64).min))
@@ -108,12 +112,14 @@ def _suppress_hits_in_pauses(hops: Hops, files: Hops, pause: int) -> Hops:
     A search tries thousands of settings, so this has no loop over the hops. The first of each burst
     is a hit for certain, and each hit leads to the next. Those links are followed by doubling.
     """
-    count, pause = len(hops), min(pause, int(hops[-1]))
+    count = len(hops)
+    pause = min(pause, int(hops[-1]))
     begins = np.concatenate([[True], (np.diff(hops) > pause) | (np.diff(files) > 0)])
     bursts = np.append(np.cumsum(begins), 0)
     following = np.searchsorted(hops, hops + pause, "right")
     following = np.append(np.where(bursts[following] == bursts[:-1], following, count), count)
     found = np.flatnonzero(begins)
     while len(further := (after := following[found])[after < count]):
-        found, following = np.concatenate([found, further]), following[following]
+        found = np.concatenate([found, further])
+        following = following[following]
     return np.sort(found)

@@ -80,9 +80,11 @@ def rms_interval(
     what is too rare to be among the samples, so the upper end allows for three more samples
     (the rule of three), each with the square `unseen`.
     """
-    count, mean = max(dependence.count_independent(squares), 2.0), float(squares.mean())
+    count = max(dependence.count_independent(squares), 2.0)
+    mean = float(squares.mean())
     relative = float(squares.std(ddof=1)) / mean / sqrt(count) if mean and len(squares) > 1 else 0.0
-    value, factor = sqrt(mean) / unit, exp(min(student_t(count) * relative / 2, 10.0))
+    value = sqrt(mean) / unit
+    factor = exp(min(student_t(count) * relative / 2, 10.0))
     high = hypot(value * factor, sqrt(3 * unseen / count) / unit)
     return Interval(value=value, low=value / factor, high=high)
 
@@ -111,7 +113,8 @@ def auc(
     (Biometrics 44, 1988). It is zero for a perfect detector, so the interval has a minimum width
     that depends on the size of the smaller class.
     """
-    value, sides = float(positives.mean()), zip((negatives, positives), counts, strict=True)
+    value = float(positives.mean())
+    sides = zip((negatives, positives), counts, strict=True)
     variance = sum(float(x.var()) / max(count - 1, 1) for x, count in sides)
     half = max(Z * sqrt(variance), 1.5 / (min(counts) + 3))
     return clamped_interval(value, value - half, value + half, least)
@@ -137,7 +140,8 @@ def median_interval(values: Floats) -> Interval:
 
     Of fewer than six values these are the extremes, which give less confidence.
     """
-    ordered, count = np.sort(values), len(values)
+    ordered = np.sort(values)
+    count = len(values)
     outside = max(int((count - 1 - Z * sqrt(count)) / 2), 0)
     value = float(np.median(ordered))
     return Interval(value=value, low=float(ordered[outside]), high=float(ordered[-1 - outside]))

@@ -73,7 +73,8 @@ class FoldFigures:
             return ratio(np.nansum(chosen, axis=1), (~np.isnan(chosen)).sum(axis=1))
 
         def interval(figures: Array, least: float, most: float) -> Interval:
-            value, others = float(figures[0]), figures[1:][~np.isnan(figures[1:])]
+            value = float(figures[0])
+            others = figures[1:][~np.isnan(figures[1:])]
             # A share of a few samples is uncertain even if all of them agree.
             half = 0.0 if self.name in _UNBOUNDED else 2 / (count / overlap + 1)
             if len(others) > 1:
@@ -81,7 +82,8 @@ class FoldFigures:
                 half = max(half, student_t(len(others)) * sqrt(variance))
             return clamped_interval(value, value - half, value + half, least, most)
 
-        is_error, after = self.name is MetricName.MAE, mean(self.module)
+        is_error = self.name is MetricName.MAE
+        after = mean(self.module)
         ends = (0.0, inf) if is_error else (-inf if self.name in _UNBOUNDED else 0.0, 1.0)
         before = None if self.original is None else mean(self.original)
         loss = None

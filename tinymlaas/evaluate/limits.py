@@ -51,8 +51,13 @@ _MIN_LIMIT = 0.01  # a smaller limit on the mean does not tighten those on the p
 _WITH_DATA = " with --data"
 _UNSEEN = 0.15  # so much more than is allowed must not hide in the interval of a class's loss
 _ROUNDING = 1e-9  # a loss of 10 in 1,000 samples is 1%
-_MIN_LOST, _MIN_LOST_OF_CLASS, _MIN_LOST_OF_MANY = 2, 3, 8  # samples; fewer raise no suspicion
-_GROSS, _MIN_GROSS_SAMPLES = 2, 30  # times the loss allowed, and the samples that it amounts to
+# samples; fewer raise no suspicion
+_MIN_LOST = 2
+_MIN_LOST_OF_CLASS = 3
+_MIN_LOST_OF_MANY = 8
+# times the loss allowed, and the samples that it amounts to
+_GROSS = 2
+_MIN_GROSS_SAMPLES = 30
 _NOTHING = Evaluation(samples=0, labelled=False, outputs=(), metrics=())
 
 
@@ -137,7 +142,8 @@ def relative_damage(metric: Metric) -> float:
 def _is_suspect(metric: Metric, evaluation: Evaluation) -> bool:
     if metric.noise is not None:
         return relative_damage(metric) > 1
-    loss, most = _loss_or_zero(metric), damage_threshold(metric)
+    loss = _loss_or_zero(metric)
+    most = damage_threshold(metric)
     if metric.part is not None:
         # One of many small classes always loses a sample or two, and gains some from the others.
         is_easy = evaluation.omitted or metric.name is MetricName.PRECISION
@@ -178,7 +184,8 @@ def check_user_limits(evaluation: Evaluation, limits: Sequence[MetricLimit]) -> 
 
     As with all limits, the measured value decides; an interval that crosses it is a doubt.
     """
-    broken, doubts = list[str](), list[str]()
+    broken = list[str]()
+    doubts = list[str]()
     unmeasured = False
     for limit in limits:
         if not (matching := _find_limited_metrics(limit, evaluation)):
@@ -188,7 +195,8 @@ def check_user_limits(evaluation: Evaluation, limits: Sequence[MetricLimit]) -> 
         least = limit.name.higher_is_better
         need = f"{'at least' if least else 'at most'} {format_value(limit.name, limit.bound)}"
         for metric in matching:
-            what, figure = describe_metric(metric, evaluation), metric.module
+            what = describe_metric(metric, evaluation)
+            figure = metric.module
             sign, worst = (-1, figure.low) if least else (1, figure.high)
             value = format_value(limit.name, figure.value)
             if sign * (figure.value - limit.bound) > _ROUNDING:
@@ -310,7 +318,8 @@ def _warn_unsure(
     """Yield a doubt about the classes that look lost, or are too rare for a loss to show."""
     kinds = (MetricName.RECALL, MetricName.F1, MetricName.IOU, MetricName.MAP)
     classes = [each for each in evaluation.all_metrics if each.name in kinds and each.part]
-    total, others = sum(each.samples for each in classes), max(len(classes) - 1, 1)
+    total = sum(each.samples for each in classes)
+    others = max(len(classes) - 1, 1)
 
     def matters(each: Metric) -> bool:
         rare = _RARE * each.samples < (total - each.samples) / others
@@ -327,7 +336,8 @@ def _warn_unsure(
     if not unsure:
         return
     unsure.sort(key=lambda each: _loss_or_zero(each).value, reverse=True)
-    worst, names = unsure[0], name_list([each.part or "" for each in unsure])
+    worst = unsure[0]
+    names = name_list([each.part or "" for each in unsure])
     what = f"class {names} is" if len(unsure) == 1 else f"classes {names} are"
     if _loss_or_zero(worst).value > allowed(worst):
         why = format_change(worst, evaluation)

@@ -28,9 +28,14 @@ _SUM_TOLERANCE = 0.05  # int8 probabilities add up only roughly
 _MAX_UNEXPLAINED = 0.5  # of the input's variance, for a reconstruction
 _LOGIT_SPREADS = 4.0  # the ratio between the standard deviations of a classifier's logits
 _COORDINATES = 4
-_MIN_LEAD, _MIN_LEAD_IN_MAP = 0.1, 1.0  # standard deviations by which the best class usually wins
+# standard deviations by which the best class usually wins
+_MIN_LEAD = 0.1
+_MIN_LEAD_IN_MAP = 1.0
 _MAX_LIKENESS = 0.8  # the correlation of neighbouring logits; the steps of a forecast have more
-_MAX_MAP_CLASSES, _MAX_LABELS, _MIN_SIDE, _MIN_EMBEDDING = 256, 32, 8, 4
+_MAX_MAP_CLASSES = 256
+_MAX_LABELS = 32
+_MIN_SIDE = 8
+_MIN_EMBEDDING = 4
 _SAMPLES_LOOKED_AT = 2000
 _BLOCK = 1 << 14  # elements
 _TASK_OF_MEANING = {
@@ -107,7 +112,8 @@ def infer_meanings(outputs: Sequence[Array], context: Context) -> tuple[OutputMe
     meanings = []
     reconstructs = any(_has_same_size_as_input(each, context) for each in outputs)
     for position, (name, raw) in enumerate(zip(context.outputs, outputs, strict=True)):
-        stated, values = context.stated.get(name), squeeze_inner(raw)
+        stated = context.stated.get(name)
+        values = squeeze_inner(raw)
         if stated is None:
             stated = context.stated.get(EVERY_OUTPUT)
             other = reconstructs and not _has_same_size_as_input(values, context)
@@ -199,7 +205,8 @@ def _are_normalised_boxes(rows: Array) -> bool:
     """Return whether rows begin with a box inside the frame, followed by a score that is rare."""
     if rows.shape[-1] <= _COORDINATES or not in_unit_range(rows[..., _COORDINATES:]):
         return False
-    places, sizes = rows[..., :2].reshape(-1, 2), rows[..., 2:_COORDINATES]
+    places = rows[..., :2].reshape(-1, 2)
+    sizes = rows[..., 2:_COORDINATES]
     inside = places.min() > -0.5 and places.max() < 1.5 and sizes.min() >= 0 and sizes.max() < 2
     all_over = (np.abs(np.median(places, axis=0) - 0.5) < 0.25).all() and places.std() > 0.15
     # Each candidate keeps near its own cell, which the scores of a sequence do not.
@@ -259,7 +266,8 @@ def _infer_meaning(output: _Output) -> tuple[Meaning, bool]:
 
 def _is_own_target(context: Context) -> bool:
     """Return whether the true values are the samples themselves, as in training an autoencoder."""
-    truth, signal = context.truth, context.signal
+    truth = context.truth
+    signal = context.signal
     if truth is None or signal is None or signal.size != truth.values.size:
         return False
     return bool(np.allclose(truth.values.ravel(), signal.ravel()))
@@ -277,7 +285,9 @@ def _meaning_by_truth(output: _Output, some: Array) -> Meaning | None:
 
 def _meaning_by_form(output: _Output, some: Array) -> Meaning | None:
     """Return the meaning that labels, class names or an exact property of the values show."""
-    values, labels, context = output.values, output.labels, output.context
+    values = output.values
+    labels = output.labels
+    context = output.context
     if class_axis(some) is not None:
         return Meaning.PROBABILITIES
     if labels is None or not _argmax_matches_labels(values, labels):
@@ -347,7 +357,8 @@ def _look_like_logits(output: _Output, some: Array) -> bool:
     if axis is None or (is_map and (some.shape[axis] > _MAX_MAP_CLASSES or some.min() >= 0)):
         return False
     rows = np.moveaxis(some, axis, -1).reshape(-1, some.shape[axis])
-    spreads, winners = rows.std(axis=0), np.unique(rows.argmax(axis=1))
+    spreads = rows.std(axis=0)
+    winners = np.unique(rows.argmax(axis=1))
     competing = len(winners) > 1 and 2 * len(winners) > min(rows.shape[1], len(rows) / 8)
     if not competing or spreads.max() > _LOGIT_SPREADS * spreads.min() or not spreads.all():
         return False
@@ -365,8 +376,10 @@ def _usual_lead(values: Array, axis: int) -> float:
 
 def _channel_axis(output: _Output, *, competing: bool) -> int | None:
     """Return the axis of a map's classes, which is its first or last; None if it has only one."""
-    values, names = output.values, len(output.context.classes)
-    shape, last = values.shape, values.ndim - 1
+    values = output.values
+    names = len(output.context.classes)
+    shape = values.shape
+    last = values.ndim - 1
     if values.ndim == 2:  # one value for each step of time, or one for each class
         return None if output.rank > 2 and shape[1] > _MAX_LABELS and shape[1] != names else 1
     truth = output.context.truth_of(output.position)

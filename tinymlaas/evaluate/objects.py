@@ -17,7 +17,9 @@ NEIGHBOURS = 0.36
 """The IoU that two peaks exceed if they are at most one cell apart; see `_around_cells`."""
 _MIN_SCORE = 0.05
 _SAME_OBJECT = 0.5  # IoU
-_MAX_CANDIDATES, _MAX_OBJECTS = 300, 100  # in one sample
+# in one sample
+_MAX_CANDIDATES = 300
+_MAX_OBJECTS = 100
 _MAX_SHARE = 2.0  # of the frame; larger coordinates are pixels
 _TIE_BREAK = 1e-3
 
@@ -121,13 +123,15 @@ def find_duplicates(rows: Array, coordinates: Coordinates, layout: ScoreLayout) 
 
 def _candidates(rows: Array, coordinates: Coordinates, layout: ScoreLayout) -> Objects:
     rows = np.nan_to_num(rows, posinf=0.0, neginf=0.0)
-    boxes, rest = rows[..., :COORDINATES], rows[..., COORDINATES:]
+    boxes = rows[..., :COORDINATES]
+    rest = rows[..., COORDINATES:]
     if coordinates is Coordinates.CENTRE_AND_SIZE:
         boxes = _corners(boxes)
     elif coordinates is Coordinates.CORNERS_Y_FIRST:
         boxes = boxes[..., [1, 0, 3, 2]]
     if layout.numbered:
-        scores, classes = rest[..., 0], np.rint(rest[..., 1]).astype(np.int64)
+        scores = rest[..., 0]
+        classes = np.rint(rest[..., 1]).astype(np.int64)
     else:
         each = rest[..., int(layout.objectness) :][..., : layout.classes]
         scores = each.max(axis=-1) * (rest[..., 0] if layout.objectness else 1)
@@ -177,12 +181,14 @@ def _around_cells(columns: Array, rows: Array) -> Array:
 
 
 def _shifted(maps: Array) -> list[Array]:
-    padded, (height, width) = np.pad(maps, ((0, 0), (0, 0), (1, 1), (1, 1))), maps.shape[2:]
+    padded = np.pad(maps, ((0, 0), (0, 0), (1, 1), (1, 1)))
+    (height, width) = maps.shape[2:]
     return [padded[..., y : y + height, x : x + width] for y in range(3) for x in range(3)]
 
 
 def _corners(boxes: Array) -> Array:
-    centres, halves = boxes[..., :2], boxes[..., 2:] / 2
+    centres = boxes[..., :2]
+    halves = boxes[..., 2:] / 2
     return np.concatenate([centres - halves, centres + halves], axis=-1)
 
 
@@ -195,7 +201,8 @@ def _suppress(found: Objects, overlap: float) -> Objects:
     """Drop each object that overlaps a better one of its class, in all samples at once."""
     boxes, scores, classes, _ = found
     for at in range(scores.shape[1] - 1):
-        alive, later = np.flatnonzero(scores[:, at]), slice(at + 1, None)
+        alive = np.flatnonzero(scores[:, at])
+        later = slice(at + 1, None)
         same = classes[alive, later] == classes[alive, at, None]
         scores[alive, later] *= ~same | (box_iou(boxes[alive, at], boxes[alive, later]) <= overlap)
     return found.best(_MIN_SCORE)

@@ -23,7 +23,9 @@ _MIN_RUNS = 16  # a longer stretch of similar samples is cut, so that it can be 
 _COLUMNS = 256  # elements of each input that are compared
 _NEAR = 0.4  # of the usual squared distance, which is a correlation of a little above a half
 _MIN_PAIRS = 8
-_PROBES, _SHIFTS, _MIN_SHARED = 16, 32, 4
+_PROBES = 16
+_SHIFTS = 32
+_MIN_SHARED = 4
 _SAMPLES_LOOKED_AT = 1000  # for the overlap of windows
 
 
@@ -80,8 +82,11 @@ def find_correlated_runs(inputs: Sequence[Array], classes: Array) -> SampleRuns 
     near = _similarity_thresholds(rows, classes)
     if overlap == 1 and not near.any():
         return None
-    numbers, joined = np.zeros(count, np.int64), [False]
-    first, longest, overlaps = 0, count // _MIN_RUNS, True
+    numbers = np.zeros(count, np.int64)
+    joined = [False]
+    first = 0
+    longest = count // _MIN_RUNS
+    overlaps = True
 
     def similar(one: int, other: int) -> bool:
         return bool(_squared_distance(rows[one], rows[other]) < near[one])
@@ -90,7 +95,8 @@ def find_correlated_runs(inputs: Sequence[Array], classes: Array) -> SampleRuns 
         overlaps = overlaps and shifted[at - 1] and at - first < overlap
         if not overlaps and not (at - first < longest and similar(first, at)):
             joined.append(shifted[at - 1] or similar(at - 1, at))
-            first, overlaps = at, True
+            first = at
+            overlaps = True
         numbers[at] = len(joined) - 1
     return SampleRuns(numbers, np.array(joined))
 
@@ -116,7 +122,8 @@ def _similarity_thresholds(rows: Array, classes: Array) -> Array:
     known = np.random.default_rng(0).permutation(np.flatnonzero(classes != UNKNOWN))
     known = known[np.argsort(classes[known], kind="stable")]
     same = classes[known[1:]] == classes[known[:-1]]
-    one, other = known[1:][same], known[:-1][same]
+    one = known[1:][same]
+    other = known[:-1][same]
     if len(one) < _MIN_PAIRS:
         return np.zeros(len(rows))
     usual = _squared_distance(rows[one], rows[other])

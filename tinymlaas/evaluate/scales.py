@@ -20,7 +20,8 @@ def warn_of_other_scale(calibration: Samples, data: Samples) -> Iterator[str]:
     Most samples of one set must be larger than most of the other, since a set may well have more
     silence or more anomalies.
     """
-    ours, theirs = _peak_quantiles(calibration), _peak_quantiles(data)
+    ours = _peak_quantiles(calibration)
+    theirs = _peak_quantiles(data)
     smaller, larger = sorted((ours, theirs))
     if smaller[0] > 0 and larger[0] > _MIN_RATIO * smaller[0] and larger[1] > smaller[2]:
         yield Code.OTHER_SCALE(calibration=ours[0], data=theirs[0])

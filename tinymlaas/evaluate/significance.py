@@ -9,7 +9,8 @@ import numpy.typing as npt
 
 Floats = npt.NDArray[np.float64]
 _SHUFFLES = 2000
-_TERMS, _TINY = 100_000, 1e-300
+_TERMS = 100_000
+_TINY = 1e-300
 
 
 def t_test_greater(these: Floats, those: Floats) -> float:
@@ -34,7 +35,8 @@ def permutation_test_greater(these: Floats, those: Floats) -> float:
 
     It assumes no distribution. It uses 2,000 shuffles with a fixed seed, so it is at least 1/2,001.
     """
-    pool, chance = np.concatenate([these, those]), np.random.default_rng(0)
+    pool = np.concatenate([these, those])
+    chance = np.random.default_rng(0)
     # Drawing the smaller side is cheaper. Its sum decides the difference of the means.
     side, sign = (these, 1) if len(these) <= len(those) else (those, -1)
     sums = np.array([chance.choice(pool, len(side), replace=False).sum() for _ in range(_SHUFFLES)])
@@ -64,7 +66,9 @@ def _incomplete_beta(a: float, b: float, x: float) -> float:
         return float(x >= 1)
     if x > (a + 1) / (a + b + 2):  # where the fraction converges slowly
         return 1 - _incomplete_beta(b, a, 1 - x)
-    fraction, numerators, denominators = 1.0, 1.0, 0.0
+    fraction = 1.0
+    numerators = 1.0
+    denominators = 0.0
     for step in range(1, _TERMS):
         m = step // 2
         term = -(a + m) * (a + b + m) if step % 2 else m * (b - m)

@@ -135,7 +135,9 @@ def describe_error_change(evaluation: Evaluation | None) -> str:
     parts = [each for each in errors if each.part is not None]
     if (worst := max(parts or errors, key=_growth, default=None)) is None or not worst.original:
         return ""
-    old, new, growth = worst.original.value, worst.module.value, _growth(worst)
+    old = worst.original.value
+    new = worst.module.value
+    growth = _growth(worst)
     change = f"{describe_metric(worst, evaluation)} {'falls' if new < old else 'rises'}"
     if format_number(old) == format_number(new):
         return f"{describe_metric(worst, evaluation)} stays at {format_number(new)}"
@@ -176,7 +178,8 @@ def describe_metric(metric: Metric, evaluation: Evaluation) -> str:
 
 def format_change(metric: Metric, evaluation: Evaluation) -> str:
     """Return a sentence on how the module differs from the original in one metric."""
-    what, now = describe_metric(metric, evaluation), percent(metric.module.value)
+    what = describe_metric(metric, evaluation)
+    now = percent(metric.module.value)
     if metric.noise is not None:
         noise = percent(metric.noise.value)
         return f"{what} is {now} of its range, and {noise} of its usual variation"
@@ -214,7 +217,8 @@ def _format_amount(amount: Interval | None) -> str:
 
 
 def _format_event_metric(metric: Metric) -> str:
-    value, found = format_value(metric.name, metric.module.value), metric.module
+    value = format_value(metric.name, metric.module.value)
+    found = metric.module
     if metric.name is MetricName.FALSE_ACCEPTS:
         return f"{value} (at most {format_number(found.high)})"
     if metric.name is MetricName.DELAY:

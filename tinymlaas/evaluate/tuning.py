@@ -88,7 +88,8 @@ def choose_detector_settings(
     widest range of thresholds. The middle of that range is taken, which leaves a margin for other
     recordings. `begun` is called with each smoothing before it is tried.
     """
-    thresholds, options = candidate_thresholds(timeline.scores), []
+    thresholds = candidate_thresholds(timeline.scores)
+    options = []
     for smooth in smoothings:
         begun(smooth)
         smoothed = SmoothedScores(timeline.scores, smooth, ignored)

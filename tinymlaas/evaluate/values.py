@@ -49,7 +49,8 @@ def error_metrics(
         yield from _score_error(output.output, next(scores), next(scores), dependence)
     elif output.meaning in (Meaning.VALUES, Meaning.BOXES) and (units := mixed_unit_axis(original)):
         for channel in range(original.shape[units]):
-            want, got = original.take(channel, units), module.take(channel, units)
+            want = original.take(channel, units)
+            got = module.take(channel, units)
             if _has_variation(want):
                 yield _rms_error(output.output, str(channel), want, got, dependence)
 
@@ -136,10 +137,13 @@ def _rms_error(
     All elements count by default, except where the original is not finite. A `unit` replaces the
     original's range and standard deviation.
     """
-    want, got = original.reshape(len(original), -1), module.reshape(len(original), -1)
+    want = original.reshape(len(original), -1)
+    got = module.reshape(len(original), -1)
     spread, deviation = _range_and_std(want) if unit is None else (unit, unit)
-    squares, peaks = np.empty(len(want)), np.empty((2, len(want)))
-    elements, largest = 0, 0.0
+    squares = np.empty(len(want))
+    peaks = np.empty((2, len(want)))
+    elements = 0
+    largest = 0.0
     for rows in batches(want):
         block = want[rows].astype(np.float64)
         mask = np.isfinite(block)
@@ -149,7 +153,8 @@ def _rms_error(
             apart = np.where(mask, np.fmin(np.abs(got[rows] - block), _WORST * spread), 0.0)
         squares[rows] = (apart**2).sum(axis=1)
         peaks[:, rows] = [np.where(mask, side, -np.inf).max(axis=1) for side in (block, -block)]
-        elements, largest = elements + int(mask.sum()), max(largest, float(apart.max()))
+        elements = elements + int(mask.sum())
+        largest = max(largest, float(apart.max()))
     per_sample = max(elements / len(want), 1e-9)
     squares /= per_sample
     unseen = sum(map(_expected_clipping_error, peaks)) / per_sample if largest else 0.0

@@ -150,7 +150,8 @@ class TopologyDeclarer:
 
     def redeclare_if_needed(self) -> None:
         """Redeclare RabbitMQ's queues in the background if needed. Call this every few seconds."""
-        epoch, ready = self._publisher.epoch, self._publisher.is_ready
+        epoch = self._publisher.epoch
+        ready = self._publisher.is_ready
         seconds = time.monotonic() - self._at
         again = (
             epoch != self._epoch

@@ -97,7 +97,8 @@ def _run(addresses: ListenAddresses, http_port: int | None) -> None:
     farm = settings.farm_from_environment() if settings.is_farm_configured() else None
     configure(style, {"service": DEVICES_SERVICE, "process": "devices"}, with_secrets(os.environ))
     logging.getLogger("coap").setLevel(logging.ERROR)  # it logs each lost datagram
-    stop, metrics = Stop(), DeviceMetrics(service_digest())
+    stop = Stop()
+    metrics = DeviceMetrics(service_digest())
     store = ObservedStore(_open_store(farm), metrics.record_store_request)
     fleet = FleetStore(store, farm.tenant if farm else settings.LOCAL_TENANT)
     with (

@@ -169,7 +169,8 @@ def board_pools(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
     Raises:
         UsageError: the variable is malformed, or names a pool of another kind.
     """
-    name, found = BOARD_POOLS_VARIABLE, dict[str, str]()
+    name = BOARD_POOLS_VARIABLE
+    found = dict[str, str]()
     others = with_built_in_pools(map(str.strip, environment.get(POOLS_VARIABLE, "").split(",")))
     for pair in filter(str.strip, environment.get(name, "").split(",")):
         pool, _, board = (each.strip().lower() for each in pair.partition("="))

@@ -36,9 +36,11 @@ def report_failed_start(farm: FarmSettings, pool: str, worker: str, error: Tinym
 
 
 def _to_fault(error: TinymlaasError) -> Fault:
-    cause, reason = Cause.WORKER_START, str(error)
+    cause = Cause.WORKER_START
+    reason = str(error)
     if isinstance(error, StoreFault):
-        cause, reason = error.fault.cause, error.fault.summary
+        cause = error.fault.cause
+        reason = error.fault.summary
     elif isinstance(error, StoreError):  # its reasons may name hosts and buckets
         reason = "the store or the signing key cannot be used; the worker's log says why"
     return Fault(cause=cause, summary=f"a worker cannot start: {reason}"[:MAX_SUMMARY_CHARS])

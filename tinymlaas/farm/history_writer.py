@@ -37,7 +37,9 @@ _AFTER_A_FAULT_SECONDS = 5.0
 _EARLY = 150  # jobs after which it writes at once: a scheduler remembers 200 for its lists
 _MAX_QUEUED_JOBS = 20_000  # beyond that they are read from their records later
 _SKEW = timedelta(minutes=15)  # S3 refuses a client whose clock is further from its own
-_SORTED, _READ = 20_000, 200  # records that are put in order of time, and read, at a time
+# records that are put in order of time, and read, at a time
+_SORTED = 20_000
+_READ = 200
 _SIZES_BYTES = 4 << 20
 _CLAIM_SECONDS = 60.0  # a finisher's answer may come after the scan has found its record
 _MAX_DOUBTFUL_AGE = timedelta(days=1)  # retention may have removed an older job from the history
@@ -82,7 +84,8 @@ class HistoryWriter:
         """
         self._finish = finish or StoreWriter(store).perform
         self.limits = limits
-        self._store, self._active = store, active
+        self._store = store
+        self._active = active
         self._appender = job_history.Appender(store)
         self._changed = threading.Condition()
         self._waiting: dict[str, list[_Entry]] = defaultdict(list)
@@ -219,11 +222,14 @@ class HistoryWriter:
                 self._batches.clear()
                 self._doubtful.clear()
                 self._taken.clear()
-                self._written, self._due, self._comparing = self._added, True, None
+                self._written = self._added
+                self._due = True
+                self._comparing = None
                 return False
             if self._due:
                 self._due, self._comparing = False, self._missing_from_history()
-            added, whole = self._added, None if self._comparing else datetime.now(UTC)
+            added = self._added
+            whole = None if self._comparing else datetime.now(UTC)
             self._batches += (_Batch(*pair, whole) for pair in self._waiting.items())
             self._waiting.clear()
             doubtful = len(self._doubtful)

@@ -25,11 +25,13 @@ from tinymlaas.web.status.asgi import STOPPING
 # gets 502. AWS's and nginx keep them for 60 s, Google Cloud's for 600 s.
 _IDLE_SECONDS = 620
 _REQUEST_SECONDS = 10.0  # for a request's headers, from their first byte
-_DRAIN_SECONDS, _DRAIN_POLL_SECONDS = 20.0, 0.02
+_DRAIN_SECONDS = 20.0
+_DRAIN_POLL_SECONDS = 0.02
 _SEND_SECONDS = 20.0  # in which a client must read on
 _REQUEST_BYTES = 64 << 10  # of headers that have not ended, with all of a domain's cookies
 _CONNECTIONS = 256  # without a request
-_SWITCH_SECONDS, _USUAL_SWITCH_SECONDS = 0.0002, sys.getswitchinterval()
+_SWITCH_SECONDS = 0.0002
+_USUAL_SWITCH_SECONDS = sys.getswitchinterval()
 _log = logging.getLogger(__name__)
 
 

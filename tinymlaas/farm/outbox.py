@@ -32,7 +32,8 @@ class BrokerOutbox:
         """
         answers: queue.SimpleQueue[Exception | None] = queue.SimpleQueue()
         self._publisher.send_task_outcome(body, answers.put)
-        until, logged = time.monotonic() + _TELL_SECONDS, False
+        until = time.monotonic() + _TELL_SECONDS
+        logged = False
         while not self._stopping() or time.monotonic() < until:
             try:
                 if (error := answers.get(timeout=_LOOK_SECONDS)) is None:

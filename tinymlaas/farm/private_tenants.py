@@ -79,7 +79,8 @@ def update_tenants(
     Raises:
         Failure: the record cannot be read or written.
     """
-    path, replaced = state / _FILE, sorted({*without, *renew})
+    path = state / _FILE
+    replaced = sorted({*without, *renew})
     try:
         before = _read_tenant_record(path)
         record = TenantRecord(

@@ -36,8 +36,10 @@ class RolloutEndPublisher:
         self, store: ObjectStore, publisher: Publisher, exchange: str, tenant: str
     ) -> None:
         """Publish to `exchange` as `tenant`; the caller opens and closes `publisher`."""
-        self._store, self._publisher = store, publisher
-        self._exchange, self._tenant = exchange, tenant
+        self._store = store
+        self._publisher = publisher
+        self._exchange = exchange
+        self._tenant = tenant
         self._steps: queue.SimpleQueue[Callable[[], object]] = queue.SimpleQueue()
         self._seen: set[Key] = set()
         self._closed = threading.Event()

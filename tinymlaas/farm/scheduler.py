@@ -420,7 +420,8 @@ class _Scheduler:
         loop.start()
         threading.Thread(target=self._history.run, name="history", daemon=True).start()
         self._open = True
-        state, probe_at = "", 0.0
+        state = ""
+        probe_at = 0.0
         while not self._stop.wait(_LOOK_SECONDS) and loop.is_alive():
             self._redeclaring.redeclare_if_needed()
             self._step_back_if_unwell()

@@ -37,7 +37,8 @@ class Stop:
         self._asked = False
         self._hurry = hurry
         # Pipes, since a handler must not take a lock that the interrupted thread may hold.
-        self._first, self._second = os.pipe(), os.pipe()
+        self._first = os.pipe()
+        self._second = os.pipe()
         self._signals = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
         for number in self._signals:
             if signal.getsignal(number) is not signal.SIG_IGN:
@@ -59,7 +60,8 @@ class Stop:
         last = self._asked or self._hurry is None
         for each in self._signals if last else ():
             signal.signal(each, signal.SIG_DFL)
-        pipe, self._asked = self._second if self._asked else self._first, True
+        pipe = self._second if self._asked else self._first
+        self._asked = True
         os.write(pipe[1], b"!")
 
     def _await_second_signal(self) -> None:

@@ -12,13 +12,22 @@ from tinymlaas.observability.tracing import Tracing
 from tinymlaas.settings.traces import route_to_collector
 
 # Besides those of OpenTelemetry's conventions for messaging.
-JOB, TENANT = "tinymlaas.job_id", "tinymlaas.tenant"
-ACTION, TASK = "tinymlaas.action", "tinymlaas.task_id"
-POOL, WORKER = "tinymlaas.pool", "tinymlaas.worker"
-COMPILER, CANDIDATE = "tinymlaas.compiler", "tinymlaas.candidate"
-WORK, OUTCOME, CACHED = "tinymlaas.work", "tinymlaas.outcome", "tinymlaas.cached"
-STATE, MERGED, ATTEMPT = "tinymlaas.state", "tinymlaas.jobs_waiting", "tinymlaas.attempt"
-CANDIDATES, PRIORITY = "tinymlaas.candidates", "tinymlaas.priority"
+JOB = "tinymlaas.job_id"
+TENANT = "tinymlaas.tenant"
+ACTION = "tinymlaas.action"
+TASK = "tinymlaas.task_id"
+POOL = "tinymlaas.pool"
+WORKER = "tinymlaas.worker"
+COMPILER = "tinymlaas.compiler"
+CANDIDATE = "tinymlaas.candidate"
+WORK = "tinymlaas.work"
+OUTCOME = "tinymlaas.outcome"
+CACHED = "tinymlaas.cached"
+STATE = "tinymlaas.state"
+MERGED = "tinymlaas.jobs_waiting"
+ATTEMPT = "tinymlaas.attempt"
+CANDIDATES = "tinymlaas.candidates"
+PRIORITY = "tinymlaas.priority"
 _CREDENTIAL_PROVIDERS = (
     "OTEL_PYTHON_EXPORTER_OTLP_HTTP_CREDENTIAL_PROVIDER",
     "OTEL_PYTHON_EXPORTER_OTLP_HTTP_TRACES_CREDENTIAL_PROVIDER",

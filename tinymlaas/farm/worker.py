@@ -160,7 +160,8 @@ class _CompilingWorker(WorkerProcess):
         self._checks.add("children", resume_stopped_children, _RESUME_SECONDS)
 
     def _make_pool_worker(self, services: Services, outbox: Outbox) -> PoolWorker:
-        pool, socket = self._pool_name, self._socket
+        pool = self._pool_name
+        socket = self._socket
         worker = PoolWorker(
             WorkerIdentity(
                 pool, self._name, self._version, self._described, _list_missing_extras(pool)

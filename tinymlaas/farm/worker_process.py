@@ -93,7 +93,9 @@ class WorkerProcess(ABC):
 
     def _connect(self, rights: Rights) -> None:
         """Open the broker and the store, in which the worker needs `rights`."""
-        environment, pool, stop = self._environment, self._pool_name, self._stop
+        environment = self._environment
+        pool = self._pool_name
+        stop = self._stop
         farm = environment.farm
         services = open_services(farm, worker_topology(pool, Names(farm.prefix)), stop)
         self._turn = time.monotonic()  # opening the services may have taken long
@@ -170,7 +172,8 @@ class WorkerProcess(ABC):
         self._publisher.await_ready(_READY_SECONDS)
         self._worker.send_heartbeat()
         self._take_tasks_if_able()
-        heartbeat_at, epoch = time.monotonic(), self._kills.epoch
+        heartbeat_at = time.monotonic()
+        epoch = self._kills.epoch
         while not self._stop.wait(_TURN_SECONDS):
             self._turn = time.monotonic()
             self._redeclaring.redeclare_if_needed()
@@ -204,7 +207,8 @@ class WorkerProcess(ABC):
         if self._taking is None and hindrance is None:
             broker = QuorumBroker(self._environment.farm.amqp_url, self._name, limited=True)
             make_actor(broker, self._queue, self._run_task)
-            self._taking, self._paused = (broker, make_worker(broker, self._queue)), False
+            self._taking = (broker, make_worker(broker, self._queue))
+            self._paused = False
             self._taking[1].start()
             _log.info("ready for tasks")
             return True

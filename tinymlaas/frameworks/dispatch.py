@@ -103,7 +103,8 @@ def _convert_in_subprocess(
     from tinymlaas.settings.sandbox import configure_sandbox
 
     configure_sandbox()
-    step, what = sandbox.WorkKind.QUANTISE, "converting the model"
+    step = sandbox.WorkKind.QUANTISE
+    what = "converting the model"
     return sandbox.call(converter.convert, data, name, samples, step=step, what=what)
 
 

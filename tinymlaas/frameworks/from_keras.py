@@ -100,7 +100,10 @@ class KerasModel:
         Raises:
             UsageError: `shapes` names an unknown input, or leaves a dimension open.
         """
-        self._tf, self.reference, self._original, self._model = tf, reference, original, in_float32
+        self._tf = tf
+        self.reference = reference
+        self._original = original
+        self._model = in_float32
         self.tolerance = max(ROUNDING_TOLERANCES.get(each, NEAR) for each in ("float32", *types))
         self._state = RecurrentState(self._tf, self._model)
         self._predict = tf.function(partial(self._call_keras, original), autograph=False)
@@ -297,7 +300,8 @@ def reject_custom_code(config: Any, name: str) -> None:
         UnsupportedModel: names the layer or module.
     """
     for each in _iter_json_objects(config):
-        kind, inner = each.get("class_name"), each.get("config")
+        kind = each.get("class_name")
+        inner = each.get("config")
         if kind in _LAMBDAS:
             called = f" '{inner['name']}'" if isinstance(inner, dict) and "name" in inner else ""
             raise UnsupportedModel(f"{name}: layer{called} is a Lambda: {_NO_CODE}")

@@ -45,7 +45,8 @@ def convert_and_inspect(
         raise UsageError(f"--signature {signature}: only TFLite models have signatures")
     model = _load_model(data, name, shapes, Path.cwd())
     conversion = ComparedConversion(model, name)
-    found, (inputs, weakness) = conversion.inspected, conversion.compare_on_generated()
+    found = conversion.inspected
+    (inputs, weakness) = conversion.compare_on_generated()
     data = add_mark(found.model, model.reference, inputs)
     summary = found.summary.model_copy(update={"digest": sha256(data)})
     notes = (f"converted to TFLite, and compared with {model.reference}", *model.boundary.notes)
@@ -77,10 +78,12 @@ class ConvertedModel:
         Raises:
             Rejection: see `KerasModel` and `SavedModel`.
         """
-        self._name, self._model = name, _load_model(data, name, shapes, scratch)
+        self._name = name
+        self._model = _load_model(data, name, shapes, scratch)
         self.reference = self._model.reference
         conversion = ComparedConversion(self._model, name)
-        self._converted, (inputs, _) = conversion.inspected, conversion.compare_on_generated()
+        self._converted = conversion.inspected
+        (inputs, _) = conversion.compare_on_generated()
         if is_quantised(self._converted.summary):
             raise UsageError(
                 f"{name}: is already quantised by its training: leave out --calibration"

@@ -185,7 +185,9 @@ class _LiveModel(KerasModel):
     def __init__(self, model: Any, reference: str, example: object, samples: UserSamples) -> None:
         import tensorflow as tf
 
-        self.object, self._tf, self._result = model, tf, None
+        self.object = model
+        self._tf = tf
+        self._result = None
         self._structure, self._tensors = self._find_inputs(example, samples)
         policies = [each.dtype_policy for each in model._flatten_layers()]
         types = sorted(
@@ -209,7 +211,8 @@ class _LiveModel(KerasModel):
         They come from the model, the `example` or the first sample. Raises UsageError if none tells
         them, or if the example has the wrong number of inputs.
         """
-        model, nest = self.object, self._tf.nest
+        model = self.object
+        nest = self._tf.nest
         if _is_functional(model):
             structure = getattr(model, "input", None)
             if isinstance(example, Mapping) and not isinstance(structure, Mapping):
@@ -338,7 +341,8 @@ def _leave_no_trace() -> Iterator[None]:
 
     Keras seeds new weights from that state, so a conversion must not change it.
     """
-    state, level = random.getstate(), logging.root.manager.disable
+    state = random.getstate()
+    level = logging.root.manager.disable
     logging.disable(logging.WARNING)
     try:
         with warnings.catch_warnings(), contextlib.redirect_stdout(io.StringIO()):

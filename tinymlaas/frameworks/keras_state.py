@@ -43,22 +43,28 @@ class RecurrentState:
     @contextmanager
     def replaced_by(self, tensors: Sequence[Any]) -> Iterator[list[Any]]:
         """Let the layers start from `tensors`; the yielded list then gets their next values."""
-        current, first = list(tensors), 0
+        current = list(tensors)
+        first = 0
         returned = [layer.return_state for layer in self._layers]
         for layer in self._layers:
             own = slice(first, first + len(self._tf.nest.flatten(layer.states)))
             vars(layer)["call"] = self._wrap_call(layer, current, own)
-            layer.stateful, layer.return_state, first = False, True, own.stop
+            layer.stateful = False
+            layer.return_state = True
+            first = own.stop
         try:
             yield current
         finally:
             for layer, return_state in zip(self._layers, returned, strict=True):
                 del vars(layer)["call"]
-                layer.stateful, layer.return_state = True, return_state
+                layer.stateful = True
+                layer.return_state = return_state
 
     def _wrap_call(self, layer: Any, current: list[Any], own: slice) -> Callable[..., Any]:
         """Return a `call` for `layer` that reads and writes its `own` part of `current`."""
-        nest, original, returns_state = self._tf.nest, layer.call, layer.return_state
+        nest = self._tf.nest
+        original = layer.call
+        returns_state = layer.return_state
 
         def call(*args: Any, initial_state: Any = None, **kwargs: Any) -> Any:
             if initial_state is None:

@@ -29,8 +29,11 @@ Differentiable = Callable[[Sequence[Array]], tuple[list[Array], Backward]]
 """Takes a function's inputs, and returns its outputs and their `Backward`."""
 
 MAX_SEARCHED_CLASSES = 32
-_MAX_STEPS, _MAX_STEPS_FOR_A_CLASS = 192, 24
-_FIRST_STEP, _STEP_GROWTH = 0.1, 1.1  # of an input's spread
+_MAX_STEPS = 192
+_MAX_STEPS_FOR_A_CLASS = 24
+# of an input's spread
+_FIRST_STEP = 0.1
+_STEP_GROWTH = 1.1
 _FAR = 1024.0  # so far from zero that float32 resolves a small scale beside a large offset
 _MIN_PROBABILITY = 1e-36  # whose inverse is a float32
 _ADVICE = "give real samples with --data FILE; they need no labels"
@@ -106,7 +109,8 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
         scores = np.log(np.maximum(scores, _MIN_PROBABILITY))
     margins = scores - scores.max(axis=1, keepdims=True)
     spreads = [np.std(each, axis=0) for each in zip(*calls, strict=True)]
-    found, steps = [], 0
+    found = []
+    steps = 0
     with suppress(Exception):  # not every operator has a gradient
         for wanted in range(min(scores.shape[1], MAX_SEARCHED_CLASSES)):
             inputs = calls[int(margins[:, wanted].argmax())]
@@ -117,7 +121,8 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
                     break
                 weights = [np.zeros_like(y) for y in results]
                 weights[place] += _weigh_lead(own, wanted, results[place])
-                size, steps = _FIRST_STEP * _STEP_GROWTH**step, steps + 1
+                size = _FIRST_STEP * _STEP_GROWTH**step
+                steps = steps + 1
                 moved = [
                     (x + size * spread * np.sign(slope)).astype(x.dtype) if _is_float(x) else x
                     for x, spread, slope in zip(inputs, spreads, backward(weights), strict=True)

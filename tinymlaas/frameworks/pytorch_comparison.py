@@ -104,7 +104,9 @@ class _Comparison:
         proto = parse_onnx(model)
         types = convert_weights_to_float32(proto).split()
         convert_to_float32(proto)
-        self._model, self._module, self._example = proto.SerializeToString(), module, example
+        self._model = proto.SerializeToString()
+        self._module = module
+        self._example = example
         self._quantised = any(node.op_type == "QuantizeLinear" for node in proto.graph.node)
         self._tolerance = max(
             QUANTISED_TOLERANCE if self._quantised else _FLOAT_TOLERANCE,
@@ -117,7 +119,8 @@ class _Comparison:
             return TensorSpec(name=value.name, shape=tuple(shape), dtype=dtype)
 
         values = runtime_inputs(proto.graph)
-        given, kept = values[: len(values) - states], values[len(values) - states :]
+        given = values[: len(values) - states]
+        kept = values[len(values) - states :]
         self.inputs = [*map(describe, given, (x.shape for x in list_tensors(example)))]
         self._state = [
             describe(each, [dim.dim_value for dim in each.type.tensor_type.shape.dim])
@@ -164,7 +167,8 @@ class _Comparison:
     def _run_pytorch(self, calls: Calls) -> list[list[Array]]:
         import torch
 
-        like, results = list_tensors(self._example), []
+        like = list_tensors(self._example)
+        results = []
         with preserve_state(self._module):
             for inputs in calls:
                 tensors = (torch.tensor(x).to(own) for x, own in zip(inputs, like, strict=True))

@@ -70,7 +70,8 @@ def observe_written_buffers(module: Any, calls: Sequence[Callable[[], object]]) 
         at_start = _record(buffers)
         first()
         # What only the first call sets is a cache. If not, the comparison with the export shows it.
-        tensors, attributes = _record(_tensors_by_name(module)), _record(_attributes(module))
+        tensors = _record(_tensors_by_name(module))
+        attributes = _record(_attributes(module))
         for call in later:
             call()
         now = _tensors_by_name(module)
@@ -107,7 +108,8 @@ def expose_state(
     finite = {name for name, x in initial.items() if x.is_floating_point() and x.isfinite().all()}
 
     def begin(name: str, given: Any, started: Any) -> Any:
-        first, started = initial[name], started.reshape([1] * given.dim())
+        first = initial[name]
+        started = started.reshape([1] * given.dim())
         if name in finite:
             return given + first * (1 - started).to(first.dtype)  # exact, and can be quantised
         return torch.where(started > 0, given, first)
@@ -123,7 +125,8 @@ def expose_state(
         return (*list_tensors(result), *now.values(), *flag)
 
     stateless = type("Stateless", (torch.nn.Module,), {"forward": forward})()
-    stateless.inner, stateless.training = module, False
+    stateless.inner = module
+    stateless.training = False
     return stateless, state
 
 

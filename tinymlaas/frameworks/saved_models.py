@@ -34,7 +34,8 @@ def pack(folder: Path, limit: int) -> bytes:
     variables = folder / "variables"
     parts = sorted(variables.iterdir()) if variables.is_dir() else []
     members = [folder / _GRAPH, *(part for part in parts if _VARIABLES.fullmatch(part.name))]
-    sink, left = io.BytesIO(), limit
+    sink = io.BytesIO()
+    left = limit
     with zipfile.ZipFile(sink, "w", zipfile.ZIP_STORED) as archive:
         for member in members:
             data = read_input(member, "model", left)

@@ -86,7 +86,8 @@ class ComparedConversion:
         # Inputs near a class boundary magnify rounding, so quantised models are not tested on them.
         if self._tolerance <= NEAR and not self._state:
             finite = [each for each in zip(calls, outputs, strict=True) if are_finite(each[1])]
-            starts, results = [x for x, _ in finite], [y for _, y in finite]
+            starts = [x for x, _ in finite]
+            results = [y for _, y in finite]
             function = differentiate(tf, self.frozen)
             calls = [*calls, *(finite and network_probes.search_classes(function, starts, results))]
         compared = self._compare(calls)
@@ -137,7 +138,8 @@ def compare_outputs(wanted: Calls, got: Calls, framework: str, tolerance: float)
     """
     finite = [each for each in zip(wanted, got, strict=True) if are_finite(each[0])]
     if finite:
-        wanted, got = [each[0] for each in finite], [each[1] for each in finite]
+        wanted = [each[0] for each in finite]
+        got = [each[1] for each in finite]
     if tolerance > NEAR:
         wanted, got = drop_worst_calls(wanted, got)
     ours, theirs = ([*map(np.stack, zip(*each, strict=True))] for each in (got, wanted))

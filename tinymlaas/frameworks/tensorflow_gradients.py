@@ -49,7 +49,9 @@ def differentiate(tf: Any, function: Callable[..., Sequence[Any]]) -> Differenti
 
 def cut_after_scaling(frozen: Any) -> Callable[..., Sequence[Any]] | None:
     """Return the part of a `frozen` function that only scales its inputs; None if it has none."""
-    left, seen, ends = list(frozen.inputs), set(), []
+    left = list(frozen.inputs)
+    seen = set()
+    ends = []
     while left:
         tensor = left.pop()
         if tensor.name in seen:

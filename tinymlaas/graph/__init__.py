@@ -412,10 +412,12 @@ class Graph:
         """Return the slice of `x` given by one range for each axis. Steps may be negative."""
         if all(taken == range(size) for taken, size in zip(ranges, x.shape, strict=True)):
             return x
-        begin, shape = indices([each.start for each in ranges]), [len(each) for each in ranges]
+        begin = indices([each.start for each in ranges])
+        shape = [len(each) for each in ranges]
         if all(each.step == 1 for each in ranges):
             return self.add_move("SLICE", x, begin, indices(shape), shape=shape)
-        end, steps = indices([r.stop for r in ranges]), indices([r.step for r in ranges])
+        end = indices([r.stop for r in ranges])
+        steps = indices([r.step for r in ranges])
         # TFLite counts a negative end from the back, so a reversed range that includes index 0
         # needs its bit in the mask.
         end_mask = sum(1 << axis for axis, each in enumerate(ranges) if each.stop < 0)
@@ -468,7 +470,8 @@ class Graph:
         Operators that no output depends on are then removed. The new graph shares its tensors with
         this one.
         """
-        new, replaced = Graph(self.inputs), dict[Tensor, Tensor]()
+        new = Graph(self.inputs)
+        replaced = dict[Tensor, Tensor]()
         readers = new._readers = dict(self.count_readers())
         for old in self.operators:
             inputs = [replaced.get(x, x) for x in old.inputs]
@@ -487,7 +490,8 @@ class Graph:
 
         It keeps all the inputs of this graph, even unused ones.
         """
-        needed, kept = set(outputs), []
+        needed = set(outputs)
+        kept = []
         for operator in reversed(self.operators):
             if needed.intersection(operator.outputs):
                 needed.update(operator.inputs)

@@ -105,7 +105,8 @@ def terms_fit(count: int, *spans: Span) -> bool:
 
 def fit_layer(layer: Operator) -> Operator:
     """Return an int8 `layer` with weights and bias for which no sum overflows; see `Sums.fit`."""
-    weights, layout = layer.inputs[1], WEIGHTED[layer.name]
+    weights = layer.inputs[1]
+    layout = WEIGHTED[layer.name]
     if weights.data is None or not (sums := _read_layer(layer)).overflows().any():
         return layer
     fitted, _ = sums.fit(_affine(layer.outputs[0]))
@@ -139,7 +140,8 @@ def find_dynamic_overflows(graph: Graph) -> list[Origin]:
     found = []
     for layer in (each for part in graph.iter_with_subgraphs() for each in part.operators):
         with suppress(ValueError, LookupError):  # as in `find_overflows`
-            weights, layout = layer.inputs[1], WEIGHTED[layer.name]
+            weights = layer.inputs[1]
+            layout = WEIGHTED[layer.name]
             if layer.inputs[layout.source].dtype != FLOAT or weights.data is None:
                 continue
             zeros = _affine(weights).zero_points.astype(np.int16)[:, None]
@@ -153,8 +155,11 @@ def find_dynamic_overflows(graph: Graph) -> list[Origin]:
 
 def _read(operator: Operator) -> Iterator[Sums]:
     """Yield the 32-bit accumulators of `operator`. Most int16 kernels have 64 bits instead."""
-    name, inputs, result = operator.name, operator.inputs, operator.outputs[0]
-    x, scale = inputs[0], _affine(result).scale
+    name = operator.name
+    inputs = operator.inputs
+    result = operator.outputs[0]
+    x = inputs[0]
+    scale = _affine(result).scale
     is_8_bit = result.dtype.itemsize == 1
     if name in WEIGHTED:
         if is_8_bit or any(bias.dtype == np.int32 for bias in inputs[WEIGHTED[name].bias :]):
@@ -183,7 +188,8 @@ def _read(operator: Operator) -> Iterator[Sums]:
 
 
 def _read_layer(layer: Operator) -> Sums:
-    layout, weights = WEIGHTED[layer.name], layer.inputs[1]
+    layout = WEIGHTED[layer.name]
+    weights = layer.inputs[1]
     return _read_product(
         layer.inputs[layout.source],
         weights,
@@ -201,7 +207,8 @@ def _read_product(
     taps: tuple[int, ...] = (1,),
 ) -> Sums:
     """Return the sums of `x` times `weights`, over the weights' axes `taps`."""
-    count, span = prod(weights.shape[axis] for axis in taps), _span(x)
+    count = prod(weights.shape[axis] for axis in taps)
+    span = _span(x)
     factors = _affine(weights).scales.astype(np.float64) * _affine(x).scale / result_scale
     if weights.data is None:
         corners = np.outer(span, _span(weights))

@@ -134,10 +134,8 @@ def _check_equivalent(
         # cannot be compared here. Its module is compared with the original layer by layer instead.
         return
     samples = golden_inputs(summary, _SAMPLES)
-    expected, actual = (
-        open_reference(original, summary.format),
-        open_reference(new_model, new_summary.format),
-    )
+    expected = open_reference(original, summary.format)
+    actual = open_reference(new_model, new_summary.format)
     error = compare(
         [expected.run(inputs) for inputs in samples],
         [actual.run(inputs) for inputs in samples],

@@ -47,7 +47,8 @@ def to_float(graph: Graph, *, activations: bool = False) -> tuple[Graph, int]:
                 raise _cannot_quantise_error(each.origin)
             options = dict(each.options)
             options.pop("asymmetric_quantize_inputs", None)  # only hybrid kernels use it
-            inputs, outputs = real(each.inputs, each.origin), real(each.outputs, each.origin)
+            inputs = real(each.inputs, each.origin)
+            outputs = real(each.outputs, each.origin)
             bodies = tuple(map(converted, each.subgraphs))
             result.append(Operator(each.name, inputs, outputs, options, each.origin, bodies))
         return result.subgraph(real(part.outputs, "an output"))

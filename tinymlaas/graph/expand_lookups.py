@@ -30,7 +30,8 @@ def expand(graph: Graph, operator: Operator, expanded: Callable[[Graph], Graph])
     ``results`` the same before rounding, and ``function`` the float graph that computes them, or
     None. `expanded` rewrites that graph in TFLite's operators.
     """
-    (x,), target = operator.inputs, operator.outputs[0].affine
+    (x,) = operator.inputs
+    target = operator.outputs[0].affine
     assert target is not None  # noqa: S101 - for the type checker
     line = _add_clamped(graph, x, operator.options["results"], operator.options["table"], target)
     if line is not None or operator.options["function"] is None:
@@ -61,7 +62,8 @@ def expand_relabel(graph: Graph, operator: Operator) -> Tensor | None:
     quantisation in place. So are the tensors before it that must share its scale. If it is int8
     with another scale, operators are added that reproduce the same integers in the target scale.
     """
-    (x,), target = operator.inputs, operator.outputs[0].affine
+    (x,) = operator.inputs
+    target = operator.outputs[0].affine
     if target is None:
         return None
     pending = [x]
@@ -106,7 +108,9 @@ def _add_clamped(
     `results` holds the function's 256 real values for the inputs −128 to 127, and `table` the same
     values quantised to `target`.
     """
-    source, reals, step = x.affine, results.astype(np.float64), float(target.scale)
+    source = x.affine
+    reals = results.astype(np.float64)
+    step = float(target.scale)
     if source is None or not np.isfinite(reals).all():
         return None
     rises = np.diff(reals)
@@ -115,7 +119,8 @@ def _add_clamped(
     line = reals[at] + slope * (np.arange(256) - at)
     if not slope or np.abs(line.clip(reals.min(), reals.max()) - reals).max() > _NEGLIGIBLE * step:
         return None
-    offset, factor = float(line[source.zero_point + 128]), slope / float(source.scale)
+    offset = float(line[source.zero_point + 128])
+    factor = slope / float(source.scale)
     has_offset = abs(offset) > _NEGLIGIBLE * step
     unclamped = np.clip(np.rint(line / step) + target.zero_point, -128, 127)
     low = int(table.min()) if table.min() > unclamped.min() else -128

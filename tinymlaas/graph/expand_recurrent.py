@@ -28,7 +28,8 @@ def recurrent_to_loop(graph: Graph, operator: Operator) -> Tensor:
     false, nothing reads the sequence, and a placeholder of zeros is returned.
     """
     x, *others = operator.inputs
-    arrays, states = [np.asarray(each.data) for each in others[:4]], others[4:]
+    arrays = [np.asarray(each.data) for each in others[:4]]
+    states = others[4:]
     _, batch, size = states[0].shape
     initial = [graph.reshape(each, (batch, size)) for each in states]
     if operator.option("backwards"):
@@ -68,7 +69,8 @@ def fused_lstm_to_loop(graph: Graph, operator: Operator) -> Tensor | None:
         for first in (1, 5, 12)
     )
     order = (0, 1, 2) if operator.option("time_major") else (1, 0, 2)
-    x, zeros = graph.transpose(inputs[0], order), constant(np.zeros(inputs[18].shape))
+    x = graph.transpose(inputs[0], order)
+    zeros = constant(np.zeros(inputs[18].shape))
     arrays = [weights, recurrent, bias, np.zeros_like(bias)]
     y = _add_loop(graph, x, [zeros, zeros], lambda g: _lstm_step(g, arrays, False), sequence=True)[
         -1
@@ -106,7 +108,8 @@ def _add_loop(
 
 def _lstm_step(cell: Graph, arrays: Sequence[Array], _: bool) -> list[Tensor]:
     """Add one LSTM time step as ONNX defines it, and return the new hidden and cell states."""
-    (hidden, memory, x), (weights, recurrent, bias, recurrent_bias) = cell.inputs, arrays
+    (hidden, memory, x) = cell.inputs
+    (weights, recurrent, bias, recurrent_bias) = arrays
     size = hidden.shape[1]
     sums = _add_dense(cell, x, weights, bias + recurrent_bias), _add_dense(cell, hidden, recurrent)
     total = cell.add("ADD", *sums)
@@ -127,7 +130,8 @@ def _add_gru_step(cell: Graph, arrays: Sequence[Array], reset_after: bool) -> li
     `reset_after` is ONNX's ``linear_before_reset``: the reset gate is applied after the recurrent
     weights instead of before them.
     """
-    (hidden, x), (weights, recurrent, bias, recurrent_bias) = cell.inputs, arrays
+    (hidden, x) = cell.inputs
+    (weights, recurrent, bias, recurrent_bias) = arrays
     size = hidden.shape[1]
     gate_rows = slice(2 * size)
     sums = (
@@ -135,7 +139,8 @@ def _add_gru_step(cell: Graph, arrays: Sequence[Array], reset_after: bool) -> li
         _add_dense(cell, hidden, recurrent[gate_rows]),
     )
     gates = cell.add("LOGISTIC", cell.add("ADD", *sums))
-    update, reset = _columns(cell, gates, 0, size), _columns(cell, gates, size, 2 * size)
+    update = _columns(cell, gates, 0, size)
+    reset = _columns(cell, gates, size, 2 * size)
     candidate_weights = recurrent[2 * size :]
     candidate_bias = recurrent_bias[2 * size :]
     if reset_after:

@@ -23,7 +23,8 @@ from tinymlaas.models.arrays import Array
 
 # Each row is a TFLite resize operator, the option that is set on it (if any), and the attributes
 # with which ONNX's Resize samples in the same way.
-_NEAREST, _BILINEAR = "RESIZE_NEAREST_NEIGHBOR", "RESIZE_BILINEAR"
+_NEAREST = "RESIZE_NEAREST_NEIGHBOR"
+_BILINEAR = "RESIZE_BILINEAR"
 _SAMPLINGS = (
     (_NEAREST, "", SamplingSettings("nearest", "asymmetric", "floor")),
     (_NEAREST, "half_pixel_centers", SamplingSettings(nearest_mode="round_prefer_ceil")),
@@ -71,7 +72,8 @@ class _Window(NamedTuple):
 
         A tap counts if it is in the input or in the `counted` (before, after) part of the padding.
         """
-        taps, before = np.array(self.taps), self.pads[0]
+        taps = np.array(self.taps)
+        before = self.pads[0]
         inside = (taps >= before - counted[0]) & (taps < before + self.length + counted[1])
         return np.asarray(inside.mean(axis=0))
 
@@ -95,7 +97,8 @@ def _pad(graph: Graph, x: Tensor, windows: list[_Window], value: float = 0.0) ->
 
 def convolution(graph: Graph, operator: Operator) -> Tensor:
     """Replace explicit padding by SAME if possible, else by VALID after a PAD where needed."""
-    (x, kernel, *bias), shape = operator.inputs, operator.outputs[0].shape
+    (x, kernel, *bias) = operator.inputs
+    shape = operator.outputs[0].shape
     windows = _windows(operator, x.shape, shape, kernel.shape[1:3])
     if _is_same_padding(windows):
         return graph.add_copy(operator, operator.inputs, shape, padding=SAME)
@@ -104,7 +107,8 @@ def convolution(graph: Graph, operator: Operator) -> Tensor:
 
 def transposed_convolution(graph: Graph, operator: Operator) -> Tensor:
     """Replace explicit padding by SAME if possible, else by VALID and a SLICE that crops."""
-    (_, kernel, x, *bias), shape = operator.inputs, operator.outputs[0].shape
+    (_, kernel, x, *bias) = operator.inputs
+    shape = operator.outputs[0].shape
     windows = _windows(operator, shape, x.shape, kernel.shape[1:3])
     if all(each.is_same_padding for each in windows):
         return graph.add_copy(operator, operator.inputs, shape, padding=SAME)
@@ -123,7 +127,9 @@ def pool(graph: Graph, operator: Operator) -> Tensor | None:
     SAME fits, the input is padded first. An average that is dilated, or that must not count all of
     this padding, is computed in float and multiplied by a correction for each position.
     """
-    (x,), shape, options = operator.inputs, operator.outputs[0].shape, operator.options
+    (x,) = operator.inputs
+    shape = operator.outputs[0].shape
+    options = operator.options
     if not isinstance(options["padding"], tuple):
         return None
     average = options.get("average", operator.name == "AVERAGE_POOL_2D")
@@ -152,15 +158,11 @@ def pool(graph: Graph, operator: Operator) -> Tensor | None:
     def corrected(real: Tensor) -> Tensor:
         padded = _pad(graph, real, windows)
         if dilated:
-            result, terms = (
-                _pool_by_strided_slices(graph, padded, windows, "ADD"),
-                windows[0].size * windows[1].size,
-            )
+            result = _pool_by_strided_slices(graph, padded, windows, "ADD")
+            terms = windows[0].size * windows[1].size
         else:
-            result, terms = (
-                graph.add(plain.name, padded, shape=shape, padding=VALID, **pool_options),
-                1,
-            )
+            result = graph.add(plain.name, padded, shape=shape, padding=VALID, **pool_options)
+            terms = 1
         return graph.add("MUL", result, constant(1 / (terms * share)[None, :, :, None]))
 
     return compute_in_float(graph, x, x.affine, corrected)
@@ -182,7 +184,8 @@ def _pool_by_strided_slices(graph: Graph, x: Tensor, windows: list[_Window], nam
 
     This implements dilation, which TFLite's pools lack.
     """
-    batch, channels = range(x.shape[0]), range(x.shape[3])
+    batch = range(x.shape[0])
+    channels = range(x.shape[3])
     parts = [graph.slice(x, [batch, *at, channels]) for at in product(*(w.taps for w in windows))]
     return reduce(lambda a, b: graph.add(name, a, b), parts)
 
@@ -205,5 +208,6 @@ def resample(graph: Graph, operator: Operator) -> Tensor | None:
     """Replace a RESAMPLE by the equivalent TFLite resize operator, or keep it if there is none."""
     if (resize := match_resize(operator.options["matrices"])) is None:
         return None
-    (name, options), shape = resize, operator.outputs[0].shape
+    (name, options) = resize
+    shape = operator.outputs[0].shape
     return graph.add_move(name, operator.inputs[0], indices(shape[1:3]), shape=shape, **options)

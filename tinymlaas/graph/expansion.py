@@ -56,7 +56,8 @@ def _reshape_to_supported_rank(graph: Graph, operator: Operator) -> Tensor | Non
     """
     if not traits(operator.name).elementwise:
         return None
-    shape, operands = operator.outputs[0].shape, operator.inputs
+    shape = operator.outputs[0].shape
+    operands = operator.inputs
     non_scalars = [x for x in operands if prod(x.shape) > 1]
     if non_scalars and all(x.shape == shape for x in non_scalars):
         stored = non_scalars[0]
@@ -80,7 +81,8 @@ def _to_matrix(graph: Graph, operator: Operator) -> Tensor | None:
 
     This is always done for FULLY_CONNECTED, and for the others only above `PLAIN_RANK`.
     """
-    (x, *others), shape = operator.inputs, operator.outputs[0].shape
+    (x, *others) = operator.inputs
+    shape = operator.outputs[0].shape
     if len(x.shape) == 2 or (operator.name != "FULLY_CONNECTED" and len(x.shape) <= PLAIN_RANK):
         return None
     rows = graph.reshape(x, (prod(x.shape[:-1]), x.shape[-1]))
@@ -91,7 +93,8 @@ def _to_matrix(graph: Graph, operator: Operator) -> Tensor | None:
 
 def _normalise_reduce(graph: Graph, operator: Operator) -> Tensor | None:
     """Reduce only over axes longer than 1, and with ``keep_dims``, which most kernels expect."""
-    (x, axes), result = operator.inputs, operator.outputs[0]
+    (x, axes) = operator.inputs
+    result = operator.outputs[0]
     assert axes.data is not None  # noqa: S101 - for the type checker
     long_axes = [axis for axis in axes.data.tolist() if x.shape[axis] != 1]
     if not long_axes:
@@ -106,7 +109,8 @@ def _top_k(graph: Graph, operator: Operator) -> Tensor:
 
     TOPK_V2 finds only the largest values, so for the smallest its input and result are negated.
     """
-    (x,), (values, positions) = operator.inputs, operator.outputs
+    (x,) = operator.inputs
+    (values, positions) = operator.outputs
     if operator.options["largest"]:
         results = [replace(values), Tensor(values.shape, np.dtype(np.int32))]
         graph.append(Operator("TOPK_V2", [x, indices(values.shape[-1])], results, {}, graph.origin))
@@ -126,7 +130,8 @@ def _hoist_quantize(graph: Graph, operator: Operator) -> Tensor | None:
 
     Accelerators can run these operators only on int8.
     """
-    x, moves = operator.inputs[0], list[Operator]()
+    x = operator.inputs[0]
+    moves = list[Operator]()
     while (
         x.dtype == FLOAT
         and graph.has_single_reader(x)

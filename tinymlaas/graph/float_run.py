@@ -45,7 +45,8 @@ def open_graph(
         UnsupportedModel: LiteRT cannot load or run the graph.
     """
     try:
-        data, interpreter = write(graph), None
+        data = write(graph)
+        interpreter = None
         with suppress(RuntimeError):  # XNNPACK refuses some graphs only after it has taken them
             interpreter = litert.open_interpreter(data, litert.XNNPACK) if fast else None
         interpreter = interpreter or litert.open_interpreter(data, litert.FAST_KERNELS)

@@ -34,7 +34,8 @@ def read(data: bytes) -> Graph:
     import tflite
 
     stored = tflite_model.read_tflite(data).graphs
-    root, buffers = tflite.Model.GetRootAs(data), tflite_model.constant_bytes(data)
+    root = tflite.Model.GetRootAs(data)
+    buffers = tflite_model.constant_bytes(data)
     if not stored:
         raise InvalidModel("the TFLite file holds no subgraph")
     try:
@@ -64,7 +65,8 @@ def _read_subgraph(stored: tflite_model.TfliteGraph, table: Any, buffers: list[b
 
     graph = Graph(tensors(stored.inputs))
     for place, each in enumerate(stored.operators):
-        inputs, outputs = tensors(each.inputs, optional=True), tensors(each.outputs)
+        inputs = tensors(each.inputs, optional=True)
+        outputs = tensors(each.outputs)
         if each.name in WEIGHTED and inputs[WEIGHTED[each.name].bias :] == [ABSENT]:
             inputs.pop()
         for position, x in enumerate(outputs):
@@ -81,7 +83,8 @@ def _read_tensor(number: int, stored: tflite_model.TfliteTensor, buffers: list[b
         raise UnsupportedModel(f"tensor {stored.name!a} must not be stored sparse")
     x = Tensor(stored.shape, name=stored.name, variable=stored.variable, number=number)
     if stored.type not in _NUMERIC:
-        x.dtype, x.opaque = np.dtype(object), stored.type
+        x.dtype = np.dtype(object)
+        x.opaque = stored.type
     else:
         x.dtype = np.dtype(stored.type.lower())
         if raw := buffers[stored.buffer]:
@@ -102,10 +105,12 @@ def _read_options(operator: tflite_model.TfliteOperator, table: Any) -> dict[str
 
     if operator.name == DETECTION:
         return _read_custom_options(table)
-    union, kind = table.BuiltinOptions(), getattr(tflite, next(iter(operator.options), ""), None)
+    union = table.BuiltinOptions()
+    kind = getattr(tflite, next(iter(operator.options), ""), None)
     if union is None or kind is None:
         return {}
-    options, fields = kind(), {}
+    options = kind()
+    fields = {}
     options.Init(union.Bytes, union.Pos)
     for name, accessor in vars(kind).items():
         is_getter = callable(accessor) and accessor.__code__.co_argcount == 1

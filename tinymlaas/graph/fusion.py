@@ -88,9 +88,12 @@ def _fuse_dilated(graph: Graph, operator: Operator) -> Tensor | None:
         or (block != block_after).any()
     ):
         return None
-    x, result, rows = to_batch.inputs[0], operator.outputs[0], (1,) * (2 - len(block))
+    x = to_batch.inputs[0]
+    result = operator.outputs[0]
+    rows = (1,) * (2 - len(block))
     plain = {"padding": VALID, "stride_h": 1, "stride_w": 1} | dict.fromkeys(_DILATIONS, 1)
-    (batch, *sizes), padding = to_batch.outputs[0].shape, np.zeros((4, 2), int)
+    (batch, *sizes) = to_batch.outputs[0].shape
+    padding = np.zeros((4, 2), int)
     padding[3 - len(block) : 3] = pads - crops
     expected = (batch, *rows, *sizes)
     if (
@@ -117,7 +120,9 @@ def _match_scale_offset(operator: Operator) -> tuple[Tensor, Array, Array] | Non
     """
     if operator.name not in ("ADD", "SUB", "MUL") or is_quantised(operator):
         return None
-    (x, other), one, zero = operator.inputs, np.ones((), FLOAT), np.zeros((), FLOAT)
+    (x, other) = operator.inputs
+    one = np.ones((), FLOAT)
+    zero = np.zeros((), FLOAT)
     if swapped := x.data is not None:
         x, other = other, x
     if other.data is None or x.shape != operator.outputs[0].shape:
@@ -145,12 +150,14 @@ def _fold_into_weights(graph: Graph, operator: Operator) -> Tensor | None:
     """
     if (linear := _match_scale_offset(operator)) is None:
         return None
-    x, activation = linear[0], operator.options.get(FUSED, 0)
+    x = linear[0]
+    activation = operator.options.get(FUSED, 0)
     if not activation and (linear[1] == 1).all() and not linear[2].any():
         return x
     if (before := _fusable_producer(graph, x, *WEIGHTED)) is None:
         return None
-    layout, channels = WEIGHTED[before.name], before.outputs[0].shape[-1]
+    layout = WEIGHTED[before.name]
+    channels = before.outputs[0].shape[-1]
     factor, offset = (_per_channel_values(value, x, channels) for value in linear[1:])
     weights = before.inputs[1].data
     bias = (
@@ -196,11 +203,13 @@ def _fold_transpose(graph: Graph, operator: Operator) -> Tensor | None:
     """
     if operator.name != "FULLY_CONNECTED":
         return None
-    x, weights = operator.inputs[0], operator.inputs[1].data
+    x = operator.inputs[0]
+    weights = operator.inputs[1].data
     transpose = _fusable_producer(graph, x, "TRANSPOSE")
     if transpose is None or weights is None or (order := transpose.inputs[1].data) is None:
         return None
-    size, depth = prod(x.shape), weights.shape[1]
+    size = prod(x.shape)
+    depth = weights.shape[1]
     places = np.arange(size).reshape(transpose.inputs[0].shape).transpose(order)
     rows = places.reshape(-1, depth) - np.arange(0, size, depth)[:, None]
     if (rows != rows[0]).any() or rows.max() >= depth:

@@ -49,7 +49,9 @@ def unroll_loops(graph: Graph) -> Graph:
     """Return `graph` with every LOOP unrolled. The iterations share their constant tensors."""
     if not any(each.name == LOOP for each in graph.operators):
         return graph
-    flat, loops, finals = Graph(graph.inputs), count(), dict[Tensor, Tensor]()
+    flat = Graph(graph.inputs)
+    loops = count()
+    finals = dict[Tensor, Tensor]()
     for operator in graph.operators:
         if operator.name == LOOP:
             finals |= _unroll_loop(flat, operator, next(loops), finals)
@@ -68,7 +70,8 @@ def _unroll_loop(
     `finals` is that map for the earlier loops.
     """
     (body,) = loop.subgraphs
-    state_count, sequence_count = loop.option("states"), loop.option("rows")
+    state_count = loop.option("states")
+    sequence_count = loop.option("rows")
     operands = [finals.get(x, x) for x in loop.inputs]
     # Copy a constant initial state through a RESHAPE, so that the first iteration reads a computed
     # tensor like all the others.
@@ -95,7 +98,8 @@ def _unroll_loop(
             operands[state_count : state_count + sequence_count],
             strict=False,
         ):
-            row, copies[inner] = as_row(sequence), replace(inner)
+            row = as_row(sequence)
+            copies[inner] = replace(inner)
             begin = indices([turn, *[0] * len(sequence.shape[1:])])
             add("SLICE", [sequence, begin, indices(row.shape)], [row], turn)
             add("RESHAPE", [row, indices(inner.shape)], [copies[inner]], turn)
@@ -241,7 +245,8 @@ class _LoopReroller:
                 zeros = constant(np.zeros(x.shape), x.dtype)
                 self._states[result] = self._new_tensor(self.members[result]), zeros
         finals = [self.members[x][-1] for x in self._states]
-        states, fixed = list(self._states.values()), self._fixed
+        states = list(self._states.values())
+        fixed = self._fixed
         inner = [*(x for x, _ in states), *self._rows, *fixed.values()]
         outer = [*(x for _, x in states), *self._rows.values(), *fixed]
         body = Graph.of(inner, self._body, [*self._states, *stacked.values()])

@@ -25,7 +25,8 @@ ACTIVATION = {"RELU": 1, "RELU_N1_TO_1": 2, "RELU6": 3}
 The values are those of the schema's ``ActivationFunctionType``.
 """
 FUSED_TANH = 4
-SAME, VALID = 0, 1
+SAME = 0
+VALID = 1
 """The values of the schema's ``Padding`` enum."""
 CLAMPS = {
     "RELU": (0.0, math.inf),
@@ -35,7 +36,8 @@ CLAMPS = {
 }
 """The operators that only clamp their input, with their lower and upper bounds."""
 
-_INT8, _INTEGERS = (DType.INT8,), (DType.INT8, DType.INT16)
+_INT8 = (DType.INT8,)
+_INTEGERS = (DType.INT8, DType.INT16)
 
 
 class WeightLayout(NamedTuple):
@@ -110,7 +112,8 @@ def _fixed_scale(int8: Affine) -> dict[DType, Affine]:
     return {DType.INT8: int8, DType.INT16: Affine.of(1 / 32768)}
 
 
-_PROBABILITY, _UNIT = Affine.of(1 / 256, -128), Affine.of(1 / 128)
+_PROBABILITY = Affine.of(1 / 256, -128)
+_UNIT = Affine.of(1 / 128)
 _MOVE = Traits(_INTEGERS, shares_scale=True, moves=True)
 _SELECTION = Traits(_INTEGERS, shares_scale=True)
 _POOL = Traits(_INTEGERS, shares_scale=True, fuses=True, table="Pool2D")

@@ -84,7 +84,9 @@ def _read_lengths(transform: Operator) -> tuple[int, int] | None:
 def _add_transform(graph: Graph, x: Tensor, height: int, width: int) -> Tensor:
     """Transform the rows of `x`, and then its columns. Each is cut or padded to its length."""
     spectra = _transform_rows(graph, x, width)
-    images, rows, bins = prod(x.shape[:-2]), x.shape[-2], width // 2 + 1
+    images = prod(x.shape[:-2])
+    rows = x.shape[-2]
+    bins = width // 2 + 1
     if rows == height == 1:
         return spectra
     swap = (0, 2, 1, 3)
@@ -102,7 +104,8 @@ def _add_transform(graph: Graph, x: Tensor, height: int, width: int) -> Tensor:
 
 def _transform_rows(graph: Graph, x: Tensor, points: int) -> Tensor:
     frames, window = _skip_window(graph, _skip_padding(graph, x))
-    taken, count = min(frames.shape[-1], points), prod(frames.shape[:-1])
+    taken = min(frames.shape[-1], points)
+    count = prod(frames.shape[:-1])
     signal, rows, step = _skip_framing(graph, frames) or (frames, count, 0)
     shape = (rows, count // rows, points // 2 + 1, 2)
     return graph.add(
@@ -150,7 +153,9 @@ def _skip_framing(graph: Graph, frames: Tensor) -> tuple[Tensor, int, int] | Non
     gather = _find_binary_producer(graph, frames, "GATHER")
     if gather is None or gather.option("batch_dims"):
         return None
-    signal, axis, length = gather.inputs[0], gather.option("axis"), frames.shape[-1]
+    signal = gather.inputs[0]
+    axis = gather.option("axis")
+    length = frames.shape[-1]
     block = prod(signal.shape[axis:][1:])
     positions = _evaluate_positions(graph, gather.inputs[1], _MAX_FRAMED_VALUES // max(block, 1))
     if positions is None or not positions.size or positions.size * block % length:

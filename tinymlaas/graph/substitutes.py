@@ -90,7 +90,8 @@ def erf(graph: Graph, x: Tensor) -> Tensor:
 
     This is the tanh formula of GELU (Hendrycks and Gimpel, 2016).
     """
-    near, slope = clip(graph, x, -_ERF_IS_ONE, _ERF_IS_ONE), 2 / sqrt(np.pi)
+    near = clip(graph, x, -_ERF_IS_ONE, _ERF_IS_ONE)
+    slope = 2 / sqrt(np.pi)
     square = multiply(graph, graph.add("MUL", near, near), 2 * 0.044715 * slope)
     return graph.add("TANH", graph.add("MUL", near, plus(graph, square, slope)))
 
@@ -118,7 +119,8 @@ def _divide(graph: Graph, operator: Operator) -> Tensor | None:
 
 
 def _power(graph: Graph, operator: Operator) -> Tensor | None:
-    x, exponent = operator.inputs[0], operator.inputs[1].data
+    x = operator.inputs[0]
+    exponent = operator.inputs[1].data
     if exponent is None or np.ptp(exponent) or x.shape != operator.outputs[0].shape:
         return None
     power = float(exponent.flat[0])
@@ -131,7 +133,8 @@ def _power(graph: Graph, operator: Operator) -> Tensor | None:
 
 def _matmul(graph: Graph, operator: Operator) -> Tensor | None:
     """Replace a BATCH_MATMUL with a constant second operand by a FULLY_CONNECTED."""
-    x, weights = operator.inputs[0], operator.inputs[1].data
+    x = operator.inputs[0]
+    weights = operator.inputs[1].data
     if weights is None or prod(weights.shape[:-2]) != 1 or operator.options.get("adj_x"):
         return None
     matrix = weights.reshape(weights.shape[-2:])
@@ -143,7 +146,9 @@ def _normalise_weighted_layer(graph: Graph, operator: Operator) -> Tensor | None
     """Give a convolution a zero bias if it has none, and split a fused tanh into its
     own operator.
     """
-    inputs, shape, options = operator.inputs, operator.outputs[0].shape, operator.options
+    inputs = operator.inputs
+    shape = operator.outputs[0].shape
+    options = operator.options
     if operator.name != "FULLY_CONNECTED" and len(inputs) == WEIGHTED[operator.name].bias:
         inputs = [*inputs, constant(np.zeros(shape[-1]))]
     if tanh := options.get(FUSED) == FUSED_TANH:
@@ -159,12 +164,14 @@ def _concatenation(graph: Graph, operator: Operator) -> Tensor | None:
     name = {code: name for name, code in ACTIVATION.items()}.get(operator.options.get(FUSED, 0))
     if name is None:
         return None
-    shape, axis = operator.outputs[0].shape, operator.options["axis"]
+    shape = operator.outputs[0].shape
+    axis = operator.options["axis"]
     return graph.add(name, graph.add(operator.name, *operator.inputs, shape=shape, axis=axis))
 
 
 def _cast(graph: Graph, operator: Operator) -> Tensor | None:
-    x, result = operator.inputs[0], operator.outputs[0]
+    x = operator.inputs[0]
+    result = operator.outputs[0]
     if x.dtype == result.dtype:
         return x
     if x.dtype == np.bool_ and result.dtype == FLOAT:
@@ -200,13 +207,15 @@ def _prelu(graph: Graph, operator: Operator) -> Tensor:
 
 
 def _l2_normalization(graph: Graph, x: Tensor) -> Tensor:
-    squares, shape = graph.add("MUL", x, x), (*x.shape[:-1], 1)
+    squares = graph.add("MUL", x, x)
+    shape = (*x.shape[:-1], 1)
     total = graph.add("SUM", squares, indices([len(shape) - 1]), shape=shape, keep_dims=True)
     return graph.add("MUL", x, graph.add("RSQRT", plus(graph, total, 1e-12)))  # zeros stay zeros
 
 
 def _reduce_max_as_pool(graph: Graph, operator: Operator) -> Tensor | None:
-    x, given = operator.inputs[0], operator.inputs[1].data
+    x = operator.inputs[0]
+    given = operator.inputs[1].data
     if given is None or x.dtype != FLOAT:
         return None
     pooled = add_max_as_pool(graph, x, (given.ravel() % len(x.shape)).tolist())
@@ -217,17 +226,20 @@ def add_max_as_pool(graph: Graph, x: Tensor, axes: Sequence[int]) -> Tensor | No
     """Take the maximum over neighbouring axes by a pool, which has faster kernels and int16."""
     if not axes or len(set(axes)) != max(axes) + 1 - min(axes):
         return None
-    first, end = min(axes), max(axes) + 1
+    first = min(axes)
+    end = max(axes) + 1
     before, after = prod(x.shape[:first]), prod(x.shape[end:])
     height, width = x.shape[first], prod(x.shape[first + 1 : end])
     window = {"filter_height": height, "filter_width": width, "stride_h": 1, "stride_w": 1}
-    image, shape = graph.reshape(x, (before, height, width, after)), (before, 1, 1, after)
+    image = graph.reshape(x, (before, height, width, after))
+    shape = (before, 1, 1, after)
     return graph.add_move("MAX_POOL_2D", image, shape=shape, padding=VALID, **window)
 
 
 def _reduce_prod(graph: Graph, operator: Operator) -> Tensor | None:
     """Replace REDUCE_PROD, which TFLM lacks, by repeatedly multiplying the tensor's halves."""
-    x, given = operator.inputs[0], operator.inputs[1].data
+    x = operator.inputs[0]
+    given = operator.inputs[1].data
     if given is None or x.dtype != FLOAT:
         return None
     for axis in sorted(set((given.ravel() % len(x.shape)).tolist())):
@@ -247,7 +259,8 @@ def _reduce_prod(graph: Graph, operator: Operator) -> Tensor | None:
 
 def _depth_space_as_transpose(graph: Graph, operator: Operator) -> Tensor:
     """Write SPACE_TO_DEPTH or DEPTH_TO_SPACE as a transposition."""
-    x, block = operator.inputs[0], operator.options["block_size"]
+    x = operator.inputs[0]
+    block = operator.options["block_size"]
     batch, height, width, depth = x.shape
     if operator.name == "SPACE_TO_DEPTH":
         rows = graph.reshape(x, (batch * height // block, block, width // block, block * depth))

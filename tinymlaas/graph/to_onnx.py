@@ -18,8 +18,10 @@ from tinymlaas.graph import Graph, Operator, Tensor
 from tinymlaas.graph.loops import unroll_loops
 from tinymlaas.graph.operators import ACTIVATION, FUSED, OPERATORS, SAME, WEIGHTED
 
-_OPSET, _IR_VERSION = 17, 8
-_TO_NCHW, _TO_NHWC = (0, 3, 1, 2), (0, 2, 3, 1)
+_OPSET = 17
+_IR_VERSION = 8
+_TO_NCHW = (0, 3, 1, 2)
+_TO_NHWC = (0, 2, 3, 1)
 _COMPARISONS = ("EQUAL", "GREATER", "GREATER_EQUAL", "LESS", "LESS_EQUAL")
 _ELEMENTWISE = {
     **{
@@ -141,12 +143,11 @@ def _convolution(w: _Writer, op: Operator) -> Result:
     x, weights, bias = op.inputs
     dilations = op.options.get("dilation_h_factor", 1), op.options.get("dilation_w_factor", 1)
     if op.name == "CONV_2D":
-        kernel, groups = w.name_of(weights, nchw=True), x.shape[3] // weights.shape[3]
+        kernel = w.name_of(weights, nchw=True)
+        groups = x.shape[3] // weights.shape[3]
     else:
-        kernel, groups = (
-            w.add_constant(weights, _constant_of(weights).transpose(3, 0, 1, 2)),
-            x.shape[3],
-        )
+        kernel = w.add_constant(weights, _constant_of(weights).transpose(3, 0, 1, 2))
+        groups = x.shape[3]
     window = _window_attrs(op, weights.shape[1:3], dilations)
     inputs = w.name_of(x, nchw=True), kernel, w.name_of(bias)
     return w.node("Conv", *inputs, group=groups, dilations=dilations, **window), True
@@ -178,14 +179,17 @@ def _elementwise(w: _Writer, op: Operator) -> Result:
 
 
 def _softmax(w: _Writer, op: Operator) -> Result:
-    x, beta = w.name_of(op.inputs[0]), op.options.get("beta", 1)
+    x = w.name_of(op.inputs[0])
+    beta = op.options.get("beta", 1)
     scaled = x if beta == 1 else w.node("Mul", x, w.constant(beta, np.float32))
     return w.node("Softmax", scaled, axis=-1), False
 
 
 def _reduction(w: _Writer, op: Operator) -> Result:
-    x, axes = op.inputs[0], _constant_of(op.inputs[1]).reshape(-1)
-    unique, keep = sorted({int(axis) % len(x.shape) for axis in axes}), int(op.options["keep_dims"])
+    x = op.inputs[0]
+    axes = _constant_of(op.inputs[1]).reshape(-1)
+    unique = sorted({int(axis) % len(x.shape) for axis in axes})
+    keep = int(op.options["keep_dims"])
     if op.name == "SUM":
         return w.node("ReduceSum", w.name_of(x), w.constant(unique, np.int64), keepdims=keep), False
     return w.node(_REDUCTIONS[op.name], w.name_of(x), axes=unique, keepdims=keep), False

@@ -12,7 +12,8 @@ from tinymlaas.graph.operators import traits
 from tinymlaas.graph.to_while import loops_to_whiles
 from tinymlaas.models.tflite import editing as tflite_editing
 
-_SCHEMA_VERSION, _LAST_INT8_CODE = 3, 127
+_SCHEMA_VERSION = 3
+_LAST_INT8_CODE = 127
 
 
 def write(graph: Graph, names: Sequence[str] = (), description: str = "") -> bytes:
@@ -24,7 +25,8 @@ def write(graph: Graph, names: Sequence[str] = (), description: str = "") -> byt
     from ai_edge_litert import schema_py_generated as schema
 
     model = schema.ModelT()
-    model.version, model.description = _SCHEMA_VERSION, description
+    model.version = _SCHEMA_VERSION
+    model.description = description
     model.buffers, graphs = [schema.BufferT()], list(loops_to_whiles(graph).iter_with_subgraphs())
     kinds = list(dict.fromkeys(operator.name for each in graphs for operator in each.operators))
     model.operatorCodes = [_build_operator_code(schema, name) for name in kinds]
@@ -33,7 +35,8 @@ def write(graph: Graph, names: Sequence[str] = (), description: str = "") -> byt
 
     def tensor(x: Tensor, number: int) -> Any:
         entry = schema.TensorT()
-        entry.name, entry.shape = named.get(x, f"t{number}"), list(x.shape)
+        entry.name = named.get(x, f"t{number}")
+        entry.shape = list(x.shape)
         entry.type = getattr(schema.TensorType, x.dtype.name.upper())
         if x.data is not None:
             content = x.data.tobytes()
@@ -46,7 +49,8 @@ def write(graph: Graph, names: Sequence[str] = (), description: str = "") -> byt
 
     model.subgraphs = []
     for each in graphs:
-        stored, numbers = schema.SubGraphT(), {x: n for n, x in enumerate(each.tensors())}
+        stored = schema.SubGraphT()
+        numbers = {x: n for n, x in enumerate(each.tensors())}
         stored.tensors = [tensor(x, number) for x, number in numbers.items()]
         stored.inputs, stored.outputs = (
             [numbers[x] for x in s] for s in (each.inputs, each.outputs)
@@ -69,7 +73,8 @@ def _build_operator(schema: Any, operator: Operator, subgraphs: list[int]) -> An
 
     `subgraphs` are the indices in the file of the graphs that a WHILE or an IF calls.
     """
-    entry, table_name = schema.OperatorT(), traits(operator.name).table
+    entry = schema.OperatorT()
+    table_name = traits(operator.name).table
     table_name = operator.name.replace("_", "") if table_name is None else table_name
     if table := _option_table_names(schema).get(f"{table_name.lower()}options"):
         entry.builtinOptionsType = getattr(schema.BuiltinOptions, table)

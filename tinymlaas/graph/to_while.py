@@ -26,7 +26,9 @@ def _build_while(outside: Graph, loop: Operator) -> Operator:
     Its loop variables are an iteration counter, the inputs of `loop`, and a buffer for each output
     sequence.
     """
-    (body,), states, rows = loop.subgraphs, loop.option("states"), loop.option("rows")
+    (body,) = loop.subgraphs
+    states = loop.option("states")
+    rows = loop.option("rows")
     initial = [indices([0]), *loop.inputs, *(_add_blank(outside, x) for x in loop.outputs[states:])]
     condition = Graph(list(map(_tensor_like, initial)))
     condition.outputs = [

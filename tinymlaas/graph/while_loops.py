@@ -44,12 +44,14 @@ class Unconvertible(Exception):
 
 def whiles_to_loops(graph: Graph) -> Graph:
     """Return a copy of `graph` with each WHILE replaced by a LOOP where that is possible."""
-    operators, aliases = list[Operator](), dict[Tensor, Tensor]()
+    operators = list[Operator]()
+    aliases = dict[Tensor, Tensor]()
     for operator in graph.operators:
         try:
             loop, copies = while_to_loop(operator) if operator.name == "WHILE" else (operator, {})
         except Unconvertible:
-            loop, copies = operator, {}
+            loop = operator
+            copies = {}
         operators.append(loop)
         aliases |= {target: aliases.get(source, source) for target, source in copies.items()}
     return Graph.of(graph.inputs, operators, graph.outputs).with_tensors(aliases)
@@ -65,7 +67,8 @@ def while_to_loop(operator: Operator) -> tuple[Operator, dict[Tensor, Tensor]]:
         Unconvertible: the number of iterations is not fixed, the body uses a counter for more than
             reading and writing rows in order, or the WHILE is nested or malformed.
     """
-    initial, results = operator.inputs, operator.outputs
+    initial = operator.inputs
+    results = operator.outputs
     condition, body = _condition_and_body(operator)
     counters = _counter_values(initial, body)
     turns = _count_iterations(condition, counters)
@@ -149,7 +152,8 @@ def _counter_values(initial: list[Tensor], body: Graph) -> dict[int, Array]:
     """
     counters = {}
     for at, (before, after) in enumerate(zip(body.inputs, body.outputs, strict=True)):
-        start, step = initial[at].data, 0
+        start = initial[at].data
+        step = 0
         if start is None or start.size != 1 or initial[at].element_type is not DType.INT32:
             continue
         if before != after:
@@ -272,14 +276,16 @@ def _slice_to_gather(
     is_counted = begin.data is None and begin in known
     if not is_counted or not _always_equals(known, strides, turns, 1, 1):
         return None
-    taken, count = op.option("shrink_axis_mask"), known[begin].shape[1]
+    taken = op.option("shrink_axis_mask")
+    count = known[begin].shape[1]
     whole = op.option("begin_mask") & op.option("end_mask")
     if taken.bit_count() != 1 or whole | taken != (1 << count) - 1 or count > len(x.shape):
         return None
     if op.option("ellipsis_mask") or op.option("new_axis_mask") or op.option("begin_mask") & taken:
         return None
     axis = taken.bit_length() - 1
-    positions, length = np.broadcast_to(known[begin][:, axis], turns), x.shape[axis]
+    positions = np.broadcast_to(known[begin][:, axis], turns)
+    length = x.shape[axis]
     if positions.min() < -length or positions.max() >= length:
         return None
     index = Tensor((), np.dtype(np.int32))
@@ -294,7 +300,9 @@ def _find_written_row(body: Graph, at: int, known: _Known, turns: int) -> Tensor
     does), a DYNAMIC_UPDATE_SLICE, and concatenating the rows before t, the new row and the rows
     after t.
     """
-    whole, join, turn = body.inputs[at], body.writers.get(body.outputs[at]), np.arange(turns)
+    whole = body.inputs[at]
+    join = body.writers.get(body.outputs[at])
+    turn = np.arange(turns)
     shape = whole.shape
     if join is not None and join.name in _CONVERSIONS:
         join = body.writers.get(join.inputs[0])
@@ -348,7 +356,8 @@ def _find_needed_operators(
     body: Graph, wanted: Sequence[Tensor], given: set[Tensor]
 ) -> tuple[tuple[Operator, ...], set[Tensor]]:
     """Return the operators that compute `wanted` from `given`, and the other body inputs read."""
-    needed, operators = set(wanted) - given, list[Operator]()
+    needed = set(wanted) - given
+    operators = list[Operator]()
     for op in reversed(body.operators):
         if needed.intersection(op.outputs):
             operators.insert(0, op)

@@ -22,7 +22,8 @@ PLACE = "_class_place"
 """The name suffix of a model output that holds an index into the list of class names."""
 JSON_STRING = rb'"(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*+"'
 """The pattern of a string as `json.dumps` writes it."""
-_MARK, _OWN_MARK = "classes by tinymlaas: ", " in place of: "
+_MARK = "classes by tinymlaas: "
+_OWN_MARK = " in place of: "
 _LIST = rb"(\[%b(?:, %b)*+\])" % (JSON_STRING, JSON_STRING)
 _MARKED = re.compile(rb"%b%b(?:%b%b)?" % (_MARK.encode(), _LIST, _OWN_MARK.encode(), _LIST))
 _NUMBER = re.compile(r"[+-]?[0-9]{1,18}")

@@ -12,7 +12,10 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.zip_formats import is_skops_file
 from tinymlaas.system import extras
 
-SKLEARN, XGBOOST, LIGHTGBM, CATBOOST = "sklearn", "xgboost", "lightgbm", "catboost"
+SKLEARN = "sklearn"
+XGBOOST = "xgboost"
+LIGHTGBM = "lightgbm"
+CATBOOST = "catboost"
 # Boosters come first, as their estimators also derive from scikit-learn's.
 TITLES = {XGBOOST: "XGBoost", LIGHTGBM: "LightGBM", CATBOOST: "CatBoost", SKLEARN: "scikit-learn"}
 CATBOOST_BINARY = b"CBM1"
@@ -93,7 +96,8 @@ def _decompress_beginning(data: bytes) -> bytes:
     if data.startswith((b"x", b"\x1f\x8b")):
         import zlib
 
-        reader, errors = zlib.decompressobj(32 + zlib.MAX_WBITS), (zlib.error,)
+        reader = zlib.decompressobj(32 + zlib.MAX_WBITS)
+        errors = (zlib.error,)
     elif data.startswith(b"BZh"):
         import bz2
 

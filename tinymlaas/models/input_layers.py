@@ -108,7 +108,8 @@ def _shift_onnx(data: bytes, shift: Shift) -> bytes:
             continue
         rows = np.moveaxis(weights, axis, -1).reshape(-1, weights.shape[axis])
         is_recurrent = node.op_type in _RECURRENT
-        owner, place = index, 3 if is_recurrent else 2
+        owner = index
+        place = 3 if is_recurrent else 2
         if not input_at(node, place) and not is_recurrent:
             owner, place = next(wiring.list_added_operands(index), (owner, place))
         tensor = stored.get(input_at(nodes[owner], place))

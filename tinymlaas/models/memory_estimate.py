@@ -162,7 +162,8 @@ class _BufferSharing:
         return self._last.get(self._find_buffer_owner(name), -1) <= time
 
     def _merge_buffers(self, name: str, other: str) -> None:
-        one, root = self._find_buffer_owner(name), self._find_buffer_owner(other)
+        one = self._find_buffer_owner(name)
+        root = self._find_buffer_owner(other)
         if one != root:
             self._parent[one] = root
             self._last[root] = max(self._last.get(one, -1), self._last.get(root, -1))

@@ -59,7 +59,8 @@ def needed_weight_bytes(
 
     `uses` are the operators of the main graph in executable order.
     """
-    given, constants = set(inputs), dict(data)
+    given = set(inputs)
+    constants = dict(data)
     for use in uses:
         if given.intersection(use.reads):
             given.update(use.writes)

@@ -69,7 +69,8 @@ def _compare_output(expected: Outputs, actual: Outputs, bound: float) -> Numeric
 
 def tolerance_usage(numerics: Numerics) -> tuple[float, float, float]:
     """Return the share of its tolerance that an output uses; more than 1 is too much."""
-    error, bound = numerics.max_rel_error, numerics.tolerance
+    error = numerics.max_rel_error
+    bound = numerics.tolerance
     return (error / bound if bound else float("inf") if error else 0.0), error, bound
 
 
@@ -141,7 +142,8 @@ def _check_structure(reference: Sequence[Outputs], got: Sequence[Outputs], outpu
 def _max_difference(expected: Array, actual: Array) -> float:
     if np.array_equal(expected, actual):
         return 0.0
-    one, other = expected.astype(np.float64), actual.astype(np.float64)
+    one = expected.astype(np.float64)
+    other = actual.astype(np.float64)
     same = (one == other) | (np.isnan(one) & np.isnan(other))
     with np.errstate(invalid="ignore"):
         difference = np.where(same, 0.0, np.abs(one - other))

@@ -20,8 +20,10 @@ STARTED = "tinymlaas_started"
 ONNX_ORDER_MARK = " (inputs and outputs in the order of ONNX)"
 """In the description of a TFLite file, which must then get the pairs of its ONNX original."""
 
-_DECLARED_INPUT, _DECLARED_OUTPUT = "tinymlaas_state.", "tinymlaas_next_state."
-_LISTED, _MAX_NAME_CHARS = 6, 40
+_DECLARED_INPUT = "tinymlaas_state."
+_DECLARED_OUTPUT = "tinymlaas_next_state."
+_LISTED = 6
+_MAX_NAME_CHARS = 40
 _BY_HAND = "name each as --state INPUT=OUTPUT"
 _OLD = ("in", "input", "inputs", "old", "prev", "previous", "past", "init", "initial")
 _NEW = ("out", "output", "outputs", "new", "next", "present", "final", "updated", "n")
@@ -86,7 +88,8 @@ def resolve_user_pairs(summary: ModelSummary, names: Mapping[str, str]) -> Pairs
         for given, computed in names.items()
     )
     for given, computed in pairs:
-        one, other = summary.inputs[given], summary.outputs[computed]
+        one = summary.inputs[given]
+        other = summary.outputs[computed]
         if not _has_compatible_type(one, other) or one.size != other.size:
             raise UsageError(
                 f"--state: output {_describe(other)} cannot be the next value of input "
@@ -173,7 +176,8 @@ def suggest_option(summary: ModelSummary) -> tuple[str, ...]:
 
 def format_pairs(summary: ModelSummary, pairs: Pairs) -> str:
     """Format state pairs as INPUT=OUTPUT, as the ``--state`` option takes them."""
-    inputs, outputs = summary.inputs, summary.outputs
+    inputs = summary.inputs
+    outputs = summary.outputs
     words = (f"{_name(inputs[one])}={_name(outputs[other])}" for one, other in pairs)
     return _abridge([*map(quote_argument, words)])
 

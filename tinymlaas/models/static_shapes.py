@@ -85,7 +85,8 @@ def resolve(inputs: Sequence[DeclaredInput], shapes: Shapes) -> ResolvedShapes:
     left = [each for each in inputs if each.name not in shapes]
     batches = {each.dims[0] for each in left if each.dims and _is_batch(each.dims)} - sizes.keys()
     sizes |= dict.fromkeys(batches - {UNNAMED}, 1)
-    found, settled = dict(shapes), list[str]()
+    found = dict(shapes)
+    settled = list[str]()
     for declared in left:
         if declared.dims is None:
             reasons.append(_dynamic_shape_message(declared, ()))

@@ -19,7 +19,8 @@ METADATA_KEY = "tinymlaas.names"
 _MARK = "tensor names by tinymlaas: "
 _PAIR = rb"%b: %b" % (JSON_STRING, JSON_STRING)
 _MARKED = re.compile(rb"%b(\{%b(?:, %b)*+\})" % (_MARK.encode(), _PAIR, _PAIR))
-_LISTED, _MAX_NAME_CHARS = 6, 40
+_LISTED = 6
+_MAX_NAME_CHARS = 40
 
 
 def pair_names(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:

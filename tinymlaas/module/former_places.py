@@ -45,8 +45,11 @@ _FLAGS = {
     "logit": ("verify/logit", b""),
     "missing_values": ("verify/inputs.json", b'{"missing_values": true}'),
 }
-_SCALES, _ORIGINAL = "verify/scales.json", "verify/original.txt"
-_COLUMNS, _TASK, _BOARD = ".columns.json", ".task.json", ".board.toml"
+_SCALES = "verify/scales.json"
+_ORIGINAL = "verify/original.txt"
+_COLUMNS = ".columns.json"
+_TASK = ".task.json"
+_BOARD = ".board.toml"
 _MAX_SIDE_FILE_BYTES = 1 << 20
 
 

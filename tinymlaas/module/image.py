@@ -33,7 +33,9 @@ HEADER_BYTES = 240
 CODE_ID_BYTES = 32
 VERSION_FIELD = 88
 """Where the header has the version."""
-TENSORS_FIELD, TENSOR_BYTES, SCALE_FIELD = 104, 20, 12
+TENSORS_FIELD = 104
+TENSOR_BYTES = 20
+SCALE_FIELD = 12
 """Where the header has the offset of the tensors, the size of one, and where that has its scale."""
 DTYPES = (
     DType.FLOAT32,
@@ -53,14 +55,17 @@ TASKS = dict(enumerate(TaskName, 1))
 _STATELESS = 0x100  # beside the task, in the word that older versions leave 0
 _SHORT_HOP = 0x200  # likewise
 _TAKES_FRAME = 0x400
-_MAGIC, _CODE, _WEIGHTS = b"TMLI", 1, 2
+_MAGIC = b"TMLI"
+_CODE = 1
+_WEIGHTS = 2
 _HEADER = struct.Struct("<4sHH9I2H2I16s4B32s32s32sI")
 _STARTS = tuple(struct.pack("<4sHH", _MAGIC, each, HEADER_BYTES) for each in (_CODE, _WEIGHTS))
 _TENSOR = struct.Struct("<IIIfi")
 _STEPS_MARK = b"STEP"
 _SELFTEST = struct.Struct("<If")
 _Outputs = list[tuple[float, ...]]
-_FPUS, _MVES = tuple(Fpu), tuple(Mve)
+_FPUS = tuple(Fpu)
+_MVES = tuple(Mve)
 _NUMBERS = (  # in the order of the header
     *("address", "setup", "run", "version", "arena_bytes", "arena_alignment", "stack_bytes"),
     *("tensors", "inputs", "outputs", "selftest"),
@@ -200,7 +205,8 @@ def decode(data: bytes) -> Image:
     (total,) = struct.unpack_from("<I", head, len(_STARTS[0]))
     if total != len(data):
         raise VerificationError(f"the image has {len(data):,} bytes, but its header says {total:,}")
-    fields, content = _HEADER.unpack(head), data[HEADER_BYTES:]
+    fields = _HEADER.unpack(head)
+    content = data[HEADER_BYTES:]
     core, fpu, mve, dsp, meaning, name, model, digest, calls = fields[16:]
     if sha256(content) != digest.hex():
         raise VerificationError("the image was changed after it was signed")
@@ -300,10 +306,12 @@ def _answers_agree(tolerance: float, outputs: _Outputs, others: _Outputs) -> boo
 def _decode_selftests(image: Image) -> dict[int, tuple[float, _Outputs]]:
     """Return by seed each self-test's tolerance, and each output as floats, or else as bytes."""
     specs = [each.spec for each in decode_tensors(image)[image.inputs :]]
-    size, found = _SELFTEST.size + sum(spec.nbytes for spec in specs), {}
+    size = _SELFTEST.size + sum(spec.nbytes for spec in specs)
+    found = {}
     for start in range(image.selftest - HEADER_BYTES, len(image.content) - size + 1, size)[:2]:
         seed, tolerance = _SELFTEST.unpack_from(image.content, start)
-        at, outputs = start + _SELFTEST.size, []
+        at = start + _SELFTEST.size
+        outputs = []
         for spec in specs:
             layout = f"<{spec.size}f" if spec.dtype is DType.FLOAT32 else f"{spec.nbytes}B"
             outputs.append(struct.unpack_from(layout, image.content, at))

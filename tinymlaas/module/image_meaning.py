@@ -40,7 +40,8 @@ def infer_meaning_code(manifest: ModuleManifest, golden: Vectors) -> int:
     """Infer the meaning's code from the golden test vectors; return 0 if they are ambiguous."""
     if not (manifest.inputs and manifest.outputs and golden.samples):
         return 0
-    first, (found, rank) = manifest.outputs[0].spec, _infer_first_output(manifest, golden)
+    first = manifest.outputs[0].spec
+    (found, rank) = _infer_first_output(manifest, golden)
     # A device counts one class for each inference, which a map of logits does not have.
     meaning = Meaning.VALUES if found.meaning is Meaning.LOGITS and found.axis else found.meaning
     # A trained classifier often gives one class for all generated inputs, and its logits then look
@@ -75,7 +76,8 @@ def parse_meaning(text: str) -> tuple[Meaning, TaskName | None]:
 
 def with_meaning(made: Image, meaning: Meaning, task: TaskName | None = None) -> Image:
     """Return the image with this meaning, and with the `task` that is given or follows from it."""
-    task, known = task or _STATED_TASKS.get(meaning), TASKS.get(made.task)
+    task = task or _STATED_TASKS.get(meaning)
+    known = TASKS.get(made.task)
     number = _NUMBERS[meaning.of_numbers]
     # The word "logits" does not say that they are a map's, which the image may know.
     of_map = known in _TASKS_OF_MAPS and meaning in (Meaning.LOGITS, Meaning.PROBABILITIES)

@@ -106,7 +106,8 @@ def source_files(*names: str) -> dict[str, str]:
         spec = importlib.util.find_spec(name)
         if spec is None or spec.origin is None:
             raise ModuleNotFoundError(f"no module named {name}")
-        origin, folder = Path(spec.origin), (spec.parent or "").replace(".", "/")
+        origin = Path(spec.origin)
+        folder = (spec.parent or "").replace(".", "/")
         if origin.stem == "__init__":
             found.update(_files_below(str(origin.parent), folder))
         else:
@@ -147,7 +148,8 @@ def strip_docs_and_comments(source: bytes) -> bytes:
     All other strings stay, as they may be templates.
     """
     first, *parts = source.split(_QUOTES)  # code and strings alternate
-    code, kept = first, list[bytes]()
+    code = first
+    kept = list[bytes]()
     for text, after in zip(parts[::2], parts[1::2], strict=False):
         documents = _BLOCK_BEGINS.search(code[-_INDENT:]) if kept else not code.strip()
         kept += [_COMMENTS.sub(b"", code), b"" if documents else text]
@@ -173,5 +175,6 @@ def identify_tools() -> str:
 
 def service_digest() -> str:
     """Return a digest of tinymlaas's build code and of `identify_tools`; raises as that does."""
-    own, sources = identify_tools(), service_sources_digest()
+    own = identify_tools()
+    sources = service_sources_digest()
     return hashlib.sha256(f"{sources} {own}".encode()).hexdigest() if own else sources

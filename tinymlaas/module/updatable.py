@@ -21,7 +21,8 @@ from tinymlaas.module.image import Image
 from tinymlaas.module.record import read_record
 from tinymlaas.module.weights_image import Threshold, Weights, with_weights
 
-LAYOUT_PATH, CONSTANTS_PATH = "verify/weights-layout.json", "verify/weights.bin"
+LAYOUT_PATH = "verify/weights-layout.json"
+CONSTANTS_PATH = "verify/weights.bin"
 _LINKED_CONSTANTS = "_weights.h"
 _MAX_PAUSE_HOPS = 1 << 24  # a float holds every whole number up to it
 
@@ -99,7 +100,8 @@ def describe_weights(archive: Archive, constants: bytes) -> Image:
     Raises:
         UsageError: the module is not updatable, or an image cannot hold its detector's settings.
     """
-    manifest, record = archive.manifest, read_record(archive)
+    manifest = archive.manifest
+    record = read_record(archive)
     code = require_updatable(archive)
     thresholds = _list_thresholds(manifest, record, code)
     header = Image(

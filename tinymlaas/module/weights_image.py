@@ -16,7 +16,8 @@ from tinymlaas.module.image import ANYWHERE, HEADER_BYTES, Image, encode_tensor_
 
 _START = struct.Struct("<32s4I")
 CONSTANTS_OFFSET = HEADER_BYTES + _START.size
-NAMES_FIELD, THRESHOLDS_FIELD = HEADER_BYTES + 32, HEADER_BYTES + 40
+NAMES_FIELD = HEADER_BYTES + 32
+THRESHOLDS_FIELD = HEADER_BYTES + 40
 """Where an image has the offset of that table, and in the next word the number of its entries."""
 _WORD_BYTES = 4
 
@@ -62,7 +63,8 @@ def with_weights(
     thresholds = struct.pack(f"<{len(weights.thresholds)}f", *weights.thresholds)
     names_at = CONSTANTS_OFFSET + len(constants)
     thresholds_at = names_at + len(names)
-    tensors_at, table = thresholds_at + len(thresholds), encode_tensor_table(tensors, steps)
+    tensors_at = thresholds_at + len(thresholds)
+    table = encode_tensor_table(tensors, steps)
     start = _START.pack(
         bytes.fromhex(weights.code_id),
         names_at if names else 0,

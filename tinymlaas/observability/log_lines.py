@@ -16,7 +16,8 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from urllib.parse import quote, unquote
 
-CONSOLE, JSON = "console", "json"
+CONSOLE = "console"
+JSON = "json"
 LOG_FORMAT_VARIABLE = "TINYMLAAS_LOG_FORMAT"
 FORMATS = (CONSOLE, JSON)
 HIDDEN = "***"
@@ -79,7 +80,8 @@ class Redactor:
         return self._mask_secrets(text[-8 * _TRACE :])[-_TRACE:]
 
     def _redact_and_truncate(self, text: str) -> str:
-        size, found = len(text), self._mask_secrets(text[: _MAX_CHARS + _MARGIN])
+        size = len(text)
+        found = self._mask_secrets(text[: _MAX_CHARS + _MARGIN])
         if size > _MAX_CHARS + _MARGIN:  # its end may be half of a secret
             found = found[:-_MARGIN]
         return found if size <= _MAX_CHARS else f"{found[:_MAX_CHARS]} … ({size:,} characters)"
@@ -152,7 +154,8 @@ def as_json(event: Mapping[str, object]) -> str:
 
 def as_text(event: Mapping[str, object]) -> str:
     """Format a log event as a line of text, followed by its indented traceback if it has one."""
-    at, level = str(event.get("timestamp", ""))[11:19], str(event.get("level", "info")).upper()
+    at = str(event.get("timestamp", ""))[11:19]
+    level = str(event.get("level", "info")).upper()
     text = str(event.get("event", ""))
     text = _quote(text) if "=" in text else _escape(text)  # it must not look like a field
     rest = (f"{_escape(k)}={_quote(v)}" for k, v in event.items() if k not in _SHOWN_BEFORE)

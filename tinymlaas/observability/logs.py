@@ -73,7 +73,8 @@ def configure(
 
     The secrets in `environment` never appear in the log.
     """
-    _ProcessFields.fields, _ProcessFields.form = dict(who), style.form
+    _ProcessFields.fields = dict(who)
+    _ProcessFields.form = style.form
     cleaner = Redactor(find_secrets(environment))
     handler = logging.StreamHandler(stream or sys.stderr)
     handler.setFormatter(_Formatter(style.form, cleaner))
@@ -119,7 +120,9 @@ class _Formatter(logging.Formatter):
 
     def __init__(self, form: str, cleaner: Redactor) -> None:
         super().__init__()
-        self._form, self._cleaner, self._traceback = form, cleaner, _traceback_processor(form)
+        self._form = form
+        self._cleaner = cleaner
+        self._traceback = _traceback_processor(form)
 
     def format(self, record: logging.LogRecord) -> str:
         """Format a log record. This runs on the logging thread, so it sees that thread's fields."""

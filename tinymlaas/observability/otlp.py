@@ -67,7 +67,8 @@ class _LoggingExporter(SpanExporter):
     """Wraps an OpenTelemetry span exporter, and logs its failures every few minutes."""
 
     def __init__(self, inner: SpanExporter, session: ExplainingSession | None) -> None:
-        self._inner, self._session = inner, session
+        self._inner = inner
+        self._session = session
         self._logged_at = -_LOG_AGAIN_SECONDS
         self._lost = 0
 

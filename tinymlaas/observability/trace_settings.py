@@ -13,7 +13,8 @@ _PROTOCOLS = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL
 _TIMEOUTS = ("OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", "OTEL_EXPORTER_OTLP_TIMEOUT")
 _MIN_MILLISECONDS = 100
 _COMPRESSIONS = ("OTEL_EXPORTER_OTLP_TRACES_COMPRESSION", "OTEL_EXPORTER_OTLP_COMPRESSION")
-_QUEUE, _BATCH = "OTEL_BSP_MAX_QUEUE_SIZE", "OTEL_BSP_MAX_EXPORT_BATCH_SIZE"
+_QUEUE = "OTEL_BSP_MAX_QUEUE_SIZE"
+_BATCH = "OTEL_BSP_MAX_EXPORT_BATCH_SIZE"
 _COUNTS = (_QUEUE, _BATCH, "OTEL_BSP_SCHEDULE_DELAY", "OTEL_BSP_EXPORT_TIMEOUT")
 _USUAL = {_QUEUE: 2048, _BATCH: 512}
 _RATIOS = ("traceidratio", "parentbased_traceidratio")
@@ -38,7 +39,8 @@ def traces_wanted(environment: Mapping[str, str]) -> bool:
     if off or not value_of(*ENDPOINTS)[1]:
         return False
     sampler = value_of("OTEL_TRACES_SAMPLER")
-    samplers, squeezed = "|".join(_SAMPLERS), "none|gzip|deflate"
+    samplers = "|".join(_SAMPLERS)
+    squeezed = "none|gzip|deflate"
     wrong = [
         *_validate(value_of("OTEL_TRACES_EXPORTER"), "otlp", "otlp or none"),
         *_validate(value_of(*_PROTOCOLS), "http/protobuf", "http/protobuf"),

@@ -71,7 +71,8 @@ def _stack_output_rows(outputs: Outputs, index: int) -> Array:
 def _measure(name: str, expected: Array, got: Array) -> OutputError:
     error = np.abs(got - expected)
     spread = value_range([expected])
-    noise, signal = float(np.mean(error**2)), float(np.mean(expected**2))
+    noise = float(np.mean(error**2))
+    signal = float(np.mean(expected**2))
     return OutputError(
         name=name,
         range=spread,

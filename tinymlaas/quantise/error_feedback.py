@@ -26,7 +26,8 @@ def round_by_columns(weights: Array, along: Array, fixed: Array | None = None) -
 
     Those that are marked as `fixed` take no errors of others.
     """
-    errors, found = np.zeros_like(weights), np.empty_like(weights)
+    errors = np.zeros_like(weights)
+    found = np.empty_like(weights)
     for at in range(weights.shape[2]):
         moved = (errors[:, :, :at] @ along[:, :at, at, None])[:, :, 0]
         if fixed is not None:

@@ -73,7 +73,8 @@ def _outlier_mask(extremes: Sequence[tuple[Array, Array]], most: int, trusted: A
     """Return a mask of the samples far outside the range of the other and the `trusted` samples."""
     far = np.zeros(len(trusted), bool)
     for lows, highs in extremes:
-        rising, falling = np.sort(lows, axis=0), np.sort(highs, axis=0)[::-1]
+        rising = np.sort(lows, axis=0)
+        falling = np.sort(highs, axis=0)[::-1]
         low = np.minimum(rising[most], lows[trusted].min(axis=0, initial=np.inf))
         high = np.maximum(falling[most], highs[trusted].max(axis=0, initial=-np.inf))
         margin = _FAR * (high - low)

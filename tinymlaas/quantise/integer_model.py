@@ -38,7 +38,9 @@ from tinymlaas.quantise import deviation
 from tinymlaas.quantise.source_model import FloatModel, pick_probe, reject_different_outputs
 
 Samples = Sequence[Sequence[Array]]
-_MAX_ORIGINS, _MAX_ORIGIN_CHARS = 160, 60  # they travel in messages
+# they travel in messages
+_MAX_ORIGINS = 160
+_MAX_ORIGIN_CHARS = 60
 _INT32 = 2
 """In the schema's ``TensorType``."""
 
@@ -57,7 +59,8 @@ def name_onnx_nodes(model: bytes) -> dict[str, str]:
     """
     from tinymlaas.models.onnx.graph import parse_onnx
 
-    origins, name = {}, ""
+    origins = {}
+    name = ""
     for place, node in reversed(list(enumerate(parse_onnx(model).graph.node[:_MAX_ORIGINS]))):
         if name := node.name or name:
             origins[f"{node.op_type} {place}"] = one_line(name)[-_MAX_ORIGIN_CHARS:]
@@ -105,7 +108,8 @@ def prepare_and_calibrate(
     _reject_float_only_operators([x for x in graph.operators if x not in spectra], activations)
     copy_aliased_outputs(graph)
     _narrow_argmax_outputs(graph)
-    tried, runnable = pick_probe(samples), graph
+    tried = pick_probe(samples)
+    runnable = graph
     (got,) = float_run.run_samples(graph, [tried])
     if floats and not all(np.isfinite(each).all() for each in got):  # as for a silent frame's root
         runnable = substitutes.restore_square_roots(graph)
@@ -144,7 +148,8 @@ def simplify(graph: Graph, activations: Activations) -> Graph:
 def _reject_float_only_operators(operators: Sequence[Operator], activations: Activations) -> None:
     reasons: dict[str, str] = {}
     for operator in operators:
-        name, start = operator.name, f"{operator.origin}, cannot be quantised"
+        name = operator.name
+        start = f"{operator.origin}, cannot be quantised"
         kinds = {x.dtype for x in (*operator.inputs, *operator.outputs) if x.dtype.kind == "f"}
         if not kinds:
             continue

@@ -63,7 +63,8 @@ def _find_left_weights(node: Node, rewriter: Rewriter) -> Array | None:
 
 
 def _write_dense(node: Node, rows: Array, rank: int, nodes: Builder) -> None:
-    given, order = attributes(node), _swap_last_axes(rank)
+    given = attributes(node)
+    order = _swap_last_axes(rank)
     x = node.input[1] if given.get("transB") else nodes.add("Transpose", node.input[1], perm=order)
     product = nodes.add("MatMul", x, nodes.constant(rows.T), name=node.name)
     bias = input_at(node, 2)
@@ -88,8 +89,10 @@ def _move_in_tflite(data: bytes) -> bytes:
 
 def _append_dense(product: Any, new: Appender) -> bool:
     """Append a dense layer for a BATCH_MATMUL with weights on the left; return whether it has."""
-    (left, x), (result,) = map(int, product.inputs), map(int, product.outputs)
-    tensors, options = new.graph.tensors, product.builtinOptions
+    (left, x) = map(int, product.inputs)
+    (result,) = map(int, product.outputs)
+    tensors = new.graph.tensors
+    options = product.builtinOptions
     content = new.tree.buffers[tensors[left].buffer].data
     if content is None or not len(content) or len(tensors[left].shape) != 2:
         return False

@@ -45,14 +45,16 @@ from tinymlaas.quantise.mixed_graph import Types, build_graph
 from tinymlaas.quantise.scales import reroll_with_ranges
 from tinymlaas.samples.readers.formats.subsampling import stratified_rows
 
-INT8_RUNS, INT16_RUNS = 48, 16
+INT8_RUNS = 48
+INT16_RUNS = 16
 """The most runs over the samples that finding the operators of each type may take."""
 _MACS_PER_RUN = 1e9
 _MIN_SAMPLES = 100
 _CLEAR = 0.5  # of each threshold of damage
 _CLEAR_OF_BOXES = 0.8  # harmless rounding already misses the original's boxes at IoUs of 0.9 and up
 _CHEAP = 0.02  # of the model's work
-_CHEAP_GROWTH, _NEGLIGIBLE_NOISE = 1.25, 0.025
+_CHEAP_GROWTH = 1.25
+_NEGLIGIBLE_NOISE = 0.025
 _OF_SPECTRUM = "it is part of a spectrum, whose FFT has no integer form"
 
 Block = Sequence[Operator]
@@ -164,7 +166,9 @@ class _Search:
         self, graph: Graph, ranges: Ranges, evaluator: Evaluator, margin: float = 1.0
     ) -> None:
         self._clear = _CLEAR / margin
-        self._graph, self._ranges, self._evaluator = graph, ranges, evaluator
+        self._graph = graph
+        self._ranges = ranges
+        self._evaluator = evaluator
         self._work = {each: _macs(each) for each in graph.operators}
         self._harms: dict[tuple[Operator, DType], str] = {}
         self._noise = 0.0
@@ -268,7 +272,8 @@ def _subsample_if_slow(evaluator: Evaluator, work: int) -> Evaluator:
     """Return `evaluator` with a subset of its samples, from all classes, if the model is slow to
     run.
     """
-    context, most = evaluator.context, max(int(_MACS_PER_RUN / max(work, 1)), _MIN_SAMPLES)
+    context = evaluator.context
+    most = max(int(_MACS_PER_RUN / max(work, 1)), _MIN_SAMPLES)
     if (playback := evaluator.playback) is None:
         rows = stratified_rows(len(evaluator.samples), most, context.labels)
     else:

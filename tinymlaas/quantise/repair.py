@@ -113,14 +113,16 @@ def quantise_and_repair(
         best = replace(_evaluate(model, mixed.graph, judges), layers=mixed.layers)
     else:
         best = _evaluate(model, quantise_graph(graph, ranges, activations), judges)
-    tried, is_final = None, precisions is not None or judges.calibration.criteria.accept_loss
+    tried = None
+    is_final = precisions is not None or judges.calibration.criteria.accept_loss
     for margin in () if is_final else _MARGINS:
         if best.is_healthy:
             break
         mixed = search_mixed_precision(graph, ranges, judges.calibration, activations, margin)
         if mixed is None or (types := [each.dtype for each in mixed.layers]) == tried:
             continue
-        other, tried = _evaluate(model, mixed.graph, judges), types
+        other = _evaluate(model, mixed.graph, judges)
+        tried = types
         if other.improves_on(best):
             best = replace(other, layers=mixed.layers)
         elif other.only_on_data and best.damaged:
@@ -155,7 +157,8 @@ def evaluate_model(
     got, reference, remarks = run(play)
     evaluation = evaluator(got[evaluator.taken])
     suspicion = _describe_suspicion(evaluator, got[evaluator.taken], evaluation)
-    damaged, only_on_data = bool(limits.check_default_limits(evaluation).broken), False
+    damaged = bool(limits.check_default_limits(evaluation).broken)
+    only_on_data = False
     if on_data is not None:
         results = run(on_data.play)[0]
         other = on_data(results)
@@ -166,7 +169,8 @@ def evaluate_model(
         elif other.labelled and not evaluation.labelled and other.samples >= evaluation.samples:
             suspicion = None
         if shows_damage or not damaged or other.samples >= evaluation.samples:
-            evaluation, evaluator = other, on_data
+            evaluation = other
+            evaluator = on_data
         suspicion = _describe_suspicion(on_data, results, other) or suspicion
         damaged, only_on_data = damaged or shows_damage, shows_damage and not damaged
     return EvaluatedModel(

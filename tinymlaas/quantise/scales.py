@@ -117,7 +117,8 @@ class _GraphQuantiser:
         self.result.outputs = [self._at_own_scale(x) for x in graph.outputs]
 
     def _constrain_scales(self, operator: Operator, read_elsewhere: list[Tensor]) -> None:
-        groups, result = self._groups, operator.outputs[0]
+        groups = self._groups
+        result = operator.outputs[0]
         if operator.name in WEIGHTED and operator.inputs[1] in groups:
             groups[operator.inputs[1]].symmetric = True
         if result not in groups:
@@ -146,7 +147,8 @@ class _GraphQuantiser:
 
     def _constrain_loop(self, loop: Operator) -> None:
         """Make a loop's inputs, outputs and states share their scales with its body's tensors."""
-        (body,), states = loop.subgraphs, loop.option("states")
+        (body,) = loop.subgraphs
+        states = loop.option("states")
         pairs = [
             *zip(body.outputs[:states], body.inputs, strict=False),
             *zip(body.inputs[:states], loop.outputs, strict=False),
@@ -161,7 +163,9 @@ class _GraphQuantiser:
         """Quantise a LOOP and its body, rescaling where two linked tensors could not share
         a scale.
         """
-        (body,), states, outside = loop.subgraphs, loop.option("states"), self.result
+        (body,) = loop.subgraphs
+        states = loop.option("states")
+        outside = self.result
 
         def like(tensors: list[Tensor], others: list[Tensor]) -> list[Tensor]:
             pairs = zip(tensors, others, strict=True)
@@ -170,13 +174,12 @@ class _GraphQuantiser:
                 for x, y in pairs
             ]
 
-        inputs, results = (
-            like(loop.inputs, body.inputs),
-            [*body.inputs[:states], *loop.outputs[states:]],
-        )
+        inputs = like(loop.inputs, body.inputs)
+        results = [*body.inputs[:states], *loop.outputs[states:]]
         self._quantise_operators(body)
         self.result.outputs = like(body.outputs, results)
-        inside, self.result = self.result, outside
+        inside = self.result
+        self.result = outside
         outputs = [
             replace(self._at_own_scale(x), shape=y.shape) if y.dtype == FLOAT else y
             for x, y in zip(results, loop.outputs, strict=True)
@@ -196,12 +199,14 @@ class _GraphQuantiser:
         """
         if fixed is None or group.fixed is not None:
             return fixed in (None, group.fixed)
-        limits, step = np.iinfo(self._dtype), float(fixed.scale)
+        limits = np.iinfo(self._dtype)
+        step = float(fixed.scale)
         low, high = (step * (end - fixed.zero_point) for end in (limits.min, limits.max + 1))
         return bool(low <= group.low and group.high <= high)
 
     def _merge_scale_groups(self, one: Tensor, other: Tensor) -> None:
-        first, second = self._groups[one], self._groups[other]
+        first = self._groups[one]
+        second = self._groups[other]
         if first is second or not self._range_fits_scale(first.fixed, second):
             return
         if len(first.members) < len(second.members):
@@ -246,7 +251,8 @@ class _GraphQuantiser:
         """Add an operator that has no integer kernel in float, between a DEQUANTIZE and
         a QUANTIZE.
         """
-        (x, *constants), (y,) = operator.inputs, operator.outputs
+        (x, *constants) = operator.inputs
+        (y,) = operator.outputs
         if x.dtype != FLOAT:
             self.result.append(operator)
             return
@@ -259,7 +265,9 @@ class _GraphQuantiser:
         )
 
     def _quantise_operator(self, operator: Operator) -> Operator:
-        name, given, options = operator.name, operator.inputs, operator.options
+        name = operator.name
+        given = operator.inputs
+        options = operator.options
         outputs = [self._at_own_scale(x) for x in operator.outputs]
         if name in WEIGHTED:
             inputs = self._quantise_layer_inputs(operator)
@@ -282,7 +290,8 @@ class _GraphQuantiser:
         """Return a layer's quantised inputs: activation, per-channel int8 weights, and int32/64
         bias.
         """
-        place, weights = WEIGHTED[operator.name], operator.inputs[1]
+        place = WEIGHTED[operator.name]
+        weights = operator.inputs[1]
         given = operator.inputs[: place.bias]
         inputs = [x if at == 1 else self._at_own_scale(x) for at, x in enumerate(given)]
         step = float(self._choose_scale(operator.inputs[place.source]).scale)

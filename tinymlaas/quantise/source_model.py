@@ -103,7 +103,8 @@ def read_float_model(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Mod
     if is_quantised(summary):
         raise UsageError(f"{name}: is already quantised; give the float model it was made from")
     classes = class_names.read_embedded(found.model)
-    mark, names = find_mark(data), user_names.read_embedded(data) or dict(found.signature_names)
+    mark = find_mark(data)
+    names = user_names.read_embedded(data) or dict(found.signature_names)
     return found.model, ModelInterface(
         summary.inputs,
         summary.outputs,
@@ -135,7 +136,8 @@ def max_relative_difference(got: Array, want: Array, least: float = 0.0) -> floa
         return float("inf")
     if want.size == 0:
         return 0.0
-    one, other = got.astype(np.float64), want.astype(np.float64)
+    one = got.astype(np.float64)
+    other = want.astype(np.float64)
     spread = float(np.ptp(other)) or float(np.abs(other).max()) or 1.0
     off = float(np.abs(one - other).max()) / max(spread, least)
     return float("inf") if np.isnan(off) else off

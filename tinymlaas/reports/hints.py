@@ -117,7 +117,8 @@ def _external_memory_hints(result: CompileResult, options: Options, board: str) 
 def _int8_size_hint(summary: ModelSummary, device: DeviceProfile) -> str:
     from tinymlaas.contract.device import MemoryKind
 
-    flash, ram = summary.parameters, -(-summary.estimated_ram_bytes // _FLOAT32_BYTES)
+    flash = summary.parameters
+    ram = -(-summary.estimated_ram_bytes // _FLOAT32_BYTES)
     target = device.capability_class()
     rooms = (target.capacity(MemoryKind.FLASH), target.capacity(MemoryKind.RAM))
     needs = f"{flash:,} B of flash for weights and {ram:,} B of RAM (estimated)"

@@ -47,7 +47,8 @@ def rename_layers(
     layers = profile.layers
     if chosen.compression is None:  # else another network, whose operators have other numbers
         layers = _apply_user_names(layers, result, own, manifest)
-    is_rewritten, users = chosen.quantised or chosen.compression, set(own.values())
+    is_rewritten = chosen.quantised or chosen.compression
+    users = set(own.values())
 
     def is_generated(name: str) -> bool:
         is_numbered = is_rewritten and _NUMBERED_TENSOR.fullmatch(name)
@@ -80,7 +81,8 @@ def _apply_user_names(
     manifest: ModuleManifest,
 ) -> tuple[LayerProfile, ...]:
     chosen = result.candidates[result.chosen or 0]
-    names, usual = own, own.get("")
+    names = own
+    usual = own.get("")
     nodes = (result.quantisation.origins if result.quantisation else None) or {}
     if chosen.quantised and ((nodes and own) or not chosen.int8_weights):
         names = {operator: own.get(node, usual or node) for operator, node in nodes.items()}
@@ -103,7 +105,8 @@ def _join(parts: Sequence[LayerProfile]) -> LayerProfile:
     if len(parts) == 1:
         return parts[0]
     first, last = parts[0].operator.split(_THROUGH)[0], parts[-1].operator.split(_THROUGH)[-1]
-    cycles, macs = sum(each.cycles for each in parts), sum(each.macs for each in parts)
+    cycles = sum(each.cycles for each in parts)
+    macs = sum(each.macs for each in parts)
     counts = [each.instructions for each in parts]
     return LayerProfile(
         operator=f"{first}{_THROUGH}{last}",

@@ -22,7 +22,8 @@ def loss_line(report: QuantisationReport) -> str:
     if evaluation is None or metric is None or metric.loss is None:  # an older worker's report
         worst = max(report.errors, key=lambda error: error.max_error)
         return f"differs from the float model by up to {worst.max_error:.1%} of the output's range"
-    loss, samples = text.format_share(metric.loss), _describe_samples(report, evaluation)
+    loss = text.format_share(metric.loss)
+    samples = _describe_samples(report, evaluation)
     if metric.name is MetricName.ACCURACY:
         if metric.loss.value <= 0:
             return describe_no_loss(samples, metric.loss.high)

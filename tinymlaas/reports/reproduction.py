@@ -65,7 +65,8 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
     if order.classes and names_json_bytes(order.classes) > _MAX_INLINE_CLASSES_BYTES:
         values["classes"] = "classes.json"
         files["classes.json"] = as_json(order.classes)
-    verb, own = "compile", dict[str, Any]()
+    verb = "compile"
+    own = dict[str, Any]()
     if order.training is not None:
         verb = "train"
         own = order.training.model_dump(exclude_defaults=True, exclude={"design", "headroom"})
@@ -73,7 +74,8 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
             own["background"] = ",".join(order.training.background)
     if any(each is ... for each in typed.values()):
         return _write_call(verb, values, own), files
-    model, board = str(values.pop("model")), values.pop("board")
+    model = str(values.pop("model"))
+    board = values.pop("board")
     model = f"./{model}" if model.startswith("-") else model
     words = ["tinymlaas", verb, model, "--board", board, *to_arguments(values)]
     for name, value in own.items():
@@ -132,7 +134,8 @@ def _write_call(verb: str, values: Mapping[str, Any], own: Mapping[str, Any]) ->
 
 def _option_values(order: CompileOrder) -> dict[str, Any]:
     """Return the checked options that give `order`; the reverse of `client.orders`."""
-    fields, limits = dict(order), dict(order.race.limits)
+    fields = dict(order)
+    limits = dict(order.race.limits)
     values = {
         name: limits[option.limit] if option.limit else fields.get(name)
         for name, option in OPTIONS.items()

@@ -12,7 +12,8 @@ from tinymlaas.evaluate import text
 from tinymlaas.reports import report_text
 from tinymlaas.reports.trade_chart import lay_out_chart
 
-_ROWS, _WHY = 200, 100
+_ROWS = 200
+_WHY = 100
 _MAX_UNFOLDED_ROWS = 4  # of single classes or values; more get a table that can be closed
 
 

@@ -9,7 +9,10 @@ from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.reports import report_text
 
 # The drawing area within the template's viewBox of 640 × 280.
-_LEFT, _RIGHT, _TOP, _BOTTOM = 64, 620, 16, 230
+_LEFT = 64
+_RIGHT = 620
+_TOP = 16
+_BOTTOM = 230
 _MARGIN = 1.4  # a factor of time, on both sides
 _MIN_LOSS_SPAN = 0.01
 

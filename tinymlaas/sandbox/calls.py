@@ -62,7 +62,8 @@ _MIB = 1 << 20
 # What libraries print when they abort for lack of memory.
 _NO_MEMORY = (b"bad_alloc", b"out of memory", b"Cannot allocate memory", b"RESOURCE_EXHAUSTED")
 _FIRST_WINDOWS_FAULT = 0xC0000000  # exit statuses from here on are its counterpart of signals
-BUBBLEWRAP, NONE = "bubblewrap", "none"
+BUBBLEWRAP = "bubblewrap"
+NONE = "none"
 # Why a job was stopped: a limit, a signal, an exception, or a fault of the sandbox.
 REASONS = ("memory", "processes", "threads", "answer", "time", "cpu", "signal", "crash", "sandbox")
 _on_stop: list[Callable[[WorkKind, str], None]] = []
@@ -78,7 +79,8 @@ def configure(settings: Settings) -> None:
 
 def settings() -> Settings:
     """Return the sandbox's limits and mode for the jobs that this thread starts."""
-    ours, wanted = _zygotes.settings, get_choice()
+    ours = _zygotes.settings
+    wanted = get_choice()
     if wanted is None or ours.bare:
         return ours
     return replace(ours, unsafe=not wanted, plain=not wanted)
@@ -185,7 +187,9 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
     """
     if not isinstance(function, str):
         function, returns = import_name_and_return_type(function)
-    step, what, log = job["step"], job["what"], job.get("log", Path(os.devnull))
+    step = job["step"]
+    what = job["what"]
+    log = job.get("log", Path(os.devnull))
     ours = settings()
     limits = _adjust_limits(ours.limits[step], job)
     program = b"" if ours.unsafe else seccomp.compile_filter(_PROFILES.get(step, Profile.TOOLS))
@@ -291,7 +295,8 @@ class _JobReader:
         """
         answer = bytearray()
         deadline = time.monotonic() + self.limits.seconds
-        last, printed = b"", 0
+        last = b""
+        printed = 0
         while (left := deadline - time.monotonic()) > 0:
             try:
                 kind, data = next_frame(left)
@@ -336,7 +341,8 @@ class _JobReader:
             ending = json.loads(data)
             reason, status = ending.get("reason"), ending.get("status")
         except (ValueError, AttributeError, RecursionError):
-            reason, status = "unreadable", None
+            reason = "unreadable"
+            status = None
         if reason == "setup":
             text = one_line(str(ending.get("said")))[:200]
             raise no_sandbox_error(f"{text}; docs/security.md#requirements says what it needs")

@@ -56,7 +56,8 @@ def decode(kind: Any, data: bytes | memoryview) -> Any:
         if length > _MAX_JSON_BYTES:
             raise Malformed("its JSON is too long to decode safely")
         shown = json.loads(bytes(data[LENGTH.size : LENGTH.size + length]))
-        value, sizes = shown["value"], shown["sizes"]
+        value = shown["value"]
+        sizes = shown["sizes"]
         return _convert(kind, value, _Blobs(memoryview(data), LENGTH.size + length, sizes))
     except Malformed:
         raise
@@ -70,7 +71,8 @@ class _Blobs:
     def __init__(self, data: memoryview, start: int, sizes: list[int]) -> None:
         if not isinstance(sizes, list) or len(sizes) > _MAX_PARTS:
             raise Malformed("the job's result has too many parts of binary data")
-        self._data, self._places = data, {}
+        self._data = data
+        self._places = {}
         for index, size in enumerate(sizes):
             if type(size) is not int or size < 0:
                 raise Malformed("the job's result has a binary part without a size")

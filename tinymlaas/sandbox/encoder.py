@@ -40,7 +40,8 @@ def _to_json_value(value: Any, parts: list[bytes]) -> Any:  # noqa: PLR0911 - on
     if isinstance(value, bytes | bytearray):
         parts.append(bytes(value))
         return len(parts) - 1
-    np, pydantic = sys.modules.get("numpy"), sys.modules.get("pydantic")
+    np = sys.modules.get("numpy")
+    pydantic = sys.modules.get("pydantic")
     if np and isinstance(value, np.generic | np.ndarray):
         array = np.asarray(value)
         parts.append(array.tobytes())

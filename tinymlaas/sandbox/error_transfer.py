@@ -15,7 +15,8 @@ from tinymlaas.system import extras
 from tinymlaas.system.broken_imports import BrokenImport, explain_broken_import
 
 _MAX_REASONS = 20
-_LACKING, _BROKEN = "lacking", "broken-import"
+_LACKING = "lacking"
+_BROKEN = "broken-import"
 # A job may report that an input is bad or that a step failed, and nothing else: by these classes,
 # and by those that set `leaves_sandbox` themselves.
 _COMMON = (
@@ -40,7 +41,8 @@ def encode(error: TinymlaasError) -> str:
     A class that jobs may not report is replaced by its nearest allowed parent. The field `common`
     names a fallback class, for a caller that has not imported the first.
     """
-    kinds, allowed = (*type(error).__mro__, CompilerCrashed), _allowed_errors().values()
+    kinds = (*type(error).__mro__, CompilerCrashed)
+    allowed = _allowed_errors().values()
     name, common = (next(k.__name__ for k in kinds if k in each) for each in (allowed, _COMMON))
     return json.dumps({"error": name, "common": common, "reasons": error.reasons[:_MAX_REASONS]})
 
@@ -77,7 +79,8 @@ def explain_unmounted(module: str) -> str | None:
 def decode(value: Any) -> TinymlaasError:
     """Rebuild the error that a sandbox job reported; an unreadable report counts as a crash."""
     fields = value if isinstance(value, dict) else {}
-    name, reasons = fields.get("error"), fields.get("reasons")
+    name = fields.get("error")
+    reasons = fields.get("reasons")
     if not isinstance(name, str) or not isinstance(reasons, list):
         return CompilerCrashed("the sandbox job ended with an error that cannot be read")
     if not all(isinstance(each, str) for each in reasons):

@@ -17,8 +17,13 @@ from typing import IO, Any
 
 from tinymlaas.sandbox.step_limits import Limits
 
-LOG, ANSWER, REFUSED, END = b"L", b"A", b"R", b"E"
-VALUE, ERROR = b"V", b"X"  # the first byte of an answer
+LOG = b"L"
+ANSWER = b"A"
+REFUSED = b"R"
+END = b"E"
+# the first byte of an answer
+VALUE = b"V"
+ERROR = b"X"
 NO_NESTING = "no namespaces can be made inside bubblewrap"  # what a zygote prints as it ends
 CHUNK = 1 << 16
 _HEAD = struct.Struct("<cI")

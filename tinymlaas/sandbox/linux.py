@@ -28,12 +28,22 @@ ALL_NAMESPACES = (
     | CLONE_NEWNET
 )
 
-MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC = 1, 2, 4, 8
-MS_REMOUNT, MS_REC, MS_PRIVATE = 32, 1 << 14, 1 << 18
-_MS_BIND, _MS_MOVE = 4096, 8192
+MS_RDONLY = 1
+MS_NOSUID = 2
+MS_NODEV = 4
+MS_NOEXEC = 8
+MS_REMOUNT = 32
+MS_REC = 1 << 14
+MS_PRIVATE = 1 << 18
+_MS_BIND = 4096
+_MS_MOVE = 8192
 
-_PR_SET_PDEATHSIG, _PR_SET_DUMPABLE, _PR_SET_NO_NEW_PRIVS = 1, 4, 38
-_PR_CAPBSET_DROP, _PR_CAP_AMBIENT, _PR_CAP_AMBIENT_CLEAR_ALL = 24, 47, 4
+_PR_SET_PDEATHSIG = 1
+_PR_SET_DUMPABLE = 4
+_PR_SET_NO_NEW_PRIVS = 38
+_PR_CAPBSET_DROP = 24
+_PR_CAP_AMBIENT = 47
+_PR_CAP_AMBIENT_CLEAR_ALL = 4
 _CAPABILITY_VERSION_3 = 0x20080522
 _LAST_CAPABILITY = 63
 _SYS_PIDFD_OPEN = 434  # on all processors
@@ -125,7 +135,8 @@ def drop_capabilities() -> None:
     for capability in range(_LAST_CAPABILITY + 1):
         libc().prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0)  # fails for unknown ones
     libc().prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
-    header, none = _CapabilityHeader(_CAPABILITY_VERSION_3, 0), (_CapabilitySets * 2)()
+    header = _CapabilityHeader(_CAPABILITY_VERSION_3, 0)
+    none = (_CapabilitySets * 2)()
     _check(libc().capset(ctypes.byref(header), none), "capset")
 
 

@@ -20,7 +20,8 @@ from tinymlaas.sandbox.procfs import Monitor
 from tinymlaas.sandbox.step_limits import Limits
 from tinymlaas.system import guardian, tool_paths
 
-_ANSWER, _FIRST_CLOSED = 3, 4
+_ANSWER = 3
+_FIRST_CLOSED = 4
 _VARIABLES = (
     "PATH",
     "LANG",

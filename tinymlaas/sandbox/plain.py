@@ -98,7 +98,8 @@ class PlainProcess:
             if printed := self._read_log():
                 return LOG, printed
             if self._frame is not None:
-                frame, self._frame = self._frame, None
+                frame = self._frame
+                self._frame = None
                 return frame
             if time.monotonic() >= deadline:
                 raise TimeoutError
@@ -210,7 +211,8 @@ class PlainProcesses:
     def close(self) -> None:
         """End all idle processes."""
         with self._lock:
-            idle, self._idle = self._idle, []
+            idle = self._idle
+            self._idle = []
         for process in idle:
             process.kill()
         for process in idle:

@@ -44,7 +44,8 @@ def main(modules: list[str]) -> None:
 
 def _take_standard_streams() -> tuple[BinaryIO, BinaryIO]:
     """Return the pipes from and to the parent, out of the reach of libraries and child programs."""
-    requests, answers = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
+    requests = os.fdopen(os.dup(0), "rb")
+    answers = os.fdopen(os.dup(1), "wb")
     with open(os.devnull, "rb") as nothing:
         os.dup2(nothing.fileno(), 0)
     os.dup2(2, 1)
@@ -58,7 +59,8 @@ def _serve(order: JobRequest, answers: BinaryIO) -> None:
     sys.stderr.flush()
     ending: dict[str, object] = {"status": 0}
     if len(answer) > order.limits.answer:
-        answer, ending = answer[:0], {"reason": "answer"}
+        answer = answer[:0]
+        ending = {"reason": "answer"}
     for start in range(0, len(answer), CHUNK):
         answers.write(encode_frame(ANSWER, bytes(answer[start : start + CHUNK])))
     answers.write(encode_frame(END, json.dumps(ending).encode()))
@@ -68,7 +70,8 @@ def _serve(order: JobRequest, answers: BinaryIO) -> None:
 @contextlib.contextmanager
 def _enter_new_folder() -> Iterator[None]:
     """Give a job an empty working, home and temporary folder; restore the environment after it."""
-    parent, environment = Path.cwd(), dict(os.environ)
+    parent = Path.cwd()
+    environment = dict(os.environ)
     with tempfile.TemporaryDirectory(dir=parent, ignore_cleanup_errors=True) as folder:
         os.environ.update(dict.fromkeys(("HOME", "TMPDIR"), folder))
         tempfile.tempdir = folder

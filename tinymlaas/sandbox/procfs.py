@@ -147,7 +147,8 @@ class Monitor:
         The first line contains a name that the process chooses. So lines end at line feeds only,
         and are recognised by how they begin.
         """
-        threads, memory = 0, None
+        threads = 0
+        memory = None
         inside: tuple[int, ...] = (0,)
         for line in self._read_proc_file(path).split(b"\n"):
             if line.startswith(b"Threads:"):
@@ -196,7 +197,8 @@ def _mount_substitute_proc(staging: str) -> None:
     """Mount a substitute over /proc that has only machine-wide files, such as cpuinfo."""
     linux.mount("tmpfs", staging, _PLAIN, _TMPFS_OPTIONS)
     for name in _FACTS:
-        source, place = Path(PROC, name), Path(staging, name)
+        source = Path(PROC, name)
+        place = Path(staging, name)
         if source.is_file():
             place.parent.mkdir(parents=True, exist_ok=True)
             place.touch()

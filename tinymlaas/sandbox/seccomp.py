@@ -77,7 +77,8 @@ _PROBES = (
 )
 _NAMESPACES = linux.ALL_NAMESPACES | linux.CLONE_NEWTIME
 _AF_UNIX = 1
-_MAP_SHARED, _MAP_ANONYMOUS = 0x01, 0x20
+_MAP_SHARED = 0x01
+_MAP_ANONYMOUS = 0x20
 
 
 @functools.cache
@@ -125,7 +126,8 @@ def _is_known_syscall(libseccomp: Any, name: str) -> bool:
 
 
 _SYS_SECCOMP = {"x86_64": 317, "aarch64": 277, "riscv64": 277}
-_SET_MODE_FILTER, _NEW_LISTENER = 1, 8
+_SET_MODE_FILTER = 1
+_NEW_LISTENER = 8
 
 
 class _BpfProgram(ctypes.Structure):

@@ -12,7 +12,8 @@ from tinymlaas.contract.quantities import parse_seconds, parse_size
 
 VARIABLE = "TINYMLAAS_SANDBOX_LIMITS"
 
-_MIB, _GIB = 1 << 20, 1 << 30
+_MIB = 1 << 20
+_GIB = 1 << 30
 _MINIMUM = {"memory": 64 * _MIB, "files": 16 * _MIB, "descriptors": 256}
 _UNLIMITED = 1 << 60  # as good as no limit, and what system calls still take
 _THREADS = 8  # for each process, since libraries start one for each processor
@@ -92,7 +93,8 @@ def parse(text: str) -> dict[WorkKind, Limits]:
     Raises:
         UsageError: items are malformed; each has its reason.
     """
-    found, wrong = dict(DEFAULTS), []
+    found = dict(DEFAULTS)
+    wrong = []
     for item in filter(None, (part.strip() for part in text.split(","))):
         try:
             step, changes = _parse_item(item)

@@ -73,7 +73,8 @@ def enter_namespaces() -> None:
     Raises:
         OSError: the kernel refuses.
     """
-    user, group = os.getuid(), os.getgid()
+    user = os.getuid()
+    group = os.getgid()
     linux.unshare(linux.ALL_NAMESPACES)
     Path("/proc/self/setgroups").write_text("deny")
     Path("/proc/self/uid_map").write_text(f"{user} {user} 1")
@@ -138,7 +139,8 @@ class _SupervisedJob:
         self._deadline = time.monotonic() + order.limits.seconds + _GRACE_SECONDS
         self._refused: set[int] = set()
         self._left = {ANSWER: order.limits.answer, LOG: order.limits.log}
-        answer, log = os.pipe(), os.pipe()
+        answer = os.pipe()
+        log = os.pipe()
         ours, theirs = socket.socketpair()
         self._pid = os.fork()
         if self._pid == 0:

@@ -109,5 +109,6 @@ def configure_sandbox() -> None:
     require_job_runner()
     from tinymlaas import sandbox
 
-    found, off = from_environment(), find_disabling_variable() is not None
+    found = from_environment()
+    off = find_disabling_variable() is not None
     sandbox.configure(replace(found, unsafe=off, plain=off))

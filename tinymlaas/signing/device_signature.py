@@ -34,10 +34,12 @@ def recover_key_ids(signature: bytes, message: bytes) -> tuple[str, ...]:
     holds, so finding a trusted id among them is the same as verifying with that key. This is public
     key recovery (SEC 1, 4.1.6): Q = (s / r) R - (e / r) G, for both points R whose x is r.
     """
-    r, s = int.from_bytes(signature[:32]), int.from_bytes(signature[32:])
+    r = int.from_bytes(signature[:32])
+    s = int.from_bytes(signature[32:])
     if not (0 < r < ORDER and 0 < s < ORDER):
         return ()
-    e, inverse = int.from_bytes(hashlib.sha256(message).digest()), pow(r, -1, ORDER)
+    e = int.from_bytes(hashlib.sha256(message).digest())
+    inverse = pow(r, -1, ORDER)
     try:
         # A key exchange multiplies a point, but gives only x; both values of y are wanted anyway.
         x = ec.derive_private_key(s * inverse % ORDER, _CURVE).exchange(ec.ECDH(), _point_from_x(r))

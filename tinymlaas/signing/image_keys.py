@@ -38,7 +38,9 @@ class ImageKeys:
 
     def __init__(self, settings: Settings, remarks: list[str]) -> None:
         """Read the keyrings."""
-        self._settings, self._folder, self._remarks = settings, settings.keys, remarks
+        self._settings = settings
+        self._folder = settings.keys
+        self._remarks = remarks
         keyrings = own_keyring.read_keyring(self._folder), read_farm_keyring(settings.keyring)
         self._entries = [entry for each in keyrings if each for entry in each.keys]
 

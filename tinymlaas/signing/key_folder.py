@@ -153,7 +153,8 @@ def _load_private_keys(paths: Iterable[Path]) -> list[LocalSigner]:
 def _copy_to_retired(folder: Path, stem: str) -> None:
     """Durably copy a private key to the ``retired`` folder before it is replaced or removed."""
     if (path := folder / f"{stem}.key").exists():
-        pem, retired = files.read(path), folder / _RETIRED
+        pem = files.read(path)
+        retired = folder / _RETIRED
         files.make_private_folder(retired)
         files.replace(retired / f"{stem}.{load_signer(pem).public_key.key_id}.key", pem, retired)
         files.sync_folder(folder)
@@ -169,7 +170,8 @@ def _key_file_stem(builder: str) -> str:
 
 
 def _load_or_create_key(folder: Path, stem: str, *, published: bool = True) -> SigningKey:
-    private, public = folder / f"{stem}.key", folder / f"{stem}.pub"
+    private = folder / f"{stem}.key"
+    public = folder / f"{stem}.pub"
     with _as_store_errors(private):
         created = False
         if not private.exists():

@@ -16,7 +16,8 @@ from tinymlaas.signing.keys import PublicKey, Signer, public_key_from_point
 
 PAYLOAD_TYPE = "application/vnd.tinymlaas.keys"
 LIST_BYTES = 512
-MAX_KEYS, MAX_REVOKED = 4, 12
+MAX_KEYS = 4
+MAX_REVOKED = 12
 REVOKED_DIGITS = 8
 _KEY_BYTES = _SIGNATURE_BYTES = 64
 _BODY = struct.Struct(f"<3I{_KEY_BYTES}s{MAX_KEYS * _KEY_BYTES}s{MAX_REVOKED * 4}s4x")

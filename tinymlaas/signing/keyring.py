@@ -102,7 +102,8 @@ class KeyEntry(Model):
     def _check_fingerprint(self) -> Self:
         if _load_canonical_key(self.public_key).fingerprint != self.fingerprint:
             raise ValueError("the fingerprint does not match the public key")
-        retiring, revoked = self.status is KeyStatus.RETIRING, self.status is KeyStatus.REVOKED
+        retiring = self.status is KeyStatus.RETIRING
+        revoked = self.status is KeyStatus.REVOKED
         if retiring and self.overlap_end is None:
             raise ValueError("a retiring key has no overlap_end")
         if revoked != (self.revoked_at is not None) or revoked != (self.reason is not None):

@@ -23,8 +23,10 @@ from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
 from tinymlaas.signing.keys import PublicKey, SignatureRefused, SignerUnavailable, load_public_key
 from tinymlaas.system.socket_address import socket_address
 
-ASK_KEY, ASK_SIGNATURE = b"K", b"S"
-DONE, REFUSED = b"=", b"!"
+ASK_KEY = b"K"
+ASK_SIGNATURE = b"S"
+DONE = b"="
+REFUSED = b"!"
 MAX_FRAME_BYTES = MAX_ENVELOPE_BYTES
 _LENGTH = struct.Struct(">I")
 _PEER = struct.Struct("3i")  # struct ucred: process, user, group
@@ -89,7 +91,8 @@ class RemoteSigner:
                         f"the signer at {self._path} does not answer: {reason}"
                     ) from error
             time.sleep(_PAUSE_SECONDS)
-        kind, content = answer[:1], answer[1:]
+        kind = answer[:1]
+        content = answer[1:]
         if kind == DONE:
             return content
         raise SignatureRefused(f"the signer refuses: {content.decode(errors='replace')}")

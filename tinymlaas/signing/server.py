@@ -108,7 +108,8 @@ class SigningServer:
         write_frame(line, answer)
 
     def _answer(self, request: bytes) -> bytes:
-        kind, data = request[:1], request[1:]
+        kind = request[:1]
+        data = request[1:]
         if kind == ASK_KEY and not data:
             return self._signer.public_key.pem
         if kind != ASK_SIGNATURE:

@@ -21,7 +21,8 @@ PRIVATE_FILE = 0o600
 PRIVATE_FOLDER = 0o700
 # Windows cannot refuse a link, and would translate line ends.
 PLAIN = getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_BINARY", 0)
-_BUSY_SECONDS, _RETRY_SECONDS = 5.0, 0.05
+_BUSY_SECONDS = 5.0
+_RETRY_SECONDS = 0.05
 _T = TypeVar("_T")
 
 

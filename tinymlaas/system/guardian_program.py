@@ -12,7 +12,8 @@ import signal
 import sys
 import time
 
-GROUP, FOLDER = "group", "folder"
+GROUP = "group"
+FOLDER = "folder"
 _REMOVAL_TRIES = 100
 _TRY_SECONDS = 0.05
 

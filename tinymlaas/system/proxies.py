@@ -53,7 +53,8 @@ def find_proxy(url: str, environment: Mapping[str, str] = os.environ) -> Proxy |
     if name in environment or is_linux():
         text = environment.get(name, "").strip()
     else:
-        name, text = "the system's settings", _system_proxy(parts.scheme, host)
+        name = "the system's settings"
+        text = _system_proxy(parts.scheme, host)
     return _parse_proxy(text, name) if text else None
 
 
@@ -80,7 +81,9 @@ def _parse_proxy(text: str, setting: str) -> Proxy:
     found = _PROXY_URL.fullmatch(text.strip("\"'"))
     if found is None or int(found[4] or 0) > 65535:
         raise UsageError(f"{setting} must be http://HOST:PORT or http://USER:PASSWORD@HOST:PORT")
-    scheme, login, host = (found[1] or "http").lower(), found[2], found[3]
+    scheme = (found[1] or "http").lower()
+    login = found[2]
+    host = found[3]
     headers = {}
     if login:
         pair = unquote_to_bytes(os.fsencode(login if ":" in login else f"{login}:"))

@@ -101,7 +101,9 @@ class Pools:
 
     def __init__(self, route: Route, pool_classes: Any = None, **options: Any) -> None:
         """Create the pools with `options`. Raises UsageError if a certificate's file is bad."""
-        self._route, self._pool_classes, self._options = route, pool_classes, options
+        self._route = route
+        self._pool_classes = pool_classes
+        self._options = options
         self._context = self._current_context()
         self._manager = self._create_manager()
 
@@ -123,7 +125,8 @@ class Pools:
     def _create_manager(self) -> urllib3.PoolManager:
         import urllib3
 
-        proxy, options = self._route.proxy, self._options | {"ssl_context": self._context}
+        proxy = self._route.proxy
+        options = self._options | {"ssl_context": self._context}
         if proxy is None:
             manager = urllib3.PoolManager(**options)
         else:

@@ -22,7 +22,8 @@ REQUESTS_VARIABLE = "REQUESTS_CA_BUNDLE"
 _MIN_PUBLIC_CAS = 100  # Mozilla's list has more
 
 # X509_V_ERR_* of OpenSSL's x509_vfy.h.
-_NOT_YET_VALID, _EXPIRED = 9, 10
+_NOT_YET_VALID = 9
+_EXPIRED = 10
 _WRONG_NAME = (62, 64)
 _UNKNOWN_ISSUER = (2, 7, 18, 19, 20, 21)
 # Alerts with which a server refuses our certificate, or the lack of one (RFC 8446, 6.2).

@@ -31,7 +31,9 @@ COMPILERS = (
     "clang-22",
 )
 """The compilers of all cores."""
-GCC, ZIG = "gcc", "zig"  # in the variable these words choose a toolchain; all else is a folder
+# in the variable these words choose a toolchain; all else is a folder
+GCC = "gcc"
+ZIG = "zig"
 ZIG_CAN_REPLACE = COMPILERS[:2]
 _ZIG_FOR = "zig="  # before a compiler's name: tells a job what its caller has decided
 _SYSTEM = (Path("/usr/bin"), Path("/bin"))
@@ -190,7 +192,8 @@ def find_tool(tool: str) -> str | None:
 
 def find_unused_toolchain(compiler: str) -> Path | None:
     """Return the toolchain of the `compiler` on the user's PATH, if the sandbox does not use it."""
-    theirs, ours = shutil.which(compiler), find_tool(compiler)
+    theirs = shutil.which(compiler)
+    ours = find_tool(compiler)
     if theirs is None or (ours is not None and os.path.samefile(theirs, ours)):
         return None
     if Path(theirs).resolve().name in ("ccache", "sccache"):  # it only calls the next one

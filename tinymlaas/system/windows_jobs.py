@@ -14,7 +14,8 @@ import threading
 from collections.abc import Iterator
 from typing import Any
 
-_PROCESS_SET_QUOTA, _PROCESS_TERMINATE = 0x100, 0x1
+_PROCESS_SET_QUOTA = 0x100
+_PROCESS_TERMINATE = 0x1
 _EXTENDED_LIMIT_INFORMATION = 9
 _KILL_ON_JOB_CLOSE = 0x2000
 # JOBOBJECT_EXTENDED_LIMIT_INFORMATION, of which only LimitFlags is set.

@@ -12,7 +12,8 @@ def overlap(one: range, other: range) -> range:
 
 def subtract(spans: Iterable[range], holes: Iterable[range]) -> list[range]:
     """Return what is left of `spans` without the `holes`, in the order of `spans`."""
-    left, ordered = [], sorted(holes, key=lambda hole: hole.start)
+    left = []
+    ordered = sorted(holes, key=lambda hole: hole.start)
     for span in spans:
         start = span.start
         for hole in ordered:

@@ -81,7 +81,8 @@ def _index() -> tuple[dict[str, list[ListedBoard]], ...]:
 
 def find_boards(text: str) -> list[ListedBoard]:
     """Return the boards that are called `text`. A part number names a chip, and so none of them."""
-    wanted, (exact, loose, _) = normalise(text), _index()
+    wanted = normalise(text)
+    (exact, loose, _) = _index()
     usual = USUAL.get(wanted) or USUAL.get("".join(split_words(text)))
     found = exact.get(normalise(usual or wanted)) or loose.get(wanted, [])
     if len(text.split()) == 1 and families.find_supported(text):
@@ -145,7 +146,8 @@ def derive_profile(boards: Sequence[ListedBoard], part: families.Part) -> Derive
     made = derived_profiles.profile_from_part(board.chip, part)
     for each in boards:
         made = boot_loaders.leave_out(made, boot_loaders.load_boot_loaders().get(each.id))
-    chip, assumed = made.profile, dict(made.assumed)
+    chip = made.profile
+    assumed = dict(made.assumed)
     clock, flash, ram = (
         min(filter(None, values), default=None)
         for values in zip(*(vars(each.stated).values() for each in boards), strict=True)

@@ -192,7 +192,8 @@ def _read_map_file(path: Path, chip: str | None, given: Overrides) -> Derived:
     from tinymlaas.targets import zephyr_config
     from tinymlaas.targets.map_profile import MapFile
 
-    linked, config = MapFile(path), path.with_name(profile_files.ZEPHYR_SUFFIX)
+    linked = MapFile(path)
+    config = path.with_name(profile_files.ZEPHYR_SUFFIX)
     given = given.merge_over(Overrides(flash=1, ram=1))  # nobody is asked for what the map has
     if chip is None and path.name == zephyr_config.MAP_NAME and config.is_file():
         return linked.with_regions(zephyr_config.read(config, given))
@@ -281,7 +282,8 @@ def _is_called(board: DeviceProfile, text: str) -> bool:
 
 def _is_safe_guess(text: str, board: DeviceProfile) -> bool:
     """Return whether `text`, which begins like the shipped `board` or its MCU, means no other."""
-    wanted, mcu = normalise(text), normalise(board.mcu)
+    wanted = normalise(text)
+    mcu = normalise(board.mcu)
     if wanted.startswith(mcu) and not normalise(board.name).startswith(wanted):
         if board.vendor == "Espressif":  # whose part numbers may end in anything
             return _ESP_PACKAGE.match(wanted.removeprefix(mcu)) is not None
@@ -295,7 +297,8 @@ def _has_as_much(listed: ListedBoard, board: DeviceProfile) -> bool:
     """Return whether a `listed` board is the shipped `board`, or has its chip and no less flash."""
     if _shipped_name_of(listed.id) == board.name:
         return True
-    part, its = listed.part, families.find_supported(board.mcu)
+    part = listed.part
+    its = families.find_supported(board.mcu)
     same = part.line == its.line if part and its else _is_same_chip(listed.chip, board.mcu)
     flash = listed.stated.flash or (part.flash_kib * 1024 if part else None)
     return same and (flash is None or not board.memory or flash >= board.memory[0].length)
@@ -389,7 +392,8 @@ def _derive_if_other_chip(text: str, board: Board) -> Derived | None:
     `board` was matched by spelling, which can mislead: an ATmega128 is not an ATmega1284P, and an
     nRF52832-QFAB has half the memory of the usual nRF52832. None means that `board` is right.
     """
-    part, its = families.find_supported(text), families.find_supported(board.profile.mcu)
+    part = families.find_supported(text)
+    its = families.find_supported(board.profile.mcu)
     if not board.shipped or part is None or its is None or part.others:
         return None
     chip = derived_profiles.profile_from_part(text, part)

@@ -98,7 +98,8 @@ def find_profile_warnings(path: Path) -> list[Problem]:
     profile, _, text = _read_profile_file(path)
     if profile is None:
         return []
-    found, index = dict(plausibility.find_implausible(profile)), line_index(text)
+    found = dict(plausibility.find_implausible(profile))
+    index = line_index(text)
     if profile.float_abi is FloatAbi.SOFTFP and "float_abi" not in load_toml(text):
         found["float_abi"] = (
             'the FPU is used, with the float ABI "softfp"; write float_abi = "hard" if your '
@@ -236,7 +237,8 @@ def _list_validation_problems(error: ValidationError) -> Iterator[_Problem]:
 
 
 def _format_validation_error(detail: ErrorDetails, fields: list[str]) -> str:
-    kind, value = detail["type"], detail["input"]
+    kind = detail["type"]
+    value = detail["input"]
     context = detail.get("ctx", {})
     if kind == "extra_forbidden":
         near = difflib.get_close_matches(str(detail["loc"][-1]), fields, n=1)

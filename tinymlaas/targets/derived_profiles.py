@@ -75,9 +75,12 @@ def from_core(
 
 def profile_from_part(text: str, part: families.Part) -> Derived:
     """Return the profile of a chip at its highest clock, with all of its memory."""
-    family, row, table = part.family, part.row, families.load_family_table()
+    family = part.family
+    row = part.row
+    table = families.load_family_table()
     numbering = table.numbering[family.numbering]
-    mhz, number = row.mhz or family.mhz, families.normalise_part_number(text)
+    mhz = row.mhz or family.mhz
+    number = families.normalise_part_number(text)
     origin = numbering.flash_origin if family.flash_origin is None else family.flash_origin
     flash_kib = min(part.flash_kib, family.mapped_flash or part.flash_kib)
     rams = zip(family.ram.items(), row.ram, strict=False)  # a row may lack the last regions
@@ -121,7 +124,8 @@ def parse_core_name(text: str) -> tuple[Core, Fpu] | None:
     """Return the core that `text` names, as in cortex-m0+, Cortex-M4F or rv32imafc, and its FPU."""
     wanted = re.sub("[^a-z0-9]", "", text.lower().replace("+", "plus")).removeprefix("arm")
     for core in cores_in_families(CoreFamily.CORTEX_M, CoreFamily.RV32):
-        record, name = record_of(core), core.replace("-", "")
+        record = record_of(core)
+        name = core.replace("-", "")
         fpus = list(record.fpus)
         if wanted == name:
             return core, fpus[0] if record.always_fpu else Fpu.NONE

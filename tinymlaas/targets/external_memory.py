@@ -50,7 +50,8 @@ def split_additions(text: str) -> tuple[str, dict[str, str | None]]:
     additions: dict[str, str | None] = {}
     for _ in range(_MAX_ADDITIONS):
         if found := _ADDITION.search(text):
-            text, additions[found[1].lower()] = text[: found.start()], found[2]
+            text = text[: found.start()]
+            additions[found[1].lower()] = found[2]
     return text, additions
 
 
@@ -93,7 +94,8 @@ def add_memories(text: str, made: Derived, additions: Mapping[str, str | None]) 
     Raises:
         UnknownBoard: its chip cannot map one of them, or a size is missing or malformed.
     """
-    profile, assumed = made.profile, dict(made.assumed)
+    profile = made.profile
+    assumed = dict(made.assumed)
     for name, given in additions.items():
         window = _windows_of(profile).get(name)
         if window is None or name not in list_additions(profile, window.kind):
@@ -123,7 +125,8 @@ def _add_region(profile: DeviceProfile, window: _Window, size: int) -> DevicePro
                 f"an external RAM must be larger than the chip's {inside.length:,} B"
             )
         changes = {"ram_wait_states": waits, "fast_ram": inside.name}
-    name, origin = _region_name(window.kind), window.origin
+    name = _region_name(window.kind)
+    origin = window.origin
     memory = [  # an ESP32-S3's flash and PSRAM share one range of addresses
         each.model_copy(update={"length": min(each.length, origin - each.origin)})
         if each.origin < origin

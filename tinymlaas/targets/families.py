@@ -164,7 +164,8 @@ def find(text: str) -> Part | None:
             raise UnknownBoard(f"{text} is not supported: {each.reason}")
     for name, numbering in load_family_table().numbering.items():
         if match := re.fullmatch(numbering.pattern, number):
-            line, size = match["line"].replace("-", ""), match.groupdict().get("size")
+            line = match["line"].replace("-", "")
+            size = match.groupdict().get("size")
             return _match_part(text, name, line, size and size.upper())
     return None
 
@@ -224,7 +225,8 @@ def find_largest(part: Part) -> Part:
 
 def describe_smaller_parts(text: str, chip: str) -> list[str]:
     """Return a remark if `text` lacks its size code, and `chip` is not the smallest of its line."""
-    part, taken = find_supported(text), find_supported(chip)
+    part = find_supported(text)
+    taken = find_supported(chip)
     if part is None or taken is None or not part.others or taken.flash_kib <= part.flash_kib:
         return []
     smaller = sorted({each for each in (part.flash_kib, *part.others) if each < taken.flash_kib})

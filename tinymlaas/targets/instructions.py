@@ -120,7 +120,8 @@ def _decode_vector(name: str, mnemonic: str, operands: str, size: int) -> Instru
     kind = _classify_mnemonic(mnemonic, _VECTOR)
     if kind is Kind.VECTOR_MEMORY:
         values, _, place = operands.partition("[")
-        moved, address = tuple(_ARM_REGISTER.findall(values)), tuple(_ARM_REGISTER.findall(place))
+        moved = tuple(_ARM_REGISTER.findall(values))
+        address = tuple(_ARM_REGISTER.findall(place))
         lanes = 128 // int(re.sub(r"\D", "", mnemonic) or 32) if "q" in place else 1
         if name.startswith("vld"):
             return Instruction(name, kind, size, writes=moved, address=address, words=lanes)
@@ -135,7 +136,8 @@ def _decode_vector(name: str, mnemonic: str, operands: str, size: int) -> Instru
 def _decode_computation(name: str, kind: Kind, operands: str, size: int) -> Instruction:
     registers = tuple(_ARM_REGISTER.findall(operands))
     results = 0 if name.startswith(_COMPARES) else 2 if kind is Kind.LONG_MULTIPLY else 1
-    writes, reads = registers[:results], registers[results:]
+    writes = registers[:results]
+    reads = registers[results:]
     if kind is Kind.ACCUMULATE:
         return Instruction(name, kind, size, writes, reads[:-1], late=reads[-1:])
     if kind is Kind.FLOAT_ACCUMULATE or (kind is Kind.LONG_MULTIPLY and "mull" not in name):
@@ -156,7 +158,8 @@ def _decode_load_store(name: str, kind: Kind, operands: str, size: int) -> Instr
         place = place or "sp!"
     else:
         values, _, place = operands.partition("[")
-    moved, address = tuple(_ARM_REGISTER.findall(values)), tuple(_ARM_REGISTER.findall(place))
+    moved = tuple(_ARM_REGISTER.findall(values))
+    address = tuple(_ARM_REGISTER.findall(place))
     words = sum(2 if each.startswith("d") else 1 for each in moved)
     loads = kind in (Kind.LOAD, Kind.LOAD_MANY)
     if words > 1:

@@ -6,7 +6,9 @@ import re
 from dataclasses import dataclass
 
 MAX_MAP_BYTES = 64 << 20
-_REGIONS, _SECTIONS, _END = "Memory Configuration", "Linker script and memory map", "\nOUTPUT("
+_REGIONS = "Memory Configuration"
+_SECTIONS = "Linker script and memory map"
+_END = "\nOUTPUT("
 _HEX = "0x([0-9a-fA-F]{1,16})"
 _REGION = re.compile(rf"^(\w+) +{_HEX} +{_HEX} *(\S*)", re.MULTILINE)
 # A long section name has a line of its own.
@@ -48,7 +50,8 @@ def parse_map(text: str) -> LinkerMap | None:
     if not regions:
         return None
     ends = {each.span.stop for each in regions}
-    taken, bss = [], None
+    taken = []
+    bss = None
     for name, address, size, load in _SECTION.findall(body.partition(_END)[0]):
         span = _span(address, size)
         if not span or name.startswith(_NOT_LOADED):

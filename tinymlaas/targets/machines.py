@@ -81,7 +81,8 @@ def _arm_machine(
     *,
     cpu: str = "",
 ) -> Machine:
-    emulator, model = "qemu-system-arm", cpu and f"UC_CPU_ARM_CORTEX_{cpu}"
+    emulator = "qemu-system-arm"
+    model = cpu and f"UC_CPU_ARM_CORTEX_{cpu}"
     arguments = ("-M", name)
     return Machine(
         name, emulator, emulator, arguments, clock, flash, ram, weights, unicorn_cpu=model

@@ -54,7 +54,9 @@ class MapFile:
             InvalidBoard: it is no such file.
         """
         data = read_input(path, "map file", linker_map.MAX_MAP_BYTES)
-        self._path, self._text = path, data.decode("latin-1")  # its paths have any encoding
+        # its paths have any encoding
+        self._path = path
+        self._text = data.decode("latin-1")
         found = linker_map.parse_map(self._text)
         if found is None:
             raise InvalidBoard(
@@ -118,12 +120,14 @@ class MapFile:
                 name = names.get(region.span.start) or region.name.lower()
                 if name in memory or not re.fullmatch("[a-z][a-z0-9_]*", name):
                     name = f"{kind}_{region.span.start:x}"
-                origin, length = region.span.start, len(region.span)
+                origin = region.span.start
+                length = len(region.span)
                 memory[name] = MemoryRegion(name=name, kind=kind, origin=origin, length=length)
         settled = ("flash", "ram", "part", "addresses")
         assumed = {key: text for key, text in made.assumed.items() if key not in settled} | notes
         if self._map.taken:
-            used_flash, used_ram = self._count_taken(flash[0]), self._count_taken(ram[0])
+            used_flash = self._count_taken(flash[0])
+            used_ram = self._count_taken(ram[0])
             if flash[0].name in _ESP_FLASH and (image := self._path.with_suffix(".bin")).is_file():
                 used_flash = image.stat().st_size  # which has the other segments too
             assumed["firmware"] = (
@@ -196,7 +200,8 @@ def _cut_to_chip(region: Region, chip: DeviceProfile, notes: dict[str, str]) -> 
 
     ld does not know the chip, so a script with ``128M`` for ``128K`` links.
     """
-    part, start = families.find_supported(chip.mcu), region.span.start
+    part = families.find_supported(chip.mcu)
+    start = region.span.start
     if part is None or part.flash_assumed:
         return region
     kind = MemoryKind.FLASH if _is_flash(region) else MemoryKind.RAM

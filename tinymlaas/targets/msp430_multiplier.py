@@ -6,7 +6,8 @@ import re
 
 PERIPHERAL = "hardware-multiplier"
 """What a profile lists among its `peripherals` if its chip has one."""
-CLASSIC_ADDRESS, NEWER_ADDRESS = 0x130, 0x4C0
+CLASSIC_ADDRESS = 0x130
+NEWER_ADDRESS = 0x4C0
 
 # The 5xx, 6xx and FRAM families moved their peripherals. The addresses are those of MPY_ in TI's
 # device headers (Debian's msp430mcu 20120406), which have no later chip.

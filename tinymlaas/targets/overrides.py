@@ -105,7 +105,8 @@ def with_memory(profile: DeviceProfile, memory: tuple[MemoryRegion, ...]) -> Dev
 
 
 def _override_clock(profile: DeviceProfile, hertz: int, remarks: list[str]) -> DeviceProfile:
-    before, timing = profile.clock_hz, profile.timing
+    before = profile.clock_hz
+    timing = profile.timing
     if before is not None and hertz > before:
         remarks.append(
             f"{hertz / 1e6:g} MHz is above the {before / 1e6:g} MHz of {profile.name}; "

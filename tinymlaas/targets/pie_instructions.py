@@ -51,8 +51,13 @@ def _q(*bits: int) -> _Operand:
     return _Operand(bits, "q")
 
 
-_QU, _QX, _QY, _QS = _q(15, 20, 21), _q(8, 9, 10), _q(11, 12, 14), _q(12, 13, 14)
-_AS, _AD, _ZERO = _Operand((4, 5, 6, 7), "a"), _Operand((8, 9, 10, 11), "a"), _Operand(())
+_QU = _q(15, 20, 21)
+_QX = _q(8, 9, 10)
+_QY = _q(11, 12, 14)
+_QS = _q(12, 13, 14)
+_AS = _Operand((4, 5, 6, 7), "a")
+_AD = _Operand((8, 9, 10, 11), "a")
+_ZERO = _Operand(())
 _BY_4, _BY_16 = (_Operand((*range(8, 15), 22), step=step) for step in (4, 16))
 _FUSED = (
     *(_q(19, 24, 25), _AS, _Operand((8, 9, 10, 11, 26, 27), step=16)),
@@ -80,7 +85,9 @@ _QACC_PARTS = {  # the words of the load and of the store
     "h.l.128": (0x060004, 0x0D0004, _BY_16),
     "h.h.32": (0x1E0004, 0x120004, _BY_4),
 }
-_NOW, _LOAD, _MAC = Kind.VECTOR, Kind.VECTOR_MEMORY, Kind.VECTOR_MULTIPLY
+_NOW = Kind.VECTOR
+_LOAD = Kind.VECTOR_MEMORY
+_MAC = Kind.VECTOR_MULTIPLY
 _FORMS = {
     "vld.128.ip": _Form(0x830004, _LOAD, (_QU, _AS, _BY_16), "wrr"),
     "vld.128.xp": _Form(0x8D2004, _LOAD, (_QU, _AS, _AD), "wrr"),

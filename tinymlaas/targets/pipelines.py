@@ -377,7 +377,8 @@ class XtensaLx7(Pipeline):
     def _cycles(self, now: Instruction) -> int:
         self._in_assembly &= self.last.kind is not Kind.BRANCH
         self._in_assembly |= now.kind in (Kind.ACCUMULATE, *_VECTORS) or bool(now.updates)
-        before, start = self._cycle, self._take_cycle(now)
+        before = self._cycle
+        start = self._take_cycle(now)
         self._cycle = max(before, start + super()._cycles(now))
         for register in now.reads:
             if register not in self._ready:
@@ -422,13 +423,17 @@ def count_cycles(
     jumped. Each is priced once, for the path by which it is most often reached. An innermost
     loop is priced again for its later iterations, which may wait for the one before.
     """
-    pipeline, cycles, fell_through = kind(), unaligned * kind.UNALIGNED, 0
+    pipeline = kind()
+    cycles = unaligned * kind.UNALIGNED
+    fell_through = 0
     block: list[Instruction] = []
     block_cycles = jumps_to_block = 0
     for instruction, executed, jumped in code:
         if 2 * fell_through < executed:
             pipeline = kind()
-            block, block_cycles, jumps_to_block = [], 0, executed - fell_through
+            block = []
+            block_cycles = 0
+            jumps_to_block = executed - fell_through
         issued = pipeline.issue_cycles(instruction)
         cycles += executed * issued
         block.append(instruction)

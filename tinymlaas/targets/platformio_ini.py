@@ -82,7 +82,8 @@ class _Project:
 
     def _get_unexpanded(self, section: str, key: str) -> str:
         """Return an option's unexpanded text from `section`, those it extends, or ``[env]``."""
-        waiting, seen = ["env", section] if section.startswith("env:") else [section], set()
+        waiting = ["env", section] if section.startswith("env:") else [section]
+        seen = set()
         while waiting:
             if (name := waiting.pop()) not in seen and self._ini.has_section(name):
                 seen.add(name)
@@ -100,14 +101,16 @@ class _Environment:
     """The board settings of a PlatformIO environment: its manifest and ``board_…`` options."""
 
     def __init__(self, project: _Project, name: str) -> None:
-        self.project, self.section = project, f"env:{name}"
+        self.project = project
+        self.section = f"env:{name}"
         self.board = project.get(self.section, "board")
         if not _BOARD_ID.fullmatch(self.board):
             raise InvalidBoard(f"{project.path}: [{self.section}] names no board")
         self.manifest = self._load_board_manifest()
 
     def _load_board_manifest(self) -> dict[str, object]:
-        project, home = self.project, Path("~/.platformio")
+        project = self.project
+        home = Path("~/.platformio")
         core = os.environ.get("PLATFORMIO_CORE_DIR") or project.get("platformio", "core_dir")
         core_dir = project.path.parent / os.path.expanduser(core or home)
         own = project.path.parent / (project.get("platformio", "boards_dir") or "boards")
@@ -246,7 +249,8 @@ def _identify_chip(
     environment: _Environment, sizes: Overrides, named: Callable[[str], DeviceProfile | None]
 ) -> Derived:
     """Identify an environment's chip by its part number, its board ID, or its core and `sizes`."""
-    mcu, board = environment.get("build", "mcu"), environment.board
+    mcu = environment.get("build", "mcu")
+    board = environment.board
     if not mcu and (profile := named(board)) is not None:
         return Derived(profile, {})
     cpu = derived_profiles.parse_core_name(environment.get("build", "cpu"))

@@ -14,7 +14,8 @@ from tinymlaas.targets.cores import RECORDS
 from tinymlaas.targets.machines import InstructionClock, Machine
 
 VARIABLE = "TINYMLAAS_SIMULATOR"
-QEMU, UNICORN = "qemu", "unicorn"
+QEMU = "qemu"
+UNICORN = "unicorn"
 UNICORN_NAME = "Unicorn"
 """The first word of its version in a manifest."""
 COUNTER_ADDRESS = 0x40002000

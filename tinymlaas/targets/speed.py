@@ -154,7 +154,8 @@ def _time_on_chip(report: CandidateReport, chip: Chip, board: DeviceProfile) -> 
     """
     if chip.cycles is None or chip.cycle_level is None:
         return report
-    level, clock = Level(chip.cycle_level), chip.clock_hz or board.clock_hz
+    level = Level(chip.cycle_level)
+    clock = chip.clock_hz or board.clock_hz
     report = report.model_copy(
         update={"cycles": chip.cycles, "cycle_level": level, "time_error": TimeError()}
     )
@@ -234,11 +235,13 @@ def wait_cycles(
     Inferences are taken to follow each other: code or constants that fit their cache stay in it.
     If the caches are `cold`, those are read once.
     """
-    timing, whole = board.timing or _NO_WAITING, whole or work
+    timing = board.timing or _NO_WAITING
+    whole = whole or work
     if work.flash is None or whole.flash is None:
         return 0
     waits = 0.0
-    arena, all_of_it = work.arena_lines, whole.arena_lines
+    arena = work.arena_lines
+    all_of_it = whole.arena_lines
     if arena and all_of_it and (cold or all_of_it[-1] * LINE_BYTES[-1] > timing.data_cache_bytes):
         waits += arena[_cache_size_index(timing.data_cache_bytes)] * timing.ram_wait_states
     if timing.wait_states:
@@ -352,5 +355,6 @@ def cycles_to_milliseconds(count: int, board: DeviceProfile) -> float | None:
 
 def cycles_to_microjoules(count: int, board: DeviceProfile) -> float | None:
     """Return the energy of `count` cycles; None if the power of `board` is not known."""
-    took, power = cycles_to_milliseconds(count, board), (board.timing or _NO_WAITING).milliwatts
+    took = cycles_to_milliseconds(count, board)
+    power = (board.timing or _NO_WAITING).milliwatts
     return None if took is None or power is None else round(took * power, 6)

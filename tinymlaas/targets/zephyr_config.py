@@ -167,7 +167,9 @@ def _with_extensions(
     record = record_of(profile.core)
     if record.source_only:
         return profile
-    fpu, abi, mve = Fpu.NONE, FloatAbi.SOFT, Mve.NONE
+    fpu = Fpu.NONE
+    abi = FloatAbi.SOFT
+    mve = Mve.NONE
     if record.always_fpu or (record.fpus and config.is_on("FPU")):
         double = config.is_on("CPU_HAS_FPU_DOUBLE_PRECISION") and Fpu.DOUBLE in record.fpus
         fpu = Fpu.DOUBLE if double else next(iter(record.fpus))

@@ -134,7 +134,8 @@ def object_footprint(module: ModuleFiles, compiled: Compiled, target: Capability
 
 def _check_link_result(fitted: LinkResult, target: CapabilityClass) -> None:
     """Reject an impossible link result: negative sizes, or memory that the board lacks."""
-    linked, placement = fitted.linked, fitted.placement
+    linked = fitted.linked
+    placement = fitted.placement
     ours = sum(s.size for s in linked.sections if s.writable) - linked.arena_bytes
     _check_sections(linked.sections, ours, linked.arena_bytes, *vars(linked.share).values())
     regions = placement.regions() if placement is not None else ()

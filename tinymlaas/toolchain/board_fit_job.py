@@ -160,7 +160,8 @@ def _candidate_placements(
 
 
 def _sections_fit_regions(one: tuple[MemoryRegion, int], other: tuple[MemoryRegion, int]) -> bool:
-    (first, first_size), (second, second_size) = one, other
+    (first, first_size) = one
+    (second, second_size) = other
     if first == second:
         return first_size + second_size <= first.length
     return first_size <= first.length and second_size <= second.length

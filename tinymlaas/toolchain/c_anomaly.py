@@ -76,8 +76,10 @@ def header_code(
     """Return the anomaly-score code for a module's C header; empty without a `threshold`."""
     if threshold is None:
         return ""
-    number, in_use = threshold.output, in_use or WeightsInUse(name)
-    given, reconstruction = compiled.inputs[0].spec, compiled.outputs[number].spec
+    number = threshold.output
+    in_use = in_use or WeightsInUse(name)
+    given = compiled.inputs[0].spec
+    reconstruction = compiled.outputs[number].spec
     return (_ANOMALY + (_ONLY_LINKED if in_use.can_change else _SCORE)).format(
         name=name,
         upper=name.upper(),

@@ -55,7 +55,8 @@ def camera_header_code(name: str, compiled: Compiled) -> str:
     if not isinstance(compiled.front_end, ImageFrontEnd) or compiled.taps:
         # In a tapped module the copies of tensors follow the frame. No firmware uses its header.
         return ""
-    keys, frame = compiled.front_end.features, compiled.inputs[0]
+    keys = compiled.front_end.features
+    frame = compiled.inputs[0]
     if (
         frame.offset < FRAME_POINTER_BYTES
         or frame.offset + frame.spec.nbytes != compiled.arena.size

@@ -193,7 +193,8 @@ def class_code(
     """
     if not classes:
         return ""
-    upper, in_use = name.upper(), in_use or WeightsInUse(name)
+    upper = name.upper()
+    in_use = in_use or WeightsInUse(name)
     literals = [c_string_literal(each) for each in classes]
     numbers = [in_use.choose("class", text, str(at)) for at, text in enumerate(literals)]
     words = [_to_macro_suffix(each) for each in classes]
@@ -242,7 +243,9 @@ def column_code(name: str, inputs: Sequence[TensorSpec]) -> str:
 
 def category_code(name: str, columns: Sequence[InputColumn]) -> str:
     """Return the header's enum for each column of text, and a comment on those that are unused."""
-    texts, taken, code = [each for each in columns if each.categories], set[str](), ""
+    texts = [each for each in columns if each.categories]
+    taken = set[str]()
+    code = ""
     for column in texts:
         word = _claim_name(taken, f"{name}_CATEGORY".upper(), column.name, column.place)
         members = [*enumerate(column.categories)]

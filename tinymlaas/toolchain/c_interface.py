@@ -222,7 +222,8 @@ def generate_header(
     table that do not hold plain numbers. A `decision` tells the best class. An updatable module has
     a `code_id`. For `readings` and `graph_scale`, see `readings_code`.
     """
-    upper, in_use = name.upper(), WeightsInUse(name, code_id)
+    upper = name.upper()
+    in_use = WeightsInUse(name, code_id)
     inputs, outputs = ([t.spec for t in side] for side in (compiled.inputs, compiled.outputs))
     helpers = class_code(
         name, outputs, classes, scored, logit=logit, decision=decision, labels=labels, in_use=in_use
@@ -293,7 +294,8 @@ def generate_source(name: str, compiled: Compiled) -> str:
     """
     _check_symbols_and_tensors(name, compiled)
     upper = name.upper()
-    tables, bodies = "", []
+    tables = ""
+    bodies = []
     for kind, tensors in (("INPUT", compiled.inputs), ("OUTPUT", compiled.outputs)):
         table = f"{kind.lower()}_offsets"
         if tensors:
@@ -302,7 +304,8 @@ def generate_source(name: str, compiled: Compiled) -> str:
         template = _LOOKUP if tensors else _NOTHING
         bodies.append(template.format(upper=upper, kind=kind, table=table))
     init = compiled.init
-    run, setup = f"{name}_run", f"{name}_setup"
+    run = f"{name}_run"
+    setup = f"{name}_setup"
     own = [symbol for symbol in (compiled.entry, init) if symbol and symbol not in (run, setup)]
     forwards = ""
     if init != setup:

@@ -195,7 +195,8 @@ def host_compiler() -> list[str] | None:
     It takes gcc's usual flags, and links too. Run it with `tools.run`, which gives zig a cache.
     zig first builds its start-up code there, which takes seconds: keep the result.
     """
-    chosen, program = tool_paths.chosen_toolchain(), zig.find_program()
+    chosen = tool_paths.chosen_toolchain()
+    program = zig.find_program()
     system = tool_paths.find_tool("gcc") or tool_paths.find_tool("cc")
     if program is not None and (chosen == tool_paths.ZIG or (chosen is None and system is None)):
         return [str(program), "cc"]

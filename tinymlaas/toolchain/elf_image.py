@@ -22,7 +22,11 @@ _MAP_LINE = re.compile(
 _LLD_LINE = re.compile(r"^ *(\w+) +\w+ +([0-9a-f]+) +\d+ +(\S+):\((\.\S+)\)$", re.MULTILINE)
 # The lines below the output section, up to the next one, whose name follows after a single space.
 _LLD_WEIGHTS = re.compile(r" \d+ \.weights\n((?: *\w+ +\w+ +\w+ +\d+  .*\n)*)")
-_SHF_ALLOC, _SHF_EXECINSTR, _SHF_WRITE, _SHF_TLS = 0x2, 0x4, 0x1, 0x400  # gABI, sh_flags
+# gABI, sh_flags
+_SHF_ALLOC = 0x2
+_SHF_EXECINSTR = 0x4
+_SHF_WRITE = 0x1
+_SHF_TLS = 0x400
 _CONSTANTS = (".rodata", ".srodata", ".data.rel.ro", ".progmem")
 _AR_MAGIC = b"!<arch>\n"
 _AR_HEADER = 60

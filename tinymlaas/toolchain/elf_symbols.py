@@ -13,13 +13,22 @@ from typing import NamedTuple
 from tinymlaas.toolchain.elf_image import DamagedObject, iter_archive_members
 
 MAGIC = b"\x7fELF"
-UNDEFINED, COMMON = 0, -1  # in place of a symbol's section
+# in place of a symbol's section
+UNDEFINED = 0
+COMMON = -1
 _ABSOLUTE = -2
-_SYMTAB, _RELA, _REL, _GROUP, _SYMTAB_SHNDX = 2, 4, 9, 17, 18
+_SYMTAB = 2
+_RELA = 4
+_REL = 9
+_GROUP = 17
+_SYMTAB_SHNDX = 18
 _STARTUP_TYPES = (14, 15, 16)  # the arrays of constructors and destructors
 _WRITE_ALLOC = 0x3
-_RESERVED, _SHN_COMMON, _XINDEX = 0xFF00, 0xFFF2, 0xFFFF
-_STT_OBJECT, _STT_TLS = 1, 6
+_RESERVED = 0xFF00
+_SHN_COMMON = 0xFFF2
+_XINDEX = 0xFFFF
+_STT_OBJECT = 1
+_STT_TLS = 6
 # Only a loader writes these: they hold addresses.
 _RELOCATED = (".data.rel.ro", ".got", ".eh_frame", ".gcc_except_table")
 
@@ -59,7 +68,8 @@ class ElfObject:
             DamagedObject: it is no ELF file, or its tables lie outside it.
         """
         self._data = data
-        self._wide, self._order = data[4:5] == b"\2", ">" if data[5:6] == b"\2" else "<"
+        self._wide = data[4:5] == b"\2"
+        self._order = ">" if data[5:6] == b"\2" else "<"
         self._header = struct.Struct(self._order + ("IIQQQQIIQQ" if self._wide else "10I"))
         try:
             self.sections, self._first, self._names = self._read_sections()
@@ -144,7 +154,8 @@ class ElfObject:
 
     def rename_symbols(self, names: Mapping[str, str]) -> bytes:
         """Return this ELF object's bytes with external and group symbols renamed by `names`."""
-        groups, table = self._group_symbol_indices(), self.sections[self._table]
+        groups = self._group_symbol_indices()
+        table = self.sections[self._table]
         changed = [
             (number, names[symbol.name])
             for number, symbol in enumerate(self.symbols)
@@ -154,7 +165,8 @@ class ElfObject:
             return self._data
         # A longer string table goes to the file's end, so that nothing else has to move.
         old = self.sections[table.link]
-        data, strings = bytearray(self._data), bytearray(self._content(old))
+        data = bytearray(self._data)
+        strings = bytearray(self._content(old))
         for number, name in changed:
             at = table.offset + number * (24 if self._wide else 16)
             struct.pack_into(f"{self._order}I", data, at, len(strings))
@@ -192,7 +204,8 @@ def undefined_symbols(files: Iterable[bytes]) -> set[str]:
     Raises:
         DamagedObject: one is no valid ELF file.
     """
-    used, defined = set[str](), set[str]()
+    used = set[str]()
+    defined = set[str]()
     for file in files:
         for member in [file] if file.startswith(MAGIC) else iter_archive_members(file):
             for symbol in ElfObject(member).symbols:

@@ -193,7 +193,8 @@ def write_link_inputs(module: LinkInputs, folder: Path, guard: int = 0) -> list[
     A table of the module's functions and arena is added; see `function_table_source` for `guard`.
     """
     parts = {f"parts/{name}": made for name, made in module.parts.items()}
-    source, made = "module_table.c", "module_table.o"
+    source = "module_table.c"
+    made = "module_table.o"
     written = {
         _LIBRARY.format(name=module.name): module.library,
         f"include/{module.name}.h": module.header,

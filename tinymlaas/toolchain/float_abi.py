@@ -79,7 +79,8 @@ def convert_to_softfp(
     """
     if "-mfloat-abi=hard" not in flags or not calls <= _UNARY:
         return b""
-    cwd, copy = library.parent, library.with_name("softfp.a")
+    cwd = library.parent
+    copy = library.with_name("softfp.a")
     names = {call: f"{name}_softfp_{call}" for call in sorted(calls)}
     (cwd / "softfp.c").write_text(
         "".join(_ADAPTER % (call, own, call) for call, own in names.items()), newline="\n"

@@ -65,7 +65,8 @@ class KernelLibrary:
     """The files of a kernel library, with its include folders and its own flags."""
 
     def __init__(self, files: Files, include_dirs: Sequence[str], flags: Sequence[str]) -> None:
-        self._files, self._folders = files, include_dirs
+        self._files = files
+        self._folders = include_dirs
         self._flags = cflags.check_extra_flags(flags)
         self._includes = {path: self._files_included_by(path) for path in files}
         macros = {name for text in files.values() for name in _DEFINED.findall(text)}
@@ -83,7 +84,8 @@ class KernelLibrary:
 
     def plan_compile(self, source: str, target: CapabilityClass) -> Compilation:
         """Return the flags and headers needed to compile the kernel `source` for `target`."""
-        seen, todo = {source}, [source]
+        seen = {source}
+        todo = [source]
         while todo:
             new = self._includes[todo.pop()] - seen
             seen |= new

@@ -137,7 +137,8 @@ def _archive_for_float_abis(recipe: Recipe, toolchain: Toolchain, here: Path) ->
 
 def make_object(core: Core, source: str, flags: tuple[str, ...], given: Files) -> bytes:
     """Compile one C or C++ `source` among the `given` files, and return the object's bytes."""
-    here, made = Path(), "made.o"
+    here = Path()
+    made = "made.o"
     job_files.write(here, given)
     compile_source(archiver_for(core), flags, source, made, here)
     return (here / made).read_bytes()

@@ -26,7 +26,8 @@ _SECTION = re.compile(r"^ +\d+ (\S+) +([0-9a-f]{8})  ([0-9a-f]{8})", re.MULTILIN
 _CODE = re.compile(r"^ +\d+ \.text +(\w{8})  \w{8}  \w{8}  (\w{8})", re.MULTILINE)
 _SYMBOL = re.compile(r"^([0-9a-f]{8}) (.).{5}([FO]) \S+\t([0-9a-f]{8}) (?:\S+ )?(\S+)$", re.M)
 _LINE = re.compile(r"^ *([0-9a-f]+):\t([0-9a-f ]+)\t(\S*)\t?([^\t\n<]*)", re.MULTILINE)
-_IT, _IT_BLOCK_BYTES = re.compile(r"it[te]*$"), 18
+_IT = re.compile(r"it[te]*$")
+_IT_BLOCK_BYTES = 18
 _STACK_FORMS = re.compile(r"(16sp|4spn|sp)$")
 _DESTRUCTIVE = ("add", "addi", "sub", "and", "andi", "or", "xor", "slli", "srli", "srai")
 
@@ -242,7 +243,8 @@ def _respell_riscv(line: Line) -> Line:
 
 def _read_symbols(table: list[Any]) -> Iterator[Symbol]:
     for each in table:
-        info, start = each["st_info"], each["st_value"]
+        info = each["st_info"]
+        start = each["st_value"]
         if (function := info["type"] == "STT_FUNC") or info["type"] == "STT_OBJECT":
             start &= ~1 if function else ~0  # the lowest bit marks Thumb code
             place = range(start, start + each["st_size"])

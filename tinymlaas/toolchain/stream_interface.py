@@ -154,10 +154,12 @@ def stream_header_code(
     `rate` is the sample rate in Hz, unless a continuous front end has its own. With a `detector`,
     the header also defines its settings; `classes` resolve the names of the classes it ignores.
     """
-    stream, front_end = compiled.stream, compiled.front_end
+    stream = compiled.stream
+    front_end = compiled.front_end
     if not is_continuous(stream, front_end):
         return ""
-    names, window = {"name": name, "upper": name.upper()}, window_of(stream, front_end)
+    names = {"name": name, "upper": name.upper()}
+    window = window_of(stream, front_end)
     text = _WINDOW.format(window=window, **names) if window else ""
     if front_end is not None and front_end.continuous:
         rate = front_end.features.sample_rate
@@ -166,7 +168,8 @@ def stream_header_code(
     outputs = [tensor.spec for tensor in compiled.outputs]
     if (number := scores_index(outputs)) is None:
         return text
-    macro, steps = f"{name.upper()}_OUTPUT{number}", outputs[number].quantization is not None
+    macro = f"{name.upper()}_OUTPUT{number}"
+    steps = outputs[number].quantization is not None
     in_use = in_use or WeightsInUse(name)
     settings = ""
     if detector is not None:

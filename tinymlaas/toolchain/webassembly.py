@@ -33,7 +33,8 @@ def link(module: LinkInputs, folder: Path) -> Path:
         CompilerCrashed: the module needs symbols that the C library does not have.
         ToolchainError: the linker failed in another way.
     """
-    toolchain, name = toolchain_for(module.target.core), module.name
+    toolchain = toolchain_for(module.target.core)
+    name = module.name
     exported = [f"{name}_{each}" for each in ("init", "input", "invoke", "output")]
     if has_reset(name, module.header):
         exported.append(f"{name}_reset")

@@ -50,7 +50,8 @@ def compile_object(
     The command `clang` writes LLVM's IR, then assembly, then the object. `with_fused_products` and
     `with_literal_sections` correct the first two.
     """
-    ir, listing = f"{made}.ll", f"{made}.s"
+    ir = f"{made}.ll"
+    listing = f"{made}.s"
     # Only with "on" does the IR name the multiply-adds.
     command = ["-ffp-contract=on" if word == "-ffp-contract=fast" else word for word in clang]
     command += ["-fno-crash-diagnostics", "-S"]

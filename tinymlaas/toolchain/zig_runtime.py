@@ -22,7 +22,8 @@ from tinymlaas.toolchain.library_job import compile_source, first_error
 
 _HERE = Path(__file__).parent
 _STRING = _HERE / "firmware" / "libc" / "string.c"
-_MATH, _MORE_MATH = _HERE / "image" / "math.c", _HERE / "image" / "more_math.c"
+_MATH = _HERE / "image" / "math.c"
+_MORE_MATH = _HERE / "image" / "more_math.c"
 _FROM_THE_LINK = ("tinymlaas_", "main", "__global_pointer$")
 _TIMEOUT = 600.0
 _compiled: dict[str, bytes] = {}  # by cache key, for callers without a cache folder
@@ -42,7 +43,8 @@ def objects_for(
     toolchain = toolchain_for(target.core)
     if not isinstance(toolchain, ZigToolchain):
         return {}
-    linked, made = list(inputs or ()), dict[str, bytes]()
+    linked = list(inputs or ())
+    made = dict[str, bytes]()
 
     def missing() -> set[str]:
         called = elf_symbols.undefined_symbols([*linked, *made.values()])
@@ -79,7 +81,8 @@ def _c_object(
 def _compiler_rt(toolchain: ZigToolchain, target: CapabilityClass, cache: Path | None) -> bytes:
     triple, cpu = record_of(target.core).zig_target
     if "-mfloat-abi=hard" in toolchain.cflags(target):  # its arithmetic needs no FPU, its ABI does
-        triple, cpu = f"{triple}hf", f"{cpu}+fpregs"
+        triple = f"{triple}hf"
+        cpu = f"{cpu}+fpregs"
     options = (
         *("-target", triple, f"-mcpu={cpu}", "-OReleaseFast", "-fstrip", "-fPIC", "-fno-builtin"),
         *("-fno-unwind-tables", "-ffunction-sections", "-fdata-sections", "-fno-compiler-rt"),

@@ -108,7 +108,8 @@ class CheckedModule:
 
     def report(self) -> CandidateReport:
         """Return the module's sizes, work and errors, as its build has reported them."""
-        archive, record = self.archive, read_record(self.archive)
+        archive = self.archive
+        record = read_record(self.archive)
         report = report_module(
             archive.manifest,
             read_cycle_counts(archive),
@@ -375,7 +376,8 @@ def export_harness(
     if port not in tuple(Transport):
         raise UsageError(f"--port is {' or '.join(Transport)}, not {port!r}")
     _check_folder_is_empty(folder)
-    device, name = board_of(checked.archive, file, board), Path(file).name
+    device = board_of(checked.archive, file, board)
+    name = Path(file).name
     if system is None:
         files = write_harness_export(checked.archive, Transport(port), name, device)
     elif port == Transport.UART:
@@ -477,7 +479,8 @@ def run_samples(
     manifest = archive.manifest
     if detector is not None:
         detection.check_module(detector, manifest, tensors.classes)
-    sequence, beside = sequence or manifest.is_streaming, None
+    sequence = sequence or manifest.is_streaming
+    beside = None
     if original is not None:
         from tinymlaas.tools.running.original_model import open_original, original_outputs
 
@@ -496,11 +499,16 @@ def run_samples(
     pack = partial(pack_samples, name="data", known=tensors.column_order)
     given = Path(data) if isinstance(data, str | PathLike) else pack(data)
     outcome = piecewise.run_on_data(given, limit)
-    loaded, ran, expected, hits = outcome.loaded, outcome.ran, outcome.expected, None
+    loaded = outcome.loaded
+    ran = outcome.ran
+    expected = outcome.expected
+    hits = None
     judged, read = pick_peaks(manifest, tensors, loaded, ran.outputs)
-    remarks, labels = list[str | None](read), loaded.labels
+    remarks = list[str | None](read)
+    labels = loaded.labels
     if labels is not None:
-        judged, labels = [*compress(judged, labels != UNJUDGED)], labels[labels != UNJUDGED]
+        judged = [*compress(judged, labels != UNJUDGED)]
+        labels = labels[labels != UNJUDGED]
     remarks += describe_use_by_position(list_lost_headings(data), tensors.column_order)
     evaluation = accuracy_metric = None
     if loaded.labels is not None or loaded.truth is not None or expected is not None or stated:
@@ -588,7 +596,8 @@ def _per_file_results(
     """
     loaded = outcome.loaded
     edges = [*(loaded.starts or range(len(outcome.files))), len(outcome.ran.outputs)]
-    names, classes = tensors.class_names(loaded.output), list[list[str] | None]()
+    names = tensors.class_names(loaded.output)
+    classes = list[list[str] | None]()
     if outcome.files and judged is not None and loaded.labels is not None:
         is_judged = loaded.labels != UNJUDGED
         labels = loaded.labels[is_judged]

@@ -51,16 +51,20 @@ def fit_linear(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted
     """
     if pool.values is not None:
         return _fit_ridge(pool.inputs(design), pool.values, rows)
-    inputs, labels = pool.inputs(design), pool.labels[rows]
-    scaler, known = Scaler.fit(inputs[rows]), np.unique(labels)
+    inputs = pool.inputs(design)
+    labels = pool.labels[rows]
+    scaler = Scaler.fit(inputs[rows])
+    known = np.unique(labels)
     x = scaler.apply(inputs).reshape(len(inputs), -1)
-    weights, bias = np.zeros((design.outputs, x.shape[1])), np.full(design.outputs, _NEVER)
+    weights = np.zeros((design.outputs, x.shape[1]))
+    bias = np.full(design.outputs, _NEVER)
     bias[known] = 0
     if len(known) > 1:
         with warnings.catch_warnings(action="ignore", category=ConvergenceWarning):
             model = LogisticRegression(C=0.5, class_weight="balanced").fit(x[rows], labels)
         fitted = known[-len(model.coef_) :]  # of two classes, only the second has a logit
-        weights[fitted], bias[fitted] = model.coef_, model.intercept_
+        weights[fitted] = model.coef_
+        bias[fitted] = model.intercept_
 
     def write() -> ModelFile:
         graph = Graph([Tensor((1, *inputs.shape[1:]))])

@@ -33,10 +33,14 @@ from tinymlaas.training.levels import describe_telling_levels
 from tinymlaas.training.request import Request
 
 MIN_READINGS = 4
-MAX_AXES, MAX_CLASSES = 64, 256
+MAX_AXES = 64
+MAX_CLASSES = 256
 _FEW = 5  # recordings of a class
-_PIECES, _MIN_PIECE_READINGS, _MIN_PIECE_SECONDS = 4, 64, 1.0
-_TEST_SHARE, _MOSTLY = 0.25, 0.8
+_PIECES = 4
+_MIN_PIECE_READINGS = 64
+_MIN_PIECE_SECONDS = 1.0
+_TEST_SHARE = 0.25
+_MOSTLY = 0.8
 _MANY_GROUPS = 40  # of a class; a quarter of fewer is too small a test
 _MANY_ROWS = 1000  # the same for a table
 _MIN_DISTINCT_ROWS = 100  # with fewer, rows are equal by chance
@@ -89,7 +93,8 @@ def split_recordings(request: Request, *, has_groups: bool = True) -> Parts:
     Raises:
         UsageError: nothing can be learnt from the recordings.
     """
-    data, notes = request.data, list[str]()
+    data = request.data
+    notes = list[str]()
     _check_task(request)
     stretches = [part for each in data.recordings for part in _split_by_label(each, data)]
     if not data.is_table or _are_repeats_rare(stretches):
@@ -211,7 +216,8 @@ def _split_by_label(recording: Recording, data: DataSet) -> Iterator[Recording]:
     A window that the user has cut stays whole. Unlabelled parts of a labelled data set are dropped.
     Raises UsageError for NaN or infinity.
     """
-    labels, count = recording.labels, len(recording.readings)
+    labels = recording.labels
+    count = len(recording.readings)
     if not np.isfinite(recording.readings).all():
         raise UsageError(f"{recording.file}: holds NaN or infinity: fill in its missing values")
     least = 1 if data.is_table else MIN_READINGS
@@ -229,7 +235,8 @@ def _split_by_label(recording: Recording, data: DataSet) -> Iterator[Recording]:
 
 def _has_file_per_class(recordings: Sequence[Recording]) -> bool:
     """Return whether each class is exactly one top-level file, like ``walk.csv``, ``run.csv``."""
-    files, classes = {x.file for x in recordings}, set(map(class_of, recordings))
+    files = {x.file for x in recordings}
+    classes = set(map(class_of, recordings))
     pairs = {(each.file, class_of(each)) for each in recordings}
     return len(pairs) == len(files) == len(classes) and not any("/" in each for each in files)
 
@@ -260,7 +267,8 @@ def _drop_duplicates(recordings: Sequence[Recording], notes: list[str]) -> list[
     """Remove duplicate recordings. If one copy is in the test split, that copy is kept."""
     digests = [hash_samples([each.readings[None]])[0] for each in recordings]
     tested = {d for d, x in zip(digests, recordings, strict=True) if is_for_testing(x.split)}
-    kept, across = dict[str, Recording](), 0
+    kept = dict[str, Recording]()
+    across = 0
     for digest, each in zip(digests, recordings, strict=True):
         if digest in tested and not is_for_testing(each.split):
             across += 1
@@ -285,7 +293,8 @@ def _choose_classes(
     """
     if request.data.has_values:  # a regression is split like a single class
         return {0: 0}, ("the data",), False
-    names, trained = request.data.classes or ("normal",), sorted(set(map(class_of, training)))
+    names = request.data.classes or ("normal",)
+    trained = sorted(set(map(class_of, training)))
     if request.normal is None and len(trained) > 1:
         if missing := [name for at, name in enumerate(names) if at not in trained]:
             notes.append(Code.CLASS_NOT_TRAINED(classes=name_list(missing)))

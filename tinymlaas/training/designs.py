@@ -15,7 +15,8 @@ from tinymlaas.training.request import Design
 
 _FILTERS = (32, 64, 384, MAX_FILTERS)
 _NETWORKS = (("separable", 8), ("plain", 12), ("separable", 20))
-_MIN_NETWORK_WINDOWS, _MIN_NETWORK_STEPS = 150, 8
+_MIN_NETWORK_WINDOWS = 150
+_MIN_NETWORK_STEPS = 8
 _FORESTS = (8, 32)
 _MAX_PLAIN_VALUES = 1024  # of a window that a regression takes without features
 _MIN_SHARED_VARIANCE = 0.3
@@ -27,9 +28,11 @@ def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False
 
     With `probing`, only a few are returned that are quick to train.
     """
-    spectra, mel = propose_spectra(data, x), propose_mel(data, x)
+    spectra = propose_spectra(data, x)
+    mel = propose_mel(data, x)
     if probing:
-        spectra, mel = spectra[-1:], mel[:1]
+        spectra = spectra[-1:]
+        mel = mel[:1]
     sequences: list[Keys | None] = [*mel, *([] if data.is_audio and (mel or spectra) else [None])]
 
     def make(features: Keys | None, family: str, size: int = 1, *, int8: bool = False) -> Design:
@@ -80,6 +83,7 @@ def _are_aligned(x: Array) -> bool:
 
 def _has_fine_detail(x: Array) -> bool:
     """Return whether int8 would lose the windows' detail, as when their offsets differ widely."""
-    scaler, some = Scaler.fit(x), x[:: max(len(x) // 200, 1)]
+    scaler = Scaler.fit(x)
+    some = x[:: max(len(x) // 200, 1)]
     changes = np.abs(np.diff(scaler.apply(some), axis=1)).mean(axis=(1, 2))
     return bool(np.median(changes) < _MIN_INT8_STEPS * scaler.int8_step)

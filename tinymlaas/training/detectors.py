@@ -74,7 +74,8 @@ class Detector:
 
     def _build(self) -> Graph:
         graph = _build_summary(self.design, self.shape)
-        (x,), (rank, width) = graph.outputs, self.directions.shape
+        (x,) = graph.outputs
+        (rank, width) = self.directions.shape
         along = add_dense(graph, x, self.directions, np.zeros(rank))
         excess = add_dense(graph, along, self.directions.T * self.shrinking, np.zeros(width))
         squares = graph.add(
@@ -110,7 +111,8 @@ def fit_detector(design: Design, pool: Pool, rows: Array) -> Detector:
         clusters = KMeans(count, n_init=1, max_iter=30, random_state=pool.seed).fit(x)
     rest = x - clusters.cluster_centers_[clusters.labels_]
     variances, axes = np.linalg.eigh(rest.T @ rest / len(x))
-    variances, rank = variances + _SHRINKAGE * variances.mean() + 1e-9, min(_RANK, x.shape[1] // 2)
+    variances = variances + _SHRINKAGE * variances.mean() + 1e-9
+    rank = min(_RANK, x.shape[1] // 2)
     directions = axes[:, -rank:].T
     shrinking = 1 - np.sqrt(variances[:-rank].mean() / variances[-rank:])
     # With few samples the prototypes repeat, so that the design keeps its shapes.
@@ -125,7 +127,8 @@ def choose_limit(distances: Array) -> float:
     Too few `distances` cannot show that quantile, so a prediction bound extrapolates it. The bound
     uses cube roots, which are nearly normal for sums of squares (Wilson and Hilferty, 1931).
     """
-    roots, count = np.cbrt(distances), len(distances)
+    roots = np.cbrt(distances)
+    count = len(distances)
     reach = student.ppf(1 - FALSE_ALARMS, count - 1) * np.sqrt(1 + 1 / count)
     bound = float(roots.mean() + reach * roots.std(ddof=1)) ** 3
     return max(bound, threshold_for_false_alarms(distances))
@@ -137,11 +140,16 @@ def distort(x: Array, seed: int) -> Array:
     They let the search compare detectors without real anomalies. The faults are a changed gain,
     noise, a tone, a bump, a reversed half and a changed speed.
     """
-    random, (count, steps, _) = np.random.default_rng(seed), x.shape
-    mean, spread = x.mean(axis=1, keepdims=True), x.std(axis=1, keepdims=True)
-    time, result = np.arange(steps)[:, None], np.empty(x.shape, FLOAT)
+    random = np.random.default_rng(seed)
+    (count, steps, _) = x.shape
+    mean = x.mean(axis=1, keepdims=True)
+    spread = x.std(axis=1, keepdims=True)
+    time = np.arange(steps)[:, None]
+    result = np.empty(x.shape, FLOAT)
     for at in range(count):
-        own, sign, kind = x[at] - mean[at], random.choice([-1, 1]), at % 6
+        own = x[at] - mean[at]
+        sign = random.choice([-1, 1])
+        kind = at % 6
         if kind == 0:
             own *= 1.5**sign
         elif kind == 1:

@@ -95,9 +95,11 @@ def measure_model(outputs: Array, test: Windows) -> dict[str, Any]:
     sizes = {"test_windows": len(outputs), "test_groups": len(np.unique(test.groups))}
     if test.values is not None:
         return sizes | _measure_regression(outputs, test.values, test)
-    labels, is_detector = test.labels, outputs.shape[1] == 1
+    labels = test.labels
+    is_detector = outputs.shape[1] == 1
     answers = (outputs[:, 0] >= THRESHOLD).astype(int) if is_detector else outputs.argmax(axis=1)
-    count, right = max(outputs.shape[1], 2), answers == labels
+    count = max(outputs.shape[1], 2)
+    right = answers == labels
     dependence = Dependence.of(test.groups, test.overlap, labels)
     confusion = np.bincount(labels * count + answers, minlength=count**2).reshape(count, count)
     found: dict[str, Any] = {

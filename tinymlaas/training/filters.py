@@ -34,13 +34,21 @@ from tinymlaas.training.request import Design
 from tinymlaas.training.windows import Pool, balance_weights
 
 MAX_FILTERS = 3072
-_SCALES, _PARTS = 8, 4
-_FEW_FILTERS, _FEW_POSITIONS, _MAX_POSITIONS = 64, 128, 768  # at which a filter is applied
+_SCALES = 8
+_PARTS = 4
+# at which a filter is applied
+_FEW_FILTERS = 64
+_FEW_POSITIONS = 128
+_MAX_POSITIONS = 768
 _PATCHES = 3  # one filter in so many is a patch of the data
 _MIN_DILATION = 4  # on a shortened signal
 _MAX_MIXED = 9  # channels that a filter reads
-_CEILING, _SLOPE = 6.0, 32.0  # of RELU6; its rise over a filter's usual distance from its threshold
-_LOOKED_AT, _MAX_PATCHES = 48, 2000  # windows and their patches, for filters and thresholds
+# of RELU6; its rise over a filter's usual distance from its threshold
+_CEILING = 6.0
+_SLOPE = 32.0
+# windows and their patches, for filters and thresholds
+_LOOKED_AT = 48
+_MAX_PATCHES = 2000
 _PART_WEIGHTS = (0.15, 0.7)  # of the counts in the parts of a window, beside that of the whole
 _PENALTIES = (0.0003, 0.003, 0.03, 0.3, 3.0)
 _MAX_TUNING_WINDOWS = 800
@@ -97,7 +105,9 @@ def _build_counts(banks: Sequence[_Bank], shape: tuple[int, ...]) -> tuple[Graph
 
     Also returns, for each output, the index of its filter.
     """
-    graph, counts, owners = Graph([Tensor((1, *shape))]), [], []
+    graph = Graph([Tensor((1, *shape))])
+    counts = []
+    owners = []
     for at, bank in enumerate(banks):
         fired = _add_convolution(graph, bank, "RELU6")
         parts = add_average(graph, fired, -(-fired.shape[1] // _PARTS))
@@ -148,7 +158,8 @@ def _draw_weights(patches: Array, count: int, random: np.random.Generator) -> Ar
     A third are whitened `patches` of the signal, and the others are random patterns.
     """
     _, taps, channels = patches.shape
-    rows, half = patches.reshape(len(patches), -1).astype(np.float64), count // _PATCHES
+    rows = patches.reshape(len(patches), -1).astype(np.float64)
+    half = count // _PATCHES
     variances, axes = np.linalg.eigh(rows.T @ rows / len(rows))
     whitening = axes / np.sqrt(np.maximum(variances, 0) + 1e-3 * variances.mean() + 1e-12) @ axes.T
     drawn = (rows[random.integers(len(rows), size=half)] @ whitening).reshape(half, taps, channels)
@@ -168,7 +179,8 @@ class _Features:
     """The firing rates of all filters on the training windows, scaled for ridge regression."""
 
     def __init__(self, design: Design, few: bool, pool: Pool) -> None:
-        inputs, random = pool.inputs(design), np.random.default_rng(pool.seed)
+        inputs = pool.inputs(design)
+        random = np.random.default_rng(pool.seed)
         self.scaler = Scaler.fit(inputs)
         some = inputs[random.permutation(len(inputs))[:_LOOKED_AT]]
         self.banks = _draw_banks(self.scaler.apply(some, int8=design.int8), few, random)
@@ -198,7 +210,8 @@ def _mix_parts(rows: Array, owners: Array, weight: float) -> Array:
     A filter has a column for each part of the window, and `owners` gives each column's filter. The
     result is weight × value + (1 − weight) × mean. This linear map is its own transpose.
     """
-    order, sizes = np.argsort(owners, kind="stable"), np.bincount(owners)
+    order = np.argsort(owners, kind="stable")
+    sizes = np.bincount(owners)
     places = np.searchsorted(np.unique(owners), owners)
     sizes = sizes[sizes > 0]
     for block in np.array_split(rows, -(-len(rows) // 256)):
@@ -235,9 +248,12 @@ def _tune_ridge(x: Array, pool: Pool, step: int) -> tuple[float, float, float]:
 
     `x` has every `step`-th row of `pool`.
     """
-    gram, labels, classes = x @ x.T, pool.labels[::step], int(pool.labels.max()) + 1
+    gram = x @ x.T
+    labels = pool.labels[::step]
+    classes = int(pool.labels.max()) + 1
     folds = [[side[side % step == 0] // step for side in fold] for fold in pool.folds]
-    unit, found = gram.diagonal().mean(), []
+    unit = gram.diagonal().mean()
+    found = []
     for penalty in _PENALTIES:
         scores = np.zeros((len(labels), classes))
         for fit, held in (fold for fold in folds if len(fold[0])):
@@ -258,8 +274,10 @@ def fit_filters(design: Design, pool: Pool, rows: Array, effort: float) -> Fitte
     few = design.size <= _FEW_FILTERS
     key = "filters", str(design.features), design.int8, few
     features = pool.compute_once(key, lambda: _Features(design, few, pool))
-    count, drawn = len(features.banks), len(features.banks[0].bias)
-    wanted, labels = min(max(design.size // count // 4 * 4, 4), drawn), pool.labels[rows]
+    count = len(features.banks)
+    drawn = len(features.banks[0].bias)
+    wanted = min(max(design.size // count // 4 * 4, 4), drawn)
+    labels = pool.labels[rows]
     kept = np.arange(count * drawn).reshape(count, drawn)  # each scale keeps as many
 
     def fit() -> tuple[Array, Array, Array]:

@@ -18,8 +18,12 @@ ASSUMED_RATE = 100.0
 _STEPS = 1 << 15  # of an int16, on each side of zero
 _HEADROOM = 4  # for readings beyond those of the training
 _SIMILAR_RANGES = 16  # axes within this factor share a resolution
-_MAX_MOTION_WINDOW, _MAX_MOTION_FEATURES = 4096, 600
-_MIN_MEL_RATE, _FRAME_SECONDS, _MIN_FRAME, _MAX_FRAMES = 2000, 0.032, 128, 96
+_MAX_MOTION_WINDOW = 4096
+_MAX_MOTION_FEATURES = 600
+_MIN_MEL_RATE = 2000
+_FRAME_SECONDS = 0.032
+_MIN_FRAME = 128
+_MAX_FRAMES = 96
 
 
 def propose_spectra(data: DataSet, x: Array) -> list[Keys]:

@@ -27,10 +27,12 @@ from tinymlaas.quantise import mixed_graph
 from tinymlaas.samples.readers.naming import REAL_READINGS
 from tinymlaas.training.request import Design, Request
 
-INPUT, PROBABILITIES = REAL_READINGS, "probabilities"
+INPUT = REAL_READINGS
+PROBABILITIES = "probabilities"
 _CLIPPED = 1e-4  # of the values at each end, so that one glitch does not take all int8 steps
 _RESERVE = 1.1  # for the error of the estimates
-_MAX_CALIBRATION, _MAX_SCALER_VALUES = 128, 1 << 20
+_MAX_CALIBRATION = 128
+_MAX_SCALER_VALUES = 1 << 20
 
 
 @dataclass(frozen=True)
@@ -81,7 +83,8 @@ class Scaler:
         """Return the scaler for `inputs`, which have their channels last."""
         some = inputs[:: max(inputs.size // _MAX_SCALER_VALUES, 1)]
         rows = some.reshape(-1, inputs.shape[-1]).astype(np.float64)
-        mean, spread = rows.mean(axis=0), rows.std(axis=0)
+        mean = rows.mean(axis=0)
+        spread = rows.std(axis=0)
         varies = spread > np.maximum(1e-6 * np.abs(mean), 1e-30)
         factor = 1 / np.where(varies, spread, np.abs(mean) + 1)
         low, high = np.quantile((rows - mean) * factor, (_CLIPPED, 1 - _CLIPPED)).tolist()
@@ -102,7 +105,8 @@ class Scaler:
 
 def run_graph(graph: Graph, inputs: Array) -> Array:
     """Run a `graph` with float inputs and outputs; return its first output for each of `inputs`."""
-    shape, (output, *_) = graph.inputs[0].shape, graph.outputs
+    shape = graph.inputs[0].shape
+    (output, *_) = graph.outputs
     results = np.empty((len(inputs), output.nbytes // FLOAT.itemsize), FLOAT)
     samples = ([each.reshape(shape)] for each in inputs)
     for at, (result, *_) in enumerate(float_run.run_samples(graph, samples, fast=True)):
@@ -125,7 +129,8 @@ def complete_graph(graph: Graph, scaler: Scaler, calibration: Array | None = Non
     The scaler stays in float, since one int8 scale cannot hold axes in different units. Which
     layers are quantised does not depend on the data, so a design always gives the same layers.
     """
-    (scaled,), (result,) = graph.inputs, graph.outputs
+    (scaled,) = graph.inputs
+    (result,) = graph.outputs
     whole = Graph([Tensor(scaled.shape)])
     centred = whole.add("SUB", whole.inputs[0], constant(scaler.mean))
     whole.append(Operator("MUL", [centred, constant(scaler.factor)], [scaled]))
@@ -220,7 +225,8 @@ def estimate_needs(file: ModelFile, design: Design, request: Request) -> Needs:
 
     For a streaming model, the cycles are those of one call.
     """
-    how, target = switches.parse({}), request.target
+    how = switches.parse({})
+    target = request.target
     program = pipeline.to_program(pipeline.to_graph(file.data, file.format, how), how)
     feeds = TensorSpec(name=INPUT, shape=file.shape, dtype=DType.FLOAT32)
     if design.hop is not None:

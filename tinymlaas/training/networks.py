@@ -18,7 +18,8 @@ from tinymlaas.training.request import Design
 from tinymlaas.training.windows import Pool, balance_weights
 
 FAMILIES = {each.name: each for each in DESIGNS}
-_STEPS, _MIN_STEPS = 900, 40
+_STEPS = 900
+_MIN_STEPS = 40
 _MAX_WORK = 6e11  # of a whole training, as `estimate_step_work` counts
 _EPOCHS = 300  # more only learn a few windows by heart
 _SMOOTHING = 0.05
@@ -29,7 +30,8 @@ class _Examples:
     """A source of augmented training windows with labels. All classes are drawn equally often."""
 
     def __init__(self, x: Array, pool: Pool, rows: Array, classes: int) -> None:
-        self._x, self._random = x[:, None], np.random.default_rng(pool.seed)
+        self._x = x[:, None]
+        self._random = np.random.default_rng(pool.seed)
         self._answers = np.eye(classes, dtype=FLOAT) * (1 - _SMOOTHING) + _SMOOTHING / classes
         self._labels = labels = pool.labels[rows]
         # Balance the groups too, or the model may learn the one person who dominates a rare class.
@@ -51,8 +53,10 @@ def _generate(design: Design, steps: int, channels: int) -> network.Network:
 
     That generator expects an original model, but uses only its input and its last layers.
     """
-    shape, row = (1, steps, channels), (1, design.outputs)
-    weights, bias = np.zeros((row[1], steps * channels), FLOAT), np.zeros(row[1], FLOAT)
+    shape = (1, steps, channels)
+    row = (1, design.outputs)
+    weights = np.zeros((row[1], steps * channels), FLOAT)
+    bias = np.zeros(row[1], FLOAT)
     original = network.Network(
         shapes=(shape, row, row),
         dtypes=(FLOAT,) * 3,
@@ -77,11 +81,13 @@ def fit_network(design: Design, pool: Pool, rows: Array, effort: float) -> Fitte
     scaler = Scaler.fit(inputs[rows])
     x = scaler.apply(inputs[rows], int8=design.int8)
     examples = _Examples(x, pool, rows, design.outputs)
-    model, batch = _generate(design, *inputs.shape[1:]), distillation.NEW_BATCH
+    model = _generate(design, *inputs.shape[1:])
+    batch = distillation.NEW_BATCH
     model = initialisation.standardise(model, examples.inputs, [np.zeros(0)])
     affordable = _MAX_WORK / distillation.estimate_step_work(None, model, batch)
     steps = round(min(effort * min(_STEPS, affordable), _EPOCHS * len(rows) / batch))
-    term, steps = Term(model.heads[0]), max(steps, _MIN_STEPS)
+    term = Term(model.heads[0])
+    steps = max(steps, _MIN_STEPS)
     model = distillation.distil_student(
         examples, model, [(term, term)], steps, lambda _: None, distillation.NEW_RATE, batch
     )

@@ -28,14 +28,17 @@ _LAST_LINES = {
     b"test overlap removed\n": ("test_overlap", "removed"),
     b"test overlap kept\n": ("test_overlap", "kept"),
 }
-_NO_LABEL, _LABEL_PER_STEP = -2, -3  # in place of a recording's class
+# in place of a recording's class
+_NO_LABEL = -2
+_LABEL_PER_STEP = -3
 _CHUNK_ROWS = 1 << 16
 
 
 def pack_data_set(data: DataSet) -> bytes:
     """Serialise a data set for a training job. Readings are stored as int16 if that is exact."""
     names: dict[str, int] = {}
-    rows, changing = [], [np.zeros(0, np.int32)]
+    rows = []
+    changing = [np.zeros(0, np.int32)]
     for each in data.recordings:
         label = _NO_LABEL if each.labels is None else int(each.labels[0])
         if each.labels is not None and each.labels.strides[0] and (each.labels != label).any():
@@ -97,14 +100,18 @@ def _read(file: io.BytesIO) -> DataSet:
     facts: dict[str, Any] = {
         name: tuple(x) if isinstance(x, list) else x for name, x in header.items()
     }
-    recordings, first, labelled = [], 0, 0
+    recordings = []
+    first = 0
+    labelled = 0
     for length, label, is_window, *texts in rows.tolist():
         labels: Array | None = np.broadcast_to(np.int32(label), length)
         if label == _LABEL_PER_STEP:
-            labels, labelled = changing[labelled : labelled + length], labelled + length
+            labels = changing[labelled : labelled + length]
+            labelled = labelled + length
         name, group, split = (names[at] for at in texts)
         truth = None if values is None else values[first : first + length]
-        own, first = readings[first : first + length], first + length
+        own = readings[first : first + length]
+        first = first + length
         labels = None if label == _NO_LABEL else labels
         recordings.append(
             Recording(

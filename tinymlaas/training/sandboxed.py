@@ -116,7 +116,8 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     from tinymlaas.training.search import train_model
     from tinymlaas.training.streams.search import train_detector
 
-    data, shown = unpack_data_set(packed), [-1]
+    data = unpack_data_set(packed)
+    shown = [-1]
 
     def show(what: str, share: float) -> None:
         if int(share * _PROGRESS_STEPS) > shown[0]:
@@ -128,7 +129,8 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
         result = search(make_request(data, goal), show)
     except DoesNotFit as error:  # which would count as a crash outside the sandbox
         raise UsageError(*error.reasons) from None
-    model, tested = _with_names(result, data), result.test.x
+    model = _with_names(result, data)
+    tested = result.test.x
     step = 1 if goal.asked.stream else -(-len(tested) // _VERIFIED_WINDOWS)
     samples = encode_npz(tested[::step])
     about: dict[str, object]

@@ -65,7 +65,9 @@ _FITS: dict[str, Callable[[Design, Pool, Array, float], Fitted]] = {
     **dict.fromkeys(networks.FAMILIES, networks.fit_network),
 }
 _FAMILIES = (*_FITS, "forest")
-_PROBE_WINDOWS, _SEARCH_WINDOWS, _FILTER_WINDOWS = 800, 2000, 4000
+_PROBE_WINDOWS = 800
+_SEARCH_WINDOWS = 2000
+_FILTER_WINDOWS = 4000
 _COPIES = 4  # of each take in a small set, at different places in the window
 _MAX_COPIED_WINDOWS = 500
 _MAX_SEARCH_VALUES = 1 << 23
@@ -192,7 +194,8 @@ class _Search:
         If none fits, the window is halved unless the user has fixed it. If the request has a
         design, only that is tried; UsageError is raised if this version does not know its kind.
         """
-        request, data = self._request, self._parts.training
+        request = self._request
+        data = self._parts.training
         if (kept := request.design) is not None:
             if kept.family not in (detectors.FAMILIES if self._parts.is_detector else _FAMILIES):
                 raise UsageError(
@@ -264,7 +267,8 @@ class _Search:
             if pool.values is not None:  # near an R² of 1, a point is most of the error
                 doubling = _DOUBLING * float(np.clip(10 * (1 - leader.score), 0.01, 1))
             trials.sort(key=lambda each: -each.rate(doubling))
-            best, share = trials[0], (number + 1) / len(folds)
+            best = trials[0]
+            share = (number + 1) / len(folds)
             behind = [
                 each
                 for each in trials
@@ -273,7 +277,8 @@ class _Search:
             ]
             if best.is_flawless and share >= _MIN_SHARE:  # slower equals wait until it errs
                 behind += [each for each in trials[1:] if each.is_flawless and each not in behind]
-            trials, dropped = [each for each in trials if each not in behind], behind + dropped
+            trials = [each for each in trials if each not in behind]
+            dropped = behind + dropped
         finalists = 1
         if repeat and len(pool.x) < _FEW_WINDOWS and not self._parts.is_detector:
             finalists = _FINALISTS
@@ -337,7 +342,8 @@ class _Search:
             trial.folds_done += 1
 
     def _run_fold(self, trial: _Trial, fit: Array, held: Array) -> None:
-        design, pool = trial.design, trial.pool
+        design = trial.design
+        pool = trial.pool
         if self._parts.is_detector:
             detector = detectors.fit_detector(design, pool, fit)
             faulty = pool.compute_once(

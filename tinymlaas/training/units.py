@@ -12,7 +12,9 @@ from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
 _STEPS = 1 << 15  # of an int16, on each side of zero
-_NOTED_SHARE, _REFUSED_SHARE = 0.01, 0.1  # of an axis's readings are beyond the range
+# of an axis's readings are beyond the range
+_NOTED_SHARE = 0.01
+_REFUSED_SHARE = 0.1
 _NOTED_FACTOR = 3
 
 
@@ -47,14 +49,16 @@ def check_units(data: DataSet, first: TrainingReport) -> tuple[str, ...]:
     Raises:
         UsageError: much of it is beyond the range of the module's input.
     """
-    rms, keys = measure_rms(data), first.design.get("features")
+    rms = measure_rms(data)
+    keys = first.design.get("features")
     names = data.axes or [f"axis {at}" for at in range(len(rms))]
     if isinstance(keys, dict) and "resolution" in keys:
         ranges = np.broadcast_to(np.asarray(keys["resolution"], float) * _STEPS, len(rms))
         beyond = sum((np.abs(x.readings) > 1.001 * ranges).sum(axis=0) for x in data.recordings)
         shares = np.atleast_1d(beyond) / sum(len(each.readings) for each in data.recordings)
         at = int(shares.argmax())
-        share, limit = float(shares[at]), float(ranges[at])
+        share = float(shares[at])
+        limit = float(ranges[at])
         clipped = Code.BEYOND_KEPT_RANGE(share=share, axis=names[at], limit=limit)
         if share > _REFUSED_SHARE:
             raise UsageError(clipped)

@@ -21,10 +21,15 @@ from tinymlaas.training.front_ends import compute_inputs
 from tinymlaas.training.request import Design
 from tinymlaas.training.whole_takes import are_events, surround_with_rest
 
-MAX_WINDOWS, _MAX_VALUES = 20_000, 1 << 25
-_SECONDS, _SOUND_SECONDS = (1, 2, 4), (0.25, 1, 2)
-_MAX_SLOW_RATE, _FAST_READINGS, _UNTIMED_READINGS = 500, (256, 1024, 4096), (32, 128, 512)
-_MIN_WINDOW, _MAX_WHOLE = 8, 4096
+MAX_WINDOWS = 20_000
+_MAX_VALUES = 1 << 25
+_SECONDS = (1, 2, 4)
+_SOUND_SECONDS = (0.25, 1, 2)
+_MAX_SLOW_RATE = 500
+_FAST_READINGS = (256, 1024, 4096)
+_UNTIMED_READINGS = (32, 128, 512)
+_MIN_WINDOW = 8
+_MAX_WHOLE = 4096
 _CLIP = 1.5  # times the longest usual window: shorter recordings are taken whole
 _LONG_TAKE = 0.9  # the quantile of a class's lengths that a window holds whole
 _LONG_STRETCH = 0.75
@@ -77,7 +82,8 @@ def propose_lengths(parts: Parts) -> list[int]:
     """Return the window lengths to try, in readings, from the rate and the recordings' lengths."""
     if parts.event_length:
         return [parts.event_length]
-    data, are_clips = parts.training, parts.are_clips
+    data = parts.training
+    are_clips = parts.are_clips
     # A detector can only be tested with takes of anomalies that fill its window.
     anomalies = [x for x in parts.test.recordings if parts.is_detector and class_of(x)]
     usual_take = min(_measure_lengths(data.recordings, 0.5).values())
@@ -214,11 +220,13 @@ def _cut_windows(data: DataSet, length: int, *, pad: bool) -> tuple[Windows, Arr
     classes = np.array([class_of(each) for each in data.recordings])
     drawn = draw_balanced(classes, most, 0)
     kept = [data.recordings[at] for at in drawn]
-    sizes, classes = np.array([len(x.readings) for x in kept]), np.array([*map(class_of, kept)])
+    sizes = np.array([len(x.readings) for x in kept])
+    classes = np.array([*map(class_of, kept)])
     pad |= any(np.quantile(sizes[classes == each], 0.75) < length for each in np.unique(classes))
     step = max(length // 2, int(sizes.sum()) // most, 1)
     if all(each.is_window for each in kept) or sizes.max() < _CLIP * length:
-        step, pad = int(sizes.max()), pad or kept[0].is_window or np.median(sizes) <= length
+        step = int(sizes.max())
+        pad = pad or kept[0].is_window or np.median(sizes) <= length
     cut = replace(data, recordings=kept).cut_windows(length, step, pad=pad)
     return replace(cut, recordings=drawn[cut.recordings]), np.minimum(sizes[cut.recordings], length)
 

@@ -54,7 +54,8 @@ class Module:
             raise ValueError(f"the API is {' or '.join(APIS)}, not {api!r}")
         self._manifest = json.loads((Path(folder) / "manifest.json").read_bytes())
         self._arena = np.zeros(self._manifest["arena"]["size"], np.uint8)
-        name, plan = self._manifest["name"], _load_plan(Path(folder))
+        name = self._manifest["name"]
+        plan = _load_plan(Path(folder))
         self._runner = APIS[api](Path(folder), name, self._arena)
         self._core = None
         if "core" in plan:
@@ -107,11 +108,13 @@ class _ModuleCLibrary:
     def __init__(
         self, folder: Path, name: str, arena: NDArray[np.uint8], network: Callable[[], None]
     ) -> None:
-        compiler, plan = shutil.which("cc") or shutil.which("gcc"), _load_plan(folder)
+        compiler = shutil.which("cc") or shutil.which("gcc")
+        plan = _load_plan(folder)
         if compiler is None:
             raise GpuError("this module's features or stream need a C compiler: install gcc")
         with tempfile.TemporaryDirectory() as scratch:
-            library, callback = f"{scratch}/core.so", Path(scratch, "callback.c")
+            library = f"{scratch}/core.so"
+            callback = Path(scratch, "callback.c")
             callback.write_text(_CALLBACK.format(network=plan["network"]))
             command = [compiler, "-O2", "-ffp-contract=off", "-fno-strict-aliasing", "-shared"]
             command += ["-fPIC", f"src/{plan['core']}", str(callback), "-lm", "-o", library]
@@ -119,7 +122,9 @@ class _ModuleCLibrary:
             if done.returncode != 0:
                 raise GpuError(f"{compiler} failed: {done.stderr.strip()[-300:]}")
             self._library = ctypes.CDLL(library)
-        self._name, self._arena, self._network = name, arena, network
+        self._name = name
+        self._arena = arena
+        self._network = network
         self._errors: list[BaseException] = []
         self._hook = ctypes.CFUNCTYPE(ctypes.c_int32)(self._run_network)
         address = ctypes.cast(self._hook, ctypes.c_void_p).value
@@ -164,7 +169,8 @@ class _WebGpu:
             raise GpuError("WebGPU finds no device: install your GPU's Vulkan driver") from None
         self.device = f"{adapter.info['device']} by {adapter.info['backend_type']}"
         self.software = not adapter.info["adapter_type"].endswith("GPU")
-        self._arena, files = arena, folder / "src" / "gpu"
+        self._arena = arena
+        files = folder / "src" / "gpu"
         self._plan = _load_plan(folder)
         if "llvmpipe" in self.device and self._plan.get("iterations", 0) > _LLVMPIPE_ITERATIONS:
             self.caveat = (
@@ -180,7 +186,8 @@ class _WebGpu:
             # TVM's kernels skip the blocks after this number.
             "uniform": gpu.create_buffer_with_data(data=b"\xff" * 16, usage="UNIFORM"),
         }
-        slots, entries = [], []
+        slots = []
+        entries = []
         for number, (kind, buffer) in enumerate(buffers.items()):
             slots.append({"binding": number, "visibility": "COMPUTE", "buffer": {"type": kind}})
             entries.append({"binding": number, "resource": {"buffer": buffer}})
@@ -196,7 +203,9 @@ class _WebGpu:
 
     @_wrap_device_errors()
     def run(self) -> None:
-        start, size, queue = self._plan["input_bytes"], self._plan["output_bytes"], self._gpu.queue
+        start = self._plan["input_bytes"]
+        size = self._plan["output_bytes"]
+        queue = self._gpu.queue
         queue.write_buffer(self._memory, 0, self._arena[: max(start, 4)])
         encoder = self._gpu.create_command_encoder()
         computing = encoder.begin_compute_pass()
@@ -210,7 +219,8 @@ class _WebGpu:
 
 
 class _Cuda:
-    software, caveat = False, ""
+    software = False
+    caveat = ""
 
     def __init__(self, folder: Path, name: str, arena: NDArray[np.uint8]) -> None:
         nvcc = shutil.which("nvcc") or shutil.which("/usr/local/cuda/bin/nvcc")
@@ -224,7 +234,8 @@ class _Cuda:
             if done.returncode != 0:
                 raise GpuError(f"nvcc failed: {done.stderr.strip()[-300:]}")
             self._library = ctypes.CDLL(library)
-        self._name, self._arena = name, arena
+        self._name = name
+        self._arena = arena
         self._network = _load_plan(folder).get("network", name)
         self.device = f"{self._call('setup')} by CUDA"
 

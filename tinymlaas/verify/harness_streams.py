@@ -17,7 +17,8 @@ Sample = Sequence[Array]
 
 _MEASUREMENT = struct.Struct("<iIII")
 _OFFSET = struct.Struct("<i")
-_SCRIPTED, _SAVED = 1 << 31, 1 << 30
+_SCRIPTED = 1 << 31
+_SAVED = 1 << 30
 STACK_UNKNOWN = 0xFFFFFFFF
 RESET, FILL, _LOAD, SHOW = (bit << 16 for bit in (1, 2, 4, 8))
 """Harness commands. `FILL`, combined with a byte or a seed, fills the arena and calls init.

@@ -37,7 +37,8 @@ def machines_for(target: CapabilityClass) -> tuple[Machine | Chip, ...]:
 def _choose_simulator(machine: Machine, target: CapabilityClass) -> Machine:
     """Return `machine` with the simulator that runs it here."""
     npu = target.accelerator if target.accelerator in ETHOS_U else None
-    possible, forced = machine.unicorn_cpu and not npu, choice.forced_simulator()
+    possible = machine.unicorn_cpu and not npu
+    forced = choice.forced_simulator()
     install = f"apt-get install {machine.package}"
     if choice.unicorn_replaces(machine.emulator):
         if possible:

@@ -54,7 +54,8 @@ __all__ = ["CannotSimulate", "RunFailed", "RunResult", "run_module"]
 
 _DEFAULT_TIMEOUT = 300.0
 # Bytes on each side of the arena. The small cores have little RAM to spare.
-_GUARD, _SMALL_GUARD = 256, 16
+_GUARD = 256
+_SMALL_GUARD = 16
 _INIT_CALLER_BYTES = 16  # the most stack of the harness's function that calls init
 
 
@@ -134,7 +135,8 @@ def run_module(
     for sample in samples:
         harness_streams.to_bytes(sample, inputs)
     places = tuple(_run_targets(target_of_library(target, module.library), cache))
-    library, header = module.library, module.header
+    library = module.library
+    header = module.header
     places = tuple(_add_runtime(place, library, cache) for place in places)
     timed = (trace_all or layers is not None) and places[0].target.core is target.core
     tracing = _make_trace_request(places[0], layers or (), cache) if timed else None
@@ -199,7 +201,8 @@ def _make_orders(
     fills: Sequence[int], resets: Collection[int], shown: Collection[int]
 ) -> list[int]:
     """Return the harness's order for each sample, with its fill. The first needs no reset."""
-    resets, shown = set(resets) - {0}, set(shown)
+    resets = set(resets) - {0}
+    shown = set(shown)
     return [RESET * (n in resets) | SHOW * (n in shown) | fill for n, fill in enumerate(fills)]
 
 
@@ -344,13 +347,16 @@ def _result(
         )
     if min(counts, default=0) < 0:
         raise RunFailed("the harness has counted fewer instructions than an empty call takes")
-    costs, counts = counts or ran.cycles, counts[:measured]
+    costs = counts or ran.cycles
+    counts = counts[:measured]
     machine, simulator = _machine_names(where, job.target)
     level = Level.MEASURED if machine in NATIVE_MACHINES else Level.SIMULATED
     if job.target.accelerator == GPU:
-        machine, level = GPU_STAND_IN, Level.HOST
+        machine = GPU_STAND_IN
+        level = Level.HOST
     if job.places[ran.place].target.core is not job.target.core:
-        machine, level = OTHER_CORE, Level.ESTIMATED
+        machine = OTHER_CORE
+        level = Level.ESTIMATED
     return RunResult(
         outputs=tuple(outputs for answer in answers for outputs in answer.outputs),
         instructions=max(counts, default=None),

@@ -21,8 +21,10 @@ def accept_tied_classes(expected: Sequence[Array], actual: Sequence[Array]) -> t
     kinds = [each.dtype.kind for each in expected]
     if kinds != ["i", "f"] or expected[1].shape[:-1] != expected[0].shape:
         return tuple(expected)
-    (labels, scores), (own_labels, own_scores) = expected, actual
-    best, chosen = scores.argmax(axis=-1), own_scores.argmax(axis=-1)
+    (labels, scores) = expected
+    (own_labels, own_scores) = actual
+    best = scores.argmax(axis=-1)
+    chosen = own_scores.argmax(axis=-1)
     gap = scores.max(axis=-1) - np.take_along_axis(scores, chosen[..., None], -1)[..., 0]
     label_of = dict(zip(best.ravel().tolist(), labels.ravel().tolist(), strict=True))
     labels = labels.copy()

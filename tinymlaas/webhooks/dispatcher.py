@@ -38,11 +38,14 @@ from tinymlaas.webhooks.registry import RegisteredWebhook, Registry
 from tinymlaas.webhooks.sending import Answer, post, signed_headers
 
 # Each tenant has its own threads and a share of the prefetch, so a slow server delays nobody else.
-_AT_ONCE, _HELD, _PREFETCH = 4, 128, 8192
+_AT_ONCE = 4
+_HELD = 128
+_PREFETCH = 8192
 _EVENTS_PREFETCH = 64
 _CROWDED_SECONDS = 60
 _FRESH_SECONDS = 1.0  # for so long after its deletion a webhook may still be called
-_CONFIRM_SECONDS, _AWAY_SECONDS = 30.0, 5.0
+_CONFIRM_SECONDS = 30.0
+_AWAY_SECONDS = 5.0
 _log = get_logger(__name__)
 
 
@@ -69,7 +72,10 @@ class Dispatcher:
 
         The webhooks of `removed` tenants are not called.
         """
-        self._names, self._registry, self._count, self._removed = names, registry, count, removed
+        self._names = names
+        self._registry = registry
+        self._count = count
+        self._removed = removed
         sources = (names.results, names.rollout_events)
         ends = Subscription(queues.events(names), _EVENTS_PREFETCH, sources=sources)
         self.consumer = Consumer(
@@ -173,7 +179,8 @@ class Dispatcher:
         if webhook is None:  # deleted or disabled meanwhile
             return self.consumer.ack(delivery.token)
         body = attempt.body.encode()
-        began, clock = datetime.now(UTC), time.monotonic()
+        began = datetime.now(UTC)
+        clock = time.monotonic()
         headers = signed_headers(webhook.secrets_at(began), attempt.id, body)
         answer = post(self._registry.allowed, webhook.url, headers, body)
         pause = _retry_delay_seconds(attempt, answer)

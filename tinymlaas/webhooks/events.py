@@ -11,7 +11,9 @@ from tinymlaas.contract.results.report import name_of
 from tinymlaas.contract.webhooks import ROLLOUT_END, EndedJob, WebhookEvent, WebhookType
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, loads, parse
 
-_LINES, _CHARACTERS = 8, 400  # of reasons and notes; a body should stay under 20 kB
+# of reasons and notes; a body should stay under 20 kB
+_LINES = 8
+_CHARACTERS = 400
 _MAX_TENANT_EVENT_BYTES = 1 << 18  # device servers are the tenants' own
 
 
@@ -26,7 +28,8 @@ def to_webhook_event(tenant: str, body: bytes) -> tuple[str, WebhookEvent] | Non
         changed = parse(body, RolloutChanged, _MAX_TENANT_EVENT_BYTES, known=False)
         if not changed.id.startswith(ROLLOUT_END):  # only its counts have changed
             return None
-        kind, when = WebhookType.ROLLOUT_ENDED, changed.time or datetime.now(UTC)
+        kind = WebhookType.ROLLOUT_ENDED
+        when = changed.time or datetime.now(UTC)
         return changed.id, WebhookEvent(type=kind, timestamp=when, tenant=tenant, data=changed.data)
     ended = parse(body, JobEnded, MAX_TRUSTED_BYTES, known=False)
     if ended.time is None or ended.retryafter is not None:  # a request that became no job
@@ -38,7 +41,8 @@ def to_webhook_event(tenant: str, body: bytes) -> tuple[str, WebhookEvent] | Non
 
 
 def _job_payload(ended: JobEnded) -> EndedJob:
-    end, result = ended.data, ended.data.result
+    end = ended.data
+    result = ended.data.result
     chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
     return EndedJob(
         job_id=end.job_id,

@@ -27,7 +27,8 @@ _ENTRY = re.compile(rf"(?:(https?)://)?(\*|(?:\*\.)?{_NAME}|\[[0-9a-f:.]+\])(?::
 # They carry an IPv4 address, which a gateway connects to: NAT64 (RFC 6052), and IPv4-mapped.
 _CARRIERS = (ipaddress.ip_network("64:ff9b::/96"), ipaddress.ip_network("::ffff:0:0/96"))
 # Of IPv6 only this is routed in public, without 6to4 and Teredo, which lead anywhere.
-_GLOBAL, _SIX_TO_FOUR = ipaddress.ip_network("2000::/3"), ipaddress.ip_network("2002::/16")
+_GLOBAL = ipaddress.ip_network("2000::/3")
+_SIX_TO_FOUR = ipaddress.ip_network("2002::/16")
 _AWS_SERVICES = ipaddress.ip_network("fd00:ec2::/32")
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
@@ -111,7 +112,8 @@ def from_environment(environment: Mapping[str, str]) -> AllowedHosts:
     Raises:
         UsageError: an entry is malformed.
     """
-    origins, networks = [], []
+    origins = []
+    networks = []
     for entry in environment.get(HOSTS_VARIABLE, "").lower().replace(",", " ").split():
         if found := _ENTRY.fullmatch(entry):
             scheme = found[1] or "https"

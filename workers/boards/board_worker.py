@@ -49,7 +49,8 @@ class BoardWorker(BaseWorker):
         An idle worker whose board does not work says that it is leaving, so that schedulers do not
         count on it.
         """
-        heartbeat, offer = super()._status(task), self._board.offer
+        heartbeat = super()._status(task)
+        offer = self._board.offer
         leaving = heartbeat.leaving or (offer.problem is not None and task is None)
         return heartbeat.model_copy(update={"board": offer, "leaving": leaving})
 

@@ -68,7 +68,8 @@ def fetch_signed_image(store: ObjectStore, settings: Settings, module: str) -> R
 
     Code on a chip has no sandbox, and every pool can write to the store. So nothing else is run.
     """
-    trust, envelopes = trusted_pool_keys(settings), []
+    trust = trusted_pool_keys(settings)
+    envelopes = []
     for signer in sorted({each.key.fingerprint for each in trust.trusted}):
         with contextlib.suppress(ObjectNotFound):
             envelopes.append(store.get(keys.module_envelope(module, signer)).rstrip(b"\n") + b"\n")
@@ -76,7 +77,8 @@ def fetch_signed_image(store: ObjectStore, settings: Settings, module: str) -> R
         raise VerificationError("no key in the keyring of the board's worker has signed the module")
     data = store.get(keys.module_archive(module))
     verified = verify_module(data, b"".join(envelopes), trust.trusted, threshold=trust.threshold)
-    digest, manifest = verified.statement.image_digest, verified.manifest
+    digest = verified.statement.image_digest
+    manifest = verified.manifest
     if digest is None:
         obstacle = image.unsupported_reason(manifest.target, manifest.compiler.name)
         raise Rejection(obstacle or "the farm has made no image of the module")

@@ -242,7 +242,8 @@ class OwnedBoard:
             found.skipped |= dict.fromkeys(runnable, _NO_COUNTER)
             return
         conditions, known = self._load_stored_times(conditions, runnable, place)
-        self._clock_hz, found.stored = conditions.clock_hz, tuple(known)
+        self._clock_hz = conditions.clock_hz
+        found.stored = tuple(known)
         counted: dict[str, int] = {}
         for number, (module, each) in enumerate(runnable.items(), 1):
             if module in known:

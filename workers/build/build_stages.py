@@ -192,7 +192,8 @@ class Stages:
                 measured stack.
             Failure: a compiler or tool failed, or the module computes wrong numbers.
         """
-        task, data = self._task, files.static
+        task = self._task
+        data = files.static
         check_installed(task.target.core)
         self._from_float = was_quantised_from_float(data)
         if self._job.compressed_from is not None:
@@ -276,7 +277,9 @@ class Stages:
         proof: Evidence,
     ) -> AnomalyThreshold:
 
-        task, found, runner = self._task, proof.verification, self._compiler
+        task = self._task
+        found = proof.verification
+        runner = self._compiler
         simulated = found is not None and found.level is not Level.HOST
 
         def run(samples: list[list[Array]]) -> Sequence[Sequence[Array]]:
@@ -343,7 +346,8 @@ class Stages:
             converted = f"compiled from the model converted to {self._task.format.other_format}"
         remarks = (proof.remark, *notes, static_data_remark(library), converted)
         remark = "; ".join(filter(None, remarks))
-        archive, memory = pack(manifest, members), output.compiled.own_memory
+        archive = pack(manifest, members)
+        memory = output.compiled.own_memory
         movable = output.compiled.movable_weights if proof.work else None
         return BuiltModule(
             manifest=manifest,
@@ -389,7 +393,8 @@ class Stages:
 
         A library of hundreds of kernel sources is not compiled twice; its user has the sources.
         """
-        task, compiled = self._task, output.compiled
+        task = self._task
+        compiled = output.compiled
         target = float_abi.with_other_abi(task.target)
         whole = not compiled.objects and not any("/" in source for source in compiled.sources)
         if target is None or library.neutral or not whole:
@@ -416,7 +421,8 @@ class Stages:
             decline_lost_state(self._task.summary)
         wraps = self._description.can.needs_wrapper(self._task.summary)
         task = network_only_task(self._task) if wraps else self._task
-        own, given = task.summary, data
+        own = task.summary
+        given = data
         if self._description.needs_converted(task.summary):
             self._announce(f"converting the model to {task.format.other_format}")
             task, data = convert_format(task, data)

@@ -109,5 +109,6 @@ def _with_headings(facts: JobFacts, archive: Archive, tools: BuildTools) -> JobF
 
 
 def _read_in_sandbox(head: bytes) -> tuple[str, ...]:
-    step, what = sandbox.WorkKind.INSPECT, "reading the samples' headings"
+    step = sandbox.WorkKind.INSPECT
+    what = "reading the samples' headings"
     return tuple(sandbox.call(read_headings, head, step=step, what=what, log=Path(os.devnull)))

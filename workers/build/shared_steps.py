@@ -54,7 +54,9 @@ class _StoredResults:
     """Caches the results of one model's sandbox calls in the store; `commit` writes new ones."""
 
     def __init__(self, store: ObjectStore, pool: str, model_digest: str) -> None:
-        self._store, self._pool, self._model = store, pool, model_digest
+        self._store = store
+        self._pool = pool
+        self._model = model_digest
         self._software = digest_of([service_digest(), build_package_versions()])
         self._new: dict[keys.Key, bytes] = {}
 

@@ -147,7 +147,8 @@ class BuiltInCompiler:
         if self._compiles_ahead:
             self._compiles_ahead = False  # after a failure, estimate and compile are tried apart
             made = self._generate(tasks[0], model, [each.options for each in tasks[1:]])
-            found, self._compiled = made.estimates, (tasks[0], model, made.files)
+            found = made.estimates
+            self._compiled = (tasks[0], model, made.files)
         else:
             found = self._estimate_in_sandbox(tasks, model)
         if len(found) != len(tasks):
@@ -176,7 +177,8 @@ class BuiltInCompiler:
 
     def compile(self, task: CompileTask, model: bytes) -> Output:
         """Compile `task` in a job of the sandbox, unless its estimate's job has done that."""
-        ahead, description = self._compiled, self.describe()
+        ahead = self._compiled
+        description = self.describe()
         files = ahead[2] if ahead is not None and ahead[:2] == (task, model) else None
         files = files or self._generate(task, model).files or {}
         if UNSUPPORTED_FILE in files:

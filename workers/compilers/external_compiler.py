@@ -85,7 +85,8 @@ class CommandCompiler:
         A digest of the compiler's files is appended to its build ID.
         """
         if self._described is None:
-            digest, found = self._folder_digest(), self._query_description()
+            digest = self._folder_digest()
+            found = self._query_description()
             # Without the sandbox it may write into its folder: then its own word is better.
             self._files = "" if found.build and sandbox.settings().unsafe else digest
             build = "+".join(filter(None, (found.build, self._files[:16])))
@@ -102,7 +103,8 @@ class CommandCompiler:
         Raises:
             UsageError: see `load`.
         """
-        self._config, self._described = _read_config(self._folder), None
+        self._config = _read_config(self._folder)
+        self._described = None
 
     def _folder_digest(self) -> str:
         return folder_digest(self._folder, [each.strip("/") for each in self._config.ignore])

@@ -18,7 +18,8 @@ from tinymlaas.system.host import system_environment
 from tinymlaas.system.inputs import read_at_most
 from tinymlaas.workers.compilers.interface import MAX_JSON_BYTES, RUN_FILE, TASK_FILE
 
-TASK, OUT = Path("task"), Path("out")
+TASK = Path("task")
+OUT = Path("out")
 MAX_OUTPUT_BYTES = 512 << 20
 MAX_OUTPUT_FILES = 20_000
 _TAIL = 400

@@ -19,7 +19,9 @@ if TYPE_CHECKING:  # see `external_job`
 TASK_FILE = "task.json"
 COMPILED_FILE = "compiled.json"
 UNSUPPORTED_FILE = "unsupported.json"
-RUN_FILE, RAN_FILE, OUTPUTS_FILE = "run.json", "ran.json", "outputs.bin"
+RUN_FILE = "run.json"
+RAN_FILE = "ran.json"
+OUTPUTS_FILE = "outputs.bin"
 EXIT_UNSUPPORTED = 3
 MAX_JSON_BYTES = 8 << 20
 

@@ -27,7 +27,8 @@ from tinymlaas.workers.compilers.interface import (
     Output,
 )
 
-_MAX_REASONS, _MAX_REASON_CHARS = 20, 400
+_MAX_REASONS = 20
+_MAX_REASON_CHARS = 400
 
 M = TypeVar("M", bound=Model)
 _PATH = TypeAdapter(RelativePath)

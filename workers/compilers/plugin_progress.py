@@ -9,7 +9,9 @@ from contextvars import ContextVar
 from tinymlaas.contract.errors import one_line
 
 PREFIX = "progress: "
-_MAX_CHARACTERS, _MAX_LINES = 100, 200  # on a farm, each line becomes a message
+# on a farm, each line becomes a message
+_MAX_CHARACTERS = 100
+_MAX_LINES = 200
 _listener: ContextVar[Callable[[str], None]] = ContextVar("listener", default=lambda _: None)
 
 
@@ -28,7 +30,9 @@ class ProgressParser:
 
     def __init__(self) -> None:
         """Create a parser that reports progress lines to the current context's listener."""
-        self._listener, self._begun, self._left = _listener.get(), b"", _MAX_LINES
+        self._listener = _listener.get()
+        self._begun = b""
+        self._left = _MAX_LINES
 
     def feed(self, output: bytes) -> None:
         """Parse the next chunk of a compiler's output, and report any complete progress lines."""

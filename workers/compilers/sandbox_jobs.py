@@ -64,14 +64,17 @@ def compile_built_in(job: CompileJob) -> GeneratedCode:
     with startup.pause_gc_for_imports():
         for name in job.heavy:
             importlib.import_module(name)
-    plugin, task, memory = _import_plugin(job.module, job.variables), job.task, None
+    plugin = _import_plugin(job.module, job.variables)
+    task = job.task
+    memory = None
     if task.target.memory:
         memory = WatchedMemory(task.target.memory)
         task = task.model_copy(update={"target": task.target.model_copy(update={"memory": memory})})
     OUT.mkdir()
     if job.variants is None:
         _write_output(lambda: plugin.compile(task, job.model, OUT), OUT)
-        estimates, has_output = [], True
+        estimates = []
+        has_output = True
     else:
         own, has_output = _estimate_and_compile(plugin, task, job)
         others = (task.model_copy(update={"options": dict(each)}) for each in job.variants)

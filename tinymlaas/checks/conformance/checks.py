@@ -52,7 +52,8 @@ from tinymlaas.workers.compilers import external_compiler, registry
 from tinymlaas.workers.compilers.interface import Compiler
 
 _USUAL_BOARD = "nucleo-l4r5zi"
-_LOG_LINES, _LISTED = 40, 5
+_LOG_LINES = 40
+_LISTED = 5
 _MAX_SAMPLES = 8
 _RENAMED = re.compile(rb"^#define (\w+)", re.MULTILINE)
 Result = tuple[Mark, tuple[str, ...]]
@@ -69,7 +70,8 @@ def check(
         Rejection: there is no such compiler, board or model.
     """
     configure_sandbox()
-    folder, settings = Path(named), from_environment()
+    folder = Path(named)
+    settings = from_environment()
     outside = (folder / external_compiler.CONFIG_FILE).is_file()
     if outside or (not re.fullmatch("[a-z][a-z0-9-]*", named)):
         compiler: Compiler = external_compiler.load(folder.resolve())
@@ -121,8 +123,11 @@ class _ConformanceSuite:
     """Runs the conformance tests of a compiler plugin, and collects their results in `done`."""
 
     def __init__(self, compiler: Compiler, cache: Path, log: Path, progress: Progress) -> None:
-        self._compiler, self._log, self._progress = compiler, log, progress
-        self._store, self._cache = MemoryStore(), cache
+        self._compiler = compiler
+        self._log = log
+        self._progress = progress
+        self._store = MemoryStore()
+        self._cache = cache
         self._last: tuple[_TestBuild, CandidateJob, CandidateReport, Archive] | None = None
         self.done: list[CompilerTest] = []
 
@@ -138,7 +143,8 @@ class _ConformanceSuite:
             with fork_server.redirect_thread_logs(self._log):
                 mark, reasons = test()
         except TinymlaasError as error:
-            mark, reasons = Mark.FAILED, error.reasons
+            mark = Mark.FAILED
+            reasons = error.reasons
         lines = self._log.read_text(errors="replace").splitlines() if mark is Mark.FAILED else []
         if len(lines) > _LOG_LINES:  # the cause is often the first thing that it says
             lines[_LOG_LINES // 2 : -_LOG_LINES // 2] = ["…"]
@@ -224,7 +230,9 @@ class _ConformanceSuite:
         return self.run_test(name, lambda: self._build(case))
 
     def _build(self, case: _TestBuild) -> Result:
-        inspection, target, compiler = self._inspect_model(case), _target(case), self.described.name
+        inspection = self._inspect_model(case)
+        target = _target(case)
+        compiler = self.described.name
         if (refused := find_rejection(case.candidate, inspection.summary, target)) is not None:
             return Mark.SKIPPED, refused.reasons
         samples = None

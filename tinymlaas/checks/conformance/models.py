@@ -47,7 +47,8 @@ def _make_tflite(operator: str, shapes: tuple[Shape, Shape, Shape], real: bool, 
     """Return a one-layer TFLite model with a bias, and a dynamic batch size like Keras's."""
     from ai_edge_litert import schema_py_generated as schema
 
-    random, (given, weights, result) = np.random.default_rng(seed), shapes
+    random = np.random.default_rng(seed)
+    (given, weights, result) = shapes
     tree = _new(schema.ModelT, version=3, buffers=[schema.BufferT()])
 
     def tensor(name: str, shape: Shape, kind: str, scale: float, *, fixed: bool = False) -> Any:
@@ -89,7 +90,8 @@ def _make_tflite(operator: str, shapes: tuple[Shape, Shape, Shape], real: bool, 
 
 def make_samples(inputs: Sequence[TensorSpec], count: int) -> bytes:
     """Return an .npz file of random calibration samples for a model with these `inputs`."""
-    random, file = np.random.default_rng(0), io.BytesIO()
+    random = np.random.default_rng(0)
+    file = io.BytesIO()
     arrays: dict[str, Any] = {
         spec.name: random.uniform(0, 2, (count, *spec.shape)).astype(spec.dtype.value)
         for spec in inputs
@@ -99,7 +101,8 @@ def make_samples(inputs: Sequence[TensorSpec], count: int) -> bytes:
 
 
 _DENSE = ((1, 16), (8, 16), (1, 8))
-_ROW, _IMAGE = (1, 4), (1, 6, 6, 4)
+_ROW = (1, 4)
+_IMAGE = (1, 6, 6, 4)
 MODELS: Mapping[str, Callable[[int], bytes]] = {  # those with weights first
     "dense-int8.tflite": partial(_make_tflite, "FULLY_CONNECTED", _DENSE, False),
     "conv-int8.tflite": partial(_make_tflite, "CONV_2D", (_IMAGE, (4, 3, 3, 4), _IMAGE), False),

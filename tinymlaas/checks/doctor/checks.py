@@ -150,13 +150,18 @@ def _try_run(area: Area, name: str, serves: str, attempt: Callable[[], str]) -> 
     try:
         return Finding(area=area, name=name, ok=True, detail=attempt(), serves=serves)
     except host_system.NeedsLinux:
-        detail, remedy = "needs Linux", None
+        detail = "needs Linux"
+        remedy = None
     except NotInstalled as error:
-        detail, remedy, alternatives = error.lack, error.remedy, error.alternatives
+        detail = error.lack
+        remedy = error.remedy
+        alternatives = error.alternatives
     except TinymlaasError as error:
-        detail, remedy = str(error), None
+        detail = str(error)
+        remedy = None
     except OSError as error:  # a program for another system
-        detail, remedy = f"{error.filename}: {error.strerror}", None
+        detail = f"{error.filename}: {error.strerror}"
+        remedy = None
     if remedy and not host_system.is_linux():
         remedy = None if remedy.startswith("apt-get") else remedy
     elif remedy and remedy != extras.install_command(zig.EXTRA):
@@ -250,7 +255,8 @@ def _check_compilers() -> Iterator[Finding]:
     from tinymlaas.workers.compilers.registry import discover, discover_accelerators, source_trees
 
     def version(compiler: Compiler) -> str:
-        about, trees = compiler.describe(), source_trees(compiler)
+        about = compiler.describe()
+        trees = source_trees(compiler)
         if trees and trees[0].root is None:
             raise ToolchainError(str(trees[0]))
         if (trees or about.custom_cores) and set(about.kernels) <= set(about.unavailable):
@@ -290,7 +296,8 @@ def _check_farm(test: FarmOptions) -> tuple[bool, list[Finding]]:
     if url is not None and test.tenant is not None:
         raise UsageError("--tenant cannot be used over HTTP: your token selects the tenant")
     if url is None and importlib.util.find_spec("pika") is None:
-        lack, remedy = "pika is not installed", extras.install_command("client")
+        lack = "pika is not installed"
+        remedy = extras.install_command("client")
         return False, [Finding(area="farm", name="farm", ok=False, detail=lack, remedy=remedy)]
     from tinymlaas.checks.doctor.trial_jobs import Verdict, connect_by_broker, open_http
 

@@ -13,9 +13,15 @@ import struct
 import zipfile
 from collections.abc import Sequence
 
-INPUTS, OUTPUTS, SAMPLES = 8, 4, 32
-_FLOAT, _IR_VERSION, _OPSET = 1, 8, 13
-_VARINT, _DELIMITED = 0, 2  # wire types: https://protobuf.dev/programming-guides/encoding/
+INPUTS = 8
+OUTPUTS = 4
+SAMPLES = 32
+_FLOAT = 1
+_IR_VERSION = 8
+_OPSET = 13
+# wire types: https://protobuf.dev/programming-guides/encoding/
+_VARINT = 0
+_DELIMITED = 2
 
 
 def make_onnx_model(mark: str) -> bytes:

@@ -154,7 +154,8 @@ class _PoolTester:
         return tests
 
     def _test_pool(self, pool: str) -> PoolResult:
-        begun, declined = time.monotonic(), list[str]()
+        begun = time.monotonic()
+        declined = list[str]()
         try:
             for board in [self._board] if self._board else map(catalog.find, _boards_for(pool)):
                 status = self._run_trial_job(pool, board)
@@ -237,7 +238,8 @@ class _PoolTester:
             raise Failure(f"job {status.job_id} ended as {status.status}", *status.reasons)
         if status.quantisation is None:
             raise Failure(f"job {status.job_id}: pool {PREPARE_POOL} did not quantise the model")
-        module, chosen = self._load(status), status.candidates[status.chosen]
+        module = self._load(status)
+        chosen = status.candidates[status.chosen]
         provenance = module.verified.statement.predicate
         # The name is new and signed, so the module was built after this test began.
         if provenance.build_definition.external_parameters.name != self._name:

@@ -72,7 +72,8 @@ def _compile(
             result = done.result
             if result.module is not None and result.chosen is not None:
                 module = read_archive(Path(result.module).read_bytes())
-                report, one = result.candidates[result.chosen], profile_of(module, board)
+                report = result.candidates[result.chosen]
+                one = profile_of(module, board)
                 if not (report.worst_case and report.cycles and one and one.cycles):
                     return module, 1.0, 1.0, report.time_error
                 worst = report.worst_case.cycles / one.cycles

@@ -65,14 +65,17 @@ def check(
         for board in entry.boards
     }
     with_data = {(e.label, board) for e in config.model for board in e.boards if e.data}
-    rows, notes = [], list(earlier.notes)
+    rows = []
+    notes = list(earlier.notes)
     for key, job in jobs.items():
-        before, now = earlier.figures.get(key), None
+        before = earlier.figures.get(key)
+        now = None
         try:
             now = _read_job_metrics(job)
             remarks, faults = list(_job_notes(job, has_data=key in with_data)), tuple[str, ...]()
             if (detected := detectors.evaluate_job(key, job)) is not None:
-                now, faults = with_detection(now, detected), detected.broken
+                now = with_detection(now, detected)
+                faults = detected.broken
                 remarks += detection_notes(detected)
             notes += (f"{key[0]} on {key[1]}: {remark}" for remark in remarks)
             if before is not None:

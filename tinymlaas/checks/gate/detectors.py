@@ -34,7 +34,8 @@ class DetectorEvaluator:
             for board in entry.boards
             if entry.detect is not None
         }
-        self._folder, self._progress = folder, progress
+        self._folder = folder
+        self._progress = progress
         self._known: dict[tuple[str, str, str], DetectionReport] = {}
         for asked in self._asked.values():
             for name in filter(None, (*asked.recordings, asked.events)):

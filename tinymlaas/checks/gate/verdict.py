@@ -123,7 +123,8 @@ def markdown(report: CheckReport) -> Iterator[str]:
 
 
 def _table_row_cells(row: Row) -> tuple[str, str, str, str, str, str, str]:
-    now, before = row.now or Figures(), row.before or Figures()
+    now = row.now or Figures()
+    before = row.before or Figures()
     unit = _time_unit(row.before or now, now)
     accuracy = "-" if now.accuracy is None else f"{now.accuracy:.2%}"
     if now.accuracy is not None and before.accuracy is not None and now.accuracy != before.accuracy:
@@ -141,7 +142,9 @@ def _table_row_cells(row: Row) -> tuple[str, str, str, str, str, str, str]:
 
 def _detection_cells(row: Row) -> list[str]:
     """Return the table cells for an event detector's misses and false accepts."""
-    now, before, cells = row.now or Figures(), row.before or Figures(), []
+    now = row.now or Figures()
+    before = row.before or Figures()
+    cells = []
     for name, old, new in (
         (MetricName.MISSES, before.misses, now.misses),
         (MetricName.FALSE_ACCEPTS, before.false_accepts, now.false_accepts),

@@ -46,7 +46,8 @@ class BuildProgressReporter(NullJobObserver):
 
     def _register_candidate(self, job: FarmJob, item: WorkItem) -> str:
         """Record the display name of an unfinished candidate build, and return it."""
-        task, place = candidate_of(item).task, plan_of(job).rows_by_build[item.digest]
+        task = candidate_of(item).task
+        place = plan_of(job).rows_by_build[item.digest]
         name = self._names[item.digest] = candidate_name(
             item.pool,
             task.kernels,

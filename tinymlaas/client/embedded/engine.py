@@ -133,7 +133,8 @@ class InProcessFarm:
         self._crash: str | None = None
         self._remark = remark
         self._display = BuildProgressReporter(progress)
-        self._service, self._tools = service_digest(), identify_tools()
+        self._service = service_digest()
+        self._tools = identify_tools()
         self._sources = {role: MemorySource(role.value) for role in QueueRole}
         self._workers = Workers(
             bind_choice(self._run_task),
@@ -223,7 +224,8 @@ class InProcessFarm:
         from tinymlaas.client.embedded.labelled import check_labelled_samples
 
         assert order.data is not None  # noqa: S101 - for the type checker: the caller has asked
-        model, data = self.files[order.model.digest], self.files[order.data.digest]
+        model = self.files[order.model.digest]
+        data = self.files[order.data.digest]
         return check_labelled_samples(order, model, data, self._results, self._display.progress)
 
     def close(self, *, wait: bool = True) -> None:
@@ -291,7 +293,9 @@ class InProcessFarm:
 
     def _stored_result(self, task: PoolTask) -> TaskEnd | None:
         """Return the result of a task that evaluates a module, if all of it is already stored."""
-        work, pool, facts = task.work, self._workbench.pool, dict[str, object]()
+        work = task.work
+        pool = self._workbench.pool
+        facts = dict[str, object]()
         if not isinstance(work, JudgeTask) or work.measuring is not None:
             return None
         try:

@@ -67,7 +67,9 @@ class RemoteFarm:
     def of_tenant(self, tenant: str) -> RemoteFarm:
         """Return the farm as `tenant` sees it, over the same connections."""
         other = copy.copy(self)
-        other.tenant, other.remarks, other._store = tenant, [], self.store
+        other.tenant = tenant
+        other.remarks = []
+        other._store = self.store
         return other
 
     def wake_device_server(self) -> None:

@@ -203,7 +203,8 @@ class HttpClient(JobClient):
             errors={**_OF_A_JOB, HTTPStatus.CONFLICT: Refused},
             has_ended=lambda data: self._requests.parse(data, JobStatus).final,
         )
-        unfinished, last = f"job {job_id} has not ended yet; it keeps running", None
+        unfinished = f"job {job_id} has not ended yet; it keeps running"
+        last = None
         for data in follow(self._requests, job, timeout, unfinished):
             status = self._requests.parse(data, JobStatus)
             if status != last:

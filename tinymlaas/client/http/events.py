@@ -22,7 +22,8 @@ _AGAIN_SECONDS = 1.0
 _FIRST_EVENT_SECONDS = 5.0  # a farm sends the present status at once
 _NEXT_EVENT_SECONDS = 25.0  # and a comment after 15 seconds without news
 _POLLING_SECONDS = 60.0  # before the stream is tried again
-_STATUS, _END = "status", "end"
+_STATUS = "status"
+_END = "end"
 
 
 @dataclass(frozen=True)
@@ -97,7 +98,8 @@ class _Follower:
     """Reads the stream while it delivers, and polls while it does not, until `left` is set."""
 
     def __init__(self, requests: Requests, subject: WatchTarget) -> None:
-        self._requests, self._subject = requests, subject
+        self._requests = requests
+        self._subject = subject
         self._away_since: float | None = None
         self._polled = b""
         self.left = threading.Event()
@@ -122,7 +124,8 @@ class _Follower:
     def _read_stream(self) -> Generator[Event, None, bool]:
         """Yield the events of one connection; return whether another one is worth opening."""
         stream = _read_in_thread(self._requests.events(self._subject.events, self._subject.errors))
-        count, deadline = 0, time.monotonic() + _FIRST_EVENT_SECONDS
+        count = 0
+        deadline = time.monotonic() + _FIRST_EVENT_SECONDS
         # If the farm is away, and not only its stream, the first poll says so.
         with contextlib.closing(stream), contextlib.suppress(FarmUnavailable):
             for event in stream:
@@ -137,7 +140,8 @@ class _Follower:
                     return True
                 if count:  # the first event comes also where all that follows fails
                     self._away_since = None
-                count, deadline = count + 1, time.monotonic() + _NEXT_EVENT_SECONDS
+                count = count + 1
+                deadline = time.monotonic() + _NEXT_EVENT_SECONDS
                 if event[0] in (_STATUS, _END):
                     yield event
                 if event[0] == _END:
@@ -154,12 +158,15 @@ class _Follower:
             self._tolerate(Failure(*told.reasons))
 
     def _poll(self) -> Iterator[Event]:
-        subject, until = self._subject, time.monotonic() + _POLLING_SECONDS
+        subject = self._subject
+        until = time.monotonic() + _POLLING_SECONDS
         while time.monotonic() < until and not self.left.is_set():
             data = self._requests.call(
                 "GET", subject.status, errors=subject.errors, repeatable=False
             )
-            is_new, self._polled, self._away_since = data != self._polled, data, None
+            is_new = data != self._polled
+            self._polled = data
+            self._away_since = None
             has_ended = subject.has_ended(data)
             if has_ended and not subject.provisional:
                 yield _END, data

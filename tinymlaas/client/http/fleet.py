@@ -48,7 +48,8 @@ from tinymlaas.contract.requests.options import Samples
 
 _OF_A_DEVICE: Errors = {HTTPStatus.NOT_FOUND: UnknownDevice}
 _OF_A_ROLLOUT: Errors = {HTTPStatus.NOT_FOUND: UnknownRollout}
-_MAX_LISTED, _MAX_PAGE_SIZE = 200, 1000
+_MAX_LISTED = 200
+_MAX_PAGE_SIZE = 1000
 _WHOLE_BYTES = 512 << 20  # of a list of all devices
 _KEYS_AT_ONCE_BYTES = 7 << 20  # the API takes 8 MiB
 _MAX_ROLLOUT_IMAGES = 32  # that the API takes for a rollout
@@ -68,7 +69,9 @@ class HttpFleet:
 
     def __init__(self, requests: Requests, maker: ImageMaker, remarks: list[str]) -> None:
         """Use `requests` to reach the farm; `remarks` collects notes for the user."""
-        self._requests, self._maker, self.remarks = requests, maker, remarks
+        self._requests = requests
+        self._maker = maker
+        self.remarks = remarks
 
     def devices(
         self, to: Sequence[str] = (), *, after: str | None = None, limit: int | None = None
@@ -113,7 +116,8 @@ class HttpFleet:
         if len(devices) == 1 or sum(map(len, body.pieces)) <= _KEYS_AT_ONCE_BYTES:
             answer = self._requests.call("PATCH", "/v1/devices", body)
             return self._requests.parse(answer, ImportedKeys)
-        items, half = list(devices.items()), len(devices) // 2
+        items = list(devices.items())
+        half = len(devices) // 2
         parts = [
             self.import_keys(dict(each), replace=replace) for each in (items[:half], items[half:])
         ]
@@ -283,7 +287,8 @@ class HttpFleet:
             has_ended=lambda data: self._requests.parse(data, RolloutStatus).has_ended,
             provisional=True,  # its status does not show a command that is still to be carried out
         )
-        unfinished, last = f"rollout {rollout_id} has not ended yet", None
+        unfinished = f"rollout {rollout_id} has not ended yet"
+        last = None
         for _ in follow(self._requests, rollout, timeout, unfinished):
             status = self.status(rollout_id, limit=limit)  # an event has only the summary
             if status.summary() != last:

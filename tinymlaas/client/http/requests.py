@@ -154,7 +154,8 @@ class Requests:
             TinymlaasError: see `call`; the request is not repeated.
         """
         with self._open_response("GET", path, None, errors, {}) as answer:
-            name, data = "", b""
+            name = ""
+            data = b""
             while line := answer.readline(MAX_JSON_BYTES):
                 field, _, value = line.rstrip(b"\r\n").partition(b":")
                 if field == b"event":
@@ -163,7 +164,8 @@ class Requests:
                     data += value
                 elif not line.strip():
                     yield name, data
-                    name, data = "", b""
+                    name = ""
+                    data = b""
 
     @contextlib.contextmanager
     def _open_response(
@@ -206,7 +208,8 @@ class Requests:
             raise kind(f"the farm at {self.url} cannot be reached: {error}") from None
 
     def _error_from_response(self, answer: Response, errors: Errors) -> TinymlaasError:
-        status, body = answer.status, answer.read(1 << 20)
+        status = answer.status
+        body = answer.read(1 << 20)
         try:
             reasons = parse_stored(body, ErrorBody).reasons
         except ValidationError:
@@ -256,7 +259,7 @@ def _normalise_base_url(url: str) -> tuple[str, str]:
     text = url.strip().strip("\"'")
     try:
         parts = urlsplit(text if "://" in text else f"//{text}")
-        host, _ = parts.hostname or "", parts.port
+        host = parts.hostname or ""
         place = parts.netloc.lower().encode("idna").decode()
     except ValueError:
         host = ""

@@ -46,7 +46,9 @@ class TokenSource:
         fetched for each request.
         """
         self.name = name
-        self._fetch, self._token, self._cached = fetch, first, cached
+        self._fetch = fetch
+        self._token = first
+        self._cached = cached
         self._lock = threading.Lock()
 
     def current(self) -> str:
@@ -160,7 +162,8 @@ def _request_github_token(audience: str) -> str:
     parts = urlsplit(os.environ[_GITHUB_URL])
     query = "&".join(filter(None, (parts.query, f"audience={quote(audience, safe='')}")))
     headers = {"Authorization": f"Bearer {os.environ[_GITHUB_TOKEN].strip()}"}
-    url, failed = parts._replace(query=query).geturl(), "GitHub Actions gives no token"
+    url = parts._replace(query=query).geturl()
+    failed = "GitHub Actions gives no token"
     try:
         route = find_route(url, tls.read_settings())
         with open_url(route, "GET", url, headers, timeout=_GITHUB_SECONDS) as answer:

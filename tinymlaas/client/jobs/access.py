@@ -276,13 +276,15 @@ class JobAccess:
 
         A client that cannot read job records relies on the scheduler alone.
         """
-        sent, end = self._orders.get(key), None
+        sent = self._orders.get(key)
+        end = None
         if sent is None or not sent.new:
             with contextlib.suppress(StoreError, JobLost):
                 end = self.end_of_current_attempt(key)
         if end is not None:
             return
-        order, latest = self._query_order(key), self._latest
+        order = self._query_order(key)
+        latest = self._latest
         self._check_same_order(key, order, "not finished yet")
         if order is None and latest is not None and latest.id == key[1]:
             # Nobody would hear a later "try later". The copy is the same job, and gets a record.
@@ -346,7 +348,8 @@ class JobAccess:
         """
         busy: tuple[str, ...] = ()
         for pause in (*_RETRY_PAUSES, 0.0):
-            end, unread = None, False
+            end = None
+            unread = False
             try:
                 end = self._end_unless_resubmitted(key)
             except (StoreUnavailable, StoreFault):

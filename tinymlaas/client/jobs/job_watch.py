@@ -111,7 +111,8 @@ class JobWatcher:
         self._pause = LOOK_SECONDS if again else min(self._pause * _GROWTH, _MAX_POLL_SECONDS)
         self._look_at = now + self._pause * random.uniform(0.5, 1.0)  # noqa: S311 - to spread them
         self._asked_at = now if self._asked_at is None else self._asked_at
-        record, self._record = self._record or again, False
+        record = self._record or again
+        self._record = False
         end = self._find_end_event() if record else None
         if end is not None:
             return self._access.to_status(end)
@@ -125,7 +126,9 @@ class JobWatcher:
         if self._last is None:
             raise error
         self._asked_at = None  # no scheduler is to blame
-        self._record, self._held_up, self._pause = True, True, LOOK_SECONDS / _GROWTH
+        self._record = True
+        self._held_up = True
+        self._pause = LOOK_SECONDS / _GROWTH
         return self._last.model_copy(update={"waits_for": error.reasons})
 
     def _status_without_scheduler(self) -> JobStatus:

@@ -102,7 +102,8 @@ def _find_job_facts(archive: Archive, job: JobStatus, order: CompileOrder | None
     if has_job_facts(archive):
         return read_record(archive).job_facts
     chosen = dict(enumerate(job.candidates)).get(-1 if job.chosen is None else job.chosen)
-    stated, outputs = order.criteria.meanings if order else {}, archive.manifest.outputs
+    stated = order.criteria.meanings if order else {}
+    outputs = archive.manifest.outputs
     task = find_task(chosen, stated, outputs[0].spec.name) if outputs else None
     return JobFacts(task=task, board=order.device if order else None)
 
@@ -113,7 +114,8 @@ def with_image(module: Module, read: Read, job: JobStatus) -> Module:
     A debug probe runs the image. It is downloaded only for Cortex-M and RV32 cores, and only if
     this machine cannot link it because it is not Linux or lacks the cross compiler.
     """
-    digest, core = module.verified.statement.image_digest, module.verified.manifest.target.core
+    digest = module.verified.statement.image_digest
+    core = module.verified.manifest.target.core
     if digest is None or family_of(core) not in (CoreFamily.CORTEX_M, CoreFamily.RV32):
         return module
     tools = record_of(core).tools

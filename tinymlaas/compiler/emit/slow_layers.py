@@ -68,7 +68,8 @@ def explain_slow_layers(
     isa = context.isa
     reasons: dict[str, str] = {}
     for kernel in _list_kernels(module):
-        layer, reason = kernel.step.layer, ""
+        layer = kernel.step.layer
+        reason = ""
         large = is_worth_fast_kernel(layer, context, times)
         if large and isinstance(layer, _WEIGHTED) and not (isa.pie and kernel.vector):
             reason = _explain(kernel.part, context, fast=kernel.tier in _FAST)

@@ -334,7 +334,9 @@ def _emit_stepwise(module: Module, before: Sequence[str], after: Sequence[str]) 
     The entry runs the same code as the steps, so verifying an inference verifies the steps too.
     The statements `before` begin every step, and those `after` end the last.
     """
-    cases, chains, first = list[str](), list[str](), 0
+    cases = list[str]()
+    chains = list[str]()
+    first = 0
     for index, step, code in module.live_steps():
         origin = f"/* {module.label(step)} */"
         is_last = first + (code.ticks or 1) == module.step_count
@@ -386,7 +388,8 @@ def _init_state(module: Module, skipped: Collection[int] = ()) -> Iterator[str]:
 
 def _emit_history_priming(module: Module) -> Iterator[str]:
     """Yield the statements that fill a stream's histories as if its input had always been idle."""
-    program, layout = module.program, module.layout
+    program = module.program
+    layout = module.layout
     for number, value in program.values.items():
         if value.idle is not None:
             idle = f"*{module.tensor_name(number, 'idle')}" if module.updatable else value.idle
@@ -424,7 +427,8 @@ def _emit_kernel_call(module: Module, index: int, tick: str = "tick") -> str:
 
     A kernel that runs one tick in each call also gets the C expression `tick`.
     """
-    step, code = module.program.steps[index], module.codes[index]
+    step = module.program.steps[index]
+    code = module.codes[index]
     arguments = [f"(const int8_t *)({_value_address(module, n)})" for n in step.inputs]
     arguments = ["0" if i in code.fetched else a for i, a in enumerate(arguments)]
     arguments += [f"(int8_t *)({_value_address(module, n)})" for n in step.outputs]

@@ -23,7 +23,8 @@ def evaluate(layer: Layer, inputs: Sequence[Array]) -> Array | None:
     """Compute a layer on constant inputs; return its flat output, or None if that
     is unsupported.
     """
-    flat, result = [data.reshape(-1) for data in inputs], None
+    flat = [data.reshape(-1) for data in inputs]
+    result = None
     match layer:
         case layers.ReshapeLayer():
             result = flat[0]

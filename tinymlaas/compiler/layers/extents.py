@@ -103,7 +103,8 @@ def _broadcast(layer: layers.ElementwiseLayer | f32.BinaryF32Layer | Unquantised
 
 
 def _gather(layer: GatherLayer) -> Extents:
-    blocks, places = layer.batch * layer.outer * layer.block, layer.batch * layer.count
+    blocks = layer.batch * layer.outer * layer.block
+    places = layer.batch * layer.count
     return [blocks * prod(layer.sizes), places * len(layer.sizes)], [blocks * layer.count]
 
 

@@ -10,11 +10,14 @@ from tinymlaas.compiler.layers.arithmetic import doubling_high_mul, rounding_shi
 
 _ONE = (1 << 31) - 1  # the largest Q0.31 stands for 1
 _EXP_CENTRE = 1895147668  # exp(-1/8)
-_THIRD, _HALF_ROOT_2 = 715827883, 1518500250
+_THIRD = 715827883
+_HALF_ROOT_2 = 1518500250
 _POWERS = (1672461947, 1302514674, 790015084, 290630308, 39332535, 720401, 242)  # exp(-2^k), k ≥ -2
 _FIRST = -2
 _INVERSE_OF_ZERO = -1515870788
-_48_OVER_17, _MINUS_32_OVER_17 = 1515870810, -1010580540  # Q2.29
+# Q2.29
+_48_OVER_17 = 1515870810
+_MINUS_32_OVER_17 = -1010580540
 
 
 def exp_negative(value: int, integer_bits: int) -> int:
@@ -96,5 +99,6 @@ def inverse_sqrt(value: int) -> tuple[int, int]:
     for _ in range(5):
         cube = saturate32(doubling_high_mul(doubling_high_mul(x, x), x) << 6)
         x = saturate32((doubling_high_mul(3 << 27, x) - doubling_high_mul(half, cube)) << 3)
-    x, right = doubling_high_mul(x, _HALF_ROOT_2), 11 - pairs
+    x = doubling_high_mul(x, _HALF_ROOT_2)
+    right = 11 - pairs
     return (x << -right, 0) if right < 0 else (x, -right)

@@ -67,7 +67,8 @@ def _has_long_sum_of_one_sign(layer: ConvolutionF32) -> bool:
     if layer.in_order or layer.scales is not None or layer.weights[:1].size <= SHORT_SUM:
         return False
     rows = layer.weights.reshape(len(layer.weights), -1)
-    positive, negative = (rows > 0).sum(axis=1), (rows < 0).sum(axis=1)
+    positive = (rows > 0).sum(axis=1)
+    negative = (rows < 0).sum(axis=1)
     one_sign = np.minimum(positive, negative) == 0
     return bool((one_sign & (positive + negative > SHORT_SUM)).any())
 

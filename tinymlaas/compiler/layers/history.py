@@ -28,7 +28,8 @@ def history_init_steps(program: Program) -> list[int]:
     While nothing arrives, every step of time in a tensor is the same. So these steps have to run
     only once for all histories to be known.
     """
-    found, wanted = [], set[int]()
+    found = []
+    wanted = set[int]()
     for index, step in reversed(list(enumerate(program.steps))):
         primed = isinstance(step.layer, HistoryLayer) and step.layer.primed
         if primed or not wanted.isdisjoint(step.outputs):

@@ -22,7 +22,8 @@ from tinymlaas.graph import Affine
 from tinymlaas.models.arrays import Array
 
 Table = NDArray[np.int8]
-_INPUT_BITS, _ROOT_BITS = 4, 20
+_INPUT_BITS = 4
+_ROOT_BITS = 20
 _INT16_MIN, _INT16_MAX = RANGES[DType.INT16]
 EVERY_INT8 = np.arange(-128, 128, dtype=np.int64)
 

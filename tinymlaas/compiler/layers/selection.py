@@ -8,7 +8,9 @@ from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.float32 import FloatLayer
 from tinymlaas.contract.tensors import DType
 
-_CANDIDATE, _BOX = 8, 16  # bytes of the structures in kernels/selection/nn_boxes.h
+# bytes of the structures in kernels/selection/nn_boxes.h
+_CANDIDATE = 8
+_BOX = 16
 
 
 @dataclass(frozen=True)

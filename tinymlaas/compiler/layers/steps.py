@@ -104,7 +104,9 @@ class Program:
         These are outputs that are constants, inputs or other outputs.
         """
         same = {s.outputs[0]: s.inputs[0] for s in self.steps if isinstance(s.layer, ReshapeLayer)}
-        values, taken, shared = self.values, set(self.inputs), []
+        values = self.values
+        taken = set(self.inputs)
+        shared = []
         for position, number in enumerate(self.outputs):
             root = number
             while root in same and not values[root].persistent:
@@ -116,9 +118,12 @@ class Program:
 
     def with_output_copies(self, positions: Iterable[int]) -> Program:
         """Return the program with a final copy step for each of the outputs at `positions`."""
-        values, steps, outputs = dict(self.values), list(self.steps), list(self.outputs)
+        values = dict(self.values)
+        steps = list(self.steps)
+        outputs = list(self.outputs)
         for copy, position in enumerate(positions, max(values, default=0) + 1):
-            number, outputs[position] = outputs[position], copy
+            number = outputs[position]
+            outputs[position] = copy
             values[copy] = replace(values[number], data=None, source=None)
             layer = ReshapeLayer(values[copy].nbytes, apart=True)
             steps.append(Step(layer, (number,), (copy,), "copy"))

@@ -103,7 +103,8 @@ def num_rows(value: Value) -> int:
 
 def is_channel_sum(program: Program, step: Step) -> bool:
     """Return whether `step` adds up each channel of an int8 tensor, which it can do row by row."""
-    layer, source = step.layer, program.values[step.inputs[0]]
+    layer = step.layer
+    source = program.values[step.inputs[0]]
     if source.dtype is not DType.INT8 or program.values[step.outputs[0]].nbytes != source.depth:
         return False
     if isinstance(layer, layers.ReduceLayer):
@@ -129,7 +130,8 @@ def row_windows(
         return None
     if is_channel_sum(program, step):
         return (Window(),)
-    layer, (first, *others) = step.layer, map(num_rows, values)
+    layer = step.layer
+    (first, *others) = map(num_rows, values)
     layer = layer.pool if isinstance(layer, layers.PoolS16Layer) else layer
     if type(layer) in (*_CONVOLUTIONS, *_POOLS):
         fill: Fill = _padding_byte(program, step, layer)
@@ -151,7 +153,8 @@ def row_windows(
 
 def _pad_row_window(layer: layers.MoveLayer, source: Value, result: Value) -> tuple[Window] | None:
     """Return the row window of a PAD that only adds constant rows above and below; else None."""
-    region, line = layer.regions[0], source.nbytes // num_rows(source)
+    region = layer.regions[0]
+    line = source.nbytes // num_rows(source)
     top, rest = divmod(region.target_offset * layer.itemsize, line)
     counts, strides = merge(region.counts, region.source_strides, region.target_strides)
     whole = strides == [(1,), (1,)] and counts[0] * layer.itemsize == source.nbytes
@@ -224,11 +227,10 @@ def to_strip(layer: Any, rows: int, of: int) -> layers.Layer:
         changes = {"size": layer.size // of * rows}
     else:
         axis = _row_axis(layer)
-        source, target = list(layer.input_shape), list(layer.output_shape)
-        source[1 + axis], target[1 + axis] = (
-            (rows - 1) * layer.stride[axis] + _row_span(layer),
-            rows,
-        )
+        source = list(layer.input_shape)
+        target = list(layer.output_shape)
+        source[1 + axis] = (rows - 1) * layer.stride[axis] + _row_span(layer)
+        target[1 + axis] = rows
         padding = tuple(0 if side % 2 == axis else n for side, n in enumerate(layer.padding))
         changes = {"input_shape": tuple(source), "output_shape": tuple(target), "padding": padding}
     strip: Any = layer

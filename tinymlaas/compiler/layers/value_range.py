@@ -16,8 +16,10 @@ def lower_bound(program: Program, number: int) -> float:
 
     For a quantised value, the bound is on the stored integers, not on the real numbers.
     """
-    values, dtype = program.values, program.values[number].dtype
-    copied, bounds = {number}, list[float]()
+    values = program.values
+    dtype = program.values[number].dtype
+    copied = {number}
+    bounds = list[float]()
     for step in reversed(program.steps):
         target = step.outputs[0]
         if target not in copied or values[target].persistent:

@@ -40,7 +40,9 @@ _QUANTISED = {
     DType.UINT8: _BYTES,
 }
 
-_MAX_SOFTMAX_CLASSES, _MAX_CLASSES_S16 = 4095, 65_535  # the sum of an int16 softmax has 31 bits
+# the sum of an int16 softmax has 31 bits
+_MAX_SOFTMAX_CLASSES = 4095
+_MAX_CLASSES_S16 = 65_535
 _UNIT = 2.0**-15  # scale of int16 results between -1 and 1
 
 
@@ -55,7 +57,8 @@ def checked_element_count(context: Context) -> int:
 
 def relu(context: Context) -> None:
     """Lower RELU and LEAKY_RELU, which requantise, and RELU6, which TFLM only clamps."""
-    size, leaky = checked_element_count(context), context.operator.name == "LEAKY_RELU"
+    size = checked_element_count(context)
+    leaky = context.operator.name == "LEAKY_RELU"
     alpha = context.options.alpha if leaky else 0.0
     if not isfinite(alpha):
         raise CannotLower(f"alpha {alpha} is not a finite number")
@@ -75,7 +78,8 @@ def relu(context: Context) -> None:
 
 def logistic_or_tanh(context: Context) -> None:
     """Lower LOGISTIC and TANH."""
-    size, kind = checked_element_count(context), context.operator.name.lower()
+    size = checked_element_count(context)
+    kind = context.operator.name.lower()
     source, target = context.input_output_quantisation()
     if context.wide:
         if not _is_near_power_of_two(float(target.scale), -15):
@@ -102,9 +106,11 @@ def _table_input_rescaling(kind: str, scale: float) -> tuple[int, int]:
     for left in (0, 1) if kind == "tanh" else (0,):
         if _is_near_power_of_two(scale, left - 12):
             return 3 << left, 0
-    multiplier, shift = scale * 4096.0 * 3.0, 0
+    multiplier = scale * 4096.0 * 3.0
+    shift = 0
     while multiplier <= 32767 / 2 and shift <= 30:
-        multiplier, shift = multiplier * 2, shift + 1
+        multiplier = multiplier * 2
+        shift = shift + 1
     if multiplier >= 1 << 15:
         raise CannotLower(
             f"input scale {scale:g} is out of range for the int16 kernel's lookup table"
@@ -115,20 +121,17 @@ def _table_input_rescaling(kind: str, scale: float) -> tuple[int, int]:
 def hard_swish(context: Context) -> None:
     """Lower HARD_SWISH."""
     size = checked_element_count(context)
-    source, target = (
-        require_affine(context.input(), DType.INT8),
-        require_affine(context.output(), DType.INT8),
-    )
+    source = require_affine(context.input(), DType.INT8)
+    target = require_affine(context.output(), DType.INT8)
     context.add(LutLayer(size, lookup_tables.hard_swish(source, target)))
 
 
 def quantize(context: Context) -> None:
     """Lower QUANTIZE from float32, or from integers of another scale."""
-    size, kind = checked_element_count(context), require_type(context.output(), *RANGES)
-    target, given = (
-        require_affine(context.output(), kind),
-        require_type(context.input(), *_QUANTISED),
-    )
+    size = checked_element_count(context)
+    kind = require_type(context.output(), *RANGES)
+    target = require_affine(context.output(), kind)
+    given = require_type(context.input(), *_QUANTISED)
     if kind not in _QUANTISED[given]:
         raise CannotLower(f"TFLite has no kernel that turns {given} into {kind}")
     if given is DType.FLOAT32:
@@ -160,7 +163,8 @@ def dequantize(context: Context) -> None:
         require_type(context.output(), DType.FLOAT32)
         context.output().data = context.constant(0, "float16 input").astype(np.float32)
         return
-    size, kind = checked_element_count(context), require_type(context.input(), *_INTEGERS)
+    size = checked_element_count(context)
+    kind = require_type(context.input(), *_INTEGERS)
     source = require_affine(context.input(), kind)
     require_type(context.output(), DType.FLOAT32)
     context.add(DequantizeLayer(size, float(source.scale), source.zero_point, kind))
@@ -168,7 +172,8 @@ def dequantize(context: Context) -> None:
 
 def softmax(context: Context) -> None:
     """Lower SOFTMAX: int16, or int8 with an output scale of 1/256 and zero point −128."""
-    count, beta = checked_element_count(context), context.options.beta
+    count = checked_element_count(context)
+    beta = context.options.beta
     source, target = context.input_output_quantisation()
     context.check_shapes(bool(context.input().shape))
     size = context.input().shape[-1]

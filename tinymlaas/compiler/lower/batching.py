@@ -21,7 +21,8 @@ def lower_space_batch_operator(context: Context) -> None:
     spread = context.operator.name == "SPACE_TO_BATCH_ND"
     space, batch = (context.input(), context.output())[:: 1 if spread else -1]
     dtype = require_type(batch, require_type(space, *DType))
-    blocks, margins = context.const_ints(1, "block shape"), context.const_ints(2, "margins")
+    blocks = context.const_ints(1, "block shape")
+    margins = context.const_ints(2, "margins")
     if len(margins) != 2 * len(blocks) or min(blocks) < 1 or min(margins) < 0:
         raise CannotLower(f"blocks {list(blocks)} with margins {list(margins)} are invalid")
     images, *sides, depth = space.shape
@@ -33,8 +34,10 @@ def lower_space_batch_operator(context: Context) -> None:
     first, *steps, _ = outer = contiguous(padded)
     counts = (*blocks, images, *parts, depth)
     strides = (*steps, first, *map(mul, steps, blocks), 1)
-    start, inner = sum(map(mul, steps, margins[::2])), contiguous(space.shape)
-    (source, *_), (target,) = context.operator.inputs, context.operator.outputs
+    start = sum(map(mul, steps, margins[::2]))
+    inner = contiguous(space.shape)
+    (source, *_) = context.operator.inputs
+    (target,) = context.operator.outputs
     between = source if spread else target
     if any(margins):
         between = context.new_tensor(space.name, padded, dtype)

@@ -153,7 +153,8 @@ class Context:
     def check_shapes(self, matching: bool) -> None:
         """Reject the operator, naming its input and output shapes, unless `matching` is true."""
         if not matching:
-            source, target = self.input().shape, self.output().shape
+            source = self.input().shape
+            target = self.output().shape
             raise CannotLower(f"input shape {source} does not match output shape {target}")
 
     def bounds(self) -> Bounds:
@@ -171,7 +172,8 @@ class Context:
 
     def int_bounds(self) -> tuple[int, int]:
         """Return the bounds of the operator's fused activation as quantised output integers."""
-        dtype, bounds = require_type(self.output(), *RANGES), np.array(self.bounds())
+        dtype = require_type(self.output(), *RANGES)
+        bounds = np.array(self.bounds())
         steps = quantised(bounds, require_affine(self.output(), dtype))
         if self.options.fused_activation_function and abs(steps[bounds < inf]).max() >= 2**31:
             raise CannotLower("its output scale is too small for its fused activation")

@@ -31,8 +31,10 @@ _BIASES_S16 = {"DEPTHWISE_CONV_2D": (DType.INT64,), "TRANSPOSE_CONV": (DType.INT
 def conv_shapes_and_weights(context: Context) -> tuple[Shape4, Shape4, Array, int]:
     """Return a convolution's input and output shapes, its weights, and their axis of channels."""
     context.check_arity((2, 3))
-    source, target = as_nhwc(context.input()), as_nhwc(context.output())
-    weights, channels = _weights(context, 4), f"{source[3]} → {target[3]} channels"
+    source = as_nhwc(context.input())
+    target = as_nhwc(context.output())
+    weights = _weights(context, 4)
+    channels = f"{source[3]} → {target[3]} channels"
     first, _, _, last = weights.shape
     if context.operator.name == "CONV_2D":
         groups, rest = divmod(source[3], last)
@@ -65,7 +67,9 @@ def dense_rows_and_weights(context: Context) -> tuple[int, Array]:
     context.check_arity((2, 3))
     if context.options.weights_format != 0:
         raise CannotLower(f"weights in format {context.options.weights_format} are not supported")
-    weights, source, target = _weights(context, 2), context.input().shape, context.output().shape
+    weights = _weights(context, 2)
+    source = context.input().shape
+    target = context.output().shape
     rows, rest = divmod(prod(source), weights.shape[1])
     if rest or prod(target) != rows * len(weights):
         raise CannotLower(f"weights {weights.shape} do not match {source} → {target}")
@@ -94,7 +98,8 @@ def read_transposed_conv(
     context.check_arity((3, 4))
     _, filters, data, *bias = context.operator.inputs
     context = replace(context, operator=replace(context.operator, inputs=[data, filters, *bias]))
-    source, target = as_nhwc(context.input()), as_nhwc(context.output())
+    source = as_nhwc(context.input())
+    target = as_nhwc(context.output())
     weights = _weights(context, 4)
     if (weights.shape[3], len(weights)) != (source[3], target[3]):
         raise CannotLower(

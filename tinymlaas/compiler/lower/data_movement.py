@@ -38,7 +38,8 @@ def common_itemsize(first: Tensor, *others: Tensor) -> int:
 def reshape(context: Context) -> None:
     """Lower RESHAPE, SQUEEZE and EXPAND_DIMS: only the output's static shape matters."""
     context.check_arity((1, 2))
-    source, target = context.input(), context.output()
+    source = context.input()
+    target = context.output()
     context.check_shapes(prod(source.shape) == prod(target.shape))
     context.add(ReshapeLayer(prod(source.shape) * common_itemsize(source, target)))
 
@@ -49,7 +50,8 @@ def add_copy(
     """Add a step that copies a strided part of the operator's input `data` to its
     output `output`.
     """
-    operator, target = context.operator, context.output(output)
+    operator = context.operator
+    target = context.output(output)
     itemsize = common_itemsize(context.input(data), target)
     if prod(counts) != prod(target.shape):
         raise CannotLower(f"a part of shape {counts} does not match output shape {target.shape}")
@@ -62,7 +64,8 @@ def slice_(context: Context) -> None:
     """Lower SLICE with constant begin and size."""
     context.check_arity(3)
     shape = context.input().shape
-    begin, size = context.const_ints(1, "begin"), context.const_ints(2, "size")
+    begin = context.const_ints(1, "begin")
+    size = context.const_ints(2, "size")
     if len(begin) != len(shape) or len(size) != len(shape):
         raise CannotLower(f"begin {begin} and size {size} do not match {len(shape)} dimensions")
     counts = tuple(n - b if s == -1 else s for n, b, s in zip(shape, begin, size, strict=True))
@@ -138,7 +141,8 @@ def pad(context: Context) -> None:
     """Lower PAD (with the zero point) and PADV2 (with a constant)."""
     context.check_arity(3 if context.operator.name == "PADV2" else 2)
     itemsize = common_itemsize(context.input(), context.output())
-    inner, outer = context.input().shape, context.output().shape
+    inner = context.input().shape
+    outer = context.output().shape
     flat = context.const_ints(1, "paddings")
     if len(flat) != 2 * len(inner) or min(flat, default=0) < 0:
         raise CannotLower(f"paddings {list(flat)} for {len(inner)} dimensions are invalid")
@@ -175,7 +179,8 @@ def concatenation(context: Context) -> None:
 
 def pack(context: Context) -> None:
     """Lower PACK: a concatenation along a new axis."""
-    target, options = context.output(), context.options
+    target = context.output()
+    options = context.options
     context.check_arity(options.values_count)
     axis = normalise_axis(options.axis, len(target.shape))
     shapes = [context.input(i).shape for i in range(len(context.operator.inputs))]

@@ -26,7 +26,9 @@ _MAX_DIVISION_SHIFT = 21  # beyond it, TFLite would shift by a negative number o
 def operand_strides(context: Context) -> tuple[Shape, Shape]:
     """Return the strides of both inputs over the output."""
     context.check_arity(2)
-    one, other, target = context.input(0).shape, context.input(1).shape, context.output().shape
+    one = context.input(0).shape
+    other = context.input(1).shape
+    target = context.output().shape
     try:
         strides = broadcast_strides(one, target), broadcast_strides(other, target)
         size = prod(np.broadcast_shapes(one, other))
@@ -39,9 +41,12 @@ def operand_strides(context: Context) -> tuple[Shape, Shape]:
 
 def binary(context: Context) -> None:
     """Lower a quantised element-wise operator on two tensors. PRELU's slopes are always int8."""
-    strides, shape = operand_strides(context), context.output().shape
-    kind, (first, target) = context.operator.name.lower(), context.input_output_quantisation()
-    prelu, other = kind == "prelu", context.input(1)
+    strides = operand_strides(context)
+    shape = context.output().shape
+    kind = context.operator.name.lower()
+    (first, target) = context.input_output_quantisation()
+    prelu = kind == "prelu"
+    other = context.input(1)
     second = require_affine(other, DType.INT8) if prelu else context.quantisation(other)
     dtypes = context.dtype, DType.INT8 if prelu else context.dtype
     if kind in ("minimum", "maximum"):

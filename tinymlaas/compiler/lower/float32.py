@@ -42,7 +42,8 @@ def _conv(context: Context) -> None:
     if grouped and weights.dtype == np.int8:
         raise CannotLower("groups are not supported in a float32 convolution with int8 weights")
     stride, dilation, padding = stride_dilation_padding(context, source, target, weights.shape[1:3])
-    bias, affine = context.bias(2, target[3], DType.FLOAT32), context.input(1).affine
+    bias = context.bias(2, target[3], DType.FLOAT32)
+    affine = context.input(1).affine
     # TFLite has one CONV_2D for weights with a scale for each channel, and one for the others.
     each = not axis and affine is not None and len(set(affine.scales)) > 1
     kind = DepthwiseF32Layer if axis else GroupedConvF32Layer if grouped else ConvF32Layer
@@ -76,8 +77,10 @@ def _add_weighted(context: Context, layer: ConvolutionF32, *, axis: int, asymmet
     if layer.weights.dtype != np.int8:
         context.add(layer)
         return
-    rows, channels = layer.input_shape[0], layer.output_shape[3]
-    as_onnx, affine = bool(context.options.dynamic_quantize_linear), context.input(1).affine
+    rows = layer.input_shape[0]
+    channels = layer.output_shape[3]
+    as_onnx = bool(context.options.dynamic_quantize_linear)
+    affine = context.input(1).affine
     scales = convolution_and_dense.weight_scales(context, channels, axis, symmetric=not as_onnx)
     if as_onnx and affine is not None:
         needed = affine.zero_points.any() or context.options.has_zero_points
@@ -109,7 +112,8 @@ def _reduce(context: Context) -> None:
 
 
 def _softmax(context: Context) -> None:
-    size, beta = context.input().shape[-1], context.options.beta
+    size = context.input().shape[-1]
+    beta = context.options.beta
     context.add(SoftmaxF32Layer(activations.checked_element_count(context) // size, size, beta))
 
 

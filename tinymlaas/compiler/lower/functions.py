@@ -29,11 +29,10 @@ def lower_float_function(context: Context) -> None:
 
 def lower_int8_function(context: Context) -> None:
     """Lower an element-wise int8 function, such as GELU or RSQRT, to a lookup table."""
-    layer, name = _float_activation_layer(context), context.operator.name
-    source, target = (
-        require_affine(context.input(), DType.INT8),
-        require_affine(context.output(), DType.INT8),
-    )
+    layer = _float_activation_layer(context)
+    name = context.operator.name
+    source = require_affine(context.input(), DType.INT8)
+    target = require_affine(context.output(), DType.INT8)
     if name in _IN_INTEGERS:
         table = _IN_INTEGERS[name](source, target)
     else:
@@ -62,7 +61,8 @@ def lower_int16_abs(context: Context) -> None:
 
 
 def _float_activation_layer(context: Context) -> ActivationF32Layer:
-    name, size = context.operator.name, checked_element_count(context)
+    name = context.operator.name
+    size = checked_element_count(context)
     parameters = {"ELU": (1.0, 1.0), "LEAKY_RELU": (context.options.alpha,)}.get(name, ())
     kind = "clamp" if name in CLAMPS else name.lower()
     if name == "GELU" and context.options.approximate:

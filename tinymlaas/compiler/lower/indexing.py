@@ -21,7 +21,8 @@ _POSITIONS = (DType.INT32, DType.INT64)
 
 def lower_min_max_reduction(context: Context) -> None:
     """Lower ARG_MAX, ARG_MIN, REDUCE_MAX or REDUCE_MIN; integers are compared without scaling."""
-    name, (kept, reduced) = context.operator.name, split_axes(context)
+    name = context.operator.name
+    (kept, reduced) = split_axes(context)
     dtype = require_type(context.input(), DType.INT8, DType.INT16, *_POSITIONS, DType.FLOAT32)
     index = None
     if name.startswith("ARG"):
@@ -51,8 +52,10 @@ def gather(context: Context) -> None:
     """Lower GATHER, or TAKE, whose negative indices count from the end."""
     context.check_arity(2)
     require_type(context.input(), *INTEGERS, DType.BOOL, DType.FLOAT32)
-    table, places = context.input().shape, context.input(1).shape
-    axis, shared = normalise_axis(context.options.axis, len(table)), context.options.batch_dims or 0
+    table = context.input().shape
+    places = context.input(1).shape
+    axis = normalise_axis(context.options.axis, len(table))
+    shared = context.options.batch_dims or 0
     shared += len(places) if shared < 0 else 0
     if not 0 <= shared <= axis or table[:shared] != places[:shared]:
         raise CannotLower(f"{table} and {places} do not have {shared} batch dimensions in common")
@@ -63,7 +66,8 @@ def gather(context: Context) -> None:
 def gather_nd(context: Context) -> None:
     """Lower GATHER_ND of any type."""
     context.check_arity(2)
-    table, (*places, rank) = context.input().shape, context.input(1).shape
+    table = context.input().shape
+    (*places, rank) = context.input(1).shape
     if rank > len(table):
         raise CannotLower(f"positions of {rank} coordinates do not match shape {table}")
     _add_gather(context, (1, 1, prod(places)), table[:rank], prod(table[rank:]))
@@ -71,7 +75,8 @@ def gather_nd(context: Context) -> None:
 
 def scatter_nd(context: Context) -> None:
     """Lower SCATTER_AT of any type, whose inputs are the data, the updates and the positions."""
-    table, (*places, rank) = context.input().shape, context.input(2).shape
+    table = context.input().shape
+    (*places, rank) = context.input(2).shape
     itemsize = common_itemsize(context.output(), context.input(), context.input(1))
     index = require_type(context.input(2), *_POSITIONS)
     layer = ScatterNdLayer(table[:rank], prod(places), prod(table[rank:]), itemsize, index)
@@ -81,7 +86,8 @@ def scatter_nd(context: Context) -> None:
 
 def _add_gather(context: Context, counts: tuple[int, int, int], sizes: Shape, block: int) -> None:
     """Add a `GatherLayer`; `counts` are its batch size, outer size and number of indices."""
-    itemsize, places = common_itemsize(context.input(), context.output()), context.input(1)
+    itemsize = common_itemsize(context.input(), context.output())
+    places = context.input(1)
     index = require_type(places, DType.INT16, *_POSITIONS)
     context.check_shapes(prod(counts) * block == prod(context.output().shape))
     if places.data is not None:

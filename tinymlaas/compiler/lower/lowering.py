@@ -68,13 +68,15 @@ def _build_program(
     on_refusal: Callable[[Origin], None] = lambda _: None,
 ) -> Program:
     graph = graph.with_tensors({x: replace(x) for x in graph.tensors()})  # folding gives them data
-    numbering, variables = TensorNumbering(graph), Variables.from_graph(graph)
+    numbering = TensorNumbering(graph)
+    variables = Variables.from_graph(graph)
     for variable in variables.named.values():
         numbering.of(variable)
     steps: list[Step] = []
     reasons: list[str] = []
     for operator in graph.operators:
-        context, place = Context(graph, operator, numbering, variables), operator.origin.place
+        context = Context(graph, operator, numbering, variables)
+        place = operator.origin.place
         reason = (foreign or {}).get(place) or _lower_operator(context, more)
         if reason is None:
             steps += _fold_constant_steps(context) if fold else context.steps
@@ -130,7 +132,8 @@ def _add_prebuilt_layer(context: Context) -> None:
 
 def _lowerings_for_dtype(context: Context) -> Mapping[str, Lowering]:
     """Return the lowering functions specific to the operator's element type, such as float32."""
-    operator, layout = context.operator, traits(context.operator.name).weights
+    operator = context.operator
+    layout = traits(context.operator.name).weights
     source = layout.source if layout else 0
     first_types = [
         x.element_type for x in (*operator.inputs[source : source + 1], *operator.outputs[:1])
@@ -172,7 +175,8 @@ def _fold_constant_steps(context: Context) -> list[Step]:
     The tensors that they write become constants.
     """
     left: list[Step] = []
-    tensors, own = context.numbering.tensors, {*context.operator.inputs, *context.operator.outputs}
+    tensors = context.numbering.tensors
+    own = {*context.operator.inputs, *context.operator.outputs}
     for step in context.steps:
         known = [x.data for n in step.inputs if (x := tensors[n]) in own and x.data is not None]
         foldable = len(known) == len(step.inputs) and all(tensors[n] in own for n in step.outputs)

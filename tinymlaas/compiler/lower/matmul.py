@@ -56,7 +56,8 @@ def dense_or_matmul(context: Context) -> None:
 def dense_as_matmul_f32(context: Context) -> None:
     """Lower FULLY_CONNECTED of floats with computed weights, as converters write attention."""
     layer = _build_dense_product(context, MatMulF32Layer, DType.FLOAT32)
-    shape, operands = (layer.rows, layer.columns), context.operator.inputs[:2]
+    shape = (layer.rows, layer.columns)
+    operands = context.operator.inputs[:2]
     if context.has_input(2):
         bias = context.input(2)
         require_type(bias, DType.FLOAT32)
@@ -93,7 +94,8 @@ def _with_scales(context: Context, layer: MatMulLayer) -> MatMulLayer:
 
 def _build_matmul_layer(context: Context, kind: type[MatMulLayer], dtype: DType) -> MatMulLayer:
     context.check_arity(2)
-    one, other = context.input(0).shape, context.input(1).shape
+    one = context.input(0).shape
+    other = context.input(1).shape
     if min(len(one), len(other)) < 2:
         raise CannotLower("its inputs must be matrices")
     turned = bool(context.options.adj_x), not context.options.adj_y

@@ -35,7 +35,8 @@ def l2_normalization(context: Context) -> None:
 
 def _rows_and_quantisation(context: Context) -> tuple[int, int, Affine]:
     """Return the number of rows, their length, and the quantisation of the input."""
-    count, source = checked_element_count(context), require_affine(context.input(), DType.INT8)
+    count = checked_element_count(context)
+    source = require_affine(context.input(), DType.INT8)
     context.check_shapes(bool(context.input().shape))
     fixed = traits(context.operator.name).fixed_scale[DType.INT8]
     if not fixed.equals(require_affine(context.output(), DType.INT8)):

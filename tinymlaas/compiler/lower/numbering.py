@@ -15,7 +15,8 @@ class TensorNumbering:
         self._numbers: dict[Tensor, int] = {}
         for x in (tensors := graph.tensors()):
             if x.number is not None and x.number not in self.tensors:
-                self.tensors[x.number], self._numbers[x] = x, x.number
+                self.tensors[x.number] = x
+                self._numbers[x] = x.number
         self._next = max(self.tensors, default=-1) + 1
         for x in tensors:
             self.of(x)

@@ -52,7 +52,8 @@ def _lower_as_reshape(context: Context) -> None:
 
 def _lower_float_activation(context: Context) -> None:
     require_type(context.input(), DType.FLOAT32)
-    size, options = prod(context.input().shape), context.options
+    size = prod(context.input().shape)
+    options = context.options
     match context.operator.name:
         case "CLIP":
             layer = ActivationF32Layer("clamp", size, (), (options.low, options.high))
@@ -66,7 +67,9 @@ def _lower_float_activation(context: Context) -> None:
 def _lower_padded_average_pool(context: Context) -> None:
     """Lower an average pool that counts its padding, as a convolution with equal weights."""
     require_type(context.input(), DType.FLOAT32)
-    options, source, target = context.options, as_nhwc(context.input()), as_nhwc(context.output())
+    options = context.options
+    source = as_nhwc(context.input())
+    target = as_nhwc(context.output())
     size = options.filter_height, options.filter_width
     _, dilation, padding = steps = stride_dilation_padding(context, source, target, size)
     sides = zip(padding, options.counted, size * 2, strict=True)
@@ -81,7 +84,8 @@ def _lower_padded_average_pool(context: Context) -> None:
 def _lower_resize(context: Context) -> None:
     """Lower an int8 image resize to a nearest-neighbour or a bilinear layer."""
     require_type(context.input(), DType.INT8)
-    source, target = as_nhwc(context.input()), as_nhwc(context.output())
+    source = as_nhwc(context.input())
+    target = as_nhwc(context.output())
     if max(*source[1:3], *target[1:3]) > np.iinfo(np.int16).max:
         raise CannotLower(f"{source} and {target} have more than 32,767 rows or columns")
     rows, columns = map(_interpolation_neighbours, context.options.matrices)
@@ -108,7 +112,8 @@ def _interpolation_neighbours(matrix: Array) -> Array:
 
 
 def _recurrent(context: Context) -> None:
-    options, (steps, batch, _) = context.options, context.input().shape
+    options = context.options
+    (steps, batch, _) = context.input().shape
     w, r, wb, rb = (context.constant(position, "weights") for position in range(1, 5))
     how = options.backwards, options.reset_after, options.sequence
     layer = RecurrentF32Layer(options.kind, steps, batch, (w, r), (wb, rb), *how)
@@ -118,7 +123,8 @@ def _recurrent(context: Context) -> None:
 
 
 def _lower_filter_bank(context: Context) -> None:
-    (*outer, depth), width = context.input().shape, context.output().shape[-1]
+    (*outer, depth) = context.input().shape
+    width = context.output().shape[-1]
     context.add(FilterBankLayer((prod(outer), depth), (prod(outer), width), context.options.bands))
 
 
@@ -128,13 +134,16 @@ def _lower_point_distances(context: Context) -> None:
 
 
 def _lower_tree_ensemble(context: Context) -> None:
-    (*rows, features), outputs = context.input().shape, context.operator.outputs
-    ensemble, labelled = context.options.ensemble, len(outputs) > 1
+    (*rows, features) = context.input().shape
+    outputs = context.operator.outputs
+    ensemble = context.options.ensemble
+    labelled = len(outputs) > 1
     context.add(TreesLayer(prod(rows), features, ensemble, labelled))
 
 
 def _top_k(context: Context) -> None:
-    (*rows, length), kept = context.input().shape, context.output().shape[-1]
+    (*rows, length) = context.input().shape
+    kept = context.output().shape[-1]
     dtype = require_type(context.input(), *DType)
     context.add(TopKLayer(prod(rows), length, kept, context.options.largest, dtype, DType.INT64))
 
@@ -149,7 +158,9 @@ def _lower_non_max_suppression(context: Context) -> None:
 def _scatter(context: Context) -> None:
     """Lower an assignment to a slice, which is how PyTorch uses ScatterND."""
     targets = context.options.targets.ravel()
-    rest, counts, strides = targets, list[int](), list[int]()
+    rest = targets
+    counts = list[int]()
+    strides = list[int]()
     while len(rest) > 1:
         steps = np.diff(rest)
         count = 1 + int(np.argmax(np.append(steps != steps[0], True)))

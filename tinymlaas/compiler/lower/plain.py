@@ -116,7 +116,8 @@ def _add_elementwise_layer(
     """Add an unquantised element-wise layer whose inputs, of these `shapes`, broadcast to the
     output.
     """
-    inputs, shape = context.operator.inputs, context.output().shape
+    inputs = context.operator.inputs
+    shape = context.output().shape
     shapes = shapes or [x.shape for x in inputs]
     try:
         strides = tuple(broadcast_strides(each, shape) for each in shapes)

@@ -18,7 +18,8 @@ def pool_geometry(
     """Return a pool's kind, its input and output shapes, its window, stride and padding."""
     context.check_arity(1)
     size = context.options.filter_height, context.options.filter_width
-    source, target = as_nhwc(context.input()), as_nhwc(context.output())
+    source = as_nhwc(context.input())
+    target = as_nhwc(context.output())
     context.check_shapes((source[0], source[3]) == (target[0], target[3]))
     stride, _, padding = stride_dilation_padding(context, source, target, size)
     average = context.operator.name == "AVERAGE_POOL_2D"
@@ -27,7 +28,8 @@ def pool_geometry(
 
 def pool(context: Context) -> None:
     """Lower AVERAGE_POOL_2D and MAX_POOL_2D."""
-    geometry, (source, target) = pool_geometry(context), context.input_output_quantisation()
+    geometry = pool_geometry(context)
+    (source, target) = context.input_output_quantisation()
     if context.wide and abs(source.scale - target.scale) > _SAME_SCALE:
         raise CannotLower("its input and output must have the same quantisation")
     layer = PoolLayer(*geometry, *context.int_bounds())

@@ -22,10 +22,12 @@ _SYMMETRIC = 1  # in the schema's MirrorPadMode: the border itself is mirrored t
 def mirror_pad(context: Context) -> None:
     """Lower MIRROR_PAD: along each axis, the tensor between two reversed slices of itself."""
     context.check_arity(2)
-    x, target = context.input(), context.output()
+    x = context.input()
+    target = context.output()
     dtype = require_type(x, DType.FLOAT32, *INTEGERS)
     itemsize = common_itemsize(x, target)
-    flat, skipped = context.const_ints(1, "paddings"), int(context.options.mode != _SYMMETRIC)
+    flat = context.const_ints(1, "paddings")
+    skipped = int(context.options.mode != _SYMMETRIC)
     pads = list(zip(flat[::2], flat[1::2], strict=True))
     if len(pads) != len(x.shape) or any(
         min(both) < 0 or max(both) > size - skipped
@@ -47,7 +49,8 @@ def mirror_pad(context: Context) -> None:
     if not axes:
         context.add(ReshapeLayer(x.nbytes))
     for axis in axes:
-        (before, after), inner = pads[axis], range(x.shape[axis])
+        (before, after) = pads[axis]
+        inner = range(x.shape[axis])
         parts = [x]
         if before:
             parts.insert(0, part(x, axis, inner[skipped:][:before][::-1]))
@@ -88,7 +91,8 @@ def lower_space_depth_operator(context: Context) -> None:
     """Lower SPACE_TO_DEPTH and DEPTH_TO_SPACE, which both swap two of six axes."""
     context.check_arity(1)
     require_type(context.input(), DType.FLOAT32, *INTEGERS)
-    (batch, height, width, depth), block = as_nhwc(context.input()), context.options.block_size
+    (batch, height, width, depth) = as_nhwc(context.input())
+    block = context.options.block_size
     if block < 1:
         raise CannotLower(f"blocks of {block} are invalid")
     if context.operator.name == "SPACE_TO_DEPTH":

@@ -26,7 +26,8 @@ _ONNX_ORDER = (0, 3, 1, 2)
 _GATE = Affine.of(2.0**-12, 0)  # of a gate's sum before its activation
 _UNIT = 2.0**-15  # scale of an activation's result
 _LSTM_INPUTS = 24
-_HIDDEN, _CELL = 18, 19
+_HIDDEN = 18
+_CELL = 19
 _MIN_CELL_SCALE_EXPONENT = -42  # TFLM shifts an int32 by -12 - power
 _MAX_CELL_SCALE_EXPONENT = 2  # 2^15 × 3 × 2^(12 + power), the argument of the tanh, must fit int32
 
@@ -35,10 +36,8 @@ def svdf(context: Context) -> None:
     """Lower SVDF with int8 or int16 state."""
     context.check_arity(5)
     options = context.options
-    source, target = (
-        require_affine(context.input(), DType.INT8),
-        require_affine(context.output(), DType.INT8),
-    )
+    source = require_affine(context.input(), DType.INT8)
+    target = require_affine(context.output(), DType.INT8)
     features = context.constant(1, "feature weights", DType.INT8)
     times = context.constant(2, "time weights", DType.INT8, DType.INT16)
     memory = require_affine(context.input(4), DType.INT8, DType.INT16)
@@ -123,7 +122,8 @@ def lstm_f32(context: Context) -> None:
         np.concatenate([context.constant(first + n, what, DType.FLOAT32) for n in _ONNX_ORDER])
         for first, what in ((1, "input weights"), (5, "recurrent weights"), (12, "biases"))
     )
-    (*outer, depth), size = context.input().shape, recurrent.shape[1]
+    (*outer, depth) = context.input().shape
+    size = recurrent.shape[1]
     found = [weights.shape, recurrent.shape, bias.shape]
     found += [context.input(position).shape for position in (_HIDDEN, _CELL)]
     if found != [(4 * size, depth), (4 * size, size), (4 * size,), (batch, size), (batch, size)]:
@@ -138,7 +138,8 @@ def lstm_f32(context: Context) -> None:
 def lstm(context: Context) -> None:
     """Lower UNIDIRECTIONAL_SEQUENCE_LSTM: int8 or int16 activations, int16 cell, four gates."""
     steps, batch = _time_steps_and_batch(context)
-    options, shape = context.options, context.input().shape
+    options = context.options
+    shape = context.input().shape
     hidden = context.quantisation(context.input(_HIDDEN))
     cell = require_affine(context.input(_CELL), DType.INT16)
     fraction, power = frexp(float(cell.scale))

@@ -15,7 +15,8 @@ from tinymlaas.compiler.strides import contiguous
 def split_axes(context: Context) -> tuple[tuple[Pair, ...], tuple[Pair, ...]]:
     """Return (count, stride) for each axis that a reduction keeps, and for each that it reduces."""
     context.check_arity(2)
-    tensor, output = context.input(), context.output()
+    tensor = context.input()
+    output = context.output()
     axes = {normalise_axis(axis, len(tensor.shape)) for axis in context.const_ints(1, "axes")}
     dims = list(zip(tensor.shape, contiguous(tensor.shape), strict=True))
     kept = tuple(d for axis, d in enumerate(dims) if axis not in axes)
@@ -27,16 +28,15 @@ def split_axes(context: Context) -> tuple[tuple[Pair, ...], tuple[Pair, ...]]:
 def reduce(context: Context) -> None:
     """Lower SUM, and MEAN, whose division by the count goes into the multiplier."""
     kept, reduced = split_axes(context)
-    source, target = (
-        require_affine(context.input(), context.dtype),
-        require_affine(context.output(), context.dtype),
-    )
+    source = require_affine(context.input(), context.dtype)
+    target = require_affine(context.output(), context.dtype)
     multiplier, shift = quantize_multiplier(ratio(source, target))
     if context.operator.name == "MEAN":
         count = prod(n for n, _ in reduced)
         # Add the bits that dividing by the count loses, as far as a shift allows.
         bits = min(count.bit_length() - 1, 32, 31 + shift)
-        multiplier, shift = (multiplier << bits) // count, shift - bits
+        multiplier = (multiplier << bits) // count
+        shift = shift - bits
     layer = ReduceLayer(
         kept,
         reduced,

@@ -23,7 +23,8 @@ _FRACTION = 1 << 10
 
 def _shapes(context: Context, places: type[np.integer[Any]], dtype: DType) -> tuple[Shape4, Shape4]:
     context.check_arity(2)
-    source, target = as_nhwc(context.input()), as_nhwc(context.output())
+    source = as_nhwc(context.input())
+    target = as_nhwc(context.output())
     context.check_shapes((source[0], *context.const_ints(1, "size"), source[3]) == target)
     most = int(np.iinfo(places).max)  # of the tables
     if max(*source[1:3], *target[1:3]) > most:

@@ -17,7 +17,8 @@ _PER_CLASS = 100  # TFLite's default
 def top_k(context: Context) -> None:
     """Lower TOPK_V2 with a constant k."""
     context.check_arity(2, 2)
-    source, kept = context.input(), context.constant_integer(1, "k")
+    source = context.input()
+    kept = context.constant_integer(1, "k")
     *rows, length = source.shape
     shapes = {context.output(n).shape for n in (0, 1)}
     context.check_shapes(0 < kept <= length and shapes == {(*rows, kept)})
@@ -29,9 +30,12 @@ def top_k(context: Context) -> None:
 def detection_postprocess(context: Context) -> None:
     """Lower TFLite_Detection_PostProcess, as TFLite's ``detection_postprocess.cc`` defines it."""
     context.check_arity(3, 4)
-    options, operator = context.options, context.operator
+    options = context.options
+    operator = context.operator
     encodings, scores, anchors = (context.input(n).shape for n in range(3))
-    most, classes, boxes = int(options.max_detections), int(options.num_classes), anchors[0]
+    most = int(options.max_detections)
+    classes = int(options.num_classes)
+    boxes = anchors[0]
     fitting = encodings[:-1] == scores[:-1] == (1, boxes) and encodings[2] >= 4
     if not fitting or anchors != (boxes, 4) or classes < 1 or scores[2] - classes not in (0, 1):
         raise CannotLower(f"{encodings}, {scores} and {anchors} are no boxes of {classes} classes")
@@ -51,7 +55,8 @@ def detection_postprocess(context: Context) -> None:
         )
     per_class = int(operator.options.get("detections_per_class", _PER_CLASS)) if regular else None
     scales = tuple(float(getattr(options, f"{each}_scale")) for each in "yxhw")
-    overlap, threshold = float(options.nms_iou_threshold), float(options.nms_score_threshold)
+    overlap = float(options.nms_iou_threshold)
+    threshold = float(options.nms_score_threshold)
     usable = all(each and isfinite(each) for each in scales) and 0 < overlap <= 1
     if not usable or (per_class is not None and per_class < 1):
         raise CannotLower(

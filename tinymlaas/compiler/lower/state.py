@@ -25,7 +25,8 @@ def var_handle(context: Context) -> None:
 def read_variable(context: Context) -> None:
     """Lower READ_VARIABLE: a copy, since the variable may change before the copy is read."""
     context.check_arity(1)
-    variable, target = context.variables.used_by(context.graph, context.operator), context.output()
+    variable = context.variables.used_by(context.graph, context.operator)
+    target = context.output()
     if prod(variable.shape) != prod(target.shape) or variable.dtype != target.dtype:
         raise CannotLower(
             f"a variable of shape {variable.shape} is read as {target.shape} of {target.type_name}"
@@ -36,7 +37,8 @@ def read_variable(context: Context) -> None:
 def assign_variable(context: Context) -> None:
     """Lower ASSIGN_VARIABLE: a copy."""
     context.check_arity(2, 0)
-    variable, source = context.variables.used_by(context.graph, context.operator), context.input(1)
+    variable = context.variables.used_by(context.graph, context.operator)
+    source = context.input(1)
     if prod(variable.shape) != prod(source.shape) or variable.dtype != source.dtype:
         raise CannotLower(
             f"{source.shape} of {source.type_name} is assigned to a variable of shape "

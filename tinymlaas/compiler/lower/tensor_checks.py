@@ -25,7 +25,8 @@ def require_affine(tensor: Tensor, *dtypes: DType) -> Affine:
         raise CannotLower(f"tensor {tensor.name!a} is not quantised")
     if len(tensor.affine.scales) != 1:
         raise CannotLower(f"activation {tensor.name!a} is quantised per channel")
-    scale, zero = tensor.affine.scale, tensor.affine.zero_point
+    scale = tensor.affine.scale
+    zero = tensor.affine.zero_point
     # Converters give a constant of zeros, such as an initial state, the scale 0.
     if not 0 < scale < np.inf and not (scale == 0 and tensor.data is not None):
         raise CannotLower(f"scale {scale} of tensor {tensor.name!a} is not a positive number")

@@ -77,19 +77,25 @@ def transpose_conv(context: Context) -> None:
         )
     sizes = source[1:3], target[1:3], weights.shape[1:3], stride, padding[:2]
     y, x = (_Axis(*each) for each in zip(*sizes, strict=True))
-    images, channels = target[0], target[3]
+    images = target[0]
+    channels = target[3]
     weights = np.pad(weights, ((0, 0), (0, y.stride), (0, x.stride), (0, 0)))
-    bias, parts, regions = context.bias(2, channels, DType.FLOAT32), list[Tensor](), list[Region]()
+    bias = context.bias(2, channels, DType.FLOAT32)
+    parts = list[Tensor]()
+    regions = list[Region]()
     full = images, y.steps * y.stride, x.steps * x.stride, channels
-    image, row = prod(full[1:]), prod(full[2:])
+    image = prod(full[1:])
+    row = prod(full[2:])
     for rows, columns in product(y.phases, x.phases):
         own = weights[:, y.list_taps(rows)][:, :, :, x.list_taps(columns)].transpose(
             1, 3, 0, 2, 4, 5
         )
         own = own.reshape(-1, *own.shape[3:])
         shape = images, y.steps, x.steps, len(own)
-        (top, bottom), (left, right) = y.padding(rows), x.padding(columns)
-        biases, pads = np.tile(bias, len(rows) * len(columns)), (top, left, bottom, right)
+        (top, bottom) = y.padding(rows)
+        (left, right) = x.padding(columns)
+        biases = np.tile(bias, len(rows) * len(columns))
+        pads = (top, left, bottom, right)
         parts.append(context.new_tensor("phases", shape, DType.FLOAT32))
         layer = ConvF32Layer(source, shape, own, biases, context.bounds(), padding=pads)
         context.add(layer, outputs=parts[-1:])

@@ -52,7 +52,8 @@ _OF_INT8 = {
     "DEPTHWISE_CONV_2D": convolution_and_dense.conv,
     "FULLY_CONNECTED": convolution_and_dense.dense,
 }
-_SHIFT, _MAX_INT8_WEIGHT = 128, 127
+_SHIFT = 128
+_MAX_INT8_WEIGHT = 127
 _MOSTLY = 0.6  # of the channels; then the slower kernel alone is faster than both
 
 
@@ -124,7 +125,8 @@ class _Int8GraphBuilder:
         elif operator.name == "AVERAGE_POOL_2D":
             new = replace(new, name=AVERAGE)
         elif operator.name in _FUNCTIONS:
-            (scale, zero), (to, base) = _scale_and_zero(inputs[0]), _scale_and_zero(outputs[0])
+            (scale, zero) = _scale_and_zero(inputs[0])
+            (to, base) = _scale_and_zero(outputs[0])
             real = _FUNCTIONS[operator.name](
                 scale * np.arange(-128.0 - zero, 128 - zero, dtype="f")
             )
@@ -136,7 +138,8 @@ class _Int8GraphBuilder:
             new = replace(new, inputs=[self._requantise_concat_input(new, x) for x in inputs])
         self.operators.append(new)
         for x, twin in zip(operator.outputs, outputs, strict=True):
-            twin.source, x.source = x.source, None
+            twin.source = x.source
+            x.source = None
             self._add_quantize_operator(operator, twin, x)
 
     def _int8_like(self, x: Tensor, data: Array | None, affine: Affine | None) -> Tensor:
@@ -165,7 +168,8 @@ class _Int8GraphBuilder:
         does.
         """
         result = operator.outputs[0]
-        (scale, zero), (to, base) = _scale_and_zero(x), _scale_and_zero(result)
+        (scale, zero) = _scale_and_zero(x)
+        (to, base) = _scale_and_zero(result)
         if (scale, zero) == (to, base):
             return x
         factor = scale * (1 / to)
@@ -208,22 +212,28 @@ def lower_nine_bit_weights(context: Context) -> None:
     """Lower a uint8 layer with 9-bit weights: an int8 layer, then a redo of the
     clipped channels.
     """
-    operator, true = context.operator, context.input(len(context.operator.inputs) - 1)
+    operator = context.operator
+    true = context.input(len(context.operator.inputs) - 1)
     layer = _lower_as_int8(context, operator.option("operator"), operator.inputs[:-1])
     assert isinstance(layer, Convolution | DenseLayer)  # noqa: S101 - for the type checker
     assert true.data is not None  # noqa: S101
-    offset, depthwise = -context.quantisation(true).zero_point, isinstance(layer, DepthwiseLayer)
+    offset = -context.quantisation(true).zero_point
+    depthwise = isinstance(layer, DepthwiseLayer)
     if isinstance(layer, DenseLayer):
-        weights, (channels, depth) = true.data[:, None, None], true.data.shape
-        source, target = (1, layer.batch, 1, depth), (1, layer.batch, 1, channels)
+        weights = true.data[:, None, None]
+        (channels, depth) = true.data.shape
+        source = (1, layer.batch, 1, depth)
+        target = (1, layer.batch, 1, channels)
         window: dict[str, Any] = {}
     else:
         weights = true.data.swapaxes(0, 3) if depthwise else true.data
-        source, target = layer.input_shape, layer.output_shape
+        source = layer.input_shape
+        target = layer.output_shape
         window = {name: getattr(layer, name) for name in ("stride", "dilation", "padding")}
         context.check_shapes(depthwise or weights.shape[3] == layer.input_shape[3])
     wide = (abs(weights.astype(np.int32) + offset) > _MAX_INT8_WEIGHT).any(axis=(1, 2, 3))
-    some, inputs = bool(wide.mean() < _MOSTLY), [operator.inputs[0]]
+    some = bool(wide.mean() < _MOSTLY)
+    inputs = [operator.inputs[0]]
     if some:
         inputs.append(context.new_tensor(context.output().name, context.output().shape, DType.INT8))
         context.add(layer, inputs[:1], inputs[1:])

@@ -33,7 +33,8 @@ class Variables:
             for operator in graph.operators:
                 if operator.name != ASSIGN or len(operator.inputs) != 2:
                     continue
-                key, content = referenced_variable_name(graph, operator), operator.inputs[1]
+                key = referenced_variable_name(graph, operator)
+                content = operator.inputs[1]
                 if key and key not in found.named and content.element_type:
                     name = f"variable {key[1]}"
                     found.named[key] = replace(content, name=name, data=None, number=None)

@@ -186,7 +186,8 @@ def _usage_over_time(parts: list[Part]) -> tuple[Part, ...]:
     """Return how many bytes of a shared buffer are in use over time: the largest live part."""
     if len(parts) == 1:
         return (parts[0],)
-    waiting, live = sorted(parts, key=lambda part: -part[1]), list[tuple[int, int]]()
+    waiting = sorted(parts, key=lambda part: -part[1])
+    live = list[tuple[int, int]]()
     found: list[Part] = []
     for first, end in pairwise(sorted({at for _, a, b in parts for at in (a, b + 1)})):
         while waiting and waiting[-1][1] <= first:
@@ -215,7 +216,8 @@ def collect_buffers(program: Program, codes: Sequence[KernelCode], switches: Swi
     for value in groups.first:
         root, offset = groups.find_root(value)
         values[value] = numbers[root], offset
-    buffers, scratch = [*roots.values()], {}
+    buffers = [*roots.values()]
+    scratch = {}
     for index, code in enumerate(codes):
         if code.scratch_bytes and index not in elided:
             scratch[index] = len(buffers)
@@ -257,7 +259,8 @@ def _group_shared_buffers(
         if isinstance(step.layer, ReshapeLayer) and step.outputs[0] in results:
             results.add(step.inputs[0])
     for index, (step, code) in enumerate(zip(program.steps, codes, strict=True)):
-        layer, target = step.layer, step.outputs[0]
+        layer = step.layer
+        target = step.outputs[0]
         if not groups.is_planned(target) or target in groups.parent:
             continue
         if isinstance(layer, ReshapeLayer):
@@ -308,7 +311,8 @@ def _is_identical_or_disjoint(groups: _BufferGroups, one: int, other: int) -> bo
     That holds for two values of the same size at the same place. A smaller one there is broadcast:
     its elements are read again after they have been overwritten.
     """
-    (root, start), (base, begin) = groups.find_root(one), groups.find_root(other)
+    (root, start) = groups.find_root(one)
+    (base, begin) = groups.find_root(other)
     if root != base or (start == begin and groups.size(one) == groups.size(other)):
         return True
     return start + groups.size(one) <= begin or begin + groups.size(other) <= start
@@ -326,11 +330,10 @@ def _alias_slice(groups: _BufferGroups, step: Step, layer: MoveLayer) -> bool:
     """
     if len(layer.regions) != 1:
         return False
-    (region,), (target,) = layer.regions, step.outputs
-    source, whole = (
-        step.inputs[region.source],
-        _copies_all(region, groups.size(target), layer.itemsize),
-    )
+    (region,) = layer.regions
+    (target,) = step.outputs
+    source = step.inputs[region.source]
+    whole = _copies_all(region, groups.size(target), layer.itemsize)
     return whole and groups.try_alias(target, source, region.source_offset * layer.itemsize)
 
 
@@ -338,7 +341,8 @@ def _alias_concat_inputs(groups: _BufferGroups, step: Step, layer: MoveLayer) ->
     """Compute every input at its place in the concatenation, if that is possible for all."""
     moves: dict[int, int] = {}
     for region in layer.regions:
-        source, offset = step.inputs[region.source], region.target_offset * layer.itemsize
+        source = step.inputs[region.source]
+        offset = region.target_offset * layer.itemsize
         fits = groups.is_planned(source) and _copies_all(
             region, groups.size(source), layer.itemsize
         )

@@ -27,7 +27,8 @@ def with_ram_copy(program: Program, step: Step, code: KernelCode) -> KernelCode:
                 f"{code.function}_{name}", np.frombuffer(data.tobytes(), np.int8)
             )
             operands.append(position)
-    lines, size = "", code.scratch_bytes
+    lines = ""
+    size = code.scratch_bytes
     for pointer, c in wanted.items():
         size += -size % _WORD
         lines += f"  {pointer} = nn_fetch(scratch + {size}u, {c.name}_flash, {c.data.nbytes}u);\n"

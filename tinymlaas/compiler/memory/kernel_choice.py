@@ -45,7 +45,8 @@ _BESIDE_ARENA = 1024  # bytes of a board's RAM that are left for stack and data
 _FREE_SHARES = (4, 8, 16)  # long tiles take a quarter of the free RAM, or less if that does not fit
 _MAX_LONG_TILE_GROWTH = 64 << 10
 # For a tile of 20 pixels of int16, the arena grows only if that makes it over three times as long.
-_FAIR_TILE_BYTES_PER_TAP, _WORTH_GROWTH = 40, 3
+_FAIR_TILE_BYTES_PER_TAP = 40
+_WORTH_GROWTH = 3
 _OVERRIDING = (
     KernelFamily.SMALL_CORE,
     KernelFamily.ESP_NN,
@@ -89,13 +90,12 @@ class KernelChooser:
             return codes
         size = plan_arena(self.program, codes, self.switches).size
         live = live_bytes(self.program, codes, self.switches)
-        limit, utmost = (
-            self._enlarged_arena_limit(size, _GROWTH * size - _FAST_STACK),
-            self._enlarged_arena_limit(size, _STEPS[-1]),
-        )
+        limit = self._enlarged_arena_limit(size, _GROWTH * size - _FAST_STACK)
+        utmost = self._enlarged_arena_limit(size, _STEPS[-1])
 
         def first_fitting(i: int, rooms: Sequence[int]) -> KernelCode:
-            name, winograd = codes[i].function, self.switches.winograd
+            name = codes[i].function
+            winograd = self.switches.winograd
             budgets = (
                 ScratchBudget(
                     free_bytes=size - live[i],
@@ -132,7 +132,8 @@ class KernelChooser:
         self, codes: list[KernelCode], index: int, refused: KernelCode, limit: int
     ) -> list[KernelCode]:
         """Return `codes` with shorter tiles than those `refused` for a step, if any such fit."""
-        layer, most = self.program.steps[index].layer, refused.scratch_bytes // 2
+        layer = self.program.steps[index].layer
+        most = refused.scratch_bytes // 2
         while most and (
             code := fast_kernel(layer, refused.function, self.context.with_free_scratch(most))
         ):

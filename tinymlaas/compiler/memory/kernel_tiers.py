@@ -29,9 +29,15 @@ from tinymlaas.compiler.memory.kernel_choice import im2col_buffer_bytes
 
 _LITTLE = 256  # bytes of scratch; a slower kernel is not worth what it saves of these
 # Cycles, in those of the fast kernel.
-_VECTORS, _WINOGRAD, _CRAMPED, _SPECIALISED, _GENERIC = 0.3, 0.7, 1.08, 1.35, 3.0
+_VECTORS = 0.3
+_WINOGRAD = 0.7
+_CRAMPED = 1.08
+_SPECIALISED = 1.35
+_GENERIC = 3.0
 _SMALLER_TILE = 1.25
-_VECTOR_UNIT, _CRAMPED_VECTOR_UNIT = 0.2, 0.5  # of the ESP32-S3
+# of the ESP32-S3
+_VECTOR_UNIT = 0.2
+_CRAMPED_VECTOR_UNIT = 0.5
 # The vector kernels of other layers would add stack and flash to a module that is to be small.
 _VECTORS_IN_LEAST_RAM = Convolution | TransposeConvLayer | DenseLayer | PoolLayer | AddLayer
 _LIBRARY_FLOATS = 8.0  # cycles with the C library's floats, relative to our soft-float kernel
@@ -149,11 +155,13 @@ class KernelTiers:
             yield KernelTier(least, _CRAMPED, fast=True)
 
     def _specialised_tiers(self, layer: Layer, function: str) -> Iterator[KernelTier]:
-        slowness, most = _SPECIALISED, UNLIMITED_BYTES
+        slowness = _SPECIALISED
+        most = UNLIMITED_BYTES
         for code in specialised_kernels(layer, function, self.context):
             if code.scratch_bytes < most:
                 yield KernelTier(code, slowness)
-                slowness, most = slowness * _SMALLER_TILE, code.scratch_bytes
+                slowness = slowness * _SMALLER_TILE
+                most = code.scratch_bytes
             if most <= max(_LITTLE, im2col_buffer_bytes(layer)):
                 return
 

@@ -15,7 +15,9 @@ from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.layers.strips import StripsLayer
 from tinymlaas.compiler.memory.arena import Layout, may_grow
 
-_SCRATCH, _ROOM = -1, -2  # in place of a value's number
+# in place of a value's number
+_SCRATCH = -1
+_ROOM = -2
 _SCRATCH_ALIGNMENT = 16
 
 
@@ -59,12 +61,14 @@ class _SimulatedArena:
     """A simulated arena that records which write last touched each range of bytes."""
 
     def __init__(self, program: Program, layout: Layout) -> None:
-        self._program, self._size = program, layout.size
+        self._program = program
+        self._size = layout.size
         self._spans = {
             number: (offset, offset + program.values[number].nbytes)
             for number, offset in {**layout.values, **layout.persistent}.items()
         }
-        self._starts, self._writes = [0], [0]
+        self._starts = [0]
+        self._writes = [0]
         self._writers = ["nothing"]  # of each write
         self._complete: dict[int, int] = {}  # for each value, the last write that belongs to it
 
@@ -105,7 +109,8 @@ class _SimulatedArena:
         """Simulate a kernel, and check that its outputs and scratch overwrite nothing that it
         reads.
         """
-        first, others = step.outputs[:1], step.outputs[1:]
+        first = step.outputs[:1]
+        others = step.outputs[1:]
         for number in filter(self._is_non_constant, (*step.inputs, *step.outputs)):
             unit = max(code.alignment, self._program.values[number].dtype.itemsize)
             if self._byte_range(number)[0] % unit:
@@ -122,7 +127,8 @@ class _SimulatedArena:
         self.check_reads(operands, step.origin)
         if isinstance(step.layer, StripsLayer):
             start, _ = self._byte_range(first[0])
-            self._spans[_ROOM], first = (start, start + step.layer.room), (_ROOM, *first)
+            self._spans[_ROOM] = (start, start + step.layer.room)
+            first = (_ROOM, *first)
         self.record_writes(first, step.origin)
         spared = [
             number
@@ -141,14 +147,16 @@ class _SimulatedArena:
         """Return whether `step` writes its result exactly in place over the input `operand`."""
         if not self._is_non_constant(operand):
             return False
-        (start, end), (begin, stop) = self._byte_range(step.outputs[0]), self._byte_range(operand)
+        (start, end) = self._byte_range(step.outputs[0])
+        (begin, stop) = self._byte_range(operand)
         return start == begin and (end <= stop or may_grow(step))
 
     def check_elided_copy(self, step: Step) -> None:
         """Check that a copy which was optimised away finds its result already in place in the
         arena.
         """
-        layer, (target, _) = step.layer, self._byte_range(step.outputs[0])
+        layer = step.layer
+        (target, _) = self._byte_range(step.outputs[0])
         sources = [self._byte_range(number)[0] for number in step.inputs]
         there = isinstance(layer, ReshapeLayer) and sources == [target]
         if isinstance(layer, MoveLayer) and layer.fill is None:

@@ -62,7 +62,8 @@ class _PackParams:
     loop: int
 
 
-_SMALL, _LARGE = _PackParams(6, 2, 1, 4, 256, 950, 300), _PackParams(8, 16, 4, 8, 1024, 400, 130)
+_SMALL = _PackParams(6, 2, 1, 4, 256, 950, 300)
+_LARGE = _PackParams(8, 16, 4, 8, 1024, 400, 130)
 
 
 @dataclass(frozen=True, eq=False)
@@ -98,7 +99,8 @@ class _LayerPacking:
         """The arena bytes needed at this step, by the number of channels decoded at once
         (0: all).
         """
-        layer, kernel = self.program.steps[self.index].layer, self.unpacked.kernel
+        layer = self.program.steps[self.index].layer
+        kernel = self.unpacked.kernel
         needs = {0: self._live_bytes(kernel) + self.unpacked.scratch_bytes(self.code)}
         if isinstance(layer, Divisible) and self.saved_flash_bytes > self.core.loop:
             live = self._live_bytes(
@@ -118,7 +120,8 @@ class _LayerPacking:
 
     def _candidate_slice_sizes(self, layer: Divisible) -> Iterator[int]:
         """Yield numbers of channels to decode at a time, each about half of the one before."""
-        channels, block = output_channels_per_group(layer), self.core.block
+        channels = output_channels_per_group(layer)
+        block = self.core.block
         least = self.core.filters if count_output_pixels(layer) > 1 else block
         most = -(-channels // 2)
         while most >= least:
@@ -153,7 +156,8 @@ class _LayerPacking:
         """Return the kernel that decodes as many channels at once as an arena of `bound` bytes
         allows.
         """
-        layer, kernel = self.program.steps[self.index].layer, self.unpacked.kernel
+        layer = self.program.steps[self.index].layer
+        kernel = self.unpacked.kernel
         far = family_of(self.target.core) is CoreFamily.AVR
         count = next(count for count, need in self.arena_needs.items() if need <= bound)
         if not count or not isinstance(layer, Divisible):

@@ -50,7 +50,8 @@ class BufferPlacement:
 def plan(buffers: Sequence[Buffer]) -> BufferPlacement:
     """Assign arena offsets to `buffers`, and return the smallest arena that was found."""
     best: BufferPlacement | None = None
-    bound, beside = arena_size_lower_bound(buffers), _concurrently_live_buffers(buffers)
+    bound = arena_size_lower_bound(buffers)
+    beside = _concurrently_live_buffers(buffers)
     for order in _placement_orders(buffers):
         best = _place_best_fit(buffers, order, beside, best)
         if best.size <= bound:
@@ -94,14 +95,16 @@ def _placement_orders(buffers: Sequence[Buffer]) -> Iterable[list[int]]:
     for _ in range(min(_SHUFFLES, _WORK // max(1, len(buffers) ** 2))):
         order = list(start)
         for _ in range(max(1, len(order) // 6)):
-            i, j = random.randrange(len(order)), random.randrange(len(order))
+            i = random.randrange(len(order))
+            j = random.randrange(len(order))
             order[i], order[j] = order[j], order[i]
         yield order
 
 
 def _live_ranges(buffers: Sequence[Buffer]) -> list[tuple[int, int, int, int]]:
     """Return each live range of the buffers as (first step, last step, bytes, buffer), by time."""
-    between, found = max((b.last for b in buffers), default=0) + 1, []
+    between = max((b.last for b in buffers), default=0) + 1
+    found = []
     for number, b in enumerate(buffers):
         own = [
             *(b.parts or [(b.size, b.first, b.last)]),
@@ -147,19 +150,23 @@ def _place_best_fit(
         end = offset + buffers[number].size
         if best and end >= best.size:
             return best
-        starts[number], size = offset, max(size, end)
+        starts[number] = offset
+        size = max(size, end)
     return BufferPlacement(tuple(starts), size)
 
 
 def _find_best_fit_gap(placed: Iterable[tuple[int, int]], new: Buffer) -> int:
-    wanted, alignment = new.size, new.alignment
-    least, best = -1, -1
+    wanted = new.size
+    alignment = new.alignment
+    least = -1
+    best = -1
     end = 0
     for low, high in placed:
         if low - end >= wanted and (least < 0 or low - end < least):
             start = -(-end // alignment) * alignment
             if start + wanted <= low:
-                least, best = low - end, start
+                least = low - end
+                best = start
         if high > end:  # noqa: PLR1730 - a call of max() is slow, in the hottest loop
             end = high
     return best if best >= 0 else -(-end // alignment) * alignment

@@ -46,13 +46,16 @@ def copy_constants_to_arena(
     program: Program, codes: Sequence[KernelCode], room: int
 ) -> tuple[Program, Sequence[KernelCode]]:
     """Return the program with as many constants in the arena as fit `room`, the largest first."""
-    values, steps, changed = dict(program.values), list(program.steps), list(codes)
+    values = dict(program.values)
+    steps = list(program.steps)
+    changed = list(codes)
     room -= _ALIGNMENT
     for number, (index, c) in enumerate(_list_movable(codes), max(values, default=0) + 1):
         if (size := round_up(c.data.nbytes, _ALIGNMENT)) > room:
             continue
         room -= size
-        content, code = np.frombuffer(c.data.tobytes(), np.int8), changed[index]
+        content = np.frombuffer(c.data.tobytes(), np.int8)
+        code = changed[index]
         values[number] = Value(c.name, content.shape, DType.INT8, initial=content, resident=True)
         steps[index] = replace(steps[index], inputs=(*steps[index].inputs, number))
         inputs = code.body.inputs + 1

@@ -99,7 +99,10 @@ class MemoryScheduler:
         switches: Switches,
     ) -> None:
         """Work out the memory and the kernel options of each step when it runs unfused."""
-        self._program, self._codes, self._target, self._switches = program, codes, target, switches
+        self._program = program
+        self._codes = codes
+        self._target = target
+        self._switches = switches
         self._context = KernelContext(target, switches)
         self._kernel_tiers = KernelTiers(self._context)
         steps = program.steps
@@ -143,7 +146,8 @@ class MemoryScheduler:
 
     def min_ram_schedule(self) -> Form:
         """Return the fastest of the schedules that need the smallest arena."""
-        values, program = self._program.values, self._program
+        values = self._program.values
+        program = self._program
         io_bytes = [
             sum(values[n].nbytes for n in {*side} if not values[n].last)
             for side in (program.inputs, program.outputs)
@@ -215,8 +219,10 @@ class MemoryScheduler:
         """Return step `index` as an unfused unit, needing `together` bytes in place or else
         `apart`.
         """
-        step, code = self._program.steps[index], self._codes[index]
-        large, tiers = is_worth_fast_kernel(step.layer, self._context.without_vector_unit()), []
+        step = self._program.steps[index]
+        code = self._codes[index]
+        large = is_worth_fast_kernel(step.layer, self._context.without_vector_unit())
+        tiers = []
         if (code.scratch_bytes or large) and not record_of(self._target.core).small:
             tiers = self._kernel_tiers.tiers(step.layer, code.function, large=large, strip=False)
         slower = [tier.slowness for tier in tiers if tier.code.scratch_bytes <= code.scratch_bytes]
@@ -253,7 +259,8 @@ class MemoryScheduler:
 
     def _chains_ending_at(self, end: int) -> Iterator[tuple[int, int]]:
         """Yield the first step and the only input of each chain that ends with step `end`."""
-        steps, inputs = self._program.steps, set[int]()
+        steps = self._program.steps
+        inputs = set[int]()
         if isinstance(steps[end].layer, VIEWS):
             return
         for start in range(end, max(-1, end - _MAX_CHAIN_STEPS), -1):
@@ -274,7 +281,8 @@ class MemoryScheduler:
 
         Strip heights that cannot work for any longer chain either are removed from `sizes`.
         """
-        program, root = self._program, self._root(source)
+        program = self._program
+        root = self._root(source)
         windows: dict[int, Sequence[Window]] = {
             index: self._windows[index] or () for index in range(start, end + 1)
         }
@@ -292,7 +300,8 @@ class MemoryScheduler:
             least = taken + kept
             if least > most:
                 continue
-            calls, moving = [], _COPY * program.values[source].nbytes * (1 + (table.lead > 0))
+            calls = []
+            moving = _COPY * program.values[source].nbytes * (1 + (table.lead > 0))
             for stage in table.stages:
                 moving += _COPY * table.count_strips(stage) * max(0, stage.held - rows) * stage.line
                 if stage.index is None:
@@ -320,7 +329,8 @@ class MemoryScheduler:
     def _strip_kernels(self, index: int, rows: int) -> tuple[Layer, list[KernelTier], float]:
         """Return the layer for a strip of a step, its kernels, and the cycles of one call."""
         if (index, rows) not in self._strips:
-            step, function = self._program.steps[index], self._codes[index].function
+            step = self._program.steps[index]
+            function = self._codes[index].function
             height = num_rows(self._program.values[step.outputs[0]])
             layer = to_strip(step.layer, rows, height)
             large = is_worth_fast_kernel(step.layer, self._context.without_vector_unit())
@@ -336,12 +346,14 @@ def _fastest(runs: Sequence[Sequence[_ScheduledUnit]], budget: int) -> list[_Sch
     """Choose the sequence of scheduled units with the fewest cycles within `budget` bytes,
     or None.
     """
-    cycles, last = [0.0], []
+    cycles = [0.0]
+    last = []
     for ending in runs:
         times = [cycles[r.start] + r.cycles(budget) if r.least <= budget else inf for r in ending]
         cycles.append(min(times))
         last.append(ending[times.index(cycles[-1])])
-    chosen, end = list[_ScheduledUnit](), len(runs)
+    chosen = list[_ScheduledUnit]()
+    end = len(runs)
     while end:
         chosen.append(last[end - 1])
         end = chosen[-1].start

@@ -49,7 +49,8 @@ def reserve_copies(program: Program, layout: Layout) -> tuple[tuple[TensorDebugC
 def describe_debug_copies(kept: tuple[TensorDebugCopy, ...], program: Program) -> Iterator[Tap]:
     """Yield the `Tap` record, for ``compiled.json``, of each intermediate tensor's debug copy."""
     for each in kept:
-        value, source = program.values[each.value], each.source
+        value = program.values[each.value]
+        source = each.source
         spec = TensorSpec(name=value.name, shape=value.shape, dtype=value.dtype)
         yield Tap(
             layer=source.index,
@@ -63,7 +64,8 @@ def describe_debug_copies(kept: tuple[TensorDebugCopy, ...], program: Program) -
 
 def _producer_label(program: Program, kept: TensorDebugCopy) -> str:
     """Return a label that names the (possibly fused) operators which compute a tapped tensor."""
-    step, first = program.steps[kept.step], ""
+    step = program.steps[kept.step]
+    first = ""
     if isinstance(step.layer, StripsLayer):
         *before, step = step.layer.steps
         first = f"{before[0].origin} to " if before else ""

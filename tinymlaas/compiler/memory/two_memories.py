@@ -46,13 +46,16 @@ def plan_arena_and_fast_ram(
         ]
         layout, traffic = _split_layout(collect_buffers(program, apart, switches), codes, room)
         if traffic < least and layout.arena_bytes <= single.size:
-            best, least = layout, traffic
+            best = layout
+            least = traffic
     return best
 
 
 def _split_layout(needed: Buffers, codes: Sequence[KernelCode], room: int) -> tuple[Layout, int]:
     """Return a layout with at most `room` bytes of fast RAM, and the traffic of its arena."""
-    program, buffers, traffic = needed.program, needed.buffers, _traffic_per_buffer(needed, codes)
+    program = needed.program
+    buffers = needed.buffers
+    traffic = _traffic_per_buffer(needed, codes)
     pinned = {
         needed.values[n][0] for n in (*program.inputs, *program.outputs) if n in needed.values
     }
@@ -74,7 +77,8 @@ def _split_layout(needed: Buffers, codes: Sequence[KernelCode], room: int) -> tu
 
 def _traffic_per_buffer(needed: Buffers, codes: Sequence[KernelCode]) -> Counter[int]:
     """Return the bytes that are read and written in each buffer during an inference."""
-    program, traffic = needed.program, Counter[int]()
+    program = needed.program
+    traffic = Counter[int]()
     for index, step in enumerate(program.steps):
         if index in needed.elided:
             continue

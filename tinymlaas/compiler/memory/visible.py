@@ -45,7 +45,8 @@ def find_visible_tensors(
     taken = {(offsets[n], program.values[n].nbytes) for n in program.outputs if n in offsets}
     found = []
     for number, index in sorted(writers.items(), key=lambda pair: pair[1]):
-        value, offset = program.values[number], offsets.get(number)
+        value = program.values[number]
+        offset = offsets.get(number)
         if value.source is None or value.dtype not in _INTEGERS or offset is None:
             continue
         if offset + value.nbytes > layout.arena_bytes:  # it is in the fast RAM

@@ -27,7 +27,8 @@ def factor_int8(rows: Array) -> tuple[Array, Array] | None:
     """
     if 3 * rows.size - 4 * len(rows) <= _CODE_BYTES or not np.isfinite(rows).all():
         return None
-    steps, scales = np.zeros(rows.shape, np.int8), np.ones(len(rows), np.float32)
+    steps = np.zeros(rows.shape, np.int8)
+    scales = np.ones(len(rows), np.float32)
     for channel in np.flatnonzero(rows.any(axis=1)):
         row = rows[channel].astype(np.float64)
         peak = row[np.abs(row).argmax()]
@@ -36,7 +37,8 @@ def factor_int8(rows: Array) -> tuple[Array, Array] | None:
         for step in _PEAK_STEPS[possible]:
             whole, scale, exact = _try_steps(row, peak, step)
             if exact:
-                steps[channel], scales[channel] = whole, scale[0]
+                steps[channel] = whole
+                scales[channel] = scale[0]
                 break
         else:
             return None
@@ -74,7 +76,8 @@ def encode_sparse(rows: Array, itemsize: int) -> tuple[Array, Array] | None:
 
     if not pays(int(np.count_nonzero(rows))):
         return None
-    weights, gaps = [], []
+    weights = []
+    gaps = []
     for row in rows:
         taps = _fill_long_index_gaps(np.flatnonzero(row))
         weights.append(row[taps])
@@ -85,7 +88,8 @@ def encode_sparse(rows: Array, itemsize: int) -> tuple[Array, Array] | None:
 
 def _fill_long_index_gaps(taps: Array) -> Array:
     """Insert positions into a sparse row's nonzero indices so that each gap fits one byte."""
-    starts, longest = np.concatenate([[0], taps[:-1]]), ROW_END - 1
+    starts = np.concatenate([[0], taps[:-1]])
+    longest = ROW_END - 1
     far = np.flatnonzero(taps - starts[: len(taps)] > longest)
     added = (np.arange(starts[at] + longest, taps[at], longest) for at in far)
     return np.sort(np.concatenate([taps, *added]))

@@ -21,10 +21,12 @@ def pack_conversion(layer: FrontEndLayer, *, units: Sequence[float]) -> dict[str
     """
     from tinymlaas.samples.features.conversion import for_frames  # few modules need it
 
-    end, count = layer.front_end, len(units)
+    end = layer.front_end
+    count = len(units)
     each = for_frames(end.features.definition, tuple(units), end.feeds)
     if each.shift is None:
-        each, types = replace(each, shift=0), ("float32", "float32", "float32")
+        each = replace(each, shift=0)
+        types = ("float32", "float32", "float32")
     else:
         types = ("int32", "int64", "int32")
     return {

@@ -22,7 +22,8 @@ def pack_conv(layer: ConvolutionF32, *, block: int, groups: int, int8: bool) -> 
     Raises:
         DoesNotFit: `int8` is set, but the weights are not multiples of such a scale.
     """
-    rows, scales = layer.weights.reshape(len(layer.weights), -1), layer.scales
+    rows = layer.weights.reshape(len(layer.weights), -1)
+    scales = layer.scales
     if int8:
         if (factors := factor_int8(rows)) is None:
             raise DoesNotFit("its weights are not multiples of a scale, as the module's int8 are")
@@ -38,7 +39,8 @@ def pack_sliding_conv(layer: ConvolutionF32, *, block: int, columns: int) -> dic
     Each filter is `columns` wide, and is ordered [row, input channel, column]. If the channels do
     not fill the last block, it overlaps the previous one.
     """
-    channels, depth = len(layer.weights), layer.weights.shape[3]
+    channels = len(layer.weights)
+    depth = layer.weights.shape[3]
     rows = layer.weights.reshape(channels, -1, columns, depth).swapaxes(2, 3).reshape(channels, -1)
     if rest := channels % block:
         rows = np.concatenate([rows[:-rest], rows[-block:]])
@@ -89,13 +91,15 @@ def gate_matrices(layer: RecurrentF32Layer, *, joined: bool) -> dict[str, tuple[
     recurrent weights can form one matrix.
     """
     layer, first = _reorder_gates(layer), count_first_rows(layer)
-    (inputs, recurrent), (input_bias, bias) = layer.weights, layer.biases
+    (inputs, recurrent) = layer.weights
+    (input_bias, bias) = layer.biases
     size = recurrent.shape[1]
     # One product takes input and state together, unless each needs a scale of its own.
     if joined and layer.kind == "lstm" and not any(layer.int16_inputs):
         return {"gates": (np.hstack([inputs, recurrent]), input_bias + bias)}
     if joined and layer.kind == "gru":
-        inputs, input_bias = np.roll(inputs, size, axis=0), np.roll(input_bias, size)
+        inputs = np.roll(inputs, size, axis=0)
+        input_bias = np.roll(input_bias, size)
     found = {"input": (inputs, input_bias), "gates": (recurrent[:first], bias[:first])}
     if first < len(recurrent):  # the rest of a GRU's rows need the reset gate
         found["hidden"] = recurrent[first:], bias[first:]

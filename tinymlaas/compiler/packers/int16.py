@@ -27,7 +27,8 @@ def rows_of(layer: ConvolutionS16) -> Int8:
 
 def sums_fit_int32(layer: ConvolutionS16) -> bool:
     """Return whether a layer's sums fit 32 bits for any input, and its scales suit such sums."""
-    scaling, reach = layer.scaling, np.abs(rows_of(layer).astype(np.int64)).sum(axis=1) << 15
+    scaling = layer.scaling
+    reach = np.abs(rows_of(layer).astype(np.int64)).sum(axis=1) << 15
     fits = bool(np.all(reach + np.abs(scaling.bias) < 1 << 31))
     return fits and not scaling.short and bool(np.all(scaling.shifts >= _MIN_SHIFT_BITS))
 
@@ -55,7 +56,8 @@ def _lay_out_taps(layer: ConvolutionS16) -> Arrays:
 
 
 def _lay_out_vectors(layer: ConvolutionS16, *, wide: bool) -> Arrays:
-    s, rows = layer.scaling, rows_of(layer)
+    s = layer.scaling
+    rows = rows_of(layer)
     long = np.column_stack((s.bias, s.bias >> 32, s.multipliers, s.shifts))
     numbers = as_words(long if wide else _vector_params(s))[:, :, None]
     vectors = as_words(pad_taps(rows, 8).reshape(len(rows), -1, 8), "i1")
@@ -102,7 +104,8 @@ def pack_layer(layer: ConvolutionS16, *, layout: str, low: int, **options: Any) 
     overflow, the flag ``general`` is set. The first array then holds the weights in their original
     order.
     """
-    arrays, scaling = LAYOUTS[layout](layer, **options), layer.scaling
+    arrays = LAYOUTS[layout](layer, **options)
+    scaling = layer.scaling
     usual = (scaling.activation_min, scaling.activation_max) == (low, 32767)
     usual = usual and (options.get("wide") or sums_fit_int32(layer))
     if not usual:

@@ -67,7 +67,8 @@ def rows_of(layer: Weighted) -> Int8:
 
 def blank_layer(channels: int, taps: int) -> FoldedLayer:
     """Return a dummy int8 layer that every fast kernel accepts: zero weights and typical scales."""
-    weights, ones = np.zeros((channels, taps), np.int8), np.ones(channels, np.int32)
+    weights = np.zeros((channels, taps), np.int8)
+    ones = np.ones(channels, np.int32)
     return FoldedLayer(weights, 0 * ones, ones << 30, 8 * ones, True, 0, 0, -128, 127)
 
 
@@ -77,7 +78,8 @@ def _fold_with_constant_channels(layer: Weighted) -> FoldedLayer:
     Training can leave such channels with a huge bias, which no fast kernel could handle.
     """
     folded = fold_bias(rows_of(layer), layer.bias, layer.quant)
-    bias, spread = folded.bias.astype(np.int64), folded.spread
+    bias = folded.bias.astype(np.int64)
+    spread = folded.spread
     least, most = folded.requantise(np.stack([bias - spread, bias + spread]))
     constant = (least == most) & folded.is_monotonic
     quant = replace(

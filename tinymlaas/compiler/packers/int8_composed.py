@@ -17,7 +17,8 @@ from tinymlaas.models.arrays import Array
 def merge_groups(weights: Array, groups: int, merged: int) -> Array:
     """Merge every `merged` groups of a convolution into one, with block-diagonal weights."""
     channels, *window, depth = weights.shape
-    wide, each = np.zeros((channels, *window, merged, depth), np.int8), np.arange(channels)
+    wide = np.zeros((channels, *window, merged, depth), np.int8)
+    each = np.arange(channels)
     wide[each, :, :, each // (channels // groups) % merged] = weights
     return wide.reshape(channels, *window, -1)
 
@@ -30,11 +31,13 @@ def select_channels(
     Pass them to `dataclasses.replace` to make a layer with only those channels.
     """
     if isinstance(layer, ConvolutionS16):
-        s, count = layer.scaling, len(layer.weights)
+        s = layer.scaling
+        count = len(layer.weights)
         names = ("bias", "multipliers", "shifts")
         own: dict[str, Any] = {n: np.resize(getattr(s, n), count)[chosen] for n in names}
         return {"scaling": replace(s, **own)}
-    q, count = layer.quant, len(layer.bias)
+    q = layer.quant
+    count = len(layer.bias)
     multipliers, shifts = (np.broadcast_to(n, count)[chosen] for n in (q.multipliers, q.shifts))
     return {"bias": layer.bias[chosen], "quant": replace(q, multipliers=multipliers, shifts=shifts)}
 
@@ -55,7 +58,8 @@ def pack_groups(
     If the layer has more groups than that, neighbouring groups are merged.
     """
     own = layer.input_shape[3] // layer.weights.shape[3]
-    weights, packed = merge_groups(layer.weights, own, own // groups), []
+    weights = merge_groups(layer.weights, own, own // groups)
+    packed = []
     for chosen in np.split(np.arange(len(weights)), groups):
         part = replace(layer, weights=weights[chosen], **select_channels(layer, chosen))
         packed.append(all_packers()[inner](part, **parameters))

@@ -113,10 +113,12 @@ def pack_dense(folded: FoldedLayer, *, in_parts: bool, corrections: int) -> Arra
         words = pairs.split_into_parts(folded.weights, for_any_weights=True).words
         params = folded.params()
     elif not in_parts and (scale := fit_scale(folded, 8, signed=True)):
-        words, params = pairs.pack_weight_pairs(folded.weights, scale[0]), as_words(scale[1])
+        words = pairs.pack_weight_pairs(folded.weights, scale[0])
+        params = as_words(scale[1])
     else:
         return None
-    bare, wrapped = interleave(DENSE_BLOCK, words), pairs.find_wrapped_weights(folded.weights)
+    bare = interleave(DENSE_BLOCK, words)
+    wrapped = pairs.find_wrapped_weights(folded.weights)
     stream = pairs.append_corrections(bare, DENSE_BLOCK, wrapped)
     filled = fill_up(stream, bare.size + len(bare) + corrections)
     return None if filled is None else {"weights": filled, "params": params}

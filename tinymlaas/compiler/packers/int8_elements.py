@@ -99,7 +99,8 @@ def _search_exact_factors(layer: ElementwiseLayer) -> dict[str, int] | None:
     real = [m * 2.0 ** (s - 31) for m, s in zip(layer.multipliers, layer.shifts, strict=True)]
     slopes = [each * real[2] * 2**layer.left_shift for each in real[:2]]
     slopes[1] *= -1 if layer.kind == "sub" else 1
-    above, below = wanted > layer.activation_min, wanted < layer.activation_max
+    above = wanted > layer.activation_min
+    below = wanted < layer.activation_max
     centre = layer.output_zero_point - np.dot(slopes, layer.input_zero_points)
     shift = int(np.log2(_INT32 / (128 * np.abs(slopes).sum() + abs(centre) + 2)))
     if shift < 1 or not (above.any() and below.any()):

@@ -15,7 +15,9 @@ from tinymlaas.compiler.packers.registry import packer
 from tinymlaas.models.arrays import Array
 
 Form = Literal["pairs", "vectors", "signed", "unsigned"]
-GATES, LANES, VECTOR_BYTES = 4, 4, 16
+GATES = 4
+LANES = 4
+VECTOR_BYTES = 16
 NUMBERS = (
     *(
         "general",
@@ -131,7 +133,8 @@ def pack_lstm(layer: LstmLayer, *, form: Form) -> dict[str, Array]:
     sides = sides_of(layer)
     arrays = lay_out(sides, form, [False, False])
     content = b"".join(arrays[key].tobytes() for key in sorted(arrays))
-    size, suits = len(content) + -len(content) % 4, has_usual_scales(layer)
+    size = len(content) + -len(content) % 4
+    suits = has_usual_scales(layer)
     if form == "pairs":
         suits &= all(side.has_spare_bits(8) and not find_wrapped(side).any() for side in sides)
     numbers = np.zeros(len(NUMBERS) + 3 * 2 * GATES, np.int32)
@@ -158,7 +161,8 @@ def _list_numbers(layer: LstmLayer, sides: list[GateWeights], form: Form) -> lis
         if (
             form == "pairs"
         ):  # as `packers.scale` explains; the second byte is taken off negative sums
-            offset, away = (1 << 6 - shift) + 64 * (shift < 0), 128 * (shift < 0)
+            offset = (1 << 6 - shift) + 64 * (shift < 0)
+            away = 128 * (shift < 0)
             numbers += multiplier, offset, away << 8 | 7 - shift
         else:
             numbers += multiplier, *((left, ~right) if form == "vectors" else (left + 1, right))

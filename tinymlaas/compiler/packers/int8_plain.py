@@ -67,7 +67,8 @@ def _turn(rows: Array, height: int) -> Array:
 @int8_packer("conv-1x4/1")
 def pack_1x4(folded: FoldedLayer) -> Arrays:
     """Pack each channel's parameters and weights for a kernel that uses unsigned bytes (+128)."""
-    params, wide = folded.params().astype(np.int64), pad_taps(folded.weights, 4).astype(np.int64)
+    params = folded.params().astype(np.int64)
+    wide = pad_taps(folded.weights, 4).astype(np.int64)
     params[:, 0] -= 128 * wide.sum(axis=1)
     return {"weights": np.hstack([as_words(params), as_words(wide + 128, "u1")])}
 
@@ -102,7 +103,8 @@ def lay_out_depthwise_vectors(rows: Array, numbers: Array, places: Sequence[int]
 
     `rows` has each channel's weights, and `places` each weight's byte offset within its channel.
     """
-    missing, span = -len(rows) % 4, max(places) + 1
+    missing = -len(rows) % 4
+    span = max(places) + 1
     weights = np.zeros((len(rows) + missing, span), np.int8)
     weights[: len(rows), list(places)] = rows
     params = as_words(np.pad(numbers, ((0, missing), (0, 0)), mode="edge"))

@@ -49,10 +49,8 @@ def pack_weights(folded: FoldedLayer, *, corrections: int | None) -> Arrays | No
     if corrections is None and len(tap) > _MAX_CORRECTIONS_PER_GROUP * weights.size / GROUP:
         return None
     params = np.column_stack([folded.bias, folded.multipliers, folded.right])
-    heads, rows = (
-        interleave(4, as_words(params)[:, None]),
-        pack_byte_blocks(weights.astype(np.int8)),
-    )
+    heads = interleave(4, as_words(params)[:, None])
+    rows = pack_byte_blocks(weights.astype(np.int8))
     parts: list[Array] = []
     for number, (head, row) in enumerate(zip(heads, rows, strict=True)):
         first = min(4 * number, len(weights) - 4)  # the last block overlaps the one before
@@ -76,7 +74,8 @@ def _shrink_largest_weights(weights: Array) -> tuple[Array, Array, Array]:
     Returns:
         For each reduction its channel, its tap, and whether the weight was negative.
     """
-    groups, found = weights.reshape(len(weights), -1, GROUP), [np.empty((3, 0), np.int64)]
+    groups = weights.reshape(len(weights), -1, GROUP)
+    found = [np.empty((3, 0), np.int64)]
     while (excess := np.abs(groups).sum(axis=2) > _MAX_GROUP_WEIGHT_SUM).any():
         channel, group = np.nonzero(excess)
         tap = GROUP * group + np.abs(groups[excess]).argmax(axis=1)

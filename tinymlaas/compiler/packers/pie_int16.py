@@ -16,7 +16,8 @@ from tinymlaas.compiler.packers.pie import HALF_DIGIT, LANES, MAX_SUM, interleav
 from tinymlaas.compiler.packers.registry import packer
 from tinymlaas.models.arrays import Array
 
-_MIN_SHIFT, _WHOLE_SHIFT = 16, 48
+_MIN_SHIFT = 16
+_WHOLE_SHIFT = 48
 
 
 @packer("conv-s16-pie/1")
@@ -26,7 +27,8 @@ def pack_conv_s16(layer: ConvS16Layer, *, column: int, spare: int) -> dict[str, 
     ``fast_rescale_s16.c.j2`` declares the layout. Each channel's weights are padded to `column`
     bytes, and `spare` zero bytes follow the last.
     """
-    weights, scaling = rows_of(layer), layer.scaling
+    weights = rows_of(layer)
+    scaling = layer.scaling
     reach = np.abs(scaling.bias) + (np.abs(weights, dtype=np.int16).sum(1, dtype=np.int64) << 15)
     folded = scaling.bias + 128 * weights.sum(1, dtype=np.int64)
     bias, reach, multiplier, shift = (

@@ -31,7 +31,8 @@ def scale_numbers(folded: FoldedLayer, bits: int, *, signed: bool) -> Int64 | No
     numbers, fits = _derive_numbers(folded, bits, signed)
     if fits.all():
         return numbers
-    bias, spread = folded.bias.astype(np.int64), folded.spread
+    bias = folded.bias.astype(np.int64)
+    spread = folded.spread
     least, most = folded.requantise(np.stack([bias - spread, bias + spread]))
     monotonic = np.abs(bias) + spread << (-folded.right.astype(np.int64)).clip(0) < 1 << 30
     if not np.all(fits | ((least == most) & monotonic)):
@@ -47,13 +48,16 @@ def fit_scale(folded: FoldedLayer, bits: int, *, signed: bool) -> tuple[Int64, I
     and numbers that give exactly the same outputs. The result is None if that search fails.
     """
     numbers, fits = _derive_numbers(folded, bits, signed)
-    bias, spread, monotonic = folded.bias.astype(np.int64), folded.spread, folded.is_monotonic
+    bias = folded.bias.astype(np.int64)
+    spread = folded.spread
+    monotonic = folded.is_monotonic
     for c in np.flatnonzero(~fits):
         own = replace(folded, multipliers=folded.multipliers[c], right=folded.right[c])
         found = _search_numbers(own, int(bias[c]), int(spread[c]), bits) if monotonic[c] else None
         if found is None:
             return None
-        bias[c], numbers[c] = found[0], found[1:]
+        bias[c] = found[0]
+        numbers[c] = found[1:]
     return bias, numbers
 
 
@@ -61,7 +65,8 @@ def _derive_numbers(
     folded: FoldedLayer, bits: int, signed: bool
 ) -> tuple[Int64, NDArray[np.bool_]]:
     """Compute each channel's rescaling multiplier, offset and shift, and whether they are exact."""
-    reach, right = np.abs(folded.bias.astype(np.int64)) + folded.spread, folded.right.astype("i8")
+    reach = np.abs(folded.bias.astype(np.int64)) + folded.spread
+    right = folded.right.astype("i8")
     shift = right + bits - 1
     offset = (right > 0) * (1 << bits - 2) + ((2 * folded.output_zero + 1) << shift.clip(1) - 1)
     fits = (reach < 1 << 31 - bits) & (shift > 0) & (shift < 32) & ((right > 0) | (not signed))
@@ -77,7 +82,8 @@ def _search_numbers(
     The sum of products lies within ±`spread`, and the new bias keeps the accumulator from being
     negative. The result is None if the search fails.
     """
-    exact_shift, extremes = int(channel.right) + bits - 1, np.array([-spread, spread])
+    exact_shift = int(channel.right) + bits - 1
+    extremes = np.array([-spread, spread])
     wanted = channel.requantise(bias + extremes)
     levels = np.arange(wanted[0] + 1, wanted[1] + 1)
     if exact_shift < 1 or not len(levels) or 2 * spread + _TRIED_BIASES >= 1 << 31 - bits:
@@ -86,8 +92,10 @@ def _search_numbers(
     while (first - below > 1).any():  # finds the first sum of products that reaches each level
         middle = (below + first) >> 1
         reached = channel.requantise(bias + middle) >= levels
-        below, first = np.where(reached, below, middle), np.where(reached, middle, first)
-    shift, biases = min(exact_shift, _MAX_FITTED_SHIFT), spread + np.arange(_TRIED_BIASES)[:, None]
+        below = np.where(reached, below, middle)
+        first = np.where(reached, middle, first)
+    shift = min(exact_shift, _MAX_FITTED_SHIFT)
+    biases = spread + np.arange(_TRIED_BIASES)[:, None]
     multiplier = int(channel.multipliers) >> exact_shift - shift
 
     def high(products: Int64) -> Int64:

@@ -14,7 +14,8 @@ def encode_filters(layer: Weighted) -> Array:
 
     This is the layout that ``nn_filter_s8`` reads. The bias includes the input's zero point.
     """
-    quant, rows = layer.quant, rows_of(layer)
+    quant = layer.quant
+    rows = rows_of(layer)
     bias = layer.bias - quant.input_zero_point * rows.sum(axis=1, dtype=np.int64)
     numbers = np.stack(np.broadcast_arrays(bias, quant.multipliers, quant.shifts), axis=1)
     return np.hstack([rows, numbers.astype("<i4", order="C").view(np.int8)[:, :9]])

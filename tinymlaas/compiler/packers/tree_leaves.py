@@ -69,7 +69,8 @@ def has_ordinary_votes(ensemble: Ensemble) -> bool:
 
 def choose_leaf_coding(layer: TreesLayer, *, soft_float: bool, rounds: bool) -> LeafCoding:
     """Return the coding of leaves that a core adds up fastest; it may round votes if `rounds`."""
-    ensemble, leaves = layer.ensemble, list(dict.fromkeys(layer.ensemble.leaves))
+    ensemble = layer.ensemble
+    leaves = list(dict.fromkeys(layer.ensemble.leaves))
     if ensemble.tree_columns is not None:
         weights = {leaf: [[ensemble.leaf_votes(leaf)[0][1]]] for leaf in leaves}
         return LeafCoding("weight", weights, "f4")

@@ -191,7 +191,8 @@ def _list_tests(tree: Tree, ensemble: Ensemble) -> list[_Test]:
     root = convert(tree)
     if isinstance(root, Leaf):
         return [_Test(0, 0, usual, root, root)]
-    found, pending = dict[_Test, None](), list[_Test | Leaf]([root])
+    found = dict[_Test, None]()
+    pending = list[_Test | Leaf]([root])
     while pending:
         if isinstance(node := pending.pop(), _Test) and node not in found:
             found[node] = None
@@ -207,7 +208,8 @@ def _convert_branch(branch: Branch, left: _Test | Leaf, right: _Test | Leaf) -> 
     keys = order_keys(sorted(member + 0.0 for member in branch.members))
     edges = [edge for key in keys for edge in (key - 1 - (key == 0), key)]
     if not edges or edges[0] < _LEAST_KEY:
-        edges, sides = edges[1:] or [_LEAST_KEY - 1], (left, right)
+        edges = edges[1:] or [_LEAST_KEY - 1]
+        sides = (left, right)
     else:
         sides = right, left
     of_nan = sides.index(left) if branch.missing_left else len(edges)
@@ -263,7 +265,8 @@ class _TreeWriter:
 
         `columns` has the index of the score that each tree adds to.
         """
-        words, origins = list[int](), list[int]()
+        words = list[int]()
+        origins = list[int]()
         for tree, column in zip(trees, columns, strict=True):
             places = dict[_Test | Leaf, int]({test: at for at, test in enumerate(tree, 1)})
             entries = list[Sequence[float]]()
@@ -282,7 +285,8 @@ class _TreeWriter:
 
     def _write_branch(self, test: _Test, left: int, right: int) -> list[int]:
         feature_bits, child_bits = link_fields(self.features)
-        key, feature = test.key, test.feature
+        key = test.key
+        feature = test.feature
         if self.keys:
             key += NANS_PER_SIGN if test.missing_left else -NANS_PER_SIGN
             feature = 2 * feature + test.missing_left if self.keys == 2 else feature

@@ -33,11 +33,14 @@ def _rewrite_step_pairs(program: Program, rule: _Rule) -> Program:
 
     The rule returns replacements for the two layers, or None to leave them unchanged.
     """
-    steps, values, private = list(program.steps), dict(program.values), program.read_once()
+    steps = list(program.steps)
+    values = dict(program.values)
+    private = program.read_once()
     # Maps each value with one reader to its producing step and the values that hold its content.
     origins: dict[int, tuple[int, tuple[int, ...]]] = {}
     for index, step in enumerate(program.steps):
-        first, between = index, tuple[int, ...]()
+        first = index
+        between = tuple[int, ...]()
         if len(step.inputs) == 1 and step.inputs[0] in origins:
             first, between = origins[step.inputs[0]]
             if pair := rule(steps[first].layer, step.layer):
@@ -46,7 +49,8 @@ def _rewrite_step_pairs(program: Program, rule: _Rule) -> Program:
                 # These no longer equal the model's tensors, so they must not be compared with them.
                 values |= {number: replace(values[number], source=None) for number in between}
         if not isinstance(steps[index].layer, ReshapeLayer):
-            first, between = index, ()
+            first = index
+            between = ()
         if len(step.outputs) == 1 and step.outputs[0] in private:
             origins[step.outputs[0]] = first, (*between, step.outputs[0])
     return replace(program, steps=tuple(steps), values=values)

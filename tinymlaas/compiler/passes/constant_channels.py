@@ -74,7 +74,8 @@ def can_trace_channels(program: Program, step: Step) -> bool:
     """Return whether the dead-channel pass can trace channels through `step` and remove them."""
     if not step.inputs:
         return False
-    source, target = program.values[step.inputs[0]], program.values[step.outputs[0]]
+    source = program.values[step.inputs[0]]
+    target = program.values[step.outputs[0]]
     match layer := step.layer:
         case ConvLayer() | DenseLayer():  # not in groups, and not of a flattened image
             return (layer.weights.shape[-1], len(layer.weights)) == (source.depth, target.depth)
@@ -86,7 +87,8 @@ def can_trace_channels(program: Program, step: Step) -> bool:
 
 
 def _propagate(layer: Layer, depth: int, source: Channels, *others: Channels) -> Channels:
-    known, value = source.known, source.value
+    known = source.known
+    value = source.value
     match layer:
         case ConvLayer() | DenseLayer():
             fold = foldable_channel_mask(layer, source)
@@ -97,9 +99,11 @@ def _propagate(layer: Layer, depth: int, source: Channels, *others: Channels) ->
             steps = np.repeat(value, times) - layer.quant.input_zero_point
             held = requantise(layer.bias + _border_weight_sums(layer) * steps, layer.quant)
             known = np.repeat(known, times) | ~layer.weights.any(axis=(0, 1, 2))
-            known, value = known & (held == held[0]).all(axis=0), held[0]
+            known = known & (held == held[0]).all(axis=0)
+            value = held[0]
         case AddLayer():
-            known, value = known & others[0].known, evaluate_pair(layer, value, others[0].value)
+            known = known & others[0].known
+            value = evaluate_pair(layer, value, others[0].value)
         case PoolLayer():
             value = np.clip(value, layer.activation_min, layer.activation_max)
         case ReduceLayer():
@@ -109,7 +113,8 @@ def _propagate(layer: Layer, depth: int, source: Channels, *others: Channels) ->
         case LutLayer():
             value = layer.table[value + 128].astype(np.int64)
         case ReshapeLayer():
-            known, value = np.resize(known, depth), np.resize(value, depth)
+            known = np.resize(known, depth)
+            value = np.resize(value, depth)
     return Channels(known, value)
 
 

@@ -78,7 +78,8 @@ def _round_channels_up_to_four(program: Program, need: dict[int, Mask]) -> bool:
     }
     filled = False
     for number, mask in need.items():
-        depth, count = len(mask), int(mask.sum())
+        depth = len(mask)
+        count = int(mask.sum())
         lacking = -count % _WORD
         few = count + lacking == depth and lacking <= max(1, depth // 8)
         if lacking and depth % _WORD == 0 and (few or (number in beside and count > 2 * _WORD)):
@@ -105,7 +106,8 @@ def _mark_inputs(
 
     Layers that work channel by channel need the same channels of both, so marks go both ways.
     """
-    layer, keep = step.layer, need[step.outputs[0]]
+    layer = step.layer
+    keep = need[step.outputs[0]]
     if not can_trace_channels(program, step):
         for number in (*step.inputs, *step.outputs):
             need[number][:] = True
@@ -131,12 +133,14 @@ def _prune_tensor_channels(value: Value, keep: Mask) -> Value:
     if keep.all() or not value.shape:
         return value
     data = None if value.data is None else np.ascontiguousarray(value.data[..., keep])
-    shape, left = (*value.shape[:-1], int(keep.sum())), tuple(np.flatnonzero(keep).tolist())
+    shape = (*value.shape[:-1], int(keep.sum()))
+    left = tuple(np.flatnonzero(keep).tolist())
     return replace(value, shape=shape, data=data, channels=left)
 
 
 def _prune_layer(step: Step, known: dict[int, Channels], keep: dict[int, Mask]) -> Layer:
-    layer, out = step.layer, keep[step.outputs[0]]
+    layer = step.layer
+    out = keep[step.outputs[0]]
     source = keep[step.inputs[0]] if step.inputs else out
     if out.all() and source.all():
         return layer
@@ -151,7 +155,8 @@ def _prune_layer(step: Step, known: dict[int, Channels], keep: dict[int, Mask]) 
             weights = np.ascontiguousarray(layer.weights[out][..., source])
             layer = replace(layer, weights=weights, bias=bias, quant=_prune_quant(layer.quant, out))
         case DepthwiseLayer():
-            weights, bias = np.ascontiguousarray(layer.weights[..., out]), layer.bias[out]
+            weights = np.ascontiguousarray(layer.weights[..., out])
+            bias = layer.bias[out]
             layer = replace(layer, weights=weights, bias=bias, quant=_prune_quant(layer.quant, out))
         case ReduceLayer():
             kept, reduced = (

@@ -19,7 +19,9 @@ def prepend_feature_extraction(program: Program, front_end: AnyFrontEnd | None) 
         return program
     if isinstance(front_end, ImageFrontEnd):
         return _prepend_camera_step(program, front_end)
-    layer, spec, first = FrontEndLayer(front_end), front_end.input, max(program.values) + 1
+    layer = FrontEndLayer(front_end)
+    spec = front_end.input
+    first = max(program.values) + 1
     added = [Value(spec.name, spec.shape, spec.dtype)]
     added += [
         Value(name, (size,), dtype, initial=np.zeros(size, dtype.value), uniform=True)
@@ -36,8 +38,10 @@ def prepend_feature_extraction(program: Program, front_end: AnyFrontEnd | None) 
 
 
 def _prepend_camera_step(program: Program, front_end: ImageFrontEnd) -> Program:
-    spec, null = front_end.input, np.zeros(FRAME_POINTER_BYTES, np.uint8)
-    pointer, frame = max(program.values) + 1, max(program.values) + 2
+    spec = front_end.input
+    null = np.zeros(FRAME_POINTER_BYTES, np.uint8)
+    pointer = max(program.values) + 1
+    frame = max(program.values) + 2
     added = {
         pointer: Value("pointer", null.shape, DType.UINT8, initial=null, resident=True, last=True),
         frame: Value(spec.name, spec.shape, spec.dtype, last=True),

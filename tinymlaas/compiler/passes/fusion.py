@@ -67,13 +67,16 @@ def fuse_activations_keeping_tables(program: Program) -> Program:
         return _fuse_lookup_table(first, second) if isinstance(first, LutLayer) else None
 
     program = _fuse_step_pairs(program, join_tables)
-    steps, values, private = list(program.steps), dict(program.values), program.read_once()
+    steps = list(program.steps)
+    values = dict(program.values)
+    private = program.read_once()
     writers = {step.outputs[0]: index for index, step in enumerate(steps)}
     for index, step in enumerate(program.steps):
         if not isinstance(step.layer, LutLayer) or step.inputs[0] not in private & writers.keys():
             continue
         (between,) = step.inputs
-        values[between], first = replace(values[between], source=None), steps[writers[between]]
+        values[between] = replace(values[between], source=None)
+        first = steps[writers[between]]
         if clamped := _fuse_lookup_table(first.layer, step.layer):
             steps[writers[between]] = replace(first, layer=clamped)
             steps[index] = replace(step, layer=LutLayer(step.layer.size, EVERY_INT8.astype("i1")))
@@ -153,11 +156,13 @@ def scalar_ops_to_lookup_tables(program: Program, *, by_value: bool = True) -> P
 
 
 def _scalar_op_to_lookup_table(program: Program, by_value: bool, step: Step) -> Step | None:
-    layer, target = step.layer, program.values[step.outputs[0]]
+    layer = step.layer
+    target = program.values[step.outputs[0]]
     if not isinstance(layer, AddLayer | ElementwiseLayer) or target.dtype is not DType.INT8:
         return None
     for position in (0, 1):
-        data, other = program.values[step.inputs[position]].data, step.inputs[1 - position]
+        data = program.values[step.inputs[position]].data
+        other = step.inputs[1 - position]
         fits = program.values[other].nbytes == target.nbytes > 256  # else the table is larger
         if (
             data is not None

@@ -92,7 +92,8 @@ def _fuse_pad_into_step(program: Program, by_value: bool, step: Step) -> Step | 
 
 def _find_producing_pad(program: Program, number: int, outer: Shape4) -> _Pad | None:
     """Return the PAD that writes image `number`, if it pads only the height and the width."""
-    step, value = program.find_producer(number), program.values[number]
+    step = program.find_producer(number)
+    value = program.values[number]
     if step is None or not isinstance(step.layer, MoveLayer) or step.layer.fill is None:
         return None  # only a PAD has a fill
     (region,) = step.layer.regions
@@ -124,7 +125,9 @@ def _average_as_convolution(layer: PoolLayer, pad: _Pad) -> DepthwiseLayer | Non
 
     The pixels of a PAD count in the average, while a pool's own padding does not.
     """
-    count, depth, fill = prod(layer.window), pad.shape[3], int(pad.fill)
+    count = prod(layer.window)
+    depth = pad.shape[3]
+    fill = int(pad.fill)
     if any(layer.padding) or count > _MAX_AVERAGE_WINDOW_PIXELS:
         return None
     multiplier, shift = quantize_multiplier(1 / (count * _AVERAGE_WEIGHT))
@@ -132,7 +135,8 @@ def _average_as_convolution(layer: PoolLayer, pad: _Pad) -> DepthwiseLayer | Non
     averages = np.sign(sums) * ((np.abs(sums) + count // 2) // count)
     if not np.array_equal(requantize(sums * _AVERAGE_WEIGHT, multiplier, shift), averages):
         return None
-    multipliers, shifts = np.full(depth, multiplier, np.int32), np.full(depth, shift, np.int32)
+    multipliers = np.full(depth, multiplier, np.int32)
+    shifts = np.full(depth, shift, np.int32)
     return DepthwiseLayer(
         input_shape=pad.shape,
         output_shape=layer.output_shape,

@@ -63,7 +63,10 @@ class _StateUpdate:
     """
 
     def __init__(self, program: Program, state: int, writer: int, copy: int) -> None:
-        self.program, self.state, self.writer, self.copy = program, state, writer, copy
+        self.program = program
+        self.state = state
+        self.writer = writer
+        self.copy = copy
         self.step = program.steps[writer]
         self.old, self.new = _views(program, state), _views(program, self.step.outputs[0])
         self.readers = _reading_steps(program, self.old)
@@ -86,7 +89,8 @@ class _StateUpdate:
         Neither content may be a model output or be computed while a stream is primed, both must
         have one type, and no step may read the state after the copy.
         """
-        program, views = self.program, self.old | self.new
+        program = self.program
+        views = self.old | self.new
         primed = {n for at in history_init_steps(program) for n in program.steps[at].outputs}
         shown = (*program.outputs, *primed)
         read_later = any(self.state in step.inputs for step in program.steps[self.copy :])
@@ -129,7 +133,8 @@ class _StateUpdate:
         history = self._match_history(_origins(self.step, positions), join.inputs[1])
         if history is None or history.length < _MIN_HISTORY_ENTRIES * history.fresh:
             return None
-        value, rows = program.values[self.state], history.rows
+        value = program.values[self.state]
+        rows = history.rows
         appended = np.hstack([part.reshape(rows, -1) for part in parts]).ravel()
         if not np.array_equal(positions, appended) or not whole.isdisjoint(program.outputs):
             return None
@@ -166,7 +171,8 @@ class _StateUpdate:
         For each element of the next state, `origins` has its position in the present state, or the
         complement (``~``) of its position in the value `entry`, all of which must be kept.
         """
-        fresh, kept = int(origins[0]), int(np.argmax(origins < 0))
+        fresh = int(origins[0])
+        kept = int(np.argmax(origins < 0))
         if fresh <= 0 or origins.size % (kept + fresh):
             return None
         old = self._element_indices(self.state).reshape(-1, kept + fresh)

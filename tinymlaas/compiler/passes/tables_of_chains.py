@@ -28,14 +28,16 @@ def tabulate_chains(program: Program, *, by_value: bool = True) -> Program:
     With `by_value`, a constant of equal elements counts as a single number.
     """
     known: dict[int, _Function] = {}
-    steps, once = list(program.steps), program.read_once()
+    steps = list(program.steps)
+    once = program.read_once()
     for index, step in enumerate(steps):
         arrays = (program.values[number].data for number in step.inputs)
         if not by_value and any(data is not None and data.size > 1 for data in arrays):
             continue
         if (function := _find_function(program, step, known)) is None:
             continue
-        known[step.outputs[0]], size = function, program.values[step.outputs[0]].nbytes
+        known[step.outputs[0]] = function
+        size = program.values[step.outputs[0]].nbytes
         computed = [n for n in step.inputs if program.values[n].data is None]
         # A table that saves no other step is larger than a small tensor's kernel.
         saves = size > len(EVERY_INT8) or any(n in known and n in once for n in computed)
@@ -47,11 +49,13 @@ def tabulate_chains(program: Program, *, by_value: bool = True) -> Program:
 
 def _find_function(program: Program, step: Step, known: dict[int, _Function]) -> _Function | None:
     """Return the result of `step` as a function of one tensor; None if it is none."""
-    layer, values = step.layer, [program.values[n] for n in (*step.inputs, *step.outputs)]
+    layer = step.layer
+    values = [program.values[n] for n in (*step.inputs, *step.outputs)]
     plain = all(value.dtype is DType.INT8 and not value.persistent for value in values)
     if not (plain and isinstance(layer, AddLayer | ElementwiseLayer | LutLayer | ReshapeLayer)):
         return None
-    sources, operands = set[int](), list[Array]()
+    sources = set[int]()
+    operands = list[Array]()
     for number, value in zip(step.inputs, values, strict=False):
         if value.data is None and value.nbytes == values[-1].nbytes:
             source, table = known.get(number, (number, EVERY_INT8))

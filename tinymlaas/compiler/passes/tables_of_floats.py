@@ -31,7 +31,8 @@ def _as_lookup_table(program: Program, step: Step) -> Step | None:
     last = step.layer
     if not isinstance(last, QuantizeLayer) or last.target is not DType.INT8:
         return None
-    between, first = list[Step](), program.find_producer(step.inputs[0])
+    between = list[Step]()
+    first = program.find_producer(step.inputs[0])
     while first and isinstance(first.layer, ActivationF32Layer):
         between.insert(0, first)
         first = program.find_producer(first.inputs[0])

@@ -22,7 +22,8 @@ def fold_transposes(
     program: Program, kind: type[DenseLayer | ConvF32Layer] = DenseLayer
 ) -> Program:
     """Return `program` without the transposes whose rows only dense layers of `kind` read."""
-    values, steps = dict(program.values), list[Step]()
+    values = dict(program.values)
+    steps = list[Step]()
     writers = {number: step for step in program.steps for number in step.outputs}
     for step in program.steps:
         steps.append(step)

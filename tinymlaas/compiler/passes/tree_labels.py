@@ -50,14 +50,16 @@ def regularise_trees(program: Program) -> Program:
 
 
 def _fuse_base(program: Program, trees: Step) -> Program:
-    layer, adder = trees.layer, _find_only_reader(program, trees.outputs[0])
+    layer = trees.layer
+    adder = _find_only_reader(program, trees.outputs[0])
     assert isinstance(layer, TreesLayer)  # noqa: S101 - for the type checker
     ensemble = layer.ensemble
     if layer.labelled or ensemble.decision or ensemble.counts_absence or any(ensemble.base):
         return program
     if adder is None or not isinstance(adder.layer, BinaryF32Layer) or layer.rows > 1:
         return program
-    base, result = program.values[adder.inputs[1]].data, program.values[adder.outputs[0]]
+    base = program.values[adder.inputs[1]].data
+    result = program.values[adder.outputs[0]]
     plain = (adder.layer.kind, adder.layer.bounds) == ("add", UNBOUNDED)
     if base is None or not plain or result.shape != program.values[trees.outputs[0]].shape:
         return program
@@ -72,7 +74,8 @@ def _add_class_table(program: Program, chooser: Step, layer: MinMaxLayer) -> Pro
     if layer != _choice_among(classes):
         return program
     table = max(program.values) + 1
-    place, data = table + 1, np.arange(classes, dtype=np.int64)
+    place = table + 1
+    data = np.arange(classes, dtype=np.int64)
     added = {
         table: Value("classes", (classes,), DType.INT64, data),
         place: replace(program.values[chooser.outputs[0]], source=None),

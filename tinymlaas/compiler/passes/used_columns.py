@@ -71,7 +71,8 @@ def _list_followers(program: Program, step: Step, readers: dict[int, Step]) -> l
     chain: list[Step] = []
     length = 0
     while (reader := readers.get(step.outputs[0])) is not None:
-        source, result = program.values[reader.inputs[0]], program.values[reader.outputs[0]]
+        source = program.values[reader.inputs[0]]
+        result = program.values[reader.outputs[0]]
         is_activation = isinstance(reader.layer, _Activation) and source.dtype is result.dtype
         if not (is_activation or is_copy(program, reader)) or result.nbytes > source.nbytes:
             break

@@ -47,9 +47,12 @@ def _add_input_copies(program: Program, stream: Stream) -> Program:
     kept = set(dict(stream.state))
     if stream.window is not None and stream.overlaps:
         kept.update(stream.window.inputs)
-    values, inputs, copies = dict(program.values), list(program.inputs), []
+    values = dict(program.values)
+    inputs = list(program.inputs)
+    copies = []
     for number, position in enumerate(sorted(kept), max(values) + 1):
-        own, inputs[position] = inputs[position], number
+        own = inputs[position]
+        inputs[position] = number
         values[number] = values[own]
         copies.append(Step(ReshapeLayer(values[own].nbytes, apart=True), (number,), (own,), "copy"))
     return Program(values, (*copies, *program.steps), tuple(inputs), program.outputs)

@@ -49,8 +49,10 @@ def analyse_streaming(
     if not free:
         raise UsageError("--stream: the model has no input to slide a window over")
     main = max((inputs[at] for at in free), key=lambda spec: spec.size)
-    main, axis = inputs[free[0]] if asked.frame else main, asked.axis
-    shape, name = main.shape, ascii(main.name)[:_MAX_NAME_CHARS]
+    main = inputs[free[0]] if asked.frame else main
+    axis = asked.axis
+    shape = main.shape
+    name = ascii(main.name)[:_MAX_NAME_CHARS]
     about = f"input {name} ({'×'.join(map(str, shape)) or 'scalar'})"
     if not shape or (axis or 0) >= len(shape):
         raise UsageError(f"--stream: {about} has no axis {axis or 0} for time; they count from 0")
@@ -95,7 +97,8 @@ def analyse_streaming(
         f"{about}{doubt})"
     ]
     if hop < steps:
-        along, in_steps = axis, found.model_copy(update={"length": steps, "hop": hop})
+        along = axis
+        in_steps = found.model_copy(update={"length": steps, "hop": hop})
         notes += _streaming_obstacle_notes(
             program, plan, in_steps, lambda step: Plan(program, window(along, step), inputs)
         )

@@ -19,11 +19,14 @@ def append_state_feedback(program: Program, stream: Stream, *, updatable: bool =
 
     The state tensors are still listed among the program's inputs and outputs.
     """
-    values, steps = dict(program.values), list(program.steps)
+    values = dict(program.values)
+    steps = list(program.steps)
     for given, computed in stream.state:
-        spec, number = stream.inputs[given], program.inputs[given]
+        spec = stream.inputs[given]
+        number = program.inputs[given]
         zero = spec.quantization.zero_point if spec.quantization else 0
-        initial, uniform = np.full(spec.size, zero, spec.dtype.value), spec.dtype.itemsize == 1
+        initial = np.full(spec.size, zero, spec.dtype.value)
+        uniform = spec.dtype.itemsize == 1
         values[number] = replace(values[number], initial=initial, uniform=uniform or not zero)
         # Scales that one training makes equal may differ after the next, unless data is only moved.
         may_differ = updatable and not _is_moved(program, program.outputs[computed])
@@ -34,7 +37,8 @@ def append_state_feedback(program: Program, stream: Stream, *, updatable: bool =
 
 def prepend_variable_resets(program: Program, variables: Sequence[int]) -> Program:
     """Prepend steps that reset each of the model's `variables` to its initial value."""
-    values, steps = dict(program.values), []
+    values = dict(program.values)
+    steps = []
     for constant, number in enumerate(variables, max(values) + 1):
         value = values[number]
         values[constant] = replace(value, data=value.initial, initial=None, source=None)

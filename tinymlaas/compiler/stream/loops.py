@@ -56,7 +56,8 @@ class LoopNest:
         Raises:
             Blocked: the result does not slide with the input, so the layer cannot stream.
         """
-        self._operands, self._target = operands, target
+        self._operands = operands
+        self._target = target
         lines = self._lines = {n: each.line for n, each in enumerate(operands, 1) if each.line}
         counts, strides = merge(counts, *(each.strides for each in (*operands, target)))
         dims: list[_Dimension] = list(zip(counts, *strides, strict=True))
@@ -69,13 +70,15 @@ class LoopNest:
         if not inside:  # one step of time is picked, or all are summed
             inside = [len(dims)]
             dims.append((1, *(each.line.shift if each.line else 0 for each in operands), 1))
-        self._dims, self._time = dims, max(inside, key=lambda at: dims[at][first])
+        self._dims = dims
+        self._time = max(inside, key=lambda at: dims[at][first])
         self.unit = dims[self._time][-1]
         self.line = self._result_timeline(shape)
 
     def _result_timeline(self, shape: Shape) -> Timeline:
         time = self._dims[self._time]
-        rates, stale = set[int](), 0
+        rates = set[int]()
+        stale = 0
         for n, operand in enumerate(self._operands, 1):
             if (line := operand.line) is None:
                 if time[n]:  # such as an embedding of the position
@@ -102,7 +105,9 @@ class LoopNest:
         """Return the row length of the streamed result; the loops must write the end of
         each row.
         """
-        count, unit, offset = self._dims[self._time][0], self.unit, self._target.offset
+        count = self._dims[self._time][0]
+        unit = self.unit
+        offset = self._target.offset
         for span in (count * unit, *(prod(shape[at:]) for at in reversed(range(len(shape))))):
             whole = span % unit == 0 and prod(shape) % span == 0
             reaches_end = offset % span // unit + count == span // unit
@@ -112,9 +117,11 @@ class LoopNest:
 
     def restrict_to_newest(self, fresh: int) -> StreamedLoopNest:
         """Return the loops that write the last `fresh` elements of each row, and nothing else."""
-        time, count = self._dims[self._time], fresh // self.unit
+        time = self._dims[self._time]
+        count = fresh // self.unit
         counts = tuple(count if at == self._time else d[0] for at, d in enumerate(self._dims))
-        operands, needs = [], list[int | None]()
+        operands = []
+        needs = list[int | None]()
         for n, operand in enumerate(self._operands, 1):
             if (line := operand.line) is None:
                 operands.append(Operand(None, tuple(dim[n] for dim in self._dims), operand.offset))
@@ -124,7 +131,8 @@ class LoopNest:
             need = line.span - start - (time[0] - count) * time[n]
             operands.append(Operand(None, self._operand_strides(n, line.span, need), row * need))
             needs.append(need)
-        span, offset = self.line.span, self._target.offset
+        span = self.line.span
+        offset = self._target.offset
         begins = offset // span * fresh + offset % self.unit
         target = Operand(None, self._operand_strides(-1, span, fresh), begins)
         return StreamedLoopNest(counts, tuple(operands), target, tuple(needs))
@@ -141,7 +149,8 @@ class LoopNest:
 
 def _split_loop_at_rows(dim: _Dimension, operand: int, span: int) -> list[_Dimension]:
     """Split a loop that crosses rows of `operand` into an outer loop over rows and an inner one."""
-    count, stride = dim[0], dim[operand]
+    count = dim[0]
+    stride = dim[operand]
     if not 0 < stride < span <= stride * (count - 1):
         return [dim]
     inner, rest = divmod(span, stride)

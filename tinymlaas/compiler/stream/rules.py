@@ -87,7 +87,9 @@ def _conv_or_pool_rule(layer: Any, lines: Lines, _: Value) -> StreamRule:
     """Return the streaming rule of a convolution or pool; time may be its batch, height
     or width.
     """
-    line, source, target = _common_timeline(lines[:1]), layer.input_shape, layer.output_shape
+    line = _common_timeline(lines[:1])
+    source = layer.input_shape
+    target = layer.output_shape
     if getattr(layer, "scales", None) is not None:
         raise CannotStream
     window = layer.weights.shape[1:3] if hasattr(layer, "weights") else layer.window
@@ -114,10 +116,13 @@ def _conv_or_pool_rule(layer: Any, lines: Lines, _: Value) -> StreamRule:
 
 
 def _window_rule_along_axis(layer: Any, line: Timeline, axis: int, window: Shape) -> StreamRule:
-    source, target = layer.input_shape, layer.output_shape
-    stride, before = (1, *layer.stride)[axis], (0, *layer.padding)[axis]
+    source = layer.input_shape
+    target = layer.output_shape
+    stride = (1, *layer.stride)[axis]
+    before = (0, *layer.padding)[axis]
     extent = ((1, *window)[axis] - 1) * (1, *getattr(layer, "dilation", (1, 1)))[axis] + 1
-    read, written = prod(source[axis + 1 :]), prod(target[axis + 1 :])
+    read = prod(source[axis + 1 :])
+    written = prod(target[axis + 1 :])
     if (target[axis] - 1) * stride - before + extent > source[axis]:
         raise CannotStream(Obstacle.PADDING)
     if target[axis] == 1:
@@ -150,7 +155,8 @@ def _conv_to_dense(layer: Layer) -> Layer:
 
 
 def _filter_bank_rule(layer: FilterBankLayer, lines: Lines, _: Value) -> StreamRule:
-    (_rows, read), (_rows, written) = layer.input_shape, layer.output_shape
+    (_rows, read) = layer.input_shape
+    (_rows, written) = layer.output_shape
     return _block_rule(
         lines,
         read,
@@ -161,8 +167,10 @@ def _filter_bank_rule(layer: FilterBankLayer, lines: Lines, _: Value) -> StreamR
 
 def _fourier(layer: FourierLayer, lines: Lines, _: Value) -> StreamRule:
     """Return the streaming rule of a Fourier transform: an STFT by frames, and a DFT by rows."""
-    (rows, length, parts), (_rows, frames, bins, _pair) = layer.input_shape, layer.output_shape
-    line, written = _common_timeline(lines), 2 * bins
+    (rows, length, parts) = layer.input_shape
+    (_rows, frames, bins, _pair) = layer.output_shape
+    line = _common_timeline(lines)
+    written = 2 * bins
 
     def sized(rows: int, length: int, frames: int) -> Layer:
         return replace(
@@ -240,10 +248,13 @@ def _data_movement_rule(layer: layers.MoveLayer, lines: Lines, result: Value) ->
     line = _common_timeline([each.line for each in copies])
 
     def cut(fresh: int) -> tuple[Layer, Needs]:
-        regions, needs = [], list[int | None]([None] * len(lines))
+        regions = []
+        needs = list[int | None]([None] * len(lines))
         for region, loops in zip(layer.regions, copies, strict=True):
             part = loops.restrict_to_newest(fresh)
-            (source,), target, (needs[region.source],) = part.operands, part.target, part.needs
+            (source,) = part.operands
+            target = part.target
+            (needs[region.source],) = part.needs
             newest = Region(
                 region.source,
                 part.counts,

@@ -40,7 +40,8 @@ class Plan:
         self, program: Program, window: Window, inputs: Sequence[TensorSpec], *, whole: bool = False
     ) -> None:
         """Plan for a `window` over the model's `inputs`. With `whole`, no step slides."""
-        self._program, self._whole = program, whole
+        self._program = program
+        self._whole = whole
         self._specs = {program.inputs[at]: inputs[at] for at in window.inputs}
         self._starts = {n: _input_timeline(spec.shape, window) for n, spec in self._specs.items()}
         self._fresh: dict[int, int] = {}  # elements of each row that a hop computes
@@ -82,14 +83,17 @@ class Plan:
 
         Returns the steps whose needed part depends on padding, and which therefore cannot stream.
         """
-        lines, steps = self._lines, self._program.steps
+        lines = self._lines
+        steps = self._program.steps
         needed = {n: lines[n].span for n in self._program.outputs if n in lines}
-        self._fresh, self.cuts = {n: line.shift for n, line in self._starts.items()}, {}
+        self._fresh = {n: line.shift for n, line in self._starts.items()}
+        self.cuts = {}
         padded: set[int] = set()
         for index, step in reversed(list(enumerate(steps))):
             needs: Needs = [lines[n].span if n in lines else None for n in step.inputs]
             if (slide := self._slides.get(index)) is not None:
-                line, (result,) = slide.line, step.outputs
+                line = slide.line
+                (result,) = step.outputs
                 need = ceil_div(needed.get(result, 1), slide.unit) * slide.unit
                 if need > line.span - line.stale:
                     padded.add(index)
@@ -110,7 +114,8 @@ class Plan:
 
     def build_program(self) -> Program:
         """Return the streaming program, which takes one hop of input in place of a whole window."""
-        program, lines = self._program, self._lines
+        program = self._program
+        lines = self._lines
         writer = _StreamingProgramBuilder(program, lines, self._fresh)
         for number, spec in self._specs.items():
             zero = spec.quantization.zero_point if spec.quantization else 0
@@ -128,7 +133,9 @@ class _StreamingProgramBuilder:
     """Builds the streaming program. A sliding tensor's number now names only its newest part."""
 
     def __init__(self, program: Program, lines: dict[int, Timeline], fresh: dict[int, int]) -> None:
-        self._whole, self._lines, self._fresh = program.values, lines, fresh
+        self._whole = program.values
+        self._lines = lines
+        self._fresh = fresh
         self._ends = {(number, count): number for number, count in fresh.items()}
         self._last = max(program.values)
         self.values = {
@@ -154,20 +161,20 @@ class _StreamingProgramBuilder:
         if count is None:
             return number
         if (number, count) not in self._ends:
-            value, rows, fresh = (
-                self._shorten(number, count),
-                self._lines[number].rows,
-                self._fresh[number],
-            )
+            value = self._shorten(number, count)
+            rows = self._lines[number].rows
+            fresh = self._fresh[number]
             size = value.dtype.itemsize
             layer: Layer
             if count > fresh:
                 zeros = np.zeros(rows * count, value.dtype.value)
                 value = replace(value, initial=zeros, uniform=True)
-                layer, origin = HistoryLayer(rows, count * size, fresh * size), "history"
+                layer = HistoryLayer(rows, count * size, fresh * size)
+                origin = "history"
             else:
                 region = Region(0, (rows, count), (fresh, 1), (count, 1), fresh - count)
-                layer, origin = MoveLayer(rows * count, size, (region,)), "newest"
+                layer = MoveLayer(rows * count, size, (region,))
+                origin = "newest"
             self._ends[number, count] = self._add_step(layer, number, value, origin)
         return self._ends[number, count]
 

@@ -68,7 +68,8 @@ class CannotStream(Exception):
         to grow.
         """
         super().__init__(obstacle.value)
-        self.obstacle, self.factor = obstacle, factor
+        self.obstacle = obstacle
+        self.factor = factor
 
 
 def groups_shifted_per_hop(line: Timeline, size: int) -> int:

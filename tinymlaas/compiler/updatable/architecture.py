@@ -21,7 +21,8 @@ def renumber(program: Program) -> Program:
 
     Exporters number tensors as they like, and store equal constants once.
     """
-    values, numbers = dict[int, Value](), dict[int, int]()
+    values = dict[int, Value]()
+    numbers = dict[int, int]()
 
     def number(old: int) -> int:
         if old not in numbers or program.values[old].data is not None:
@@ -31,9 +32,11 @@ def renumber(program: Program) -> Program:
 
     for old in sorted(n for n, value in program.values.items() if value.last):
         number(old)  # their order is that in the arena
-    inputs, steps = tuple(map(number, program.inputs)), []
+    inputs = tuple(map(number, program.inputs))
+    steps = []
     for step in program.steps:
-        reads, writes = tuple(map(number, step.inputs)), tuple(map(number, step.outputs))
+        reads = tuple(map(number, step.inputs))
+        writes = tuple(map(number, step.outputs))
         steps.append(replace(step, inputs=reads, outputs=writes))
     outputs = tuple(map(number, program.outputs))
     return Program(values, tuple(steps), inputs, outputs)

@@ -38,7 +38,9 @@ def encode_constants(layout: WeightsLayout, program: Program) -> bytes:
     """
     program = renumber(program)
     _check_architecture(layout, program)
-    places, packers, block = find_places(program), all_packers(), bytearray(layout.size)
+    places = find_places(program)
+    packers = all_packers()
+    block = bytearray(layout.size)
     names = {place: _name_layer(place, step) for place, _, step in list_steps(program)}
     for packed in layout.packed:
         if packed.packer not in packers:
@@ -80,7 +82,8 @@ def _check_architecture(layout: WeightsLayout, program: Program) -> None:
 
 def _compare(name: str, actual: dict[str, str], expected: dict[str, str]) -> None:
     for key in actual | expected:
-        ours, theirs = actual.get(key, "unset"), expected.get(key, "unset")
+        ours = actual.get(key, "unset")
+        theirs = expected.get(key, "unset")
         if ours != theirs:
             raise OtherArchitecture(f"{name} has {key} {ours}, and the module {theirs}")
 

@@ -50,12 +50,14 @@ def lay_out_block(
     Raises:
         Failure: the encoder would not give a kernel the constants that it was written with.
     """
-    offsets, content = dict[str, int](), bytearray()
+    offsets = dict[str, int]()
+    content = bytearray()
     packed: dict[tuple[str, str, str], dict[str, StoredArray]] = {}
     for constant in constants:
         if constant.fixed:
             continue
-        data, how = constant.data, constant.packing
+        data = constant.data
+        how = constant.packing
         found = _PLACE.match(constant.name, len(entry))
         if how is None or found is None:
             raise Failure(f"the constant {constant.name} of an updatable module has no packer")

@@ -24,7 +24,8 @@ from tinymlaas.contract.fleets.field import AnswerComparison, Moments
 from tinymlaas.contract.patterns import DEVICE
 
 MAX_REPORT_BYTES = 2048
-TESTING, ON_TRIAL = 1, 2
+TESTING = 1
+ON_TRIAL = 2
 """The phases of a new module."""
 TEXTS = (
     *("name", "maker", "model", "serial", "firmware", "board", "core", "system", "peripherals"),
@@ -32,13 +33,15 @@ TEXTS = (
 )
 """The texts of a report in their order, named as in `DeviceFacts`."""
 
-_MAGIC, _TAG_BYTES = b"TMLS", 16
+_MAGIC = b"TMLS"
+_TAG_BYTES = 16
 _HEAD = struct.Struct("<4s8I6BH")
 _STATE = struct.Struct("<4B4I")
 _COUNTERS_BYTES = 84
 CODE_ID_BYTES = 32
 _COMPARISON = struct.Struct("<I5H2Bf48H20f")
-_COMPARING, _NO_ROOM = 1, 2
+_COMPARING = 1
+_NO_ROOM = 2
 _MAX_FLOAT = 3e38
 
 

@@ -115,12 +115,14 @@ class RolloutFirmware(Model):
 
     def obstacle(self, device: DeviceStatus) -> str:
         """Return why a device must not get the firmware; empty if it may."""
-        facts, registration = device.facts, device.registration
+        facts = device.facts
+        registration = device.registration
         if registration is not None and FIRMWARE_OBJECT not in registration.objects:
             return "it cannot update its firmware: it has no LwM2M object 5"
         if facts.hardware not in self.hardware:
             return f"the rollout was not started for its hardware ({facts.hardware})"
-        its, ours = _parse_version_numbers(facts.firmware), _parse_version_numbers(self.version)
+        its = _parse_version_numbers(facts.firmware)
+        ours = _parse_version_numbers(self.version)
         if facts.firmware not in self.replaces and (its is None or ours is None or its > ours):
             return f"its firmware {facts.firmware} may be newer: start a new rollout to replace it"
         return ""

@@ -370,7 +370,8 @@ class Definition:
 
     def fault(self) -> str | None:
         """Return a message on feature settings that contradict each other, or None."""
-        half, motion = self.sample_rate / 2, self.kind == "motion"
+        half = self.sample_rate / 2
+        motion = self.kind == "motion"
         whole = " and ".join(f"{key} = false" for key in _WHOLE_CLIP if getattr(self, key))
         cuts = motion or self.like == "python_speech_features"
         lengths = {len(each) for each in (self.mean, self.std) if isinstance(each, tuple)}

@@ -78,7 +78,8 @@ def translate_keys(given: dict[Any, Any]) -> dict[str, Any]:
     """
     spelt = [(str(key).lower().replace("-", "_"), _respell(value)) for key, value in given.items()]
     plain = dict(_translate_argument(*each) for each in spelt)
-    like, rate = str(plain.get("like")), plain.get("sample_rate")
+    like = str(plain.get("like"))
+    rate = plain.get("sample_rate")
     orthonormal = plain.get("kind") == "mfcc" and like != "tf.signal"
     found: dict[str, Any] = {}
     for written, word in spelt:

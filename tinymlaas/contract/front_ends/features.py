@@ -95,9 +95,12 @@ class FrontEnd(Model):
     @property
     def strides(self) -> tuple[int, int, int]:
         """The strides of frame, delta order and feature in the network's input, in elements."""
-        found, frames, axis = self.features.definition, self.frames, self.features.delta_axis
+        found = self.features.definition
+        frames = self.frames
+        axis = self.features.delta_axis
         planes = 1 + found.deltas
-        plane, bands_first = found.width // planes, self.features.layout == "bands-first"
+        plane = found.width // planes
+        bands_first = self.features.layout == "bands-first"
         if axis == "last":
             return (planes, 1, frames * planes) if bands_first else (found.width, 1, planes)
         if bands_first:
@@ -109,10 +112,13 @@ class FrontEnd(Model):
         """The approximate number of multiplications in one call of the feature extraction."""
         found = self.features.definition
         points = max(found.fft, 2 * found.window if found.kind == "motion" else 0) * found.axes
-        left, each = found.fft, 4  # a stage takes about half its radix for each point
+        # a stage takes about half its radix for each point
+        left = found.fft
+        each = 4
         for factor in range(2, found.fft + 1):
             while left % factor == 0:
-                left, each = left // factor, each + (factor + 1) // 2
+                left = left // factor
+                each = each + (factor + 1) // 2
         return self.frames * points * each
 
     @property
@@ -130,7 +136,8 @@ class FrontEnd(Model):
     @property
     def described(self) -> str:
         """A sentence for the user on the samples the module takes and the features it computes."""
-        features, found = self.features, self.features.definition
+        features = self.features
+        found = self.features.definition
         new = "new " if self.continuous else ""
         return (
             f"the module takes {self.samples:,} {new}int16 samples at "
@@ -190,7 +197,8 @@ def _delta_axis(features: Features, feeds: TensorSpec, name: str) -> tuple[str |
     The place is "first" or "last" for an axis of their own, "features" if they extend each frame,
     and None without deltas. In the last two cases `feeds` is returned unchanged.
     """
-    planes, axis = 1 + features.definition.deltas, features.delta_axis
+    planes = 1 + features.definition.deltas
+    axis = features.delta_axis
     if planes == 1:
         return None, feeds
     sizes = [size for size in feeds.shape if size != 1]

@@ -95,7 +95,8 @@ class ImageFrontEnd(Model):
 
     def _pixel_range_warning(self) -> str:
         """Return a remark if the scaled pixels overflow the input's range, or use little of it."""
-        keys, steps = self.features, self.feeds.quantization
+        keys = self.features
+        steps = self.feeds.quantization
         if self.feeds.dtype is DType.FLOAT32:
             return ""
         count = 1 << 8 * self.feeds.dtype.itemsize

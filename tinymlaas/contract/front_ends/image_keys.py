@@ -146,7 +146,8 @@ class ImageFeatures(Model):
         """How the frame maps onto the model's input: vertically, then horizontally."""
         frame = self.height, self.width
         whole = self.input_height or self.height, self.input_width or self.width
-        read, filled = frame, whole
+        read = frame
+        filled = whole
         if self.resize == "crop":
             read = _fit_keeping_aspect_ratio(frame, whole)
         elif self.resize == "letterbox":

@@ -50,7 +50,8 @@ class StreamRequest(Model):
             return None
         if not hop or features is None or features.kind == "image":  # callers refuse an image
             return StreamRequest(hop=hop, axis=axis, state=state)
-        frame, layout = features.definition.width, features.layout
+        frame = features.definition.width
+        layout = features.layout
         return StreamRequest(hop=hop, axis=axis, state=state, frame=frame, layout=layout)
 
 
@@ -105,7 +106,8 @@ class Stream(Model):
 
     def module_input(self, position: int) -> TensorSpec:
         """Return the streaming module's input tensor for the model's input at `position`."""
-        spec, window = self.inputs[position], self.window
+        spec = self.inputs[position]
+        window = self.window
         if window is None or position not in window.inputs:
             return spec
         shape = (*spec.shape[: window.axis], window.hop, *spec.shape[window.axis + 1 :])
@@ -200,7 +202,8 @@ def window_of(stream: Stream | None, front_end: AnyFrontEnd | None) -> Window | 
     """Return a module's sliding input window; with feature extraction, in sensor samples."""
     window = stream.window if stream else None
     if front_end is not None and front_end.continuous:
-        found, frames = front_end.features.definition, front_end.frames
+        found = front_end.features.definition
+        frames = front_end.frames
         if window is not None:
             frames = frames * window.length // window.hop
         length = max((frames - 1) * found.hop + found.span, front_end.samples)

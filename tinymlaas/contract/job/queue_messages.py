@@ -142,7 +142,8 @@ class EndLine(Model):
 
 def summarise(record: JobEnded, otherwise: datetime) -> EndLine:
     """Summarise a finished job's record for a job list; `otherwise` is the default time."""
-    end, result = record.data, record.data.result
+    end = record.data
+    result = record.data.result
     chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
     reasons = end.reasons or (result.reasons if result else ())
     return EndLine(

@@ -188,7 +188,8 @@ def _parse_leading_indices(lines: Sequence[str]) -> NumberedNames | None:
     "2 fingers", "20 km/h" and "1. Gang", and so is a mark between digits, as in "1,5 mm" and "2:1".
     """
     found = [match.groups() for match in map(_NUMBER_FIRST.fullmatch, lines) if match]
-    numbers, names = [int(each[0]) for each in found], [each[2] for each in found]
+    numbers = [int(each[0]) for each in found]
+    names = [each[2] for each in found]
     if not found or len(found) < len(lines) or min(numbers) > 1:
         return None
     blank = any("\t" not in mark and mark.strip() in ("", ".") for _, mark, _ in found)
@@ -205,7 +206,8 @@ def _parse_leading_indices(lines: Sequence[str]) -> NumberedNames | None:
 def _parse_trailing_indices(lines: Sequence[str]) -> NumberedNames | None:
     """Return the lines split into name and class number, if they clearly end with an index."""
     found = [match.groups() for match in map(_NUMBER_LAST.fullmatch, lines) if match]
-    names, numbers = [each[0] for each in found], [int(each[1]) for each in found]
+    names = [each[0] for each in found]
+    numbers = [int(each[1]) for each in found]
     if not found or len(found) < len(lines) or min(numbers) > 1 or _differ_mostly_in_numbers(names):
         return None
     # "ratio 2:1" and "1,5" are names, but "sensor 7,0" and "sensor 9,1" are the rows of a table.

@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from tinymlaas.contract.models.model import ModelSummary
     from tinymlaas.contract.tensors import TensorSpec
 
-MAX_CLASSES, MAX_CLASS_NAME_CHARS = 4096, 200
+MAX_CLASSES = 4096
+MAX_CLASS_NAME_CHARS = 200
 MAX_BYTES = (
     200_000  # see `names_json_bytes`; the names and the rest of an order must fit into a message
 )

@@ -37,10 +37,13 @@ def parse_items(text: str) -> Iterator[tuple[int, str]]:
     Raises:
         ValueError: the text is malformed, or an item lacks one of the two.
     """
-    depth, field, after_field = 0, "", False
+    depth = 0
+    field = ""
+    after_field = False
     values: dict[str, list[str]] = {}
     for token in _TOKEN.finditer(text):
-        kind, word = token.lastgroup, token[0]
+        kind = token.lastgroup
+        word = token[0]
         if kind == "mark":
             depth += {"{": 1, "<": 1, "}": -1, ">": -1}.get(word, 0)
             if word not in "{}<>[]:,;" or depth < 0:
@@ -51,7 +54,8 @@ def parse_items(text: str) -> Iterator[tuple[int, str]]:
                 values = {}
             after_field = after_field and word == ":"
         elif kind == "word" and not after_field:
-            field, after_field = word, True
+            field = word
+            after_field = True
         elif kind != "skipped":
             after_field = False
             # Deeper messages, such as keypoints, have ids and names of their own.

@@ -165,7 +165,8 @@ class CompilerDescription(Model):
 
     def lacking(self, summary: ModelSummary) -> list[OperatorUse]:
         """Return the model's operators that the compiler lacks in their format and type."""
-        format, uses = summary.format, summary.operators
+        format = summary.format
+        uses = summary.operators
         return [use for use in uses if not self.has_operator(format, use.dtype, use.name)]
 
     def needs_converted(self, summary: ModelSummary) -> bool:

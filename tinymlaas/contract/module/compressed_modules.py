@@ -28,7 +28,8 @@ class VariantFigures(Model):
     @staticmethod
     def of(form: Form) -> VariantFigures:
         """Return the figures of `form`."""
-        loss, student = form.expected_loss, form.student is not None
+        loss = form.expected_loss
+        student = form.student is not None
         return VariantFigures(
             name=form.name, cycles=form.cycles, expected_loss=loss, student=student
         )

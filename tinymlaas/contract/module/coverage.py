@@ -13,7 +13,9 @@ COVERAGE_PATH = "verify/coverage.json"
 VISIBLE_PATH = "verify/visible.json"
 MAX_WATCHED_CLASSES = 256
 MAX_CLASS_LABEL_CHARS = 32
-_LISTED, _LISTED_CLASSES, _MAX_NAME = 3, 8, 60
+_LISTED = 3
+_LISTED_CLASSES = 8
+_MAX_NAME = 60
 _STRONGER = "give real samples with --data FILE; they need no labels"
 
 
@@ -121,8 +123,10 @@ class Coverage(Model):
 
     def _describe_unseen_classes(self) -> tuple[str, str]:
         """Return which classes never won, and what the user can give to change that."""
-        unseen, total = self.unseen_classes, self.inputs + self.samples
-        inputs, give = f"{total:,} inputs", "give {} with --data FILE; they need no labels"
+        unseen = self.unseen_classes
+        total = self.inputs + self.samples
+        inputs = f"{total:,} inputs"
+        give = "give {} with --data FILE; they need no labels"
         if self.detector and unseen[0].number:
             return f"the detector never fired on {inputs}", give.format("samples on which it fires")
         if self.detector:

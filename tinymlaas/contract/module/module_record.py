@@ -24,7 +24,9 @@ from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.tensors import DType, Quantization
 
 RECORD_PATH = "record.json"
-QUANTISED, COMPRESSED, DISTILLED = "quantised", "compressed", "distilled"
+QUANTISED = "quantised"
+COMPRESSED = "compressed"
+DISTILLED = "distilled"
 
 
 class OutputTask(Model):
@@ -205,7 +207,8 @@ class ModuleRecord(JobFacts, BuildFacts):
     @property
     def sources(self) -> dict[str, str]:
         """The SHA-256 of each file besides the built model, by its name in the provenance."""
-        origin, own = self.origin, self.own_arithmetic
+        origin = self.origin
+        own = self.own_arithmetic
         found = {"compressed-from": self.compressed_from, "calibration": own and own.calibration}
         if origin is not None:
             found["converted-from"] = origin.converted_from

@@ -24,7 +24,8 @@ def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> li
     compiler cannot compare variants, or if `task` is itself a packed, RAM-limited or conditional
     variant.
     """
-    summary, conditional = task.summary, compiler.conditional_variants or ()
+    summary = task.summary
+    conditional = compiler.conditional_variants or ()
     derived = (PACKED, *(each.options for each in conditional))
     if (
         not compiler.can.compares_variants
@@ -69,7 +70,8 @@ def _has_costly_strips(task: CompileTask) -> bool:
     That needs a quantised model with depthwise layers and a large RAM use, because other strips
     have no cost model. The estimate is slow to make, so it is skipped for other models.
     """
-    summary, target = task.summary, task.target
+    summary = task.summary
+    target = task.target
     priced = summary.quantised and not target.core.small and target.mve is Mve.NONE
     return priced and _has_operator(summary, "depthwise") and needs_much_ram(summary, target)
 

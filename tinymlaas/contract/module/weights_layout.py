@@ -11,7 +11,8 @@ from pydantic import Field, JsonValue
 
 from tinymlaas.contract.base import Model
 
-LAYOUT_FILE, CONSTANTS_FILE = "weights-layout.json", "weights.bin"
+LAYOUT_FILE = "weights-layout.json"
+CONSTANTS_FILE = "weights.bin"
 CONSTANTS_ALIGNMENT = 16
 MAX_CONSTANTS_BYTES = 1 << 31
 _Bytes = Annotated[int, Field(ge=0, le=MAX_CONSTANTS_BYTES)]

@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 
 _PARTS = {"{label}": "(?P<label>[^/]+?)", "{group}": "(?P<group>[^/]+?)", "*": "[^/]*?"}
-_MAX_CHARS, _MAX_WILDCARDS = 200, 6
+_MAX_CHARS = 200
+_MAX_WILDCARDS = 6
 
 
 def parse_file_pattern(value: object) -> str:
@@ -15,7 +16,8 @@ def parse_file_pattern(value: object) -> str:
     """
     text = value.strip().replace("\\", "/") if isinstance(value, str) else ""
     parts = _split(text)
-    wild, plain = parts[1::2], parts[::2]
+    wild = parts[1::2]
+    plain = parts[::2]
     is_clear = all(plain[1:-1]) and not re.search("[{}]", "".join(plain))
     is_unique = all(wild.count(each) < 2 for each in ("{label}", "{group}"))
     if (

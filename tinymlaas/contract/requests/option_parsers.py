@@ -26,7 +26,9 @@ _MAX_SIZE_BYTES = 1 << 40
 _MIN_MEMORY_BYTES = 256
 _MAX_WEIGHT = 1000
 _MAX_ITEMS = 100  # more than an order takes: a huge request is refused before it is read
-_MAX_OUTPUT_CHARS, _MAX_PART_CHARS = 200, 256  # characters of a name, as in an `Evaluation`
+# characters of a name, as in an `Evaluation`
+_MAX_OUTPUT_CHARS = 200
+_MAX_PART_CHARS = 256
 _MAX_DIMENSION = 10**12  # whether so large a one is acceptable, inspecting says
 # Assemblers give these another type or other flags, or linker scripts discard them.
 _RESERVED_SECTIONS = (

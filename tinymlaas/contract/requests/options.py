@@ -75,12 +75,16 @@ STREAM = "Streams"
 BOARD = "The board"
 JOB = "The job"
 
-SAMPLES, PAIRS = "FILE.npz", ("NAME=D,D,…", "NAME=VALUE")  # how files and lists are written
+# how files and lists are written
+SAMPLES = "FILE.npz"
+PAIRS = ("NAME=D,D,…", "NAME=VALUE")
 CLASSES = "FILE|A,B,…"
-FEATURES, MODEL_FILE = "FILE.toml", "MODEL"
+FEATURES = "FILE.toml"
+MODEL_FILE = "MODEL"
 FILES = (SAMPLES, MODEL_FILE)  # that are sent with an order
 STATES = "IN=OUT|auto"
-MEANINGS, LIMITS = "[OUTPUT=]KIND", "METRIC[:CLASS]=SHARE"
+MEANINGS = "[OUTPUT=]KIND"
+LIMITS = "METRIC[:CLASS]=SHARE"
 READING = ("columns", "label_column", "group_column", "file_pattern")
 """The options that say how samples are read, which every command with samples takes."""
 TRAINING = (

@@ -18,7 +18,9 @@ from dataclasses import dataclass
 
 from tinymlaas.contract.errors import UsageError, VerificationError
 
-_MAX_BYTES, _MAX_MEMBERS = 64 << 20, 1000  # unpacked from a zip file
+# unpacked from a zip file
+_MAX_BYTES = 64 << 20
+_MAX_MEMBERS = 1000
 _MAX_RECORDS = 2_000_000  # 32 MB in the usual records of 16 bytes
 _METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)  # zipfile unpacks the others without a limit
 _DAMAGED_ZIP = (
@@ -34,10 +36,16 @@ _BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 _HEX_START = re.compile(rb"\s*:[0-9A-Fa-f]{10}")
 _SREC_START = re.compile(rb"\s*S[0-3][0-9A-Fa-f]{8}")
 _LINE = re.compile(rb"[^\s\x1a]+")  # DOS tools end a file with Ctrl-Z
-_DATA, _END, _SEGMENT, _LINEAR = 0, 1, 2, 4  # Intel's record types; 3 and 5 name an entry point
+# Intel's record types; 3 and 5 name an entry point
+_DATA = 0
+_END = 1
+_SEGMENT = 2
+_LINEAR = 4
 _SREC_ADDRESS_BYTES = {b"S1": 2, b"S2": 3, b"S3": 4}
 _UF2 = struct.Struct("<8s6I476sI")
-_UF2_START, _UF2_END, _NOT_MAIN_FLASH = b"UF2\nWQ]\x9e", 0x0AB16F30, 1
+_UF2_START = b"UF2\nWQ]\x9e"
+_UF2_END = 0x0AB16F30
+_NOT_MAIN_FLASH = 1
 _BINARY = "make a binary with 'objcopy -O binary'"
 
 Record = tuple[int, bytes]  # an address, and the bytes from there on
@@ -88,7 +96,8 @@ def _coalesce(kind: str, records: Iterable[Record], advice: str) -> Container:
             if address < end:
                 raise ValueError(f"it has address {address:#x} twice")
             if address > end:
-                start, parts[address] = address, bytearray()
+                start = address
+                parts[address] = bytearray()
             parts[start] += data
             end = address + len(data)
     except ValueError as problem:
@@ -120,10 +129,12 @@ def _decode_record_line(line: bytes, skipped: int, number: int, overhead: int, t
 
 
 def _parse_intel_hex(text: bytes) -> Iterator[Record]:
-    base, ended = 0, False
+    base = 0
+    ended = False
     for number, line in enumerate(_LINE.finditer(text), 1):
         record = _decode_record_line(line[0], 1, number, overhead=5, total=0)
-        kind, data = record[3], record[4:-1]
+        kind = record[3]
+        data = record[4:-1]
         ended = kind == _END  # files that were joined have one in the middle
         if kind == _DATA:
             yield base + int.from_bytes(record[1:3]), data

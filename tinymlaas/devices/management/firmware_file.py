@@ -14,11 +14,13 @@ from tinymlaas.devices.management import firmware_containers
 _MAGIC = struct.pack("<I", 0x96F3B83D)
 _HEADER = struct.Struct("<8xHHIIBBHI4x")
 _RECORD = struct.Struct("<HH")  # of the trailer as a whole, and of each of its entries
-_TRAILER, _ENCRYPTED = 0x6907, 0x04 | 0x08
+_TRAILER = 0x6907
+_ENCRYPTED = 0x04 | 0x08
 _HASHES = {0x10: "sha256", 0x11: "sha384", 0x12: "sha512"}
 _MODULE_MAGIC = slice(64, 68)
 # The end of an image that is padded to its slot (`imgtool sign --pad`, with the usual alignment).
-_BOOT_MAGIC, _IMAGE_OK = bytes.fromhex("77c295f360d2ef7f3552500f2cb67980"), -24
+_BOOT_MAGIC = bytes.fromhex("77c295f360d2ef7f3552500f2cb67980")
+_IMAGE_OK = -24
 _AS_IS = "if your devices take this format itself, add --firmware-as-is"
 
 
@@ -106,7 +108,9 @@ def _read_trailer_hashes(data: bytes, at: int) -> list[tuple[str, bytes]]:
     magic, size = _RECORD.unpack_from(data, at)
     if magic != _TRAILER or at + size > len(data):
         raise struct.error
-    found, end, at = [], at + size, at + _RECORD.size
+    found = []
+    end = at + size
+    at = at + _RECORD.size
     while at < end:
         kind, size = _RECORD.unpack_from(data, at)
         at += _RECORD.size + size

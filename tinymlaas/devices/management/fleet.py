@@ -156,7 +156,8 @@ class Fleet(Devices):
             VerificationError: a file is no image, is damaged, or its key is revoked.
             UsageError: their versions differ, or no device of the plan can take one.
         """
-        plan, images = plan or RolloutPlan(), [image.decode(file) for file in files]
+        plan = plan or RolloutPlan()
+        images = [image.decode(file) for file in files]
         if len({each.version for each in images}) != 1:
             raise UsageError("give images of one version: make each with the same --version")
         options = with_limits(Options(data=data), limits, modules, SAMPLE_LIMITS)
@@ -196,8 +197,10 @@ class Fleet(Devices):
                 or the file is a container without exactly one image for MCUboot.
         """
         file = firmware_file.prepare(file, self.remarks, as_is=as_is)
-        plan, own = plan or RolloutPlan(), firmware_file.version_of(file)
-        kinds, former = set[str](), set[str]()
+        plan = plan or RolloutPlan()
+        own = firmware_file.version_of(file)
+        kinds = set[str]()
+        former = set[str]()
         boards = set[str]()
         for device in self._devices_matching_plan(plan):
             found = device.registration
@@ -319,7 +322,9 @@ class Fleet(Devices):
             UnknownRollout: there is none with this id.
             NotFinished: `timeout` seconds have passed.
         """
-        order, last, began = self._find_rollout_order(rollout_id), None, time.monotonic()
+        order = self._find_rollout_order(rollout_id)
+        last = None
+        began = time.monotonic()
         commands = self._store.read_inbox().rollouts.get(parse_number(order.rollout_id), 0)
         while True:
             status, rows = self._read_rollout_progress(order, None)
@@ -422,7 +427,8 @@ class Fleet(Devices):
         """Store a rollout that some device can install; return None if its number is taken."""
         able = meant = 0
         running: dict[str, int] = {}
-        obstacles, examples = Counter[str](), dict[str, str]()
+        obstacles = Counter[str]()
+        examples = dict[str, str]()
         lists = self._key_lists() if order.images else []
         _check_signatures(order, lists)
         for device in (_with_key_lists(each, lists) for each in self._devices_matching_plan(order)):
@@ -434,7 +440,8 @@ class Fleet(Devices):
             else:
                 continue
             running[device.facts.name] = device.facts.version
-            able, meant = able + (not obstacle), meant + lacks
+            able = able + (not obstacle)
+            meant = meant + lacks
             if obstacle and (obstacle in examples or len(examples) < _MAX_DEVICE_KINDS):
                 obstacles[obstacle] += lacks
                 examples.setdefault(obstacle, device.facts.name)

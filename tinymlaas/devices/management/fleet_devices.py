@@ -41,9 +41,11 @@ from tinymlaas.storage.fleet_store import (
 from tinymlaas.storage.paged_document import sort_key
 from tinymlaas.targets.reported import facts_from_profile
 
-MAX_VALUE, MAX_LABELS = 120, 32
+MAX_VALUE = 120
+MAX_LABELS = 32
 MAX_TOTAL_LABEL_CHARS = 16 << 20  # that one call sets, of all its devices together
-SEED_BYTES, _KEY_BYTES = 32, 16
+SEED_BYTES = 32
+_KEY_BYTES = 16
 _MAX_SCANNED_PER_PAGE = 2000  # devices for one page, however few of them match
 _NO_SERVER = "no device server is running: start 'python -m tinymlaas.devices'"
 _NOT_ENROLLED = Enrolled()
@@ -105,7 +107,8 @@ class Devices:
 
     def census(self) -> Census:
         """Count the fleet's devices from stored totals, without reading each device's record."""
-        listed, enrolled = self._store.listed.current(), self._store.enrolled.current()
+        listed = self._store.listed.current()
+        enrolled = self._store.enrolled.current()
         tags = listed.tags if listed else {}
         running = {}
         for tag, count in tags.items():
@@ -223,11 +226,10 @@ class Devices:
 
     def _read_devices_by_name(self, names: Sequence[str]) -> list[DeviceStatus]:
         store = self._store
-        listed, entries = (
-            store.listed.current(),
-            store.enrolled.get(store.enrolled.current(), names),
-        )
-        rows, served = store.listed.get(listed, names), self._is_served(_device_list_header(listed))
+        listed = store.listed.current()
+        entries = store.enrolled.get(store.enrolled.current(), names)
+        rows = store.listed.get(listed, names)
+        served = self._is_served(_device_list_header(listed))
         found = []
         for name in names:
             if (device := _device_status(name, rows.get(name), entries.get(name), served)) is None:
@@ -241,7 +243,8 @@ class Devices:
         self, to: Sequence[str], after: str | None
     ) -> tuple[DeviceList, Iterator[DeviceStatus]]:
         store = self._store
-        listed, enrolled = store.listed.current(), store.enrolled.current()
+        listed = store.listed.current()
+        enrolled = store.enrolled.current()
         _check_conditions(to, enrolled.tags if enrolled else ())
         served = self._is_served(_device_list_header(listed))
         sides: list[Iterator[tuple[str, Any]]] = [
@@ -279,7 +282,8 @@ class Devices:
         given = {name: checked[id(each)] for name, each in labels.items()}
 
         def change(old: dict[str, DeviceEntry], tags: Mapping[str, int]) -> dict[str, DeviceEntry]:
-            new, count = {}, tags.get(ENROLLED, 0)
+            new = {}
+            count = tags.get(ENROLLED, 0)
             for name, more in given.items():
                 entry = old.get(name) or DeviceEntry()
                 before = entry.enrolled or _NOT_ENROLLED

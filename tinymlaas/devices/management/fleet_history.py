@@ -49,7 +49,8 @@ def find_earlier_rollout(
     made = [each for each in made if each.model_digest.strip("0")]
     same = [each for each in orders if _has_model(fleet, each, made)] if made else []
     versions = {each.version for each in same}
-    found, had = "", set[str]()
+    found = ""
+    had = set[str]()
     for other in same:
         status, rows = read_progress(other)
         if status.state is RolloutState.DONE:

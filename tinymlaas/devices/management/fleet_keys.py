@@ -27,7 +27,9 @@ from tinymlaas.signing.provenance import LOCAL_BUILDER
 from tinymlaas.signing.trust import MAX_KEY_BYTES
 from tinymlaas.system.inputs import read_input
 
-_EXAMPLES, _MAX_GROUPS, _MAX_ROLLOUTS = 3, 200, 200
+_EXAMPLES = 3
+_MAX_GROUPS = 200
+_MAX_ROLLOUTS = 200
 
 
 class _Fleet(Protocol):
@@ -89,7 +91,8 @@ def outdated_key_warnings(found: FleetKeys, own: ImageKeys, now: datetime) -> li
 
     Key lists that are stored but not yet delivered count as applied.
     """
-    lists, warnings = stored_key_lists(found), []
+    lists = stored_key_lists(found)
+    warnings = []
     for keys in filter(None, (key_list.final_keys(each.keys, lists) for each in found.groups)):
         entries = own.find(keys.keys)
         current = [each for each in entries if not (each.overlap_end or each.revoked_at)]
@@ -121,7 +124,8 @@ def keys_for_firmware(
         UsageError: there is no such key.
         VerificationError: a key is revoked, or its file has no public key.
     """
-    own, now = ImageKeys(from_environment(), remarks), datetime.now(UTC)
+    own = ImageKeys(from_environment(), remarks)
+    now = datetime.now(UTC)
     choices = [own.find_public_keys(key, now) for key in keys or [OWN]]
     if root is None and keys:
         remarks.append("only a new firmware can change these keys, unless you give --root too")
@@ -171,9 +175,11 @@ def signers_for(
 
 def publish_key_list(fleet: _Fleet, keys: Sequence[str], former_root: Path | None) -> FleetKeys:
     """Sign a new list of trusted keys with the user's root key, and store it for the fleet."""
-    own, now = ImageKeys(from_environment(), fleet.remarks), datetime.now(UTC)
+    own = ImageKeys(from_environment(), fleet.remarks)
+    now = datetime.now(UTC)
     former = None if former_root is None else load_signer_file(former_root)
-    found, (root, changed) = fleet.keys(), own.root_key_and_time()
+    found = fleet.keys()
+    (root, changed) = own.root_key_and_time()
     lists = stored_key_lists(found)
     authority = former.public_key if former else root
     # Only what our own root has signed is carried over: the store is not trusted.

@@ -51,9 +51,12 @@ from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.verify.replay.recordings import load_in_parts
 
-MAX_SAMPLES, MAX_LABELLED_SAMPLES = 256, 4096
+MAX_SAMPLES = 256
+MAX_LABELLED_SAMPLES = 4096
 """So many samples are run, taken from all over the user's. Labelled ones must be small for that."""
-_MAX_LABELLED_BYTES, _MAX_READ_BYTES, _PAGE_DEVICES = 1 << 20, 64 << 20, 1000
+_MAX_LABELLED_BYTES = 1 << 20
+_MAX_READ_BYTES = 64 << 20
+_PAGE_DEVICES = 1000
 _SAMPLES_OF_A_CLASS = 32
 _WITH_CLASSES = {None, Meaning.PROBABILITIES, Meaning.LOGITS}
 
@@ -241,7 +244,8 @@ def _is_earlier_model(
         return status, read_rows(status)
 
     orders = (fleet.order(each.rollout_id) for each in fleet.rollouts(SEARCHED_ROLLOUTS).rollouts)
-    made, running = [each.image for each in candidates], {d.name: d.version for d in devices}
+    made = [each.image for each in candidates]
+    running = {d.name: d.version for d in devices}
     return bool(find_earlier_rollout(fleet, made, orders, read_progress, running))
 
 
@@ -320,7 +324,8 @@ def _load_some_samples(data: GivenSamples, tensors: ModelTensors, *, in_order: b
         file = pack_samples(data, "data")
     most = max(MAX_SAMPLES, _MAX_READ_BYTES // size)
     loaded, _ = next(load_in_parts(file, tensors, CutSettings(None, most)))
-    count, wanted = len(loaded.samples), MAX_SAMPLES if loaded.answers is None else wanted
+    count = len(loaded.samples)
+    wanted = MAX_SAMPLES if loaded.answers is None else wanted
     labelled = loaded.labels is not None and len(loaded.labels) == count
     rows = np.arange(min(count, wanted))
     if not in_order:

@@ -54,7 +54,8 @@ def _choose_answer(
     store: FleetStore, report: DeviceReport, order: ReportAnswer | None
 ) -> ReportAnswer:
     """Return the next step. The server's `order` is older than the report, and may be done."""
-    state, nothing = report.state, ReportAnswer(device=report.name)
+    state = report.state
+    nothing = ReportAnswer(device=report.name)
     if state.phase == TESTING:
         return nothing
     if order and order.action is Action.BACK and order.version == state.version:

@@ -51,7 +51,8 @@ def measure_room(new: Image, former_arena_bytes: int) -> int:
     See agent/comparing.h.
     """
     specs = [each.spec for each in image.decode_tensors(new)]
-    inputs, outputs = specs[: new.inputs], specs[new.inputs :]
+    inputs = specs[: new.inputs]
+    outputs = specs[new.inputs :]
     copied = sum(each.nbytes for each in specs)
     kinds = {(each.dtype, each.nbytes) for each in outputs}
     if len(inputs) > 1 and any((each.dtype, each.nbytes) in kinds for each in inputs):
@@ -83,7 +84,8 @@ def warn_of_uncompared_devices(
     kinds = {(each.version, find_kind(each), each.arena_bytes): each for each in running}
     counts = Counter((each.version, find_kind(each), each.arena_bytes) for each in running)
     orders: dict[tuple[int, str], RolloutOrder | None] = {}
-    reasons, moved = Counter[str](), ""
+    reasons = Counter[str]()
+    moved = ""
     with contextlib.suppress(UnknownRollout, VerificationError):
         for kind, count in counts.most_common(10):
             facts = kinds[kind]

@@ -31,7 +31,9 @@ from tinymlaas.models.arrays import Array
 
 _RETRAINING_FACTOR = 2.5  # without the truth, it may change so many times more than quantising
 _MAX_SCORE_NOISE = 2.0  # in units of the former scores' spread
-_BINS, _ROWS = 16, 4  # in which devices count classes, and sum values
+# in which devices count classes, and sum values
+_BINS = 16
+_ROWS = 4
 _MIN_OF_A_CLASS = 8  # samples that show whether a module finds a class
 
 
@@ -63,7 +65,8 @@ def judge_samples(
     change that devices will see, which includes new mistakes only with `accepts_worse`. If the
     classes differ, `places` has the new index of each former class.
     """
-    former, new = list(before), list(after)
+    former = list(before)
+    new = list(after)
     if places is not None:
         width = max(after[0][0].size, max(places) + 1)
         former[0] = _move_classes(before[0], places, width)
@@ -84,7 +87,8 @@ def judge_samples(
     expected = None
     if main and context.labelled_output == 0:
         expected = ExpectedChange()
-        output, loss = evaluation.outputs[0], main[0].loss
+        output = evaluation.outputs[0]
+        loss = main[0].loss
         if output.task in (TaskName.BINARY, TaskName.MULTI_CLASS) and context.labels is not None:
             was, moved, now = (_classes_of(each[0], output) for each in (before, former, new))
             if not accepts_worse:

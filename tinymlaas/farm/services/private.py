@@ -97,7 +97,9 @@ class PrivateServer(ABC):
         """Stop the server gracefully and unlock its state folder."""
         self.stop_keeping_ports()
         self._hold.close()
-        self._hold, self._state, self._server = contextlib.ExitStack(), None, None
+        self._hold = contextlib.ExitStack()
+        self._state = None
+        self._server = None
 
     def stop_keeping_ports(self) -> None:
         """Stop the server gracefully but keep its ports, on which `start` brings it back."""

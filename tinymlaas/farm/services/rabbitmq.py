@@ -70,7 +70,8 @@ class RabbitMQ(PrivateServer):
         The `former` users, and those of the last start, cannot log in unless they are in `roles`.
         """
         super().__init__(folder, salts)
-        self._roles, self._former = dict(roles or {}), former
+        self._roles = dict(roles or {})
+        self._former = former
         self._mapper: ServerProcess | None = None
 
     @property

@@ -173,7 +173,8 @@ def _number_imputer(imputer: Any, texts: Mapping[int, TextColumn]) -> None:
 
     `texts` gives the codes of text columns. Raises UnsupportedModel for a text in any other column.
     """
-    fills, marker = list(imputer.statistics_), imputer.missing_values
+    fills = list(imputer.statistics_)
+    marker = imputer.missing_values
     missing = [float(marker) if isinstance(marker, int | float | np.number) else np.nan] * len(
         fills
     )
@@ -185,7 +186,8 @@ def _number_imputer(imputer: Any, texts: Mapping[int, TextColumn]) -> None:
             "a SimpleImputer fills in text that no encoder of scikit-learn takes: put a "
             "OneHotEncoder or an OrdinalEncoder after it"
         )
-    imputer.statistics_, imputer.missing_ = np.array(fills, float), missing
+    imputer.statistics_ = np.array(fills, float)
+    imputer.missing_ = missing
 
 
 def _tabulate_encoder(encoder: Any, texts: Mapping[int, TextColumn]) -> None:
@@ -214,7 +216,8 @@ def _tabulate_encoder(encoder: Any, texts: Mapping[int, TextColumn]) -> None:
         lookups.append(
             Lookup(keys, np.vstack([other, _encode(encoder, first, at, values)[:, part]]))
         )
-    encoder.lookups_, encoder.categories_ = lookups, [each.keys for each in lookups]
+    encoder.lookups_ = lookups
+    encoder.categories_ = [each.keys for each in lookups]
 
 
 def _check_categories(values: Any, name: str, *, is_numbered: bool) -> None:

@@ -23,7 +23,8 @@ from tinymlaas.models.reference import OnnxReference
 _TOLERANCE = 2e-4  # of the range of an output
 _FLOAT32 = 1e-6  # of a value: what adding a large offset in float32 costs
 _TIE = 1e-5  # between two probabilities
-_SHAKES, _SHAKE = 12, 4e-6
+_SHAKES = 12
+_SHAKE = 4e-6
 _MAX_INCONCLUSIVE = 0.1
 _MAX_NAMED_CLASSES = 5
 
@@ -73,7 +74,8 @@ class Comparison:
         Raises:
             UnsupportedModel: they differ, or the library takes no generated row.
         """
-        first, generated = self.predictions[0], list(probes.generate_rows(self.features))
+        first = self.predictions[0]
+        generated = list(probes.generate_rows(self.features))
         if first.exact:
             score = self.predictions[1].compute if len(self.predictions) > 1 else None
             generated += probes.find_class_rows(self.features, first.compute, score, list(labels))
@@ -110,7 +112,8 @@ class Comparison:
         except Exception:  # each library has errors of its own, for NaN or an unknown category
             return 0
         finite = np.all([np.abs(each).max(axis=1) < 1e30 for each in wanted], axis=0)
-        rows, wanted = rows[finite], [each[finite] for each in wanted]
+        rows = rows[finite]
+        wanted = [each[finite] for each in wanted]
         if not len(rows):
             return 0
         results = zip(*(self.reference.run([row[None]]) for row in rows), strict=True)
@@ -129,7 +132,8 @@ class Comparison:
             if prediction.exact and len(wanted) > 1 and wanted[1].shape[1] > want.shape[1]:
                 best = np.sort(wanted[1], axis=1)
                 tied = differs & (best[:, -1] - best[:, -2] < _TIE)
-                agree, differs = agree & ~tied, differs & ~tied
+                agree = agree & ~tied
+                differs = differs & ~tied
             if differs.any():
                 excused = self._is_rounding(prediction, rows, got, bound, differs)
                 if not excused or differs.sum() > max(_MAX_INCONCLUSIVE * len(rows), 1):
@@ -156,7 +160,8 @@ class Comparison:
         """Return whether, for each row that `differs`, nearby rows give as much as `got`."""
         if self.strict:
             return False
-        random, near = np.random.default_rng(0), rows[differs].astype(float)
+        random = np.random.default_rng(0)
+        near = rows[differs].astype(float)
         # Whole numbers may be categories, and are exact in float32.
         steps = _SHAKE * np.nan_to_num(np.abs(near) + np.nanstd(rows, axis=0))
         steps *= (np.nan_to_num(rows) % 1 != 0).any(axis=0)

@@ -28,7 +28,9 @@ from tinymlaas.frameworks.classical.wrappers import (
 )
 from tinymlaas.models.onnx.nodes import Builder
 
-_FLOAT, _INT64 = 1, 7  # in onnx.TensorProto
+# in onnx.TensorProto
+_FLOAT = 1
+_INT64 = 7
 _ROUNDING = 1e-6  # of a probability in float32
 _MAX_VOTERS = 2000
 
@@ -62,14 +64,16 @@ class Composer:
 
     def __init__(self, nodes: Builder) -> None:
         """Start a composer that appends its ONNX nodes to `nodes`."""
-        self.nodes, self.has_threshold = nodes, False
+        self.nodes = nodes
+        self.has_threshold = False
         self._written: dict[tuple[Any, ...], Sequence[str]] = {}
         self._exported: dict[tuple[Any, ...], tuple[Unwrapped, list[str]]] = {}
 
     def add_label(self, model: Any, source: Source) -> str:
         """Add nodes for `predict`. The label is the class if it is an integer, else its index."""
         found, inner = _open(model, source)
-        last, nodes = found.last, self.nodes
+        last = found.last
+        nodes = self.nodes
         if found.threshold is not None:
             self.has_threshold = True
             place = self._add_threshold(last, inner, found.threshold)
@@ -182,7 +186,8 @@ class Composer:
         return nodes.add("Reshape", label, nodes.constant([1, 1], np.int64))
 
     def _add_best_of_rest(self, model: Any, source: Source) -> str:
-        nodes, method = self.nodes, _choose_score(model.estimators_[0])
+        nodes = self.nodes
+        method = _choose_score(model.estimators_[0])
         scores = self._concat(
             [self._add_member(each, source, method, 1) for each in model.estimators_]
         )
@@ -198,7 +203,8 @@ class Composer:
 
         The row covers all classes of the `ensemble`. It is one-hot if the member only votes.
         """
-        nodes, places = self.nodes, np.arange(len(ensemble.classes_))
+        nodes = self.nodes
+        places = np.arange(len(ensemble.classes_))
         if getattr(ensemble, "voting", "") == "hard" or not hasattr(member, "predict_proba"):
             label = self._add_member(member, source, "predict")
             return nodes.add("Cast", nodes.add("Equal", label, nodes.constant(places)), to=_FLOAT)
@@ -221,7 +227,9 @@ class Composer:
         return Source(self._concat(parts), unwrap(model.final_estimator_).model.n_features_in_)
 
     def _calibrate(self, pair: Any, source: Source) -> str:
-        nodes, method, is_binary = self.nodes, _choose_score(pair.estimator), len(pair.classes) == 2
+        nodes = self.nodes
+        method = _choose_score(pair.estimator)
+        is_binary = len(pair.classes) == 2
         scores = self._add_member(pair.estimator, source, method)
         if pair.method == "temperature":
             if method == "predict_proba":
@@ -241,7 +249,8 @@ class Composer:
 
         If the sum is 0, each result is `if_zero`.
         """
-        nodes, joined = self.nodes, self._concat(parts)
+        nodes = self.nodes
+        joined = self._concat(parts)
         if len(parts) == 1:
             signed = nodes.add("Mul", joined, nodes.constant([-1.0, 1.0]))
             return nodes.add("Add", signed, nodes.constant([1.0, 0.0]))

@@ -54,10 +54,15 @@ from tinymlaas.models.summary import inspect
 from tinymlaas.samples.readers import ModelTensors
 
 _MAX_SAMPLES = 1000  # of each of the user's files
-_FLOAT, _INT64 = 1, 7  # in onnx.TensorProto
+# in onnx.TensorProto
+_FLOAT = 1
+_INT64 = 7
 _IR_VERSION = 8
 _PREFIX = "converted"
-_LABEL, _PROBABILITIES, _SCORES, _VALUES = "label", "probabilities", "scores", "values"
+_LABEL = "label"
+_PROBABILITIES = "probabilities"
+_SCORES = "scores"
+_VALUES = "values"
 
 
 @dataclass
@@ -140,7 +145,8 @@ def _reject_unfitted(model: Any, title: str) -> None:
 def _convert_and_compare(model: Any, samples: UserSamples) -> Conversion:
     plain = unwrap(model)
     strict = tree_estimators.is_tree_estimator(plain.model) and not is_composite(plain)
-    columns, count = find_columns(plain.steps[0][1]), _count_columns(plain.steps[0][1])
+    columns = find_columns(plain.steps[0][1])
+    count = _count_columns(plain.steps[0][1])
     numbered = number_categories(model, count)
     predictor = Predictor(model, columns, numbered.categorical, numbered.texts)
     if strict:
@@ -232,10 +238,12 @@ def _add_booster_output(
 
 
 def _export_composite(model: Any, count: int, predictor: Predictor) -> _Export:
-    nodes, plain = Builder(OPSETS[""], _PREFIX), unwrap(model).model
+    nodes = Builder(OPSETS[""], _PREFIX)
+    plain = unwrap(model).model
     export = _Export(nodes, nodes.fresh_name(), [probes.Feature() for _ in range(count)])
     probes.describe_estimator(plain, export.features)
-    composer, source = Composer(nodes), Source(export.x, count)
+    composer = Composer(nodes)
+    source = Source(export.x, count)
     classes = getattr(plain, "classes_", None)
     if classes is None:
         _add_output(export, predictor, composer.add_values(model, source), _VALUES, "predict")
@@ -288,7 +296,8 @@ def _add_scores(export: _Export, predictor: Predictor, value: str) -> None:
         return
     method = "decision_function" if hasattr(predictor.model, "decision_function") else "transform"
     prediction = Prediction(_SCORES, method, partial(predictor.call, method))
-    rows, nodes = next(probes.generate_rows(export.features))[1], export.nodes
+    rows = next(probes.generate_rows(export.features))[1]
+    nodes = export.nodes
     # Of two classes it gives the decision and its negative, in an order that depends on the kind.
     columns = [nodes.add("Gather", value, nodes.constant([n], np.int64), axis=1) for n in (-1, 0)]
     for each in (value, *columns):

@@ -18,10 +18,12 @@ def to_pca(step: Any) -> Any:
     """Return a PCA that transforms as the linear projection `step` does."""
     from sklearn.decomposition import PCA
 
-    width, found = step.n_features_in_, PCA()
+    width = step.n_features_in_
+    found = PCA()
     centre = getattr(step, "xbar_", getattr(step, "mean_", np.zeros(width)))
     found.components_ = step.transform(centre + np.eye(width)).T
-    found.mean_, found.n_features_in_ = centre, width
+    found.mean_ = centre
+    found.n_features_in_ = width
     found.n_components = found.n_components_ = len(found.components_)
     return found
 
@@ -32,10 +34,13 @@ def add_powers(nodes: Builder, step: Any, x: str) -> str:
     Readings are divided by their centre first: the power of one such as 1013 hPa overflows, or
     loses its variation, in float32.
     """
-    powers, is_box_cox = step.lambdas_, step.method == "box-cox"
-    mean, scale = np.zeros_like(powers), np.ones_like(powers)
+    powers = step.lambdas_
+    is_box_cox = step.method == "box-cox"
+    mean = np.zeros_like(powers)
+    scale = np.ones_like(powers)
     if step.standardize:
-        mean, scale = step._scaler.mean_, step._scaler.scale_
+        mean = step._scaler.mean_
+        scale = step._scaler.scale_
     # The centre is what is transformed into the mean.
     is_centred = (powers * mean > -1) & (is_box_cox | (mean > 0)) & (powers != 0)
     growth = np.where(is_centred, powers * mean, 0)
@@ -52,7 +57,8 @@ def add_powers(nodes: Builder, step: Any, x: str) -> str:
 
 
 def _add_box_cox(nodes: Builder, x: str, powers: Array) -> str:
-    logarithm, one = nodes.add("Log", x), nodes.constant(1.0)
+    logarithm = nodes.add("Log", x)
+    one = nodes.constant(1.0)
     exponent = nodes.add("Mul", logarithm, nodes.constant(powers))
     rise = nodes.add("Sub", nodes.add("Exp", exponent), one)
     far = nodes.add("Div", rise, nodes.constant(np.where(powers == 0, 1, powers)))
@@ -77,7 +83,8 @@ def add_splines(nodes: Builder, step: Any, at: int, x: str) -> str:
 
     `x` names the tensor with that column's value.
     """
-    spline, degree = step.bsplines_[at], step.degree
+    spline = step.bsplines_[at]
+    degree = step.degree
     knots = spline.t[degree : len(spline.t) - degree]
     low, high = map(nodes.constant, knots[[0, -1]])
     kept = slice(None if step.include_bias else -1)

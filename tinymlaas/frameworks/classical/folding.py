@@ -137,7 +137,8 @@ def _take_scalers(steps: list[tuple[str, Any]]) -> Scaling | None:
 def _take_column_scalers(step: Any) -> Scaling | None:
     functions: list[Scaling] = []
     for at, (name, part, columns) in enumerate(step.transformers_):
-        steps, places = [(name, part)], step.output_indices_[name]
+        steps = [(name, part)]
+        places = step.output_indices_[name]
         if places.stop > places.start and (scale := _take_scalers(steps)):
             functions.append(partial(_scale_slice, scale, places))
             step.transformers_[at] = name, steps[0][1], columns
@@ -151,8 +152,10 @@ def _take_polynomial_scalers(steps: list[tuple[str, Any]], at: int) -> Scaling |
     """
     from sklearn.pipeline import FeatureUnion, Pipeline
 
-    head, powers = copy.deepcopy(steps[:at]), steps[at][1].powers_
-    (total, count), linear = powers.shape, np.flatnonzero(powers.sum(axis=1) == 1)
+    head = copy.deepcopy(steps[:at])
+    powers = steps[at][1].powers_
+    (total, count) = powers.shape
+    linear = np.flatnonzero(powers.sum(axis=1) == 1)
     if len(linear) != count or not (scale := _take_scalers(head)):
         return None
     both = FeatureUnion([("all", Pipeline(steps[: at + 1])), ("unscaled", Pipeline(head))])

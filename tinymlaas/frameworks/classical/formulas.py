@@ -18,7 +18,8 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.frameworks.classical.wrappers import is_kind
 from tinymlaas.models.onnx.nodes import Builder
 
-_COLUMN, _NUMBER = "column", "number"
+_COLUMN = "column"
+_NUMBER = "number"
 # pandas's hash tables swallow errors, so raising one does not show that a value was tested.
 _WAS_TESTED = ContextVar("was_tested", default=False)
 

@@ -28,7 +28,8 @@ def read_trees(model: Any) -> TreeModel:
     with tempfile.TemporaryDirectory() as folder:
         model.save_model(path := f"{folder}/model.json", format="json")
         dump = json.loads(Path(path).read_text(encoding="utf-8"))
-    features, (scale, base) = dump["features_info"]["float_features"], dump["scale_and_bias"]
+    features = dump["features_info"]["float_features"]
+    (scale, base) = dump["scale_and_bias"]
     found = TreeModel(len(features), len(base), _choose_link(model), scale, base)
     found.threshold = float(dict(model.get_metadata()).get("binclass_probability_threshold", 0.5))
     for tree in dump.get("oblivious_trees", ()):

@@ -57,7 +57,8 @@ def read_trees(model: Any) -> TreeModel:
 
 def _read_categories(booster: Any, dump: Any, found: TreeModel) -> None:
     """Fill in the values of each categorical feature; without a DataFrame they are its codes."""
-    names, lists = dump["feature_names"], dump.get("pandas_categorical") or []
+    names = dump["feature_names"]
+    lists = dump.get("pandas_categorical") or []
     for name, info in dump["feature_infos"].items():
         if info["values"]:
             found.categories[names.index(name)] = range(max(info["values"]) + 1)
@@ -86,7 +87,8 @@ def _read_node(model: TreeModel, column: int, node: Any) -> Split | Leaf:
         return Split(
             feature, False, left, right, members=[model.categories[feature][int(n)] for n in codes]
         )
-    threshold, missing = node["threshold"], node["missing_type"]
+    threshold = node["threshold"]
+    missing = node["missing_type"]
     if abs(threshold) <= float(_ZERO):
         threshold = float(_ZERO if threshold >= 0 else np.nextafter(-_ZERO, np.float32(-1)))
     if missing == "Zero" and model.missing is None:

@@ -34,7 +34,8 @@ def read_trees(model: Any) -> TreeModel:
     """
     if hasattr(model, "_predictors"):
         return _read_histogram_boosting(model)
-    width, first = model.n_outputs_, 0
+    width = model.n_outputs_
+    first = 0
     if hasattr(model, "classes_"):
         if width > 1:
             raise UnsupportedModel(
@@ -85,7 +86,8 @@ def _read_histogram_node(
     node = tree.nodes[number]
     if node["is_leaf"]:
         return Leaf(column, [node["value"]])
-    feature, missing_left = order[node["feature_idx"]], bool(node["missing_go_to_left"])
+    feature = order[node["feature_idx"]]
+    missing_left = bool(node["missing_go_to_left"])
     left, right = int(node["left"]), int(node["right"])
     if not node["is_categorical"]:
         return Split(feature, missing_left, left, right, node["num_threshold"])

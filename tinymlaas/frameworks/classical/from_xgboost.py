@@ -30,7 +30,8 @@ def read_trees(model: Any) -> TreeModel:
     """Return the trees that ``predict`` of a booster or of one of its estimators uses."""
     booster = model.get_booster() if hasattr(model, "get_booster") else model
     learner = json.loads(booster.save_raw("json"))["learner"]
-    boosting, sizes = learner["gradient_booster"], learner["learner_model_param"]
+    boosting = learner["gradient_booster"]
+    sizes = learner["learner_model_param"]
     forest = boosting.get("gbtree", boosting)["model"]
     link = _LINKS.get(learner["objective"]["name"], Link.IDENTITY)
     found = TreeModel(
@@ -109,7 +110,8 @@ def _read_node(
             name, at = ("leaf_weights", right) if "leaf_weights" in tree else ("base_weights", node)
             values = tree[name][at * size : (at + 1) * size]
         return Leaf(column, [weight * each for each in values])
-    feature, missing_left = tree["split_indices"][node], bool(tree["default_left"][node])
+    feature = tree["split_indices"][node]
+    missing_left = bool(tree["default_left"][node])
     if node in sets:  # its members go to the right
         members = [model.categories[feature][code] for code in sets[node]]
         return Split(feature, not missing_left, right, left, members=members)

@@ -30,7 +30,8 @@ def write_mixture(nodes: Builder, model: Any, x: str) -> tuple[str, str, str]:
 
     Returns the tensor names of ``predict``, ``predict_proba`` and ``score_samples``.
     """
-    means, factors = model.means_, model.precisions_cholesky_
+    means = model.means_
+    factors = model.precisions_cholesky_
     if model.covariance_type == "tied":
         factors = np.array([factors] * len(means))
     elif model.covariance_type == "spherical":
@@ -71,10 +72,12 @@ def _add_distances(nodes: Builder, x: str, means: Array, factors: Array) -> str:
     apart = nodes.add("Sub", x, nodes.constant(rounded))
     rest = means - rounded
     if factors.ndim == 2:
-        whitened, rest = nodes.add("Mul", apart, nodes.constant(factors)), rest * factors
+        whitened = nodes.add("Mul", apart, nodes.constant(factors))
+        rest = rest * factors
     else:
         rows = nodes.add("Reshape", apart, nodes.constant([len(means), 1, -1], np.int64))
-        whitened, rest = nodes.add("MatMul", rows, nodes.constant(factors)), rest[:, None] @ factors
+        whitened = nodes.add("MatMul", rows, nodes.constant(factors))
+        rest = rest[:, None] @ factors
     whitened = nodes.add("Sub", whitened, nodes.constant(rest))
     squares = nodes.add("Mul", whitened, whitened)
     sums = nodes.add("ReduceSum", squares, nodes.constant([-1], np.int64), keepdims=0)

@@ -23,7 +23,8 @@ _LARGE = 30  # times the default spread
 _HUGE = (1e3, 1e5)
 _HALVINGS = 10
 _JITTER = 0.03  # of a feature's spread, so that no row is one of the training data
-_GENERATIONS, _PARENTS = 24, 8
+_GENERATIONS = 24
+_PARENTS = 8
 _MAX_SOUGHT_CLASSES = 16
 
 _Compute = Callable[[Array], Array]
@@ -128,7 +129,8 @@ def _climb(
 
     All rows that are tried are added to `pool`. The search gives up after 24 generations.
     """
-    rows, place = pool.join()[0], labels.index(label)
+    rows = pool.join()[0]
+    place = labels.index(label)
     spreads = np.array([0 if each.categories else each.spread for each in features])
     for _ in range(_GENERATIONS):
         if not pool.find_missing([label]):
@@ -163,7 +165,8 @@ def _approach_borders(
 ) -> Array:
     """Return rows on both sides of the decision boundary between each `start` and `end` row."""
     end = np.where(_are_numeric(features), end, start)
-    classes, steps = predict(start.astype(float)), random.integers(2, _HALVINGS + 1, len(start))
+    classes = predict(start.astype(float))
+    steps = random.integers(2, _HALVINGS + 1, len(start))
     for step in range(_HALVINGS):
         middle = (start + end) / 2
         same = (predict(middle.astype(float)) == classes).all(axis=1)

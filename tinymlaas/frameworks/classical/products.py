@@ -46,7 +46,8 @@ class Products:
         despite float32 rounding. `thresholds` are the training library's, and `terms` says which
         term each one tests. See `TreeModel` for `double` and `data_side`.
         """
-        placed, count = placed.astype(float), self.powers.shape[1]
+        placed = placed.astype(float)
+        count = self.powers.shape[1]
         levels = self.scale(np.repeat(_CODES[:, None], count, axis=1))
         is_factor = (self.powers == 1) & (self.powers.sum(axis=1, keepdims=True) > 1)
         # One candidate for each threshold, factor that may be the reading, and code of the others.
@@ -58,7 +59,8 @@ class Products:
         if not likely.any():
             return placed
         at, columns = (np.tile(each, len(levels))[likely] for each in (at, columns))
-        factors, wanted = factors[likely], pairs[at, 1]
+        factors = factors[likely]
+        wanted = pairs[at, 1]
         near = self._apply(self._unscale, columns, wanted / factors)
         # A threshold has the rounding of the two training values beside it, even if it is near 0.
         sizes = abs(wanted) + abs(factors) / 10
@@ -85,7 +87,8 @@ class Products:
 
     def _apply(self, function: Scaling, columns: Array, values: Array) -> Array:
         """Apply a column-wise `function` to `values`, where `values[i]` is from `columns[i]`."""
-        order, rows = np.argsort(columns), np.empty_like(columns)
+        order = np.argsort(columns)
+        rows = np.empty_like(columns)
         rows[order] = np.arange(len(order)) - np.searchsorted(columns[order], columns[order])
         matrix = np.zeros((rows.max() + 1, self.powers.shape[1]))
         matrix[rows, columns] = values

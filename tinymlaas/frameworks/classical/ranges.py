@@ -62,7 +62,9 @@ class Feature:
     def merge(self, other: Feature) -> None:
         """Merge in what `other` knows about the same input column."""
         if other.known and not self.known:
-            self.centre, self.spread, self.known = other.centre, other.spread, True
+            self.centre = other.centre
+            self.spread = other.spread
+            self.known = True
         self.thresholds += other.thresholds
         self.edges += other.edges
         self.rounded |= other.rounded
@@ -73,7 +75,8 @@ class Feature:
 def describe_trees(trees: TreeModel, features: Sequence[Feature]) -> None:
     """Update `features` with what the splits of `trees` reveal about each input."""
     for number, values in trees.thresholds().items():
-        feature, column = features[number], np.unique(values)[:, None]
+        feature = features[number]
+        column = np.unique(values)[:, None]
         placed = place_thresholds(column, None, double=trees.double, data_side=trees.data_side)
         plain = placed == round_down(column)
         feature.edges += placed[plain].tolist()
@@ -91,7 +94,8 @@ def _draw_within(bounds: Array, features: Sequence[Feature]) -> Array:
 
     `bounds` has the shape [box, 2, feature]: the lower limits, then the upper ones.
     """
-    random, (low, high) = np.random.default_rng(0), bounds.swapaxes(0, 1)
+    random = np.random.default_rng(0)
+    (low, high) = bounds.swapaxes(0, 1)
     centres, spreads = np.array([(each.centre, each.spread) for each in features]).T
     usual = random.normal(centres, spreads, low.shape)
     inwards = np.minimum(high - low, spreads) * random.uniform(0.3, 0.7, low.shape)
@@ -180,7 +184,8 @@ def _describe_members(model: Any, features: Sequence[Feature]) -> None:
     subsets = getattr(model, "estimators_features_", ())
     for number, member in enumerate(members):
         first = member[0] if isinstance(member, np.ndarray) else member  # gradient boosting
-        count, own = getattr(first, "n_features_in_", None), features
+        count = getattr(first, "n_features_in_", None)
+        own = features
         # An isolation forest lists its features also if it gives its trees all, in their order.
         if len(subsets) and (count != len(features) or not hasattr(model, "offset_")):
             own = [features[n] for n in subsets[number]]

@@ -73,15 +73,18 @@ def _declare_outputs(scope: Any, model: Any, inputs: Any, custom_parsers: Any = 
 
 
 def _declare_shapes(operator: Any) -> None:
-    model, rows = operator.raw_operator, operator.inputs[0].get_first_dimension()
+    model = operator.raw_operator
+    rows = operator.inputs[0].get_first_dimension()
     width = tree_estimators.read_trees(model).width
     if len(operator.outputs) > 1:
-        operator.outputs[0].type.shape, width = [rows], max(width, 2)
+        operator.outputs[0].type.shape = [rows]
+        width = max(width, 2)
     operator.outputs[-1].type.shape = [rows, width]
 
 
 def _convert_trees(scope: Any, operator: Any, container: Any) -> None:
-    model, given = operator.raw_operator, operator.inputs[0]
+    model = operator.raw_operator
+    given = operator.inputs[0]
     nodes = Builder(OPSETS[""], scope.get_unique_variable_name("trees"))
     trees = tree_estimators.read_trees(model)
     # Calibration asks for these, and reads only the last of two columns.

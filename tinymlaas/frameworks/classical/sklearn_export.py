@@ -23,7 +23,9 @@ from tinymlaas.frameworks.classical.wrappers import is_kind, select_columns, unw
 from tinymlaas.models.classical_libraries import is_model, require_libraries
 from tinymlaas.models.onnx.tree_doubles import round_doubles
 
-_INT64, _TEXT = 7, 8  # in onnx.TensorProto
+# in onnx.TensorProto
+_INT64 = 7
+_TEXT = 8
 _TABLES = threading.Lock()  # skl2onnx keeps its converters in global tables
 
 # skl2onnx 1.20 imports these only to list their converters, and scikit-learn 1.10 has removed them.
@@ -94,7 +96,8 @@ def export_estimator(model: Any, features: int, *, raw_scores: bool = False) -> 
 
 def walk_estimators(model: Any) -> Iterator[Any]:
     """Yield `model` and all estimators in it, but not the members of a forest."""
-    seen, pending = set[int](), [model]
+    seen = set[int]()
+    pending = [model]
     while pending:
         each = pending.pop()
         if isinstance(each, list | tuple):
@@ -172,7 +175,8 @@ def _reject_unknown_steps(model: Any) -> None:
 
 def _mend_linear_classifier(graph: Any, model: Any) -> None:
     """Correct two mistakes of skl2onnx 1.20, if the last step `model` is affected."""
-    kind, last = type(model).__name__, {node.op_type: node for node in graph.node}
+    kind = type(model).__name__
+    last = {node.op_type: node for node in graph.node}
     if kind == "LinearDiscriminantAnalysis" and len(model.classes_) == 2:
         for each in last["LinearClassifier"].attribute:  # softmax would double the decision
             if each.name == "post_transform":
@@ -187,7 +191,8 @@ def _remove_dictionaries(graph: Any) -> None:
     """Return a classifier's probabilities as a row, and not as a map from its classes."""
     for node in graph.node:
         if node.op_type == "ZipMap":
-            node.op_type, node.domain = "Identity", ""
+            node.op_type = "Identity"
+            node.domain = ""
             del node.attribute[:]
 
 

@@ -8,7 +8,8 @@ from typing import Any
 from tinymlaas.frameworks.classical.sklearn_export import walk_estimators
 
 # What skl2onnx 1.20 calls the result of a transformer and of a ColumnTransformer, after our prefix.
-_TRANSFORMED, _JOINED = r"sklearn_variable\d*", r"sklearn_transformed_column\d*"
+_TRANSFORMED = r"sklearn_variable\d*"
+_JOINED = r"sklearn_transformed_column\d*"
 
 
 def name_layers(model: Any, converted: bytes) -> list[tuple[str, str]]:
@@ -19,9 +20,11 @@ def name_layers(model: Any, converted: bytes) -> list[tuple[str, str]]:
     ends = [_find_result_pattern(step) for _, step in steps[:-1]]
     if not steps or None in ends:
         return []
-    found, at = [], 0
+    found = []
+    at = 0
     for index, node in enumerate(onnx.load_from_string(converted).graph.node):
-        kind, name = ".".join(filter(None, (node.domain, node.op_type))), steps[at][0]
+        kind = ".".join(filter(None, (node.domain, node.op_type)))
+        name = steps[at][0]
         found += [(key, name) for key in (f"{kind} {index}", node.name) if key]
         if at < len(ends) and re.fullmatch(str(ends[at]), node.output[0]):
             at += 1

@@ -26,7 +26,9 @@ from tinymlaas.models.onnx.categories import add_key_comparison, add_key_lookup
 from tinymlaas.models.onnx.nodes import Builder
 
 _ALIAS = "TinymlaasTransformer"
-_FLOAT, _INT64 = 1, 7  # in onnx.TensorProto
+# in onnx.TensorProto
+_FLOAT = 1
+_INT64 = 7
 _SCALERS = ("StandardScaler", "MinMaxScaler", "RobustScaler", "MaxAbsScaler")
 _FEATURE_MAPS = ("PowerTransformer", "SplineTransformer")
 _NEAR = (0.3, 0.7, 1.1, 1.9, 3.7)
@@ -129,7 +131,8 @@ def _add_inverse_power(nodes: Builder, step: Any, row: str, at: int) -> str:
         logarithm = nodes.add("Log", _add_line(nodes, x, power, 1))
         return nodes.add("Exp", _add_line(nodes, logarithm, 1 / power, 0))
 
-    x, power = add_columns(nodes, row, [at]), step.lambdas_[at]
+    x = add_columns(nodes, row, [at])
+    power = step.lambdas_[at]
     if step.method == "box-cox":
         return add_box_cox(x, power)
     above = add_box_cox(nodes.add("Relu", x), power)
@@ -174,7 +177,8 @@ def _add_function(nodes: Builder, function: Any, width: int, x: str, whose: str)
 
 
 def _add_lookup(nodes: Builder, column: str, lookup: Lookup) -> str:
-    keys, rows = lookup.keys.astype(np.float32), lookup.rows
+    keys = lookup.keys.astype(np.float32)
+    rows = lookup.rows
     is_one_hot = not rows[0].any() and np.isin(rows, (0, 1)).all() and (rows.sum(axis=0) == 1).all()
     if is_one_hot:  # its table would have the square of its size
         matches = add_key_comparison(nodes, column, keys[rows[1:].argmax(axis=0)])
@@ -183,7 +187,8 @@ def _add_lookup(nodes: Builder, column: str, lookup: Lookup) -> str:
 
 
 def _add_imputer(nodes: Builder, step: Any, x: str) -> str:
-    markers, kept = np.array(step.missing_), find_imputed_columns(step)
+    markers = np.array(step.missing_)
+    kept = find_imputed_columns(step)
     missing = nodes.add("IsNaN", x)
     if not np.isnan(markers).all():
         missing = nodes.add("Equal", x, nodes.constant(markers))
@@ -214,7 +219,8 @@ def _parse_column_transformer(
 def _declare_shape(operator: Any) -> None:
     from skl2onnx.common.data_types import FloatTensorType
 
-    step, width = operator.raw_operator, operator.inputs[0].type.shape[1]
+    step = operator.raw_operator
+    width = operator.inputs[0].type.shape[1]
     prepare_step(step)
     if is_kind(step, *ENCODERS):
         width = sum(each.rows.shape[1] for each in step.lookups_)
@@ -228,8 +234,10 @@ def _declare_shape(operator: Any) -> None:
 
 
 def _convert(scope: Any, operator: Any, container: Any) -> None:
-    step, given = operator.raw_operator, operator.inputs[0]
-    nodes, x = Builder(OPSETS[""], scope.get_unique_variable_name("step")), given.full_name
+    step = operator.raw_operator
+    given = operator.inputs[0]
+    nodes = Builder(OPSETS[""], scope.get_unique_variable_name("step"))
+    x = given.full_name
     if is_kind(step, *ENCODERS):
         lookups = ((at, each) for at, each in enumerate(step.lookups_) if each.rows.shape[1])
         x = _join(

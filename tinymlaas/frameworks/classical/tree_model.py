@@ -115,7 +115,8 @@ class TreeModel:
         """Record the categories of `feature`, which are numbers or text; NaN and None are none."""
         values = [each for each in values if each is not None and each == each]  # noqa: PLR0124
         if any(isinstance(each, str) for each in values):
-            self.texts[feature], values = values, range(len(values))
+            self.texts[feature] = values
+            values = range(len(values))
         self.categories[feature] = [float(each) for each in values]
 
     def add_tree(self, root: Any, read: Callable[[Any], Split | Leaf]) -> None:
@@ -187,7 +188,8 @@ class TreeModel:
         parents = {}  # by place in `nodes`
         for place, (number, mode, _, _, left, right) in enumerate(nodes):
             if mode != "LEAF":
-                parents[place - number + right], parents[place - number + left] = place, place
+                parents[place - number + right] = place
+                parents[place - number + left] = place
         leaves = self._choose_leaves(limit)
         bounds = np.full((len(leaves), 2, self.features), [[-np.inf], [np.inf]])
         for (low, high), leaf in zip(bounds, leaves, strict=True):
@@ -207,7 +209,8 @@ class TreeModel:
         names = ("treeids", "nodeids", "ids", "weights")
         trees, numbers, scores, weights = (np.array(self._lists[f"target_{n}"]) for n in names)
         places = np.searchsorted(self._lists["nodes_treeids"], trees) + numbers
-        count, chosen = max(limit // (4 * len(set(scores))), 1), []
+        count = max(limit // (4 * len(set(scores))), 1)
+        chosen = []
         for score in np.unique(scores):
             ranked = places[scores == score][np.argsort(weights[scores == score], kind="stable")]
             chosen += [*ranked[-count:], *ranked[:count]]

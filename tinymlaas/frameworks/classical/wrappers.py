@@ -140,9 +140,11 @@ def _read_threshold(model: Any) -> Threshold:
     if method == "auto":
         method = "predict_proba" if hasattr(model, "predict_proba") else "decision_function"
     if hasattr(model, "best_threshold_"):
-        value, label = model.best_threshold_, model._curve_scorer._get_pos_label()
+        value = model.best_threshold_
+        label = model._curve_scorer._get_pos_label()
     else:
-        value, label = model.threshold, model.pos_label
+        value = model.threshold
+        label = model.pos_label
     if value == "auto":
         value = 0.5 if method == "predict_proba" else 0.0
     return Threshold(method, float(value), int(label is None or label != model.classes_[0]))

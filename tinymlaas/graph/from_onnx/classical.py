@@ -29,7 +29,8 @@ def read_tree_ensemble(values: Values, node: Node) -> None:
 
 def svm(values: Values, node: Node) -> None:
     """Read an SVMClassifier or SVMRegressor that `onnx.support_vectors` has normalised."""
-    attrs, (_, features) = attributes(node), values.shape(node.input[0])
+    attrs = attributes(node)
+    (_, features) = values.shape(node.input[0])
     ends = np.cumsum(attrs.get("vectors_per_class") or [attrs["n_supports"], 0], dtype=np.int32)
     vectors = np.array(attrs["support_vectors"], np.float32).reshape(ends[-1], -1)
     if vectors.shape[1] != features:
@@ -37,8 +38,10 @@ def svm(values: Values, node: Node) -> None:
     coefficients = np.array(attrs["coefficients"], np.float32).reshape(-1, len(vectors)).T
     kernel = attrs["kernel_type"].lower()
     if kernel == "linear":
-        vectors, coefficients = _collapse_linear_svm(vectors, coefficients, ends), coefficients[:0]
-    labels, slopes = attrs.get("classlabels_ints"), attrs.get("prob_a")
+        vectors = _collapse_linear_svm(vectors, coefficients, ends)
+        coefficients = coefficients[:0]
+    labels = attrs.get("classlabels_ints")
+    slopes = attrs.get("prob_a")
     dtypes = (np.dtype(np.int64), FLOAT)[-len(node.output) :]
     results = list(map(Tensor, map(values.shape, node.output), dtypes))
     values.append_operator(
@@ -82,17 +85,22 @@ def _try_add_distances(values: Values, node: Node) -> bool:
     x has the shape (rows, features), and the constant points (points, 1, features). As separate
     operators, these nodes would keep all points × rows × features differences in RAM.
     """
-    points, shape = values.rewriter.constant(node.input[1]), values.shape(node.input[0])
+    points = values.rewriter.constant(node.input[1])
+    shape = values.shape(node.input[0])
     if points is None or len(shape) != 2 or points.shape[1:] != (1, shape[1]):
         return False
-    last, power, has_abs = values.only_reader(node.output[0]), 1.0, False
+    last = values.only_reader(node.output[0])
+    power = 1.0
+    has_abs = False
     if last is not None and last.op_type == "Abs":
-        last, has_abs = values.only_reader(last.output[0]), True
+        last = values.only_reader(last.output[0])
+        has_abs = True
     if has_abs and last is not None and last.op_type == "Pow":
         exponent = values.rewriter.constant(last.input[1])
         if exponent is None or exponent.size != 1:
             return False
-        last, power = values.only_reader(last.output[0]), float(exponent.item())
+        last = values.only_reader(last.output[0])
+        power = float(exponent.item())
     if last is not None and last.op_type == "ReduceSumSquare":
         power *= 2
     elif last is None or last.op_type != "ReduceSum" or not has_abs:

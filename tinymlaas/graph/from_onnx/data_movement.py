@@ -72,10 +72,8 @@ def reshape_value(values: Values, held: StoredValue, shape: Shape) -> StoredValu
     before = permute(held.tensor.shape, np.argsort(held.order).tolist())
     order = _order_after_reshape(held.order, before, shape)
     if order is None:
-        held, order = (
-            StoredValue(values.in_order(held, identity_order(len(before))), ()),
-            identity_order(len(shape)),
-        )
+        held = StoredValue(values.in_order(held, identity_order(len(before))), ())
+        order = identity_order(len(shape))
     return StoredValue(values.graph.reshape(held.tensor, permute(shape, order)), order)
 
 
@@ -115,22 +113,20 @@ def _pair_reshape_axes(old: Shape, new: Shape) -> Iterator[tuple[list[int], list
 
 def read_depth_space(values: Values, node: Node) -> None:
     """Read DepthToSpace and SpaceToDepth, by the formulas of the ONNX operator documentation."""
-    attrs, (batch, depth, height, width) = attributes(node), values.shape(node.input[0])
+    attrs = attributes(node)
+    (batch, depth, height, width) = values.shape(node.input[0])
     block = attrs["blocksize"]
     if node.op_type == "SpaceToDepth":
         shape = (batch, depth, height // block, block, width // block, block)
         permutation = (0, 3, 5, 1, 2, 4)
     elif attrs.get("mode", "DCR") == "DCR":
-        shape, permutation = (
-            (batch, block, block, depth // block**2, height, width),
-            (0, 3, 4, 1, 5, 2),
-        )
+        shape = (batch, block, block, depth // block**2, height, width)
+        permutation = (0, 3, 4, 1, 5, 2)
     else:
-        shape, permutation = (
-            (batch, depth // block**2, block, block, height, width),
-            (0, 1, 4, 2, 5, 3),
-        )
-    (name,), (result,) = node.input, node.output
+        shape = (batch, depth // block**2, block, block, height, width)
+        permutation = (0, 1, 4, 2, 5, 3)
+    (name,) = node.input
+    (result,) = node.output
     moved = _permute_axis_order(reshape_value(values, values.stored(name), shape), permutation)
     if values.axis_order(name) == channels_last(4):  # keep NHWC, which the next convolution needs
         last = (0, 4, 5, 1, 2, 3) if node.op_type == "SpaceToDepth" else (0, 2, 3, 4, 5, 1)
@@ -141,7 +137,8 @@ def read_depth_space(values: Values, node: Node) -> None:
 
 def concat(values: Values, node: Node) -> None:
     """Read Concat. If the result is quantised, each input is requantised to its scale first."""
-    result, dtype = node.output[0], values.dtype(node.output[0])
+    result = node.output[0]
+    dtype = values.dtype(node.output[0])
     names = [name for name in node.input if 0 not in values.shape(name)] or node.input
     order = max(map(values.axis_order, names))
     parts = [values.get(name, order) for name in names]
@@ -186,11 +183,13 @@ def slice_(values: Values, node: Node) -> None:
 
 def split(values: Values, node: Node) -> None:
     """Read Split."""
-    held, start = values.stored(node.input[0]), 0
+    held = values.stored(node.input[0])
+    start = 0
     axis = attributes(node).get("axis", 0) % len(held.order)
     for name in node.output:
         end = start + values.shape(name)[axis]
-        values.held[name], start = slice_value(values, held, {axis: range(start, end)}), end
+        values.held[name] = slice_value(values, held, {axis: range(start, end)})
+        start = end
 
 
 def gather_constant(values: Values, x: Tensor, places: Array, axis: int) -> Tensor:
@@ -209,7 +208,8 @@ def gather_constant(values: Values, x: Tensor, places: Array, axis: int) -> Tens
 
 def pad(values: Values, node: Node) -> None:
     """Read Pad. Negative pads crop the input, and become a slice."""
-    name, mode = node.input[0], attributes(node).get("mode", "constant")
+    name = node.input[0]
+    mode = attributes(node).get("mode", "constant")
     shape = values.shape(name)
     pads = np.zeros((len(shape), 2), int)
     axes = values.require_constant(node.input[3], "axes") if input_at(node, 3) else slice(None)
@@ -217,7 +217,8 @@ def pad(values: Values, node: Node) -> None:
     cut = np.maximum(-pads, 0).tolist()
     kept = {axis: range(first, shape[axis] - last) for axis, (first, last) in enumerate(cut)}
     x, order = slice_value(values, values.stored(name), kept)
-    added, padded = np.maximum(pads, 0)[list(order)], permute(values.shape(node.output[0]), order)
+    added = np.maximum(pads, 0)[list(order)]
+    padded = permute(values.shape(node.output[0]), order)
     if not added.any():
         pass
     elif mode == "constant":
@@ -239,11 +240,13 @@ def _prepare_pad_value(values: Values, node: Node, x: Tensor) -> tuple[Tensor, l
     The list holds one constant for a PADV2, or is empty if a PAD's zero is the right value.
     """
     value = values.require_constant(node.input[2], "value") if input_at(node, 2) else np.zeros(0)
-    fill, dtype = value.item() if value.size else 0, values.dtype(node.input[0])
+    fill = value.item() if value.size else 0
+    dtype = values.dtype(node.input[0])
     if not fill and (dtype == FLOAT or x.affine is None):
         return x, []
     if target := affine_for(values, node.input[:1], node.output[0]):
-        x, fill = quantise_to_int8(values, x, target), int8_codes(np.asarray(fill), target)
+        x = quantise_to_int8(values, x, target)
+        fill = int8_codes(np.asarray(fill), target)
     elif dtype == UINT8 and x.dtype == INT8:
         fill -= 128
     else:
@@ -254,7 +257,8 @@ def _prepare_pad_value(values: Values, node: Node, x: Tensor) -> tuple[Tensor, l
 def tile_or_expand(values: Values, node: Node) -> None:
     """Read Tile and Expand."""
     order = values.common_order(node.input[:1], node.output[0])
-    x, shape = values.get(node.input[0], order), permute(values.shape(node.output[0]), order)
+    x = values.get(node.input[0], order)
+    shape = permute(values.shape(node.output[0]), order)
     if x.shape != shape:
         counts = indices([new // old for new, old in zip(shape, x.shape, strict=True)])
         x = values.graph.add_move("TILE", x, counts, shape=shape)

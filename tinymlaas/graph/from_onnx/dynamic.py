@@ -40,7 +40,8 @@ def dynamic_quantize(values: Values, node: Node) -> None:
         or len(used) != len(products)
     ):
         raise Refusal(_ONLY_PRODUCTS)
-    rewriter, origin = values.rewriter, values.graph.origin
+    rewriter = values.rewriter
+    origin = values.graph.origin
     try:
         for product, rescaling, factor in zip(products, rescalings, used, strict=True):
             place = next(i for i, each in enumerate(rewriter.nodes) if each is product)
@@ -82,7 +83,8 @@ def _find_rescaling_mul(values: Values, product: Node, steps: str, zero: str) ->
 
 def _read_int_product(values: Values, product: Node, x: str, scales: Array, result: str) -> None:
     """Read `product` as the Conv or MatMul that computes `result` from the floats `x`."""
-    kind, stored = _PRODUCTS[product.op_type], values.require_constant(product.input[1], "weights")
+    kind = _PRODUCTS[product.op_type]
+    stored = values.require_constant(product.input[1], "weights")
     if kind == "MatMul" and stored.ndim != 2:
         raise Refusal("its weights must be a matrix")
     if kind == "Conv" and attributes(product).get("group", 1) > 1 and stored.shape[1] > 1:

@@ -48,7 +48,8 @@ def make_operator_reader(name: str, **defaults: Any) -> Reader:
     """
 
     def read(values: Values, node: Node) -> None:
-        options, dtype = defaults | attributes(node), values.dtype(node.output[0])
+        options = defaults | attributes(node)
+        dtype = values.dtype(node.output[0])
 
         def formula(graph: Graph, *operands: Tensor) -> Tensor:
             add = partial(graph.add, name, dtype=dtype, **options)
@@ -138,7 +139,8 @@ def _try_int8(values: Values, node: Node, operator: str) -> bool:
     Return whether it was added.
     """
     count = 1 if operator == "SELECT_V2" else 0  # the leading inputs that are conditions
-    conditions, names = node.input[:count], node.input[count:]
+    conditions = node.input[:count]
+    names = node.input[count:]
     if len(names) != 2 or operator not in (*_RESCALING, *_CHOOSING):
         return False
     target = affine_for(values, names, node.output[0])
@@ -164,10 +166,12 @@ def clip_(values: Values, node: Node) -> None:
         else bound
         for at, bound in ((1, -inf), (2, inf))
     )
-    (x, order), dtype = values.stored(node.input[0]), values.dtype(node.input[0])
+    (x, order) = values.stored(node.input[0])
+    dtype = values.dtype(node.input[0])
     if dtype in (INT8, UINT8) and x.affine is not None:
         # PyTorch exports a Clip on the integers to narrow the range of a quantised value.
-        x, first = values.convert_type(x, INT8), np.iinfo(dtype).min
+        x = values.convert_type(x, INT8)
+        first = np.iinfo(dtype).min
         affine = x.affine or Affine.of(1.0)
         steps = np.arange(first, first + 256).clip(low, high) - first - 128
         values.held[node.output[0]] = StoredValue(
@@ -238,7 +242,8 @@ def modulo(graph: Graph, x: Tensor, divisor: Tensor, fmod: int = 0) -> Tensor:
 
 def cast(values: Values, node: Node) -> None:
     """Read Cast and CastLike."""
-    (name, *_), (result,) = node.input, node.output
+    (name, *_) = node.input
+    (result,) = node.output
     if values.rewriter.dtype(name) == values.rewriter.dtype(result):
         values.held[result] = values.stored(name)
         return

@@ -15,7 +15,8 @@ _AXIS_INPUT_OPSET = 20
 def stft(values: Values, node: Node) -> None:
     """Read STFT of a signal of shape (batch, length, 1 if real or 2 if complex)."""
     values.has_spectrum = True
-    shape, result = values.shape(node.input[0]), values.shape(node.output[0])
+    shape = values.shape(node.input[0])
+    result = values.shape(node.output[0])
     window = values.require_constant(node.input[2], "window") if input_at(node, 2) else None
     if window is None and not input_at(node, 3):
         raise Refusal("it needs a window or a frame length")
@@ -44,8 +45,10 @@ def stft(values: Values, node: Node) -> None:
 def dft(values: Values, node: Node) -> None:
     """Read a forward DFT along one axis. The input's last axis is 1 if real and 2 if complex."""
     values.has_spectrum = True
-    shape, result = values.shape(node.input[0]), values.shape(node.output[0])
-    attrs, last = attributes(node), len(shape) - 1
+    shape = values.shape(node.input[0])
+    result = values.shape(node.output[0])
+    attrs = attributes(node)
+    last = len(shape) - 1
     if attrs.get("inverse"):
         raise Refusal("the inverse transform is not supported")
     axis = attrs.get("axis", 1)

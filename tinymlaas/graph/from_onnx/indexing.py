@@ -14,8 +14,11 @@ from tinymlaas.models.onnx.node_fields import Node, attributes
 
 def gather(values: Values, node: Node) -> None:
     """Read Gather. Indices computed at run time need a TAKE; constant ones may become a slice."""
-    (name, index_name), result = node.input, node.output[0]
-    (x, order), shape, rank = values.stored(name), values.shape(name), len(values.shape(index_name))
+    (name, index_name) = node.input
+    result = node.output[0]
+    (x, order) = values.stored(name)
+    shape = values.shape(name)
+    rank = len(values.shape(index_name))
     axis = attributes(node).get("axis", 0) % len(shape)
     # The axes of the indices replace `axis`, and all other axes keep their stored order.
     result_order = tuple(
@@ -25,7 +28,8 @@ def gather(values: Values, node: Node) -> None:
             range(old, old + rank) if old == axis else [old + rank - 1 if old > axis else old]
         )
     )
-    positions, stored_axis = values.rewriter.constant(index_name), order.index(axis)
+    positions = values.rewriter.constant(index_name)
+    stored_axis = order.index(axis)
     if positions is None:
         sizes = permute(values.shape(result), result_order)
         taken = values.graph.add_move(
@@ -73,13 +77,15 @@ def scatter(values: Values, node: Node) -> None:
     """Read ScatterND. With constant indices, the data and the updates keep their axis orders."""
     if attributes(node).get("reduction", "none") != "none":
         raise Refusal("a reduction is not supported")
-    shape, dtype = values.shape(node.input[0]), values.dtype(node.input[0])
+    shape = values.shape(node.input[0])
+    dtype = values.dtype(node.input[0])
     at = values.rewriter.constant(node.input[1])
     if at is None:
         operands = [values.raw(node.input[position]) for position in (0, 2, 1)]
         values.put(node.output[0], values.graph.add_move("SCATTER_AT", *operands, shape=shape))
         return
-    data, updates = values.stored(node.input[0]), values.stored(node.input[2])
+    data = values.stored(node.input[0])
+    updates = values.stored(node.input[2])
     indexed_sizes = shape[: at.shape[-1]]
     if not at.size or ((at >= indexed_sizes) | (at < np.negative(indexed_sizes))).any():
         raise Refusal("its indices must name elements of its input")

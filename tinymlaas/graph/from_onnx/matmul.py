@@ -23,7 +23,8 @@ _SPARSE = 0.25  # the largest share of a matrix that its bands may cover
 def matmul(values: Values, node: Node) -> None:
     """Read MatMul."""
     for side in (1, 0):
-        name, other = node.input[side], node.input[1 - side]
+        name = node.input[side]
+        other = node.input[1 - side]
         fixed = name in values.weights or values.rewriter.constant(name) is not None
         if not fixed or len(values.shape(name)) != 2 or len(values.shape(other)) < 2 - side:
             continue
@@ -43,9 +44,12 @@ def _add_batch_matmul(values: Values, node: Node) -> None:
     target = affine_unless_overflow(affine_for(values, node.input, node.output[0]), largest)
     if not can_sum(values, depth, node.input):
         target = None
-    operands, turned, shapes = [], [], []
+    operands = []
+    turned = []
+    shapes = []
     for side, name in enumerate(node.input):
-        stored, shape = values.axis_order(name), values.shape(name)
+        stored = values.axis_order(name)
+        shape = values.shape(name)
         if len(shape) == 1:
             shape = (*shape, 1) if side else (1, *shape)
             operands.append(values.graph.reshape(values.get_operand(name, stored, target), shape))
@@ -70,7 +74,8 @@ def _try_add_banded_matmul(values: Values, node: Node, side: int) -> bool:
     """
     from tinymlaas.samples.features.tables import SparseFilterBank
 
-    matrix, name = values.rewriter.constant(node.input[side]), node.input[1 - side]
+    matrix = values.rewriter.constant(node.input[side])
+    name = node.input[1 - side]
     rank = len(values.shape(name))
     if matrix is None or matrix.dtype != FLOAT or rank < 2:
         return False
@@ -78,6 +83,7 @@ def _try_add_banded_matmul(values: Values, node: Node, side: int) -> bool:
     if not 0 < bands.weights.size <= _SPARSE * matrix.size:
         return False
     order = move_axis_last(identity_order(rank), side - 2)
-    x, shape = values.get_operand(name, order, None), permute(values.shape(node.output[0]), order)
+    x = values.get_operand(name, order, None)
+    shape = permute(values.shape(node.output[0]), order)
     values.put(node.output[0], values.add("BANDS", x, shape=shape, affine=None, bands=bands), order)
     return True

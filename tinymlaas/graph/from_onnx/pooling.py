@@ -26,8 +26,11 @@ def pool(values: Values, node: Node) -> None:
     TFLite's int8 average pool can neither change the scale nor count the padding. A MEAN or a
     convolution is used where that is needed. GENERAL_POOL_2D covers the rest, such as dilation.
     """
-    name, result, attrs = node.input[0], node.output[0], attributes(node)
-    shape, average = values.shape(name), "Average" in node.op_type
+    name = node.input[0]
+    result = node.output[0]
+    attrs = attributes(node)
+    shape = values.shape(name)
+    average = "Average" in node.op_type
     if count_used_outputs(node) > 1:
         raise Refusal("indices are not supported as a second output of a max pool")
     if "kernel_shape" not in attrs and len(shape) not in (3, 4):
@@ -38,7 +41,8 @@ def pool(values: Values, node: Node) -> None:
     counted = padded and attrs.get("count_include_pad")
     outside = any(pad >= windows.size[side % 2] for side, pad in enumerate(windows.padding))
     unusual = outside or (counted and windows.overhangs_padding) or max(windows.dilation) > 1
-    source, target = values.affine(name), affine_for(values, [name], result)
+    source = values.affine(name)
+    target = affine_for(values, [name], result)
     rescales = average and target is not None and (values.updatable or not target.equals(source))
     if unusual or (counted and not target):
         counts = windows.declared if counted else NO_PADDING
@@ -68,7 +72,8 @@ def _add_pool(
     values: Values, node: Node, operator: str, windows: Windows, *, on_int8: bool, **options: object
 ) -> None:
     """Add the pool `operator` for `node`, on int8 if `on_int8` and else on the declared type."""
-    name, order = node.input[0], channels_last(len(values.shape(node.input[0])))
+    name = node.input[0]
+    order = channels_last(len(values.shape(node.input[0])))
     x = values.convert_type(values.get(name, order), INT8) if on_int8 else values.raw(name, order)
     options |= windows.options() | {
         "filter_height": windows.size[0],

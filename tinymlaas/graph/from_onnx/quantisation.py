@@ -21,7 +21,8 @@ _COMMUTING = frozenset(("Clip", "MaxPool", "Relu", *_RESHAPING))
 
 def _read_affine(values: Values, node: Node, integers: str) -> Affine:
     """Return the scale and zero point of a (De)QuantizeLinear `node`, converted to int8's range."""
-    dtype, scale = values.dtype(integers), values.require_constant(node.input[1], "scale")
+    dtype = values.dtype(integers)
+    scale = values.require_constant(node.input[1], "scale")
     if dtype not in (INT8, UINT8) or scale.dtype != FLOAT:
         raise Refusal(f"activations of {dtype} with a scale of {scale.dtype} are not supported")
     if scale.size != 1 or not 0 < scale.item() < np.inf:
@@ -33,7 +34,8 @@ def _read_affine(values: Values, node: Node, integers: str) -> Affine:
 
 def affine_of_readers(values: Values, name: str) -> Affine | None:
     """Return the quantisation to which all readers of the float `name` round it, if any."""
-    found, names = list[Affine](), [name]
+    found = list[Affine]()
+    names = [name]
     for each in names:
         if each in values.outputs:
             return None
@@ -110,7 +112,8 @@ def quantise_to_int8(values: Values, x: Tensor, target: Affine, *, shared: bool 
 
 def quantize(values: Values, node: Node) -> None:
     """Read QuantizeLinear."""
-    (x, order), target = values.stored(node.input[0]), _read_affine(values, node, node.output[0])
+    (x, order) = values.stored(node.input[0])
+    target = _read_affine(values, node, node.output[0])
     shared = values.updatable and any(
         node.input[0] in each.output and each.op_type in _RESHAPING
         for each in values.rewriter.nodes
@@ -124,10 +127,12 @@ def dequantize(values: Values, node: Node) -> None:
     """Read DequantizeLinear, which computes nothing until a reader needs floats."""
     data = values.rewriter.constant(node.input[0])
     if data is None:
-        (x, order), affine = values.stored(node.input[0]), _read_affine(values, node, node.input[0])
+        (x, order) = values.stored(node.input[0])
+        affine = _read_affine(values, node, node.input[0])
         values.held[node.output[0]] = StoredValue(values.reinterpret_as_int8(x, affine), order)
         return
-    given, scales = attributes(node), values.require_constant(node.input[1], "scale")
+    given = attributes(node)
+    scales = values.require_constant(node.input[1], "scale")
     if given.get("block_size") or data.dtype.kind not in "iu" or scales.dtype != FLOAT:
         raise Refusal("only integers with a float32 scale, or one for each channel, are supported")
     shape = [1] * data.ndim

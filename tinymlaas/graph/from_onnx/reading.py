@@ -150,14 +150,16 @@ def _prune_and_fold(rewriter: Rewriter) -> None:
     `Rewriter` leaves large constant results to be computed on the device, but a TFLite file has to
     store them.
     """
-    needed, kept = set(rewriter.outputs), []
+    needed = set(rewriter.outputs)
+    kept = []
     for node in reversed(rewriter.nodes):
         if needed.intersection(node.output):
             needed.update(node.input)
     for index, node in zip(rewriter.origins, rewriter.nodes, strict=True):
         if needed.intersection(node.output) and not _fold_constant_node(rewriter, node):
             kept.append((index, node))
-    rewriter.origins, rewriter.nodes = [index for index, _ in kept], [node for _, node in kept]
+    rewriter.origins = [index for index, _ in kept]
+    rewriter.nodes = [node for _, node in kept]
 
 
 def _fold_constant_node(rewriter: Rewriter, node: Node) -> bool:
@@ -181,7 +183,9 @@ def _node_origin(rewriter: Rewriter, index: int, part: Node) -> Origin:
 
 def _build_graph(values: Values, foreign: Mapping[int, str], *, stepwise: bool = False) -> Graph:
     """Read all nodes into `values.graph` and return it; see `OnnxModel.read` for the arguments."""
-    rewriter, graph, name = values.rewriter, values.graph, ""
+    rewriter = values.rewriter
+    graph = values.graph
+    name = ""
 
     def computes(node: Node) -> bool:
         return node.op_type != "DequantizeLinear" or not _reads_only_constants(rewriter, node)
@@ -195,7 +199,8 @@ def _build_graph(values: Values, foreign: Mapping[int, str], *, stepwise: bool =
             zip(rewriter.origins, rewriter.nodes, strict=True), key=lambda n: computes(n[1])
         )
         for index, node in nodes:
-            graph.origin, first = _node_origin(rewriter, index, node), len(graph.operators)
+            graph.origin = _node_origin(rewriter, index, node)
+            first = len(graph.operators)
             name = next(filter(None, node.output), name)
             _translate_node(values, node, foreign.get(index))
             if stepwise and node.op_type == "QuantizeLinear":
@@ -235,7 +240,8 @@ def _translate_node(values: Values, node: Node, reason: str | None) -> None:
         else:
             return
     read = tuple(name for name in dict.fromkeys((*names, *outer_refs(node))) if name in values.held)
-    inputs, outputs = list(map(values.as_declared, read)), list(map(values.declare_tensor, written))
+    inputs = list(map(values.as_declared, read))
+    outputs = list(map(values.declare_tensor, written))
     why = reason or "not supported"
     values.append_operator("FOREIGN", inputs, outputs, reason=why, reads=read, writes=written)
 

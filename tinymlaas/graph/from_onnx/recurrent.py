@@ -8,14 +8,20 @@ from tinymlaas.graph import Shape, Tensor, constant, indices
 from tinymlaas.graph.from_onnx.values import Refusal, Values, identity_order
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
-_BIAS, _LENGTHS, _STATES, _PEEPHOLES = 3, 4, 5, 7  # positions among the inputs
+# positions among the inputs
+_BIAS = 3
+_LENGTHS = 4
+_STATES = 5
+_PEEPHOLES = 7
 
 
 def recurrent(values: Values, node: Node) -> None:
     """Read LSTM or GRU."""
-    given, count = attributes(node), 2 if node.op_type == "LSTM" else 1
+    given = attributes(node)
+    count = 2 if node.op_type == "LSTM" else 1
     weights = [values.require_constant(name, "weights") for name in node.input[1:3]]
-    (directions, rows, size), (steps, batch, _) = weights[1].shape, values.shape(node.input[0])
+    (directions, rows, size) = weights[1].shape
+    (steps, batch, _) = values.shape(node.input[0])
     _check_supported(values, node, directions, steps)
     biases = np.zeros((directions, 2 * rows))
     if input_at(node, _BIAS):
@@ -26,7 +32,8 @@ def recurrent(values: Values, node: Node) -> None:
         if peepholes.shape != (directions, 3 * size):
             raise Refusal(f"peepholes of shape {peepholes.shape} do not match {size} units")
     wanted = list(map(values.is_read, node.output))
-    x, state = values.get_operand(node.input[0], identity_order(3), None), (1, batch, size)
+    x = values.get_operand(node.input[0], identity_order(3), None)
+    state = (1, batch, size)
     results = []
     for way in range(directions):
         arrays = (weights[0][way], weights[1][way], *np.split(biases[way], 2))
@@ -47,7 +54,8 @@ def recurrent(values: Values, node: Node) -> None:
             peepholes=tuple(peepholes[way].tolist()),
         )
     for position in np.flatnonzero(wanted):
-        name, parts = node.output[position], [each[position] for each in results]
+        name = node.output[position]
+        parts = [each[position] for each in results]
         shape = values.shape(name)
         values.put(
             name, values.graph.add("CONCATENATION", *parts, shape=shape, axis=len(shape) - 3)

@@ -31,7 +31,8 @@ def make_reduction_reader(operator: str) -> Reader:
     """Return a reader that translates an ONNX reduction node to the graph `operator`."""
 
     def read(values: Values, node: Node) -> None:
-        given, rank = attributes(node), len(values.shape(node.input[0]))
+        given = attributes(node)
+        rank = len(values.shape(node.input[0]))
         axes = given.get("axes", [])
         if input_at(node, 1):
             axes = values.require_constant(node.input[1], "axes").ravel().tolist()
@@ -45,9 +46,12 @@ def make_reduction_reader(operator: str) -> Reader:
 
 def add_reduction(values: Values, node: Node, operator: str, axes: Collection[int]) -> None:
     """Add the reduction `operator` over `axes` of the node's first input, on int8 if possible."""
-    name, result = node.input[0], node.output[0]
-    (x, order), shape = values.stored(name), values.shape(result)
-    places, keep = sorted(map(order.index, axes)), len(shape) == len(order)
+    name = node.input[0]
+    result = node.output[0]
+    (x, order) = values.stored(name)
+    shape = values.shape(result)
+    places = sorted(map(order.index, axes))
+    keep = len(shape) == len(order)
     after = order if keep else _order_without_axes(order, axes)
     stored = permute(shape, after)
     if x.affine and traits(operator).shares_scale:  # the extreme of the integers is the real one's
@@ -78,7 +82,9 @@ def make_arg_min_max_reader(operator: str) -> Reader:
     """Return the reader of ArgMax or ArgMin. Quantised values are compared as they are stored."""
 
     def read(values: Values, node: Node) -> None:
-        given, (x, order), graph = attributes(node), values.stored(node.input[0]), values.graph
+        given = attributes(node)
+        (x, order) = values.stored(node.input[0])
+        graph = values.graph
         axis = given.get("axis", 0) % len(order)
         at = order.index(axis)
         if last := given.get("select_last_index"):

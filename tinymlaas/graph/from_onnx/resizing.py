@@ -24,9 +24,11 @@ def resize(values: Values, node: Node) -> None:
         raise Refusal(str(error)) from None
     if interpolation is None:
         raise Refusal("only the rows and columns of an image can be resized")
-    name, result = node.input[0], node.output[0]
+    name = node.input[0]
+    result = node.output[0]
     order = channels_last(len(values.shape(name)))
-    source, target = values.affine(name), affine_for(values, [name], result)
+    source = values.affine(name)
+    target = affine_for(values, [name], result)
     only_copies = all(np.isin(each, (0, 1)).all() for each in interpolation)
     precise_enough = source and target and source.scale <= _MAX_SCALE_RATIO * target.scale
     x = values.get(name, order) if only_copies or precise_enough else values.raw(name, order)

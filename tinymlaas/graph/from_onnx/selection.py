@@ -21,7 +21,8 @@ def top_k(values: Values, node: Node) -> None:
     """Read TopK with a constant k. Quantised values are compared without dequantising them."""
     attrs = attributes(node)
     order = move_axis_last(values.axis_order(node.input[0]), attrs.get("axis", -1))
-    x, shape = values.get(node.input[0], order), permute(values.shape(node.output[0]), order)
+    x = values.get(node.input[0], order)
+    shape = permute(values.shape(node.output[0]), order)
     if not 0 < shape[-1] <= x.shape[-1]:
         raise Refusal(f"it cannot keep {shape[-1]} of {x.shape[-1]} elements")
     results = Tensor(shape, x.dtype, affine=x.affine), Tensor(shape, _INT64)

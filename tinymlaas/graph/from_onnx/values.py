@@ -23,7 +23,8 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node
 
-INT8, UINT8 = np.dtype(np.int8), np.dtype(np.uint8)
+INT8 = np.dtype(np.int8)
+UINT8 = np.dtype(np.uint8)
 
 
 class Refusal(Exception):
@@ -95,8 +96,10 @@ class Values:
         updatable: bool = False,
         bound_sums: bool = True,
     ) -> None:
-        self.rewriter, self.shape = rewriter, rewriter.shape
-        self.integers, self.for_tflite = integers, for_tflite
+        self.rewriter = rewriter
+        self.shape = rewriter.shape
+        self.integers = integers
+        self.for_tflite = for_tflite
         self.updatable = updatable
         self.bound_sums = bound_sums
         self.affines: dict[str, Affine] = {}
@@ -248,7 +251,8 @@ class Values:
         If `order` has more axes than the value, leading axes of size 1 are added, as in
         broadcasting.
         """
-        x, extra_axes = held.tensor, len(order) - len(held.order)
+        x = held.tensor
+        extra_axes = len(order) - len(held.order)
         stored = (*range(extra_axes), *(axis + extra_axes for axis in held.order))
         shape = (1,) * extra_axes + x.shape
         permutation = tuple(stored.index(axis) for axis in order)

@@ -59,7 +59,8 @@ class Weights:
 
     def _read_sums(self, values: Values, source: str) -> tuple[Sums, Affine] | None:
         """Return the accumulators and the result's quantisation; None for a layer on floats."""
-        affine, weights = values.affine(source), self.weights
+        affine = values.affine(source)
+        weights = self.weights
         if self.dynamic or affine is None:
             return None
         if weights.dtype.kind != "i" or not (self.factors > 0).all():
@@ -106,7 +107,8 @@ class Weights:
         if self.weights.dtype.kind != "i" or self.weights.max() != 128:
             return self
         clipped = replace(self, weights=np.minimum(self.weights, 127))
-        affine, target = values.affine(source), clipped.int8_output_affine(values, source)
+        affine = values.affine(source)
+        target = clipped.int8_output_affine(values, source)
         if affine is None or target is None:
             return self
         lost = (self.weights == 128).reshape(len(self.weights), -1).sum(axis=1) * self.factors
@@ -188,7 +190,8 @@ def _fold_weights(values: Values, node: Node, weights: Array, factors: Array, ax
 
     The layer's result has its channels along `axis`.
     """
-    bias, given = np.zeros(len(weights)), attributes(node)
+    bias = np.zeros(len(weights))
+    given = attributes(node)
     if input_at(node, 2):
         offsets = per_channel_values(
             values.require_constant(node.input[2], "bias"), (1, len(weights)), 1
@@ -196,10 +199,12 @@ def _fold_weights(values: Values, node: Node, weights: Array, factors: Array, ax
         if offsets is None:
             raise Refusal("its bias must be the same for all rows")
         bias = bias + offsets * given.get("beta", 1.0)
-    factors, result = factors * given.get("alpha", 1.0), node.output[0]
+    factors = factors * given.get("alpha", 1.0)
+    result = node.output[0]
     if given.get("alpha", 1.0) != 1 and _overflows_float32(weights, factors):
         raise Refusal("its weights times alpha are beyond float32")
-    integers, unfolded = weights.dtype.kind == "i", factors
+    integers = weights.dtype.kind == "i"
+    unfolded = factors
     while (after := values.only_reader(result)) and (
         line := _match_scale_offset(values, after, result, axis)
     ):
@@ -207,7 +212,9 @@ def _fold_weights(values: Values, node: Node, weights: Array, factors: Array, ax
             break  # a float layer stays the same kind of layer, and keeps the model's rounding
         if _overflows_float32(weights, factors, line[0]) or _overflows_float32(bias, line[0]):
             break  # infinite terms of both signs add up to NaN
-        factors, bias, result = factors * line[0], bias * line[0] + line[1], after.output[0]
+        factors = factors * line[0]
+        bias = bias * line[0] + line[1]
+        result = after.output[0]
     if integers and (factors <= 0).any():  # scales are positive, so the weights take the signs
         weights = (weights.T * np.sign(factors).astype(np.int64)).T
         factors = np.abs(np.where(factors == 0, unfolded, factors))
@@ -262,9 +269,11 @@ def _as_scale_offset(operator: str, data: Array, comes_first: bool) -> tuple[Arr
 
 def conv(values: Values, node: Node, *, dynamic: bool = False) -> None:
     """Read a 1-D or 2-D ONNX Conv; with `dynamic`, its float input is quantised at run time."""
-    (name, kernel), shape = node.input[:2], values.shape(node.input[1])
+    (name, kernel) = node.input[:2]
+    shape = values.shape(node.input[1])
     windows = read_windows(node, values.shape(name), values.shape(node.output[0]), shape[2:])
-    order, image = channels_last(len(shape)), (shape[0], *windows.size, shape[1])
+    order = channels_last(len(shape))
+    image = (shape[0], *windows.size, shape[1])
     if values.constant_value(kernel) is not None:
         found = _fold_weights(values, node, *_weights(values, kernel, order), 1)
         found = replace(found, weights=found.weights.reshape(image), dynamic=dynamic)
@@ -288,7 +297,8 @@ def add_conv(values: Values, name: str, windows: Windows, found: Weights, kernel
     If these are the model's float constant `kernel`, all its readers share one tensor.
     """
     found = found.fit_to_int8(values, name)
-    target, order = found.int8_output_affine(values, name), channels_last(len(values.shape(name)))
+    target = found.int8_output_affine(values, name)
+    order = channels_last(len(values.shape(name)))
     x = values.graph.reshape(values.get_operand(name, order, target), windows.source)
     axis = 3 if _is_depthwise(windows, found.weights.shape) else 0
     weights, bias = found.weight_and_bias_tensors(values, x, axis)
@@ -308,7 +318,8 @@ def _add_conv(
     *inputs: Tensor,
     **more: bool,
 ) -> Tensor:
-    operator, options = "CONV_2D", windows.options() | windows.dilation_options() | more
+    operator = "CONV_2D"
+    options = windows.options() | windows.dilation_options() | more
     if _is_depthwise(windows, ohwi):
         operator = "DEPTHWISE_CONV_2D"
         options["depth_multiplier"] = windows.target[3] // windows.source[3]
@@ -319,11 +330,9 @@ def conv_transpose(values: Values, node: Node) -> None:
     """Read ConvTranspose. TFLite's has no groups or dilations, so zeros in the weights emulate
     them.
     """
-    name, shape, groups = (
-        node.input[0],
-        values.shape(node.input[1]),
-        attributes(node).get("group", 1),
-    )
+    name = node.input[0]
+    shape = values.shape(node.input[1])
+    groups = attributes(node).get("group", 1)
     # The windows are those of the convolution from the output back to the input.
     windows = read_windows(node, values.shape(node.output[0]), values.shape(name), shape[2:])
     weights, factors = _weights(values, node.input[1], (1, *range(2, len(shape)), 0))
@@ -337,10 +346,12 @@ def conv_transpose(values: Values, node: Node) -> None:
     found = _fold_weights(values, node, whole, np.tile(factors, groups), 1).fit_to_int8(
         values, name
     )
-    target, order = found.int8_output_affine(values, name), channels_last(len(shape))
+    target = found.int8_output_affine(values, name)
+    order = channels_last(len(shape))
     x = values.graph.reshape(values.get_operand(name, order, target), windows.target)
     filters, bias = found.weight_and_bias_tensors(values, x)
-    inputs, options = (indices(windows.source), filters, x, bias), windows.options()
+    inputs = (indices(windows.source), filters, x, bias)
+    options = windows.options()
     made = values.add("TRANSPOSE_CONV", *inputs, shape=windows.source, affine=target, **options)
     values.put(found.result, made, order)
 
@@ -390,7 +401,8 @@ def _batch_norm_scale_offset(values: Values, node: Node) -> tuple[Array, Array] 
 
 def batch_normalization(values: Values, node: Node) -> None:
     """Read a BatchNormalization that could not be folded into a preceding layer's weights."""
-    name, line = node.input[0], _batch_norm_scale_offset(values, node)
+    name = node.input[0]
+    line = _batch_norm_scale_offset(values, node)
     if line is None:
         raise Refusal("its statistics must be constant")
     taps = np.where(line[0] < 0, -127, 127)  # the largest, for the finest steps of the bias

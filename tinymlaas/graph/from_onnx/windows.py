@@ -72,18 +72,25 @@ def read_windows(node: Node, source: Shape, target: Shape, kernel: Sequence[int]
     Raises:
         Refusal: the node is neither 1-D nor 2-D, or its padding is negative.
     """
-    attrs, rank = attributes(node), len(kernel)
-    source, target, size = to_nhwc_shape(source), to_nhwc_shape(target), _as_pair(kernel)
-    stride, dilation = _as_pair(attrs.get("strides", ())), _as_pair(attrs.get("dilations", ()))
+    attrs = attributes(node)
+    rank = len(kernel)
+    source = to_nhwc_shape(source)
+    target = to_nhwc_shape(target)
+    size = _as_pair(kernel)
+    stride = _as_pair(attrs.get("strides", ()))
+    dilation = _as_pair(attrs.get("dilations", ()))
     needed = [
         max(0, (target[1 + a] - 1) * stride[a] + (size[a] - 1) * dilation[a] + 1 - source[1 + a])
         for a in (0, 1)
     ]
-    pads, scheme = attrs.get("pads", ()), attrs.get("auto_pad", "NOTSET")
-    (top, left), (bottom, right) = _as_pair(pads[:rank], 0), _as_pair(pads[rank:], 0)
+    pads = attrs.get("pads", ())
+    scheme = attrs.get("auto_pad", "NOTSET")
+    (top, left) = _as_pair(pads[:rank], 0)
+    (bottom, right) = _as_pair(pads[rank:], 0)
     if scheme.startswith("SAME"):
         top, left = (n - n // 2 if scheme == "SAME_LOWER" else n // 2 for n in needed)
-        bottom, right = needed[0] - top, needed[1] - left
+        bottom = needed[0] - top
+        right = needed[1] - left
     if min(top, left, bottom, right) < 0:
         raise Refusal("negative padding is not supported")
     padding = (top, left, max(0, needed[0] - top), max(0, needed[1] - left))

@@ -19,7 +19,8 @@ from tinymlaas.models.integer_interpreter.sigmoid_table import sigmoid_int16, ta
 Function = Callable[[Node, Array], Any]
 """Computes a node's output from its input's steps from the zero point."""
 
-_RELU, _RELU6 = 1, 3
+_RELU = 1
+_RELU6 = 3
 
 
 def _prepare_table(function: Function, types: tuple[str, ...], node: Node) -> Kernel:
@@ -42,7 +43,9 @@ def _relu6(node: Node, x: Array) -> Any:
 
 
 def _leaky_relu(node: Node, x: Array) -> Any:
-    source, target, alpha = node.input(0).scale, node.output.scale, node.option("alpha")
+    source = node.input(0).scale
+    target = node.output.scale
+    alpha = node.option("alpha")
     above = Multiplier.from_real(source / target)(x)
     below = Multiplier.from_real(source * abs(alpha) / target)(x) * int(np.sign(alpha))
     return make_saturator(node.output)(np.where(x >= 0, above, below))
@@ -62,7 +65,8 @@ def _elu(node: Node, x: Array) -> Any:
 
 def _hard_swish(node: Node, x: Array) -> Any:
     """Compute x · clamp((x + 3) / 6, 0, 1) in 16-bit fixed point, as TFLM's int8 kernel does."""
-    fine, fine_scale = x << 7, node.input(0).scale / 128
+    fine = x << 7
+    fine_scale = node.input(0).scale / 128
     to_output = Multiplier.from_real(fine_scale / node.output.scale)
     to_thirds = Multiplier.from_real(fine_scale / (3 / 2**15))
     require(to_output.exponent <= 0, "with so fine an output")
@@ -115,9 +119,11 @@ def _rescale_for_table(node: Node, x: Array, exact_exponents: tuple[int, ...]) -
     for exponent in exact_exponents:
         if abs(math.log2(scale) - exponent) < 1e-3:
             return x * (3 << exponent + 12)
-    factor, bits = scale * 3 * 2**12, 0
+    factor = scale * 3 * 2**12
+    bits = 0
     while factor <= 32767 / 2 and bits <= 30:
-        factor, bits = factor * 2, bits + 1
+        factor = factor * 2
+        bits = bits + 1
     return (x * int(factor) + (1 << bits >> 1)).astype(np.int32).astype(np.int64) >> bits
 
 
@@ -130,7 +136,8 @@ def _rsqrt(node: Node, x: Array) -> Any:
 
 
 def _prepare_rsqrt(node: Node) -> Kernel:
-    look_up, zero_point = _prepare_table(_rsqrt, INT8, node), node.input(0).zero_point
+    look_up = _prepare_table(_rsqrt, INT8, node)
+    zero_point = node.input(0).zero_point
 
     def run(x: Array) -> Any:
         if (x < zero_point).any():

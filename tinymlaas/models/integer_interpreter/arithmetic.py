@@ -53,7 +53,9 @@ def _prepare_sum(combine: np.ufunc, node: Node) -> Kernel:
     if node.output.type in _COUNTERS:
         return _prepare_unquantised(combine, node)
     node.require_types(QUANTISED, 0, 1)
-    x, y, bits = node.input(0), node.input(1), 20 if node.output.type == "int8" else 15
+    x = node.input(0)
+    y = node.input(1)
+    bits = 20 if node.output.type == "int8" else 15
     common = 2 * max(x.scale, y.scale)
     first, second = (_make_aligner(each, each.scale / common, bits) for each in (x, y))
     rescale = Multiplier.from_real(common / (2**bits * node.output.scale))
@@ -64,7 +66,9 @@ def _prepare_sum(combine: np.ufunc, node: Node) -> Kernel:
 
 def _prepare_squared_difference(node: Node) -> Kernel:
     node.require_types(QUANTISED, 0, 1)
-    x, y, bits = node.input(0), node.input(1), 7 if node.output.type == "int8" else 0
+    x = node.input(0)
+    y = node.input(1)
+    bits = 7 if node.output.type == "int8" else 0
     common = 2 * max(x.scale, y.scale)
     first, second = (_make_aligner(each, each.scale / common, bits) for each in (x, y))
     rescale = Multiplier.from_real(common * common / (4**bits * node.output.scale))
@@ -76,7 +80,9 @@ def _prepare_mul(node: Node) -> Kernel:
     if node.output.type in _COUNTERS:
         return _prepare_unquantised(np.multiply, node)
     node.require_types(QUANTISED, 0, 1)
-    x, y, saturate = node.input(0), node.input(1), _make_output_saturator(node)
+    x = node.input(0)
+    y = node.input(1)
+    saturate = _make_output_saturator(node)
     rescale = Multiplier.from_real(x.scale * y.scale / node.output.scale)
     return lambda a, b: saturate(rescale(x.subtract_zero_point(a) * y.subtract_zero_point(b)))
 
@@ -108,7 +114,9 @@ def _prepare_div(node: Node) -> Kernel:
 
 def _prepare_prelu(node: Node) -> Kernel:
     node.require_types(QUANTISED, 0)
-    x, alpha, target = node.input(0), node.input(1), node.output.scale
+    x = node.input(0)
+    alpha = node.input(1)
+    target = node.output.scale
     require(alpha.type == "int8", f"with slopes in {alpha.type}")
     above = Multiplier.from_real(x.scale / target)
     below = Multiplier.from_real(x.scale * alpha.scale / target)
@@ -135,7 +143,8 @@ def _prepare_comparison(compare: np.ufunc, node: Node) -> Kernel:
 def _prepare_quantize(node: Node) -> Kernel:
     x, y = node.input(0), node.output
     require(y.type in _CONVERSIONS.get(x.type, ()), f"from {x.type} to {y.type}")
-    saturate, scale = make_saturator(y), y.scale
+    saturate = make_saturator(y)
+    scale = y.scale
     if x.type == "float32":
         return lambda values: saturate(round_half_away(values / np.float32(scale)))
     rescale = Multiplier.from_real(x.scale / scale)

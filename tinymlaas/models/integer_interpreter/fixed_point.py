@@ -60,10 +60,12 @@ class Multiplier:
 
     def __init__(self, mantissa: Any, exponent: Any) -> None:
         """Take one factor, or one for each channel."""
-        self.mantissa, self.exponent = np.int64(mantissa), np.int64(exponent)
+        self.mantissa = np.int64(mantissa)
+        self.exponent = np.int64(exponent)
         self._left = np.maximum(self.exponent, 0) if np.any(self.exponent > 0) else None
         self._right = np.maximum(-self.exponent, 0)
-        self._half, self._shifts = 1 << self._right >> 1, self._right > 0
+        self._half = 1 << self._right >> 1
+        self._shifts = self._right > 0
 
     @classmethod
     def from_real(cls, real: Any) -> Multiplier:
@@ -72,7 +74,8 @@ class Multiplier:
         fraction, exponent = np.frexp(np.asarray(real, np.float64))
         mantissa = round_half_away(fraction * 2**31).astype(np.int64)
         carry = mantissa == 2**31
-        mantissa, exponent = np.where(carry, 2**30, mantissa), exponent + carry
+        mantissa = np.where(carry, 2**30, mantissa)
+        exponent = exponent + carry
         return cls(mantissa * (exponent >= -31), exponent * (exponent >= -31))
 
     def __call__(self, values: Any) -> Any:
@@ -107,7 +110,8 @@ def activation_limits(output: Tensor, activation: int) -> tuple[int, int]:
 def make_saturator(output: Tensor, activation: int = 0) -> Callable[[Any], Any]:
     """Return a function that adds the `output`'s zero point and clamps to the `activation`."""
     low, high = map(np.int64, activation_limits(output, activation))
-    zero_point, dtype = np.int64(output.zero_point), np.dtype(output.type)
+    zero_point = np.int64(output.zero_point)
+    dtype = np.dtype(output.type)
     return lambda steps: clamp(steps + zero_point, low, high).astype(dtype)
 
 
@@ -128,7 +132,8 @@ def exp_of_negative(x: Any, integer_bits: int) -> Any:
     higher = shift_right(multiply_high(t2, t2), 2) + multiply_high(t2, t)
     series = t + shift_right(multiply_high(higher, _to_fixed(1 / 3)) + t2, 1)
     centre = _to_fixed(math.exp(-1 / 8))
-    result, quarters = centre + multiply_high(centre, series), (fraction - x) // quarter
+    result = centre + multiply_high(centre, series)
+    quarters = (fraction - x) // quarter
     for bit in range(integer_bits + 2):
         scaled = multiply_high(result, _to_fixed(math.exp(-(2**bit) / 4)))
         result = np.where(quarters >> bit & 1, scaled, result)
@@ -149,7 +154,8 @@ def inverse_square_root(values: Any) -> Multiplier:
     """Return 1 / √n for integers n below 2^29, by five steps of Newton's method; 1 for n = 0."""
     n = np.maximum(values, 2)
     pairs = (31 - bit_length(n)) // 2 - 1
-    half, estimate = shift_right(n << 2 * pairs >> 1, 1), _to_fixed(1, 3)
+    half = shift_right(n << 2 * pairs >> 1, 1)
+    estimate = _to_fixed(1, 3)
     for _ in range(5):
         cube = shift_left(multiply_high(multiply_high(estimate, estimate), estimate), 6)
         step = multiply_high(_to_fixed(1.5, 3), estimate) - multiply_high(half, cube)

@@ -52,7 +52,8 @@ def _update_slice(values: Array, update: Array, begin: Array) -> Array:
 def _prepare_strided_slice(node: Node) -> Kernel:
     rare = ("ellipsisMask", "newAxisMask", "offset")
     require(not any(map(node.option, rare)), "with an ellipsis, a new axis or an offset")
-    bounds, parts = (node.input(number).constant.tolist() for number in (1, 2, 3)), list[Any]()
+    bounds = (node.input(number).constant.tolist() for number in (1, 2, 3))
+    parts = list[Any]()
     for axis, (first, last, step) in enumerate(zip(*bounds, strict=True)):
         start = None if node.option("beginMask") >> axis & 1 else first
         stop = None if node.option("endMask") >> axis & 1 else last
@@ -64,7 +65,8 @@ def _prepare_strided_slice(node: Node) -> Kernel:
 
 def _prepare_pad(node: Node) -> Kernel:
     _require_same_quantisation(node, node.inputs[2:])
-    y, sizes = node.output, zip(node.input(1).constant.tolist(), node.input(0).shape, strict=True)
+    y = node.output
+    sizes = zip(node.input(1).constant.tolist(), node.input(0).shape, strict=True)
     inside = tuple(slice(before, before + size) for (before, _), size in sizes)
 
     def run(values: Array, _: Array, filling: Array | None = None) -> Array:
@@ -88,9 +90,11 @@ def _prepare_gather(node: Node) -> Kernel:
 
 def _read_blocks(node: Node) -> tuple[int, int, list[list[int]]]:
     """Return the block height and width of a space/batch operator, and its paddings or crops."""
-    block, margins = node.input(1).constant.tolist(), node.input(2).constant.tolist()
+    block = node.input(1).constant.tolist()
+    margins = node.input(2).constant.tolist()
     if len(block) == 1:
-        block, margins = [*block, 1], [*margins, [0, 0]]
+        block = [*block, 1]
+        margins = [*margins, [0, 0]]
     return block[0], block[1], [[0, 0], *margins, [0, 0]]
 
 
@@ -152,7 +156,8 @@ def _prepare_resize_bilinear(node: Node) -> Kernel:
 
     def interpolate(values: Array, axis: int) -> Any:
         old, new = _read_resizing(node, axis)
-        step, last = (one * old + new // 2) // new, values.shape[axis] - 1
+        step = (one * old + new // 2) // new
+        last = values.shape[axis] - 1
         positions = np.arange(node.output.shape[axis]) * step
         positions += (step // 2 - one // 2) * node.option("halfPixelCenters")
         lower, upper = np.clip([positions // one, -(-positions // one)], 0, last)

@@ -66,8 +66,10 @@ def _check_operands(node: Node, source: int = 0) -> tuple[Tensor, Tensor]:
 def _prepare_fully_connected(node: Node) -> Kernel:
     x, weights = _check_operands(node)
     require(not node.option("weightsFormat"), "with shuffled weights")
-    depth, per_channel = weights.shape[-1], weights.scales.size > 1
-    dtype, offset = choose_exact_type(x, depth), 0 if per_channel else weights.zero_point
+    depth = weights.shape[-1]
+    per_channel = weights.scales.size > 1
+    dtype = choose_exact_type(x, depth)
+    offset = 0 if per_channel else weights.zero_point
     if per_channel:
         rescale = _per_channel_multiplier(x, weights, node.output)
     else:
@@ -102,7 +104,8 @@ def _prepare_batch_matmul(node: Node) -> Kernel:
 def _prepare_conv(node: Node) -> Kernel:
     x, weights = _check_operands(node)
     filters, height, width, depth = weights.shape
-    groups, terms = x.shape[3] // depth, height * width * depth
+    groups = x.shape[3] // depth
+    terms = height * width * depth
     dtype = choose_exact_type(x, terms)
     windows = Windows(node, (height, width), dtype)
     matrices = weights.constant.reshape(groups, -1, terms).swapaxes(1, 2).astype(dtype)
@@ -144,8 +147,10 @@ def _prepare_depthwise_conv(node: Node) -> Kernel:
 
 def _prepare_transpose_conv(node: Node) -> Kernel:
     x, weights = _check_operands(node, source=2)
-    taps, size = weights.constant.astype(np.float64), weights.shape[1:3]
-    (down, across), (batch, height, width, filters) = read_strides(node), node.output.shape
+    taps = weights.constant.astype(np.float64)
+    size = weights.shape[1:3]
+    (down, across) = read_strides(node)
+    (batch, height, width, filters) = node.output.shape
     top = leading_padding(node, height, size[0], down)
     left = leading_padding(node, width, size[1], across)
     rows, columns = x.shape[1] * down, x.shape[2] * across
@@ -154,7 +159,8 @@ def _prepare_transpose_conv(node: Node) -> Kernel:
     finish = _make_finisher(node, rescale, wide=x.type == "int16")
 
     def run(_shape: Array, _weights: Array, values: Array, bias: Array | None = None) -> Any:
-        steps, sums = np.subtract(values, x.zero_point, dtype=np.float64), np.zeros(whole)
+        steps = np.subtract(values, x.zero_point, dtype=np.float64)
+        sums = np.zeros(whole)
         for i, j in np.ndindex(*size):
             sums[:, i : i + rows : down, j : j + columns : across] += steps @ taps[:, i, j].T
         return finish(sums[:, top : top + height, left : left + width], bias)

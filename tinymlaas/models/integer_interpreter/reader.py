@@ -13,7 +13,8 @@ from tinymlaas.models.arrays import Array
 Kernel = Callable[..., Any]
 """Computes an operator's output, or a list of outputs, from its inputs (None if omitted)."""
 
-INT8, INT16 = ("int8",), ("int16",)
+INT8 = ("int8",)
+INT16 = ("int16",)
 QUANTISED = (*INT8, *INT16)
 _STORED = (*QUANTISED, "uint8", "int32", "int64", "bool", "float32")
 
@@ -118,7 +119,8 @@ def read_subgraphs(data: bytes) -> list[Subgraph]:
     from ai_edge_litert import schema_py_generated as schema
 
     model = schema.ModelT.InitFromObj(schema.Model.GetRootAs(data))
-    operators, types = _names_by_code(schema.BuiltinOperator), _names_by_code(schema.TensorType)
+    operators = _names_by_code(schema.BuiltinOperator)
+    types = _names_by_code(schema.TensorType)
     codes = (
         max(each.builtinCode, each.deprecatedBuiltinCode) for each in model.operatorCodes or ()
     )
@@ -145,7 +147,8 @@ def read_subgraphs(data: bytes) -> list[Subgraph]:
 
 
 def _read_tensor(index: int, table: Any, type_name: str, buffer: Any) -> Tensor:
-    shape, data = _to_integers(table.shape), None
+    shape = _to_integers(table.shape)
+    data = None
     if type_name in _STORED and table.sparsity is None:
         if buffer is not None and len(buffer):
             data = np.frombuffer(bytes(buffer), type_name).reshape(shape)

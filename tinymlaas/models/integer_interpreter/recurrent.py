@@ -15,8 +15,11 @@ from tinymlaas.models.integer_interpreter.reader import INT8, QUANTISED, Kernel,
 from tinymlaas.models.integer_interpreter.sigmoid_table import sigmoid_int16, tanh_int16
 
 # The inputs of an LSTM. The gates come in the order input, forget, cell, output.
-_INPUT_WEIGHTS, _RECURRENT_WEIGHTS, _BIASES = range(1, 5), range(5, 9), range(12, 16)
-_HIDDEN, _CELL = 18, 19
+_INPUT_WEIGHTS = range(1, 5)
+_RECURRENT_WEIGHTS = range(5, 9)
+_BIASES = range(12, 16)
+_HIDDEN = 18
+_CELL = 19
 _PEEPHOLES_PROJECTION_AND_NORMS = (9, 10, 11, 16, 17, 20, 21, 22, 23)
 _TANH = 4  # in ActivationFunctionType of schema.fbs
 
@@ -28,7 +31,8 @@ def _prepare_svdf(node: Node) -> Kernel:
     require(state.variable and times.type == state.type, "with this state")
     to_state = Multiplier.from_real(x.scale * features.scale / state.scale)
     to_output = Multiplier.from_real(state.scale * times.scale / node.output.scale)
-    matrix, saturate = features.constant.T.astype(np.float64), make_saturator(node.output)
+    matrix = features.constant.T.astype(np.float64)
+    saturate = make_saturator(node.output)
     limits = state.limits
 
     def run(values: Array, _: Array, taps: Array, bias: Array | None, memory: Array) -> Any:
@@ -52,7 +56,8 @@ def _make_gate_product(node: Node, source: int, weights: range, bias: Any) -> Ke
     `source` and `weights` are indices among the node's inputs. The function adds `bias`, and gives
     int16 values in units of 2^-12.
     """
-    x, tensors = node.input(source), [node.input(number) for number in weights]
+    x = node.input(source)
+    tensors = [node.input(number) for number in weights]
     require(all(each.type == "int8" for each in tensors), "with weights that are not int8")
     matrices = np.stack([each.subtract_zero_point(each.constant).T for each in tensors])
     matrices = matrices.astype(np.float64)
@@ -71,14 +76,18 @@ def _make_gate_product(node: Node, source: int, weights: range, bias: Any) -> Ke
 
 def _make_lstm_step(node: Node) -> Callable[[Array, Array, Array], None]:
     """Return a function that takes one step's input, and updates the hidden and the cell state."""
-    hidden_state, cell_scale = node.input(_HIDDEN), node.input(_CELL).scale
+    hidden_state = node.input(_HIDDEN)
+    cell_scale = node.input(_CELL).scale
     biases = np.stack([node.input(number).constant[None] for number in _BIASES])
     from_input = _make_gate_product(node, 0, _INPUT_WEIGHTS, biases)
     from_hidden = _make_gate_product(node, _HIDDEN, _RECURRENT_WEIGHTS, 0)
-    to_kept, to_added = Multiplier.from_real(2**-15), Multiplier.from_real(2**-30 / cell_scale)
+    to_kept = Multiplier.from_real(2**-15)
+    to_added = Multiplier.from_real(2**-30 / cell_scale)
     to_hidden = Multiplier.from_real(2**-30 / hidden_state.scale)
-    saturate, clip = make_saturator(hidden_state), node.option("cellClip")
-    limit, bits = int(min(clip / cell_scale, 2**15 - 1)), round(math.log2(cell_scale)) + 12
+    saturate = make_saturator(hidden_state)
+    clip = node.option("cellClip")
+    limit = int(min(clip / cell_scale, 2**15 - 1))
+    bits = round(math.log2(cell_scale)) + 12
 
     def step(values: Array, hidden: Array, cell: Array) -> None:
         gates = 3 * _saturate_int16(from_input(values) + from_hidden(hidden))
@@ -98,10 +107,12 @@ def _prepare_lstm(node: Node) -> Kernel:
     require(plain, "with peepholes, a projection or layer normalisation")
     require(node.option("fusedActivationFunction") == _TANH, "with another activation than tanh")
     require(node.input(_HIDDEN).variable and node.input(_CELL).variable, "with this state")
-    step, time_axis = _make_lstm_step(node), 0 if node.option("timeMajor") else 1
+    step = _make_lstm_step(node)
+    time_axis = 0 if node.option("timeMajor") else 1
 
     def run(*inputs: Array) -> Array:
-        hidden, results = inputs[_HIDDEN], []
+        hidden = inputs[_HIDDEN]
+        results = []
         for values in np.moveaxis(inputs[0], time_axis, 0):
             step(values, hidden, inputs[_CELL].reshape(hidden.shape))
             results.append(hidden.copy())

@@ -47,7 +47,9 @@ def _read_axes(node: Node) -> tuple[int, ...]:
 
 def _prepare_sum(node: Node, *, mean: bool) -> Kernel:
     node.require_types(QUANTISED, 0)
-    x, axes, saturate = node.input(0), _read_axes(node), make_saturator(node.output)
+    x = node.input(0)
+    axes = _read_axes(node)
+    saturate = make_saturator(node.output)
     count = math.prod(x.shape[axis] for axis in axes)
     rescale = Multiplier.from_real(x.scale / node.output.scale)
     if mean:
@@ -58,7 +60,9 @@ def _prepare_sum(node: Node, *, mean: bool) -> Kernel:
 
 def _prepare_extreme(choose: np.ufunc, node: Node) -> Kernel:
     node.require_types(INT8, 0)
-    x, y, axes = node.input(0), node.output, _read_axes(node)
+    x = node.input(0)
+    y = node.output
+    axes = _read_axes(node)
     require((x.scale, x.zero_point) == (y.scale, y.zero_point), "that changes the quantisation")
     return lambda values, _: choose.reduce(values, axes)
 
@@ -85,7 +89,8 @@ def _make_softmax_int8(node: Node, factor: float) -> Kernel:
     counted = below_largest <= math.floor(31 * 2.0 ** (26 - int(rescale.exponent)))
     table = fixed.exp_of_negative(rescale(-below_largest * counted), 5) * counted
     terms = fixed.shift_right(table, 12)
-    saturate, output_bits = make_saturator(node.output), np.iinfo(node.output.type).bits
+    saturate = make_saturator(node.output)
+    output_bits = np.iinfo(node.output.type).bits
 
     def run(values: Array) -> Any:
         rows = np.subtract(values.max(-1, keepdims=True), values, dtype=np.int64)
@@ -122,10 +127,12 @@ def _tabulate(function: Callable[[Array], Any], span: int, zero_point: int) -> A
     Each entry is offset by half the interpolation error at the middle of its segment. The int16
     inputs cover a real range of width `span`, in which `zero_point` stands for 0.
     """
-    ends, levels = np.array([-(2**15), 2**15 - 1], np.float32), np.float32(65535)
+    ends = np.array([-(2**15), 2**15 - 1], np.float32)
+    levels = np.float32(65535)
     first, last = np.float32(span) / levels * (ends - np.float32(zero_point))
     lowest, highest = np.float32(2) / levels * ends
-    step, gain = (last - first) / np.float32(_TABLE_STEPS), np.float32(65536) / (highest - lowest)
+    step = (last - first) / np.float32(_TABLE_STEPS)
+    gain = np.float32(65536) / (highest - lowest)
 
     def sample(points: Array) -> Any:
         return function(points).astype(np.float32) * gain

@@ -42,9 +42,12 @@ class Windows:
         dilations = node.option("dilationHFactor", 1), node.option("dilationWFactor", 1)
         spans = [(taps - 1) * step + 1 for taps, step in zip(size, dilations, strict=True)]
         axes = zip(lengths, node.output.shape[1:3], spans, read_strides(node), strict=True)
-        padded_lengths, inside, starts = [], [], []
+        padded_lengths = []
+        inside = []
+        starts = []
         for length, count, span, stride in axes:
-            before, last = leading_padding(node, length, span, stride), (count - 1) * stride
+            before = leading_padding(node, length, span, stride)
+            last = (count - 1) * stride
             padded_lengths.append(max(before + length, last + span))
             inside.append(slice(before, before + length))
             starts.append(slice(0, last + 1, stride))

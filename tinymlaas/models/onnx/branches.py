@@ -33,7 +33,9 @@ def inline_branches_and_sequences(
     opset = default_opset(model)
     if opset is None or not any(map(_hides_shapes, model.graph.node)):
         return False
-    trial, numbers, inlined = onnx.ModelProto(), count(), False
+    trial = onnx.ModelProto()
+    numbers = count()
+    inlined = False
     trial.CopyFrom(model)
     for turn in range(_MAX_PASSES):
         if not any(map(_hides_shapes, trial.graph.node)):

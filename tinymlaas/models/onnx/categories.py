@@ -9,7 +9,9 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.onnx.nodes import Builder, Writer
 
-_FLOAT, _INT64 = 1, 7  # in onnx.TensorProto
+# in onnx.TensorProto
+_FLOAT = 1
+_INT64 = 7
 _UNKNOWN = (
     "a value that is none of a OneHotEncoder's categories gives zeros in the module, as with "
     "handle_unknown='ignore'; the model itself would stop with an error"

@@ -48,7 +48,8 @@ def _insert_crop(graph: Any, place: int, sizes: Sequence[int], pads: Sequence[in
     }
     for key, numbers in bounds.items():
         graph.initializer.append(helper.make_tensor(key, TensorProto.INT64, [len(sizes)], numbers))
-    source, node.input[0] = node.input[0], name
+    source = node.input[0]
+    node.input[0] = name
     graph.node.insert(place, helper.make_node("Slice", [source, *bounds], [name]))
 
 
@@ -60,10 +61,14 @@ def _corrected_attributes(
     numbered = given.get("auto_pad", b"NOTSET") == b"NOTSET"
     if not (given.get("ceil_mode") and numbered and len(sizes) == len(counts) == rank):
         return {}
-    pads, strides = given.get("pads", [0] * 2 * rank), given.get("strides", [1] * rank)
-    gaps, idle, needed = given.get("dilations", [1] * rank), [], []
+    pads = given.get("pads", [0] * 2 * rank)
+    strides = given.get("strides", [1] * rank)
+    gaps = given.get("dilations", [1] * rank)
+    idle = []
+    needed = []
     for axis, taps in enumerate(given["kernel_shape"]):
-        end, last = pads[axis] + sizes[axis], (counts[axis] - 1) * strides[axis]
+        end = pads[axis] + sizes[axis]
+        last = (counts[axis] - 1) * strides[axis]
         idle.append(last >= end)
         needed.append(last - idle[-1] * strides[axis] + (taps - 1) * gaps[axis] + 1 - end)
     if not any(idle):

@@ -90,7 +90,8 @@ def _check_sparse_tensor(sparse: Any, limits: ModelLimits) -> None:
     _check_dims(where, sparse.dims, limits)
     _check_tensor(sparse.indices, limits)
     _check_tensor(sparse.values, limits)
-    stored, rank = tuple(sparse.values.dims), len(sparse.dims)
+    stored = tuple(sparse.values.dims)
+    rank = len(sparse.dims)
     if sparse.indices.data_type != TensorProto.INT64 or len(stored) != 1:
         raise InvalidModel(f"damaged ONNX model: {where} has no list of values and int64 indices")
     indices = numpy_helper.to_array(sparse.indices)

@@ -12,8 +12,13 @@ from dataclasses import dataclass
 
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 
-MODEL, GRAPH, FUNCTION, NODE = "ModelProto", "GraphProto", "FunctionProto", "NodeProto"
-ATTRIBUTE, TENSOR, SPARSE = "AttributeProto", "TensorProto", "SparseTensorProto"
+MODEL = "ModelProto"
+GRAPH = "GraphProto"
+FUNCTION = "FunctionProto"
+NODE = "NodeProto"
+ATTRIBUTE = "AttributeProto"
+TENSOR = "TensorProto"
+SPARSE = "SparseTensorProto"
 INNER = {
     MODEL: {7: GRAPH, 25: FUNCTION},
     GRAPH: {1: NODE, 5: TENSOR, 15: SPARSE},
@@ -23,7 +28,9 @@ INNER = {
     SPARSE: {1: TENSOR, 2: TENSOR},
 }
 """By message and field, the messages that may contain a tensor."""
-RAW_DATA, EXTERNAL_DATA, DATA_LOCATION = 9, 13, 14
+RAW_DATA = 9
+EXTERNAL_DATA = 13
+DATA_LOCATION = 14
 """Fields of a ``TensorProto``. In an entry of ``external_data`` 1 is the key and 2 the value.
 """
 
@@ -90,7 +97,9 @@ class _DataInliner:
             raise _UnreadableProtobuf
         if kind == TENSOR:
             return self.inline_in_tensor(place, end)
-        inner, found, done = INNER[kind], _ByteChunks(), place
+        inner = INNER[kind]
+        found = _ByteChunks()
+        done = place
         while place < end:
             start = place
             number, content, place = self.read_field(place, end)
@@ -107,7 +116,9 @@ class _DataInliner:
         return found
 
     def inline_in_tensor(self, place: int, end: int) -> _ByteChunks | None:
-        found, entries, external = _ByteChunks(), dict[str, str](), False
+        found = _ByteChunks()
+        entries = dict[str, str]()
+        external = False
         while place < end:
             start = place
             number, content, place = self.read_field(place, end)

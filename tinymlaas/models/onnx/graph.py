@@ -56,7 +56,8 @@ def names_read_by(node: Any) -> set[str]:
 
 def remove_unused_nodes(graph: Any) -> None:
     """Remove nodes and constants of a ``GraphProto`` that nothing reads."""
-    wanted, kept = {each.name for each in graph.output}, []
+    wanted = {each.name for each in graph.output}
+    kept = []
     for node in reversed(graph.node):
         if wanted.intersection(node.output):
             wanted |= names_read_by(node)

@@ -52,7 +52,9 @@ class Rewriter:
         import onnx
         from onnx.inliner import inline_local_functions
 
-        self._rewrites, self.for_tflite, self.index = rewrites, for_tflite, 0
+        self._rewrites = rewrites
+        self.for_tflite = for_tflite
+        self.index = 0
         self._arrays: dict[str, Array] = {}
         self.types: dict[str, onnx.TypeProto] = {}
         try:
@@ -250,7 +252,8 @@ class Rewriter:
         """Extract the ONNX submodel that computes the tensors `outputs` from `inputs`."""
         from onnx import TypeProto, helper, numpy_helper
 
-        needed, nodes = set(outputs), list[Any]()
+        needed = set(outputs)
+        nodes = list[Any]()
         for node in reversed(self.nodes):
             if needed.intersection(node.output):
                 nodes.insert(0, node)

@@ -22,7 +22,8 @@ def widen_int4(model: Any) -> bool:
     """
     from onnx import TensorProto, numpy_helper
 
-    graph, narrow = model.graph, (TensorProto.INT4, TensorProto.UINT4)
+    graph = model.graph
+    narrow = (TensorProto.INT4, TensorProto.UINT4)
     stored = {each.name: each for each in graph.initializer}
     for node in graph.node:
         if node.op_type == "Constant" and [each.name for each in node.attribute] == ["value"]:
@@ -37,7 +38,8 @@ def widen_int4(model: Any) -> bool:
     taken = {*stored, *(name for node in graph.node for name in node.output)}
     widened: dict[str, str] = {}
     for node in graph.node:
-        kind, given = operator_name(node), [name for name in node.input if name]
+        kind = operator_name(node)
+        given = [name for name in node.input if name]
         if kind == "QuantizeLinear" and int4_values.keys() & given and stored.keys() >= set(given):
             # Training leaves float weights, and a node that rounds them.
             arrays = [numpy_helper.to_array(stored[name]) if name else None for name in node.input]

@@ -85,7 +85,8 @@ def _add_linear_scores(node: Any, nodes: Builder, attributes: dict[str, Any], ro
 
 def _imputer(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
     """Rewrite the ONNX-ML Imputer: replace missing values by each column's fill value."""
-    x, real = node.input[0], bool(attributes.get("imputed_value_floats"))
+    x = node.input[0]
+    real = bool(attributes.get("imputed_value_floats"))
     kind, dtype = ("float", np.float32) if real else ("int64", np.int64)
     mark = attributes.get(f"replaced_value_{kind}", 0)
     missing = (
@@ -126,7 +127,8 @@ def _softmax_of_nonzero(nodes: Builder, scores: str) -> str:
 
 def _probit(nodes: Builder, scores: str) -> str:
     """Return √2 × erfinv(2 × scores − 1), by Winitzki's approximation, which onnxruntime uses."""
-    add, number = nodes.add, nodes.constant
+    add = nodes.add
+    number = nodes.constant
     x = add("Sub", add("Mul", scores, number(2.0)), number(1.0))
     log = add("Log", add("Mul", add("Sub", number(1.0), x), add("Add", x, number(1.0))))
     v = add("Add", add("Mul", log, number(0.5)), number(2 / (np.pi * _WINITZKI)))

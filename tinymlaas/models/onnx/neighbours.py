@@ -53,7 +53,8 @@ def vectorise_scan(node: Any, nodes: Builder, constants: Mapping[str, Any]) -> b
     given = attributes(node)
     if given.keys() != {"body", "num_scan_inputs"} or len(node.input) != 2:
         return False
-    body, points = given["body"], constants.get(node.input[1])
+    body = given["body"]
+    points = constants.get(node.input[1])
     if (len(body.input), len(body.output)) != (2, 2):
         return False
     # A Gaussian process scales its points first, so they are no initializer.

@@ -15,10 +15,14 @@ from dataclasses import dataclass, field
 
 from tinymlaas.contract.errors import InvalidModel
 
-VARINT, FIXED64, BYTES, FIXED32 = 0, 1, 2, 5
+VARINT = 0
+FIXED64 = 1
+BYTES = 2
+FIXED32 = 5
 _WIDTHS = {FIXED64: 8, FIXED32: 4}
 _MAX_VARINT_BYTES = 10
-_TAG_BITS, _VALUE_BITS = 32, 64
+_TAG_BITS = 32
+_VALUE_BITS = 64
 _GOES_ON = bytes(range(0x80, 0x100))  # all bytes of a varint but its last
 _TOO_LONG = re.compile(rb"[\x80-\xff]{10}")
 
@@ -85,7 +89,11 @@ class _WireChecker:
 
     def walk(self, root: str) -> WireSummary:
         counts = self.walked.messages
-        name, fields, end, held, place = root, self.schema[root], len(self.data), 0, 0
+        name = root
+        fields = self.schema[root]
+        end = len(self.data)
+        held = 0
+        place = 0
         outer: list[tuple[str, Mapping[int, WireField], int, int]] = []
         counts[root] += 1
         left = self.limits.fields
@@ -117,7 +125,10 @@ class _WireChecker:
                 outer.append((name, fields, end, held))
                 if found.watched:
                     self.record_watched_value(name, found, None)
-                name, fields, end, held = found.message, self.schema[found.message], length, 0
+                name = found.message
+                fields = self.schema[found.message]
+                end = length
+                held = 0
                 counts[name] += 1
             else:
                 place = self.check_leaf_field(found, name, place, end)
@@ -129,7 +140,8 @@ class _WireChecker:
             if found.wire == VARINT:
                 value, after = self.read_varint(place, end, _VALUE_BITS)
             else:
-                value, after = None, place + _WIDTHS[found.wire]
+                value = None
+                after = place + _WIDTHS[found.wire]
             if after > end:
                 raise _error(f"field {found.name} of {name} is truncated", place)
             if found.kind == "enum" and value not in found.values:
@@ -183,7 +195,9 @@ class _WireChecker:
         return start + length, start
 
     def read_varint(self, place: int, end: int, bits: int) -> tuple[int, int]:
-        data, value, shift = self.data, 0, 0
+        data = self.data
+        value = 0
+        shift = 0
         while place < end and shift < 7 * _MAX_VARINT_BYTES:
             byte = data[place]
             place += 1
@@ -196,7 +210,8 @@ class _WireChecker:
         raise _error("a number is truncated or unterminated", place)
 
     def unknown_field_error(self, name: str, tag: int, place: int) -> InvalidModel:
-        number, wire = tag >> 3, tag & 7
+        number = tag >> 3
+        wire = tag & 7
         if any(known >> 3 == number for known in self.schema[name]):
             return _error(f"field {number} of {name} has wire type {wire}", place)
         return InvalidModel(

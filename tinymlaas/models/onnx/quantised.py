@@ -12,7 +12,9 @@ from tinymlaas.models.onnx.graph import runtime_inputs
 
 STATIC_ROUNDING = frozenset(("QuantizeLinear", "QLinearConv", "QLinearMatMul"))
 ROUNDING = STATIC_ROUNDING | {"DynamicQuantizeLinear"}
-SCALE, ZERO_POINT = "SCALE_TENSOR", "ZERO_POINT_TENSOR"  # keys of onnx.proto's TensorAnnotation
+# keys of onnx.proto's TensorAnnotation
+SCALE = "SCALE_TENSOR"
+ZERO_POINT = "ZERO_POINT_TENSOR"
 _NOTABLE_BYTES = 2048
 _CONVERSIONS = ("DequantizeLinear", "QuantizeLinear")
 
@@ -61,7 +63,8 @@ def annotated_quantization(graph: Any, name: str) -> Quantization | None:
         ZERO_POINT: "int8",
     }:
         return None
-    scale, zero = found[SCALE].item(), found[ZERO_POINT].item()
+    scale = found[SCALE].item()
+    zero = found[ZERO_POINT].item()
     return Quantization(scale=scale, zero_point=zero) if 0 < scale < inf else None
 
 

@@ -16,7 +16,8 @@ from tinymlaas.models.onnx.nodes import Builder, Writer, rewrite_nodes
 from tinymlaas.models.onnx.operator_sets import OPSET, default_opset
 from tinymlaas.models.onnx.tree_sums import join_trees
 
-_RUNTIME, _ML = "com.microsoft", "ai.onnx.ml"
+_RUNTIME = "com.microsoft"
+_ML = "ai.onnx.ml"
 _WRITERS: dict[str, dict[str, Writer]] = {
     _RUNTIME: onnx_runtime_operators.WRITERS | {"CDist": neighbours.cdist},
     _ML: onnx_ml_operators.WRITERS

@@ -134,7 +134,8 @@ def _add_gelu_product(node: Any, nodes: Builder, x: str, inner: str) -> bool:
 
 def _quick_gelu(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
     """QuickGelu(x): x × sigmoid(alpha × x)."""
-    x, alpha = node.input[0], nodes.constant(attributes.get("alpha", 1.702))
+    x = node.input[0]
+    alpha = nodes.constant(attributes.get("alpha", 1.702))
     nodes.add("Mul", x, nodes.add("Sigmoid", nodes.add("Mul", x, alpha)), output=node.output[0])
     return True
 

@@ -25,14 +25,16 @@ def explicit_pads(graph: Any, shapes: Shapes) -> dict[str, list[int]]:
     """
     found = {}
     for node in graph.node:
-        given, kernel = {each.name: each for each in node.attribute}, kernel_size_of(node, shapes)
+        given = {each.name: each for each in node.attribute}
+        kernel = kernel_size_of(node, shapes)
         if not kernel or not given.keys() >= {"auto_pad", "strides"}:
             continue
         # With numbers, ceil_mode would add a window for the unread input.
         if given["auto_pad"].s not in SAME or ("ceil_mode" in given and given["ceil_mode"].i):
             continue
         dilations = given["dilations"].ints if "dilations" in given else [1] * len(kernel)
-        sizes, strides = shapes.get(node.input[0], ())[2:], given["strides"].ints
+        sizes = shapes.get(node.input[0], ())[2:]
+        strides = given["strides"].ints
         if not len(sizes) == len(kernel) == len(strides) == len(dilations) or min(strides) < 1:
             continue
         axes = zip(sizes, kernel, strides, dilations, strict=True)

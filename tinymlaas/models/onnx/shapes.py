@@ -313,7 +313,8 @@ def _settle_shape(value: Any, inferred: tuple[int, ...] | None, model: Any, *, t
             f"output {value.name!r} has a shape that depends on the input data, through {culprit}"
         )
     if declared is None or not trust:
-        needed, known = _upstream_values(value.name, model.graph), static_shapes(model.graph)
+        needed = _upstream_values(value.name, model.graph)
+        known = static_shapes(model.graph)
         unknown = (n for n in model.graph.node if needed.intersection(n.output) - known.keys())
         node = next(unknown, None)
         if node is not None and node.domain not in DEFAULT_DOMAINS:

@@ -56,7 +56,8 @@ def _normalise_regressor(node: Any, nodes: Builder, attributes: dict[str, Any]) 
     count = attributes.get("n_supports", 0)
     if count < 1:  # then the coefficients are a hyperplane
         plane = {"support_vectors": attributes["coefficients"], "coefficients": [1.0]}
-        attributes, count = attributes | plane | {"kernel_type": b"LINEAR"}, 1
+        attributes = attributes | plane | {"kernel_type": b"LINEAR"}
+        count = 1
     if (own := _shared_fields(attributes, count, 2)) is None:
         return False
     y = nodes.add("SVMRegressor", nodes.add("Cast", node.input[0], to=1), n_supports=count, **own)

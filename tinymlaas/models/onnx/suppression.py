@@ -44,7 +44,8 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
     Raises:
         UnsupportedModel: there is no maximum, or an output has no row for each box.
     """
-    shapes, outputs = shapes_of(model), [each.name for each in model.graph.output]
+    shapes = shapes_of(model)
+    outputs = [each.name for each in model.graph.output]
     rows = {node.output[0]: _max_boxes(model, node, shapes) for node in _unpadded_nodes(model)}
     origins = {name: {name} for name in rows}
     for node in model.graph.node:
@@ -55,7 +56,8 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
         shapes_of(_copy_with_padded_nms(model, counts))
         for counts in (dict.fromkeys(rows, 2), dict.fromkeys(rows, 3), rows)
     )
-    nodes, masked = Builder(OPSET, f"{_OURS}_mask"), {}
+    nodes = Builder(OPSET, f"{_OURS}_mask")
+    masked = {}
     for value in (each for each in model.graph.output if each.name in origins):
         name = value.name
         sizes = list(zip(two.get(name, ()), three.get(name, ()), strict=False))
@@ -162,7 +164,8 @@ def pad_outputs(model: Any, shapes: Shapes) -> None:
     """Pad the outputs of the user's own `model` to `shapes`, so that it can be the reference."""
     nodes = Builder(OPSET, f"{_OURS}_padding")
     for value in model.graph.output:
-        name, shape = value.name, shapes[value.name]
+        name = value.name
+        shape = shapes[value.name]
         own = f"{_OURS}_own_{name}"
         if not shape or not any(name in node.output for node in model.graph.node):
             continue

@@ -10,7 +10,10 @@ from tinymlaas.models.onnx.graph import remove_unused_nodes
 _ZIP_MAP = "ZipMap"
 _LISTED = 20
 _PASSING = ("Identity", "Reshape", "Squeeze", "Cast")
-_TEXT, _FLOAT, _INT64 = 8, 1, 7  # onnx.TensorProto
+# onnx.TensorProto
+_TEXT = 8
+_FLOAT = 1
+_INT64 = 7
 
 
 def remove_text_outputs(model: Any) -> tuple[str, ...]:
@@ -19,7 +22,8 @@ def remove_text_outputs(model: Any) -> tuple[str, ...]:
     Changes the ``ModelProto``; returns notes for its user. The names of the classes are kept, see
     `class_names`.
     """
-    graph, notes = model.graph, []
+    graph = model.graph
+    notes = []
     classes: list[int | str] = []
     named = {
         node.output[0]: node
@@ -33,7 +37,8 @@ def remove_text_outputs(model: Any) -> tuple[str, ...]:
         classes = _class_labels(node.attribute)
         notes.append(f"output {value.name!r} is a row of scores, in the order {_abridge(classes)}")
         del node.attribute[:]
-        node.op_type, node.domain = "Identity", ""
+        node.op_type = "Identity"
+        node.domain = ""
         value.type.Clear()
         value.type.tensor_type.elem_type = _FLOAT
     text = [each for each in graph.output if each.type.tensor_type.elem_type == _TEXT]

@@ -18,7 +18,9 @@ from tinymlaas.models.onnx.tree_reading import MODES
 from tinymlaas.models.onnx.trees import OPERATORS
 
 NOTE = "the model's trees use float64: the module takes and returns float32, and computes in it"
-_FLOAT, _DOUBLE = 1, 11  # in onnx.TensorProto
+# in onnx.TensorProto
+_FLOAT = 1
+_DOUBLE = 11
 _DIRECTIONS = {"BRANCH_LEQ": -inf, "BRANCH_GT": -inf, "BRANCH_LT": inf, "BRANCH_GTE": inf}
 
 

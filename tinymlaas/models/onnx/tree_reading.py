@@ -75,7 +75,8 @@ class _StoredTrees:
     def leaves(self) -> Iterator[list[_Votes]]:
         """Yield, for each decision tree, the (score column, weight) pairs of all its leaves."""
         for root in self.roots:
-            seen, pending = {root}, [root]
+            seen = {root}
+            pending = [root]
             while pending:
                 if test := self.tests.get(pending.pop()):
                     pending += {test.true, test.false} - seen
@@ -98,7 +99,8 @@ def read_ensemble(node: Node) -> Ensemble:
     if node.op_type == "TreeEnsembleClassifier":
         return _build_classifier(_read_trees_by_ids(given, "class"), given)
     if node.op_type == "TreeEnsemble":
-        stored, aggregate = _read_opset5(given), _AGGREGATES[given.get("aggregate_function", 1)]
+        stored = _read_opset5(given)
+        aggregate = _AGGREGATES[given.get("aggregate_function", 1)]
     else:
         stored = _read_trees_by_ids(given, "target")
         aggregate = given.get("aggregate_function", b"SUM").decode().lower()
@@ -150,7 +152,8 @@ def _read_trees_by_ids(given: Mapping[str, Any], kind: str) -> _StoredTrees:
     names = ("treeids", "nodeids", "modes", "featureids", "values", "truenodeids", "falsenodeids")
     lists = [given[f"nodes_{name}"] for name in names]
     missing = given.get("nodes_missing_value_tracks_true") or [0] * len(lists[0])
-    tests, votes = dict[Hashable, _StoredBranch](), dict[Hashable, _Votes]()
+    tests = dict[Hashable, _StoredBranch]()
+    votes = dict[Hashable, _Votes]()
     for tree, own, mode, feature, value, true, false, nan in zip(*lists, missing, strict=True):
         if mode == b"LEAF":
             votes[tree, own] = []
@@ -190,7 +193,8 @@ def _read_opset5(given: Mapping[str, Any]) -> _StoredTrees:
     tests = dict[Hashable, _StoredBranch]()
     for at, (nan, mode, feature, split, *ends) in enumerate(zip(missing, *lists, strict=True)):
         values = list(_take_until_nan(members)) if MODES[mode] == "BRANCH_MEMBER" else [split]
-        true, false = (bool(ends[0]), ends[1]), (bool(ends[2]), ends[3])
+        true = (bool(ends[0]), ends[1])
+        false = (bool(ends[2]), ends[3])
         tests[False, at] = _StoredBranch(MODES[mode], feature, values, bool(nan), true, false)
     weights = enumerate(zip(given["leaf_targetids"], given["leaf_weights"], strict=True))
     votes: dict[Hashable, _Votes] = {(True, at): [vote] for at, vote in weights}
@@ -214,7 +218,8 @@ def _base_scores(given: Sequence[float] | None, columns: int) -> tuple[float, ..
 
 def _build_classifier(stored: _StoredTrees, given: Mapping[str, Any]) -> Ensemble:
     labels = tuple(given.get("classlabels_int64s") or range(len(given["classlabels_strings"])))
-    base, positive = given.get("base_values") or [], min(given["class_weights"]) >= 0
+    base = given.get("base_values") or []
+    positive = min(given["class_weights"]) >= 0
     if len(labels) == 2:
         return _build_binary_classifier(stored, Ensemble((), tuple(base), labels=labels), positive)
     if len(labels) < 2:
@@ -243,18 +248,24 @@ def _build_binary_classifier(stored: _StoredTrees, ensemble: Ensemble, positive:
             "not defined: give each leaf a weight for it, which may be 0"
         )
     first, second = (*ensemble.base, 0.0, 0.0)[:2]
-    middle, two_bases = 0.5 if positive else 0.0, len(ensemble.base) == 2
+    middle = 0.5 if positive else 0.0
+    two_bases = len(ensemble.base) == 2
     base: tuple[float, ...]
     if voted == {0} and not two_bases:
-        base, decision = (first,), BinaryDecision(0, middle, complement=2 * middle)
+        base = (first,)
+        decision = BinaryDecision(0, middle, complement=2 * middle)
     elif voted == {0}:
-        base, decision = (first, 0.0), BinaryDecision(0, middle)
+        base = (first, 0.0)
+        decision = BinaryDecision(0, middle)
     elif voted == {1}:
-        base, decision = (0.0, second), BinaryDecision(1, middle)
+        base = (0.0, second)
+        decision = BinaryDecision(1, middle)
     elif two_bases:
-        base, decision = (second,), BinaryDecision(0, 0.0, complement=0.0)
+        base = (second,)
+        decision = BinaryDecision(0, 0.0, complement=0.0)
     else:
-        base, decision = (first, 0.0), BinaryDecision(1, 0.0)
+        base = (first, 0.0)
+        decision = BinaryDecision(1, 0.0)
     if two_bases:  # the votes for the second class are then ignored
         kept = {key: [vote for vote in votes if not vote[0]] for key, votes in stored.votes.items()}
         stored = replace(stored, votes=kept)
@@ -264,7 +275,8 @@ def _build_binary_classifier(stored: _StoredTrees, ensemble: Ensemble, positive:
 
 def _build(stored: _StoredTrees, ensemble: Ensemble) -> Ensemble:
     """Build the decision trees of `ensemble` from their ONNX form, without recursion."""
-    builder, entered = _TreeBuilder(ensemble), set[Hashable]()
+    builder = _TreeBuilder(ensemble)
+    entered = set[Hashable]()
     made: dict[Hashable, Tree] = {key: builder.leaf(votes) for key, votes in stored.votes.items()}
     pending = list(stored.roots)
     while pending:
@@ -328,11 +340,9 @@ class _TreeBuilder:
 
     def make_branch(self, test: _StoredBranch, true: Tree, false: Tree) -> Tree:
         """Return `test` normalised to ``x <= threshold`` or to a test of set membership."""
-        mode, feature, missing = (
-            test.mode.removeprefix("BRANCH_"),
-            test.feature,
-            test.missing_is_true,
-        )
+        mode = test.mode.removeprefix("BRANCH_")
+        feature = test.feature
+        missing = test.missing_is_true
         if test.mode not in MODES or feature < 0:
             raise ValueError(
                 f"a node has the mode {test.mode!r} and the feature {feature}, which is not a "
@@ -345,7 +355,8 @@ class _TreeBuilder:
             return self._make_membership_branch(feature, values, missing, true, false)
         if mode in ("GT", "GTE"):
             true, false, missing = false, true, not missing
-        strict, value = mode in ("LT", "GTE"), values[0]
+        strict = mode in ("LT", "GTE")
+        value = values[0]
         if strict and value == -inf:
             return self._make_membership_branch(feature, (), missing, true, false)
         if strict:
@@ -365,7 +376,8 @@ class _TreeBuilder:
             and right.feature == feature
             and right.left is left
         ):
-            members, missing = members + right.members, missing or right.missing_left
+            members = members + right.members
+            missing = missing or right.missing_left
             right = right.right
         if not members and not missing:
             return right
@@ -382,7 +394,8 @@ class _TreeBuilder:
     ) -> Tree:
         if left is right:
             return left
-        size, depth = 1 + left.size + right.size, 1 + max(left.depth, right.depth)
+        size = 1 + left.size + right.size
+        depth = 1 + max(left.depth, right.depth)
         if depth > MAX_DEPTH:
             raise UnsupportedModel(
                 f"a tree is more than {MAX_DEPTH} levels deep: train it with a smaller max_depth"

@@ -39,7 +39,8 @@ def join_trees(model: Any) -> bool:
     kinds = {node.op_type for node in model.graph.node}
     if not kinds >= {_TREE, "Sum"}:
         return False
-    graph, changed = _GraphIndex(model), False
+    graph = _GraphIndex(model)
+    changed = False
     for node in model.graph.node:
         terms = [graph.trace_to_tree(name) for name in node.input] if node.op_type == "Sum" else []
         found = [each for each in terms if each is not None]
@@ -72,7 +73,9 @@ class _GraphIndex:
         """Trace the tensor `name` back to a single decision tree; None if it depends on more."""
         from onnx.helper import get_attribute_value
 
-        places, trees, todo = set[int](), set[int](), [name]
+        places = set[int]()
+        trees = set[int]()
+        todo = [name]
         while todo:
             if (place := self._places.get(todo.pop())) is None:
                 return None
@@ -136,7 +139,8 @@ class _GraphIndex:
         leaves = [np.array(t.attributes["target_weights"], np.float32)[:, None] for t in terms]
         options = ort.SessionOptions()
         options.graph_optimization_level = ort.GraphOptimizationLevel.ORT_DISABLE_ALL
-        options.intra_op_num_threads, options.log_severity_level = 1, _SILENT
+        options.intra_op_num_threads = 1
+        options.log_severity_level = _SILENT
         try:
             session = ort.InferenceSession(part.SerializeToString(), options)
             return list(session.run(None, dict(zip(given, leaves, strict=True))))
@@ -150,7 +154,8 @@ def _make_ensemble_node(terms: list[_Summand], weights: list[Array], output: str
     joined = defaultdict[str, list[Any]](list)
     for number, (term, votes) in enumerate(zip(terms, weights, strict=True)):
         given = term.attributes
-        features, count = given["nodes_featureids"], len(given["nodes_modes"])
+        features = given["nodes_featureids"]
+        count = len(given["nodes_modes"])
         for name in _OF_NODES:
             joined[f"nodes_{name}"] += given[f"nodes_{name}"]
         missing = "nodes_missing_value_tracks_true"

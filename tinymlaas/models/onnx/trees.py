@@ -19,7 +19,9 @@ from tinymlaas.models.onnx.tree_reading import find_out_of_range_sets, post_tran
 from tinymlaas.models.trees import Ensemble
 
 _ML = "ai.onnx.ml"
-_FLOAT, _INT32 = 1, 6  # in onnx.TensorProto
+# in onnx.TensorProto
+_FLOAT = 1
+_INT32 = 6
 _CLASSIFIER, _REGRESSOR, _OF_OPSET_5 = OPERATORS = (
     "TreeEnsembleClassifier",
     "TreeEnsembleRegressor",
@@ -34,7 +36,8 @@ def _add_tree_node(node: Node, nodes: Builder, attributes: dict[str, Any]) -> bo
     """
     from onnx import helper
 
-    ensemble, trees = read_ensemble(node), type(node)()
+    ensemble = read_ensemble(node)
+    trees = type(node)()
     trees.CopyFrom(node)
     for at in reversed(range(len(trees.attribute))):
         if trees.attribute[at].name in ("post_transform", "classlabels_strings"):
@@ -48,7 +51,8 @@ def _add_tree_node(node: Node, nodes: Builder, attributes: dict[str, Any]) -> bo
             trees.attribute.append(helper.make_attribute("classlabels_int64s", range(len(texts))))
         labels = [label or nodes.fresh_name()]
     else:
-        labels, result = [], node.output[0]
+        labels = []
+        result = node.output[0]
     transform = _effective_transform(post_transform(node), ensemble, attributes)
     scores = result if result and transform == "NONE" else nodes.fresh_name()
     trees.output[:] = [*labels, scores]

@@ -51,15 +51,15 @@ def upgrade_model(data: bytes) -> StaticModel:
     notes = (*remove_text_outputs(model), *sort_top_k(model), *allow_unknown_categories(model))
     reference = _serialise(model) if notes else data
     if tree_doubles.has_double_trees(model):
-        reference, notes = (
-            _serialise(tree_doubles.with_float32_io(model)),
-            (*notes, tree_doubles.NOTE),
-        )
+        reference = _serialise(tree_doubles.with_float32_io(model))
+        notes = (*notes, tree_doubles.NOTE)
         tree_doubles.round_doubles(model)
     if kinds := float_types.convert_weights_to_float32(model):
         # onnxruntime has few kernels for these types, so the converted model is the reference.
-        reference, notes = _serialise(model), (*notes, Code.COMPUTED_IN_FLOAT32(types=kinds))
-    opset, changed = default_opset(model), lower_version_numbers(model) or bool(notes)
+        reference = _serialise(model)
+        notes = (*notes, Code.COMPUTED_IN_FLOAT32(types=kinds))
+    opset = default_opset(model)
+    changed = lower_version_numbers(model) or bool(notes)
     changed |= float_types.narrow_cast_doubles(model)
     inlined |= replace_fused_normalisations(model)  # the opset converter does not know them
     raised = raise_opset(model)

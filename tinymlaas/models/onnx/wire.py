@@ -20,10 +20,12 @@ from tinymlaas.models.onnx.protobuf_check import (
 )
 
 ROOT = "ModelProto"
-_LOCATION, _EXTERNAL = "TensorProto.data_location", "TensorProto.external_data"
+_LOCATION = "TensorProto.data_location"
+_EXTERNAL = "TensorProto.external_data"
 _WATCHED = frozenset((_LOCATION, _EXTERNAL))
 # FieldDescriptor.type (descriptor.proto) by encoding; all others are varints.
-_FIXED64_TYPES, _FIXED32_TYPES = (1, 6, 16), (2, 7, 15)
+_FIXED64_TYPES = (1, 6, 16)
+_FIXED32_TYPES = (2, 7, 15)
 _KINDS = {9: "text", 11: "message", 12: "bytes", 14: "enum"}
 _REPEATED = 3
 
@@ -41,7 +43,8 @@ def check_onnx_wire(data: bytes, limits: ModelLimits) -> WireSummary:
     """
     wire = WireLimits(limits.fields, limits.packed, limits.depth)
     walked = check_wire_format(data, onnx_schema(), ROOT, wire)
-    watched, counts = walked.watched, walked.messages
+    watched = walked.watched
+    counts = walked.messages
     if _EXTERNAL in watched or watched.get(_LOCATION, set()) - {0}:
         raise InvalidModel(
             "a tensor keeps its data in another file (external data): keep both files in one "

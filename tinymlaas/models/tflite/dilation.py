@@ -20,7 +20,8 @@ from tinymlaas.models.tflite.model import TfliteGraph, read_tflite
 _RESHAPES = ("EXPAND_DIMS", "RESHAPE", "SQUEEZE")
 _CONVOLUTIONS = ("CONV_2D", "DEPTHWISE_CONV_2D")
 _INTEGERS = {"INT32": "<i4", "INT64": "<i8"}
-_SAME, _VALID = 0, 1
+_SAME = 0
+_VALID = 1
 
 
 @dataclass(frozen=True)
@@ -105,7 +106,8 @@ class _DilationFuser:
 
     def find_conv_ending_at(self, last: int) -> _SplitDilatedConv | None:
         """Return the dilated convolution that ends with the operator at `last`, if there is one."""
-        operators, places = self._graph.operators, [last]
+        operators = self._graph.operators
+        places = [last]
         if operators[last].name != "BATCH_TO_SPACE_ND" or len(operators[last].inputs) != 3:
             return None
         conv = self._find_upstream_operator(places, *_CONVOLUTIONS)
@@ -135,11 +137,10 @@ class _DilationFuser:
         if (padding < 0).any():
             return None
         if added:
-            blocks, padding = (
-                np.insert(blocks, added[0] - 1, 1),
-                np.insert(padding, added[0] - 1, 0, 0),
-            )
-        source, target = operators[places[-1]].inputs[0], operators[last].outputs[0]
+            blocks = np.insert(blocks, added[0] - 1, 1)
+            padding = np.insert(padding, added[0] - 1, 0, 0)
+        source = operators[places[-1]].inputs[0]
+        target = operators[last].outputs[0]
         shapes = tuple(image(self._graph.tensors[n].shape) for n in (source, target))
         return _SplitDilatedConv(tuple(places), conv, source, target, shapes, blocks, padding)
 

@@ -24,14 +24,17 @@ def widen_int4_weights(data: bytes) -> bytes:
         return data
     from ai_edge_litert import schema_py_generated as schema
 
-    tree, buffers, made = unpack(data), constant_bytes(data), dict[tuple[int, int], int]()
+    tree = unpack(data)
+    buffers = constant_bytes(data)
+    made = dict[tuple[int, int], int]()
     for number, index, tensor in found:
         if (tensor.buffer, tensor.size) not in made:
             pairs = np.frombuffer(buffers[tensor.buffer], np.int8)
             values = np.stack([pairs << 4 >> 4, pairs >> 4], axis=1).ravel()[: tensor.size]
             made[tensor.buffer, tensor.size] = add_buffer(tree, values.tobytes())
         edited = tree.subgraphs[number].tensors[index]
-        edited.type, edited.buffer = schema.TensorType.INT8, made[tensor.buffer, tensor.size]
+        edited.type = schema.TensorType.INT8
+        edited.buffer = made[tensor.buffer, tensor.size]
     used = {tensor.buffer for graph in tree.subgraphs for tensor in graph.tensors}
     for buffer in {buffer for buffer, _ in made} - used:
         tree.buffers[buffer].data = None

@@ -247,7 +247,8 @@ def option_table_name(operator: str) -> str | None:
 @cache
 def tflite_schema() -> Schema:
     """Return the schema for verifying a TFLite file."""
-    first, second = _parse_tables(_BUILTIN_OPTIONS), _parse_tables(_BUILTIN_OPTIONS_2)
+    first = _parse_tables(_BUILTIN_OPTIONS)
+    second = _parse_tables(_BUILTIN_OPTIONS_2)
     unions = {**_SMALL_UNIONS, "BuiltinOptions": tuple(first), "BuiltinOptions2": tuple(second)}
     return Schema(
         tables={**_parse_tables(_TABLES), **first, **second},

@@ -68,8 +68,10 @@ def find_foldable(
     """
     moving = _dynamic_shape_tensors(graph) if settled else frozenset((_LEFT_OUT,))
     sizes = shapes or [tensor.shape for tensor in graph.tensors]
-    known, asked = constant_tensor_indices(graph), set[int]()
-    computing, moving_values = set(_PURE.split()), set(_MOVING.split())
+    known = constant_tensor_indices(graph)
+    asked = set[int]()
+    computing = set(_PURE.split())
+    moving_values = set(_MOVING.split())
     found: list[int] = []
     for place, operator in enumerate(graph.operators):
         pure = operator.name in computing and operator.inputs and known.issuperset(operator.inputs)
@@ -101,7 +103,8 @@ def find_foldable(
 
 def _dynamic_shape_tensors(graph: TfliteGraph) -> frozenset[int]:
     """Return the tensors whose shapes depend on values that are no constants."""
-    fixed, moving = constant_tensor_indices(graph), set[int]()
+    fixed = constant_tensor_indices(graph)
+    moving = set[int]()
     for operator in graph.operators:
         places = SHAPED_BY_VALUES.get(operator.name, ())
         sizes = [operator.inputs[at] for at in places if at < len(operator.inputs)]
@@ -181,13 +184,19 @@ def _extract_submodel(
     """Return a model of only the operators at `places`, and the new indices of their tensors."""
     from ai_edge_litert import schema_py_generated as schema
 
-    part, subgraph = schema.ModelT(), schema.SubGraphT()
-    part.version, part.subgraphs = tree.version, [subgraph]
-    part.buffers, part.operatorCodes = [schema.BufferT()], []
-    subgraph.tensors, subgraph.operators, subgraph.inputs = [], [], []
+    part = schema.ModelT()
+    subgraph = schema.SubGraphT()
+    part.version = tree.version
+    part.subgraphs = [subgraph]
+    part.buffers = [schema.BufferT()]
+    part.operatorCodes = []
+    subgraph.tensors = []
+    subgraph.operators = []
+    subgraph.inputs = []
     numbers = {_LEFT_OUT: _LEFT_OUT}
     for place in places:
-        operator, own = graph.operators[place], copy(tree.subgraphs[0].operators[place])
+        operator = graph.operators[place]
+        own = copy(tree.subgraphs[0].operators[place])
         for index in (*operator.inputs, *operator.outputs):
             if index in numbers:
                 continue

@@ -15,7 +15,8 @@ from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import TfliteModel, read_tflite
 from tinymlaas.models.user_names import pair_names
 
-_LISTED, _MAX_NAME = 8, 80
+_LISTED = 8
+_MAX_NAME = 80
 _MAX_KEPT_CHARS = 200
 _CALLS = ("thenSubgraphIndex", "elseSubgraphIndex", "condSubgraphIndex", "bodySubgraphIndex")
 _CALLED = (*_CALLS, "initSubgraphIndex", "subgraph")

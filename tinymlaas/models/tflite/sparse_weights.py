@@ -30,7 +30,8 @@ def densify_weights(data: bytes) -> bytes:
             f"with their zeros, the sparse weights take {size:,} bytes; the limit is "
             f"{DEFAULT_LIMITS.file_bytes:,}"
         )
-    tree, buffers = unpack(data), constant_bytes(data)
+    tree = unpack(data)
+    buffers = constant_bytes(data)
     for graph, edited in zip(graphs, tree.subgraphs, strict=True):
         for x, tensor in zip(graph.tensors, edited.tensors, strict=True):
             if x.sparsity is None:
@@ -41,7 +42,8 @@ def densify_weights(data: bytes) -> bytes:
             values[dense_positions(x.shape, x.sparsity)] = np.frombuffer(
                 buffers[x.buffer], values.dtype
             )
-            tensor.buffer, tensor.sparsity = add_buffer(tree, values.tobytes()), None
+            tensor.buffer = add_buffer(tree, values.tobytes())
+            tensor.sparsity = None
         kept = []
         for known, operator in zip(graph.operators, edited.operators or (), strict=True):
             operands = [graph.tensors[n] for n in (*known.inputs, *known.outputs) if n >= 0]

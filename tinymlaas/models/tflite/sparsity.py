@@ -24,7 +24,8 @@ def check_sparsity(where: str, tensor: TfliteTensor, sparsity: TfliteSparsity) -
     Raises:
         InvalidModel: it does not; `where` names the tensor.
     """
-    rank, blocks = len(tensor.shape), len(sparsity.blocks)
+    rank = len(tensor.shape)
+    blocks = len(sparsity.blocks)
     if (
         tensor.data_bytes is None
         or len(sparsity.dimensions) != rank + blocks
@@ -48,7 +49,8 @@ def check_sparsity(where: str, tensor: TfliteTensor, sparsity: TfliteSparsity) -
 
 def dense_positions(shape: Sequence[int], sparsity: TfliteSparsity) -> Array:
     """Return where each stored element of a checked sparse tensor lies in the flat dense one."""
-    sizes, rank = _block_sparse_dims("a tensor", shape, sparsity), len(shape)
+    sizes = _block_sparse_dims("a tensor", shape, sparsity)
+    rank = len(shape)
     # How far apart neighbours are in the dense tensor, along each stored dimension.
     strides = [prod(shape[axis + 1 :]) for axis in range(rank)]
     for block, axis in enumerate(sparsity.blocks):
@@ -67,7 +69,8 @@ def dense_positions(shape: Sequence[int], sparsity: TfliteSparsity) -> Array:
 def _block_sparse_dims(where: str, shape: Sequence[int], sparsity: TfliteSparsity) -> list[int]:
     """Return the dimensions of a block-sparse tensor: its grid of blocks, then one block."""
     rank = len(shape)
-    outer, inner = list(shape), []
+    outer = list(shape)
+    inner = []
     for block, dim in enumerate(sparsity.blocks):
         place = sparsity.order.index(rank + block)
         size = sparsity.dimensions[place].size
@@ -86,7 +89,8 @@ def _check_sparse_dimension(where: str, rows: int, size: int, dimension: TfliteD
         if dimension.size != size:
             raise _error(where, f"a dense dimension of {dimension.size}, not {size}")
         return rows * size
-    segments, indices = dimension.segments, dimension.indices
+    segments = dimension.segments
+    indices = dimension.indices
     if len(segments) != rows + 1 or segments[0] != 0 or segments[-1] != len(indices):
         raise _error(where, "segments that do not match its rows")
     if any(after < before for before, after in pairwise(segments)):

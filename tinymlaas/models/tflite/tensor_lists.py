@@ -218,7 +218,8 @@ class _Rewriter:
 
     def _pass_to_loop(self, tensor_list: _LoopList, initial: int, dtype: str, shape: Shape) -> None:
         """Make the tensor `initial` the loop's variable, in place of the list."""
-        main, loop = self._editors[0], self._graphs[0].operators[tensor_list.loop]
+        main = self._editors[0]
+        loop = self._graphs[0].operators[tensor_list.loop]
         edited = main.graph.operators[tensor_list.loop]
         edited.inputs = list(edited.inputs)
         edited.inputs[tensor_list.position] = initial
@@ -244,8 +245,10 @@ class _Rewriter:
 
     def _replace_write(self, tensor_list: _LoopList, place: int, shape: Shape | None) -> None:
         number = self._graphs[0].operators[tensor_list.loop].subgraphs[1]
-        body, write = self._editors[number], self._graphs[number].operators[place]
-        (before, index, item), (after,) = write.inputs, write.outputs
+        body = self._editors[number]
+        write = self._graphs[number].operators[place]
+        (before, index, item) = write.inputs
+        (after,) = write.outputs
         dtype = self._graphs[number].tensors[item].type
         if dtype not in ("FLOAT32", "INT32", "INT64", "BOOL"):
             raise _refusal(f"hold {dtype.lower()}")
@@ -273,14 +276,18 @@ class _Rewriter:
         self._replacements[number, place] = operators
 
     def _replace_stacks(self, tensor_list: _LoopList, shape: Shape) -> None:
-        main, operators = self._editors[0], self._graphs[0].operators
+        main = self._editors[0]
+        operators = self._graphs[0].operators
         for place in tensor_list.stacks:
-            rows, stacked = operators[place].inputs[0], operators[place].outputs[0]
+            rows = operators[place].inputs[0]
+            stacked = operators[place].outputs[0]
             self._replacements[0, place] = [_make_reshape(main, rows, shape, stacked)]
 
     def _end_after_loop(self, lists: Sequence[_LoopList]) -> None:
         """Drop all that follows the loop of `lists`, and output their lengths and latest items."""
-        main, operators, loop = self._editors[0], self._graphs[0].operators, lists[0].loop
+        main = self._editors[0]
+        operators = self._graphs[0].operators
+        loop = lists[0].loop
         self._replacements |= {(0, place): [] for place in range(loop + 1, len(operators))}
         lengths = sorted({operators[each.source].inputs[1] for each in lists})
         main.graph.outputs = [*lengths, *(operators[loop].outputs[each.position] for each in lists)]

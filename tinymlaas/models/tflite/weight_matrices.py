@@ -78,7 +78,8 @@ def change_tflite_matrices(
 
 def _multiply_input(new: Appender, layer: Any, name: str, factors: Array) -> int:
     """Append a MUL of `layer`'s input and its `factors`; return the index of the result."""
-    source, tensors = layer.inputs[0], new.graph.tensors
+    source = layer.inputs[0]
+    tensors = new.graph.tensors
     shape = [*map(int, tensors[source].shape)]  # a dense layer flattens its last axes
     first = max(axis for axis in range(len(shape)) if prod(shape[axis:]) % len(factors) == 0)
     constant = new.add_constant(np.resize(factors, shape[first:]), name=name)

@@ -74,7 +74,8 @@ def build_example(archive: Archive) -> SelfTestExample:
     Raises:
         VerificationError: the archive has no golden samples.
     """
-    manifest, golden = archive.manifest, read_golden_files(archive.members)
+    manifest = archive.manifest
+    golden = read_golden_files(archive.members)
     specs = [tensor.spec for tensor in manifest.outputs]
     proven = manifest.verification.numerics if manifest.verification else None
     exact = proven is not None and proven.bit_exact

@@ -36,8 +36,11 @@ _RESERVED_NAMES = frozenset(
     framebuf gc hashlib heapq io json machine main math micropython network os platform pyb random
     re rp2 select socket ssl stm struct sys time uctypes vfs""".split()  # noqa: SIM905
 )
-_VERSION, _SUB_VERSION, _SMALL_INT_BITS = 6, 3, 31
-_HAS_CHILDREN, _MACHINE_CODE = 4, 2
+_VERSION = 6
+_SUB_VERSION = 3
+_SMALL_INT_BITS = 31
+_HAS_CHILDREN = 4
+_MACHINE_CODE = 2
 _FUNCTION_TABLE_OBJECT = b"\0"  # MP_PERSISTENT_OBJ_FUN_TABLE
 _ESP32_WITHOUT_PSRAM = ("esp32c2", "esp32c3", "esp32c6", "esp32h2")
 _PYTHON_HEAP_BYTES = 3 << 10  # the bytecode and objects of NAME.py, rounded up
@@ -74,8 +77,10 @@ def make_files(
     archive: Archive, release: Metadata, made: image.Image, glue: Glue
 ) -> dict[str, bytes]:
     """Return the package's files by path, given the module's image and the linked glue."""
-    manifest, names = archive.manifest, path_placeholders(archive, MICROPYTHON, release)
-    name, example = manifest.name, build_example(archive)
+    manifest = archive.manifest
+    names = path_placeholders(archive, MICROPYTHON, release)
+    name = manifest.name
+    example = build_example(archive)
     code = _encode_mpy(f"{name}_code", manifest.target, glue, made)
     specs = [tensor.spec for tensor in graph_scales.io_tensors_with_scales(archive)]
     front_end = manifest.front_end
@@ -143,7 +148,8 @@ def _count_heap_bytes(manifest: ModuleManifest, code_bytes: int) -> int:
 
 
 def _to_array_bytes(tensor: ExampleTensor, sample: int) -> bytes:
-    data, size = tensor.samples[sample], tensor.spec.size
+    data = tensor.samples[sample]
+    size = tensor.spec.size
     if tensor.spec.dtype is not DType.FLOAT16:
         return data
     return struct.pack(f"<{size}f", *struct.unpack(f"<{size}e", data))

@@ -91,7 +91,8 @@ def make_files(
     Raises:
         UsageError: this system cannot build this module, or it would not fit an ESP32.
     """
-    manifest, names = archive.manifest, path_placeholders(archive, system, release)
+    manifest = archive.manifest
+    names = path_placeholders(archive, system, release)
     if manifest.target.accelerator == GPU:  # its library is only the stand-in for the CPU
         raise UsageError("a GPU module is not exported: unpack it, and compile a file of src/gpu/")
     if manifest.compiler.name == FPGA and "src/fpga/Makefile" in archive.members:
@@ -102,7 +103,8 @@ def make_files(
             "'tinymlaas export'"
         )
     system.check_core_supported(manifest.target.core)
-    sources, extras = teensy.place_weights(manifest, c_files(archive)), non_code_files(archive)
+    sources = teensy.place_weights(manifest, c_files(archive))
+    extras = non_code_files(archive)
     if not sources:
         _check_library(manifest, system)
     libraries = files_under(archive, "lib/") if system.takes_library or not sources else {}

@@ -47,7 +47,8 @@ class MemoryCheck:
 
 def find_requirements(manifest: ModuleManifest, sources: Mapping[str, bytes]) -> Requirements:
     """Return the requirements of a module with these C `sources`; it has none if it is not C."""
-    target, texts = manifest.target, sources.values()
+    target = manifest.target
+    texts = sources.values()
     fast = manifest.compiler.options.get(FAST_REGION)
     if not any(map(_FAST_BUFFER.search, texts)):
         fast = None
@@ -66,7 +67,8 @@ def describe_unit(name: str, file: str, sources: Mapping[str, bytes]) -> dict[st
 
     Only the module's first file besides its interface `reports` on the compiler's flags.
     """
-    text, interface = sources[file], f"{name}_module.c"
+    text = sources[file]
+    interface = f"{name}_module.c"
     units = [each for each in sources if each.endswith(".c") and each != interface]
     first = f"{name}_model.c" if f"{name}_model.c" in units else units[0]
     # A kernel library calls these functions in its headers.

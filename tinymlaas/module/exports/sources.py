@@ -49,7 +49,8 @@ def c_files(archive: Archive) -> dict[str, bytes]:
     The files that end in ``.c`` are to be compiled. The result is empty if the module needs more
     than a C compiler and these files: objects, C++ or assembly.
     """
-    given, prefix = files_under(archive, "src/"), f"{archive.manifest.name}_"
+    given = files_under(archive, "src/")
+    prefix = f"{archive.manifest.name}_"
     listed = _read_source_list(archive, given)
     whole = len(listed.sources) > 1 and not listed.objects  # one is the interface
     if not whole or not all(path.endswith(".c") and path in given for path in listed.sources):

@@ -60,7 +60,8 @@ def check_memory(manifest: ModuleManifest, files: Mapping[str, bytes]) -> Memory
     """
     if not _is_for_teensy(manifest):
         return MemoryCheck()
-    arena, free = manifest.arena.size, _count_free_bytes(manifest, files)
+    arena = manifest.arena.size
+    free = _count_free_bytes(manifest, files)
     if free < 0:
         return MemoryCheck(
             f"Teensyduino would copy this module of {manifest.compiler.name} into its 512 KiB of "

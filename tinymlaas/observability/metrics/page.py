@@ -162,7 +162,8 @@ class _BrokerLinkCollector(Collector):
         self._links = links
 
     def collect(self) -> Iterator[Family]:
-        state, opened = table.BROKER_CONNECTED, table.BROKER_CONNECTIONS
+        state = table.BROKER_CONNECTED
+        opened = table.BROKER_CONNECTIONS
         connected = GaugeMetricFamily(state.name, state.about, labels=state.labels)
         connections = CounterMetricFamily(opened.name, opened.about, labels=opened.labels)
         for name, link in list(self._links.items()):  # a starting process adds to them

@@ -31,7 +31,8 @@ class ExportingProcess(StrEnum):
     DEVICES = "devices"
 
 
-SCHEDULER, WORKER = (ExportingProcess.SCHEDULER,), (ExportingProcess.WORKER,)
+SCHEDULER = (ExportingProcess.SCHEDULER,)
+WORKER = (ExportingProcess.WORKER,)
 DEVICE_SERVER = (ExportingProcess.DEVICES,)
 ALL = tuple(ExportingProcess)
 

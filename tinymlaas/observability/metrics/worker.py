@@ -172,7 +172,8 @@ class _ProcessTreeCollector(Collector):
             return self._seconds
 
     def collect(self) -> Iterator[Family]:
-        spent, held = table.WORKER_CPU_SECONDS, table.WORKER_MEMORY_BYTES
+        spent = table.WORKER_CPU_SECONDS
+        held = table.WORKER_MEMORY_BYTES
         seconds = CounterMetricFamily(spent.name, spent.about, labels=spent.labels)
         seconds.add_metric([self._pool], self._sample_cpu_seconds())
         memory = GaugeMetricFamily(held.name, held.about, labels=held.labels)

@@ -21,7 +21,8 @@ def render_board_comparison(results: dict[str, CompileResult]) -> Iterator[Rende
     for heading in ("module", "flash B", "RAM B", "ms", "µJ", "time is"):
         words = heading in ("module", "time is")
         table.add_column(heading, justify="left" if words else "right", no_wrap=True)
-    notes, estimated = [], False
+    notes = []
+    estimated = False
     for board, result in results.items():
         if result.chosen is None:
             table.add_row(board, Text(result.status, style="red"), *"–" * 5)

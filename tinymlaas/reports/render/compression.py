@@ -63,10 +63,8 @@ def summary_rows(report: CompressionReport) -> Iterator[tuple[str, str]]:
 
 def suggest_compile_command(report: CompressionReport, goal: Goal, board: str) -> str:
     """Return the command that compiles the compressed model, which gives its true sizes."""
-    words, options = (
-        ["tinymlaas", "compile", report.model, "--board", board],
-        report.written.options,
-    )
+    words = ["tinymlaas", "compile", report.model, "--board", board]
+    options = report.written.options
     limits = {"flash": goal.flash_bytes, "ram": goal.ram_bytes, "instructions": goal.instructions}
     for name, limit in limits.items():
         if limit is not None and report.written.fits:

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence
 
 from tinymlaas.contract.results.data_set_summary import DataSetPart, DataSetSummary
 
-_LISTED_NAMES, _LISTED_CLASSES = 6, 40
+_LISTED_NAMES = 6
+_LISTED_CLASSES = 40
 _LISTED_COLUMNS = 24
 
 

@@ -38,7 +38,8 @@ _KINDS = {
 
 def summary_rows(report: DetectionReport) -> Iterator[tuple[str, str]]:
     """Yield labelled lines on a detector's test: the recordings, the machine and its settings."""
-    detector, hop = report.detector, report.hop_seconds
+    detector = report.detector
+    hop = report.hop_seconds
     files = "1 file," if report.files == 1 else f"{report.files:,} files, together"
     yield (
         "recordings",

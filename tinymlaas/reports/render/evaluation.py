@@ -13,7 +13,8 @@ from tinymlaas.reports.render.table import Table
 
 def evaluation_table(evaluation: Evaluation, name: str = "module") -> RenderableType:
     """Return the table of all metrics; `name` is the heading of the evaluated model's column."""
-    rows, footnotes = list(text.metric_rows(evaluation)), "\n".join(text.footnotes(evaluation))
+    rows = list(text.metric_rows(evaluation))
+    footnotes = "\n".join(text.footnotes(evaluation))
     table = Table(
         title=Text("Evaluation, with 95% confidence intervals"),
         title_justify="left",

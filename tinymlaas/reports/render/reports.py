@@ -52,7 +52,9 @@ from tinymlaas.reports.render.table import Table, label_value_table
 from tinymlaas.reports.report_text import format_in_millions, number
 from tinymlaas.reports.terminal import printable
 
-_SAMPLES_SHOWN, _VALUES_SHOWN, _WRONG_SHOWN = 5, 5, 20
+_SAMPLES_SHOWN = 5
+_VALUES_SHOWN = 5
+_WRONG_SHOWN = 20
 _STYLES = {
     CandidateStatus.VERIFIED: "green",
     CandidateStatus.BUILT: "yellow",
@@ -302,9 +304,11 @@ def compare_times(
         return "--board NAME compares this time with the modelled one"
     if check is None:
         return "the module has no modelled time to compare: compile it again"
-    clock, condition = "", "if the board ran at its profile's clock, "
+    clock = ""
+    condition = "if the board ran at its profile's clock, "
     if clock_hz is not None:
-        clock, condition = f" at {clock_hz / 1e6:g} MHz", ""
+        clock = f" at {clock_hz / 1e6:g} MHz"
+        condition = ""
     return (
         f"modelled for {check.board}: {report_text.format_3_digits(check.modelled_milliseconds)} "
         f"ms{clock} ({check.error:+.1%}); {condition}calibrate later estimates with 'correction = "
@@ -315,7 +319,8 @@ def compare_times(
 def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> Table:
     """Return the table of `tinymlaas run`: accuracy, cost per inference, and the first outputs."""
     table = label_value_table("")
-    files, ran = report.files, "1 sample" if report.samples == 1 else f"{report.samples} samples"
+    files = report.files
+    ran = "1 sample" if report.samples == 1 else f"{report.samples} samples"
     if files:
         ran = "1 file" if len(files) == 1 else f"{len(files):,} files"
         ran += f" in {report.samples:,} hops" if report.samples > len(files) else ""
@@ -356,10 +361,12 @@ def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> Table:
 
 def _format_hit(hit: Hit, files: Sequence[FileRun]) -> str:
     """Format one detection in a stream; for a folder, time counts from the start of its file."""
-    hop, when = hit.hop, ""
+    hop = hit.hop
+    when = ""
     if files:
         file = files[bisect_right(files, hop, key=lambda each: each.first) - 1]
-        hop, when = hop - file.first, f"{printable(file.file)}, "
+        hop = hop - file.first
+        when = f"{printable(file.file)}, "
     when += f"hop {hop:,}"
     if hit.seconds is not None:
         when += f", {hit.seconds / (hit.hop + 1) * (hop + 1):.2f} s"

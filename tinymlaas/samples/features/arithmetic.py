@@ -80,7 +80,8 @@ class Arithmetic(Protocol):
 class FloatArithmetic:
     """Feature extraction arithmetic in float32; `Arithmetic` describes the methods."""
 
-    name, log_unit = "float", 1.0
+    name = "float"
+    log_unit = 1.0
 
     def to_table(self, values: Array) -> Array:
         return np.round(values, 12).astype(np.float32)  # so that cos(π/2) is 0 on every machine
@@ -140,7 +141,8 @@ class FloatArithmetic:
 class Fixed:
     """Fixed-point feature extraction arithmetic: 32-bit values and Q15 coefficients."""
 
-    name, log_unit = "fixed", 2.0**-14
+    name = "fixed"
+    log_unit = 2.0**-14
     logs = np.round(np.log2(1 + np.arange(33) / 32) / log_unit).astype(np.int16)
 
     def to_table(self, values: Array) -> Array:
@@ -187,7 +189,8 @@ class Fixed:
     def log2(self, energies: Array) -> Array:
         length = bit_length(energies[..., 0])
         top = energies[..., 0] << 31 - length
-        place, between = top >> 25 & 31, top >> 10 & 0x7FFF
+        place = top >> 25 & 31
+        between = top >> 10 & 0x7FFF
         low, high = (self.logs[place + side].astype(np.int64) for side in (0, 1))
         whole = np.where(length > 0, energies[..., 1] + length - 1, _NO_EXPONENT)
         return np.asarray(whole * (1 << 14) + low + ((high - low) * between >> 15))
@@ -209,7 +212,8 @@ class Fixed:
         return np.concatenate([sums >> shift, shift + 2 * (exponents - 9)], axis=-1)
 
     def energies_to_float(self, energies: Array) -> Array:
-        mantissas, exponents = energies[..., 0].astype(np.float32), energies[..., 1]
+        mantissas = energies[..., 0].astype(np.float32)
+        exponents = energies[..., 1]
         values = np.ldexp(mantissas, np.maximum(exponents, -126).astype(np.int32))
         return np.where(exponents < -126, np.float32(0), values)
 

@@ -37,14 +37,16 @@ class Conversion:
 
         Without `feeds`, the result is float32.
         """
-        factor, (low, high) = float(unit * found.scale), found.clip or (-inf, inf)
+        factor = float(unit * found.scale)
+        (low, high) = found.clip or (-inf, inf)
         if feeds is None or feeds.dtype is DType.FLOAT32:
             return Conversion(DType.FLOAT32, *_float32(factor, found.offset), *_float32(low, high))
         steps = feeds.quantization or Quantization(scale=1, zero_point=0)
         limits = np.iinfo(feeds.dtype.value)
         ends = np.floor(np.array([low, high]) / steps.scale + steps.zero_point + 0.5)
         least, most = map(int, ends.clip(limits.min, limits.max))
-        factor, addend = factor / steps.scale, found.offset / steps.scale + steps.zero_point + 0.5
+        factor = factor / steps.scale
+        addend = found.offset / steps.scale + steps.zero_point + 0.5
         if found.arithmetic == "float" or found.log == "none":
             return Conversion(
                 feeds.dtype, *_float32(factor, addend - least), 0.0, float(most - least), base=least
@@ -92,7 +94,8 @@ def for_frames(found: Definition, units: tuple[float, ...], feeds: TensorSpec | 
     first = columns[0]
     if len(set(columns)) == 1:
         return first
-    factors, addends = [each.factor for each in columns], [each.addend for each in columns]
+    factors = [each.factor for each in columns]
+    addends = [each.addend for each in columns]
     if first.shift is None:
         return replace(first, factor=np.array(factors, "f4"), addend=np.array(addends, "f4"))
     shifts = np.array([each.shift for each in columns], np.uint8)

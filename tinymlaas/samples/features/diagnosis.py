@@ -107,8 +107,11 @@ class _SettingsSearch:
     def __init__(
         self, keys: Keys, clip_at: Callable[[float], Array], rate: float, theirs: list[Array]
     ) -> None:
-        self._clip_at, self._rate, self._theirs = clip_at, rate, theirs
-        self._seen, self._work = set[tuple[Definition, int | None]](), 0.0
+        self._clip_at = clip_at
+        self._rate = rate
+        self._theirs = theirs
+        self._seen = set[tuple[Definition, int | None]]()
+        self._work = 0.0
         self.first = self._compute_trial(keys, Features.model_validate(keys).definition)
 
     def try_change(self, keys: Keys, change: Keys, *, only_new: bool = False) -> _Trial | None:
@@ -139,8 +142,10 @@ class _SettingsSearch:
         another one. We imitate that mistake for each rate in `_DEFAULT_RATES`. Return a note that
         tells the user what to pass if the features then match, and otherwise None.
         """
-        keys, found = self.first.keys, self.first.found
-        clip, rate = self._clip_at(found.sample_rate), found.sample_rate
+        keys = self.first.keys
+        found = self.first.found
+        clip = self._clip_at(found.sample_rate)
+        rate = found.sample_rate
         if found.kind not in ("log-mel", "mfcc"):
             return None
         sizes = {"window": found.window, "hop": found.hop, "fft": found.fft}
@@ -162,7 +167,8 @@ class _SettingsSearch:
 
     def find_closest_settings(self) -> _Trial:
         """Search best-first for the feature settings closest to the user's, within `_MAX_WORK`."""
-        best, waiting = self.first, [self.first]
+        best = self.first
+        waiting = [self.first]
         while waiting and self._work < _MAX_WORK and best.error > _EXACT:
             current = waiting.pop()
             limit = _PROGRESS * current.result.distance
@@ -195,7 +201,8 @@ class _SettingsSearch:
         plain = self.try_change(trial.keys, _AFFINE | {"clip": None})
         if plain is None or plain.result.error is None:
             return trial
-        ours, theirs = plain.result.ours.astype(np.float64), plain.result.theirs
+        ours = plain.result.ours.astype(np.float64)
+        theirs = plain.result.theirs
         inside = (theirs > theirs.min()) & (theirs < theirs.max())  # the others may be clipped
         fits: list[Keys] = []
         if inside.any():
@@ -243,7 +250,8 @@ def _per_clip_scaling_notes(result: Agreement) -> Iterator[str]:
     """Yield a note if the user's code scales a clip by numbers that it takes from that clip."""
     if result.error is None or result.error <= TOLERANCE or result.by_column > 10 * TOLERANCE:
         return
-    theirs, way = result.theirs, None
+    theirs = result.theirs
+    way = None
     for axis, what in ((0, "each feature"), (None, "all features")):
         centred = np.allclose(theirs.mean(axis), 0, atol=1e-3)
         if centred and np.allclose(theirs.std(axis), 1, atol=0.05):

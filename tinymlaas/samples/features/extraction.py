@@ -25,7 +25,9 @@ Plan = MelPlan | MicroPlan | MotionPlan
 _AT_ONCE = 1 << 20  # samples
 _MAX_CHANNELS = 8
 # Mixing and gain take a signal a little beyond the sensor's range; a wrong unit takes it far.
-_FAR, _NOTABLE = 8 * 32768, 0.01  # steps, and a share of the samples
+# steps, and a share of the samples
+_FAR = 8 * 32768
+_NOTABLE = 0.01
 
 
 @lru_cache(maxsize=8)
@@ -65,10 +67,12 @@ def extract_features(found: Definition, signal: Array) -> Array:
             f"features: {samples:,} samples give {frames} frames, and librosa's deltas need "
             f"delta_window, {found.delta_window}, frames or more: give a longer clip"
         )
-    clips, before = signal.reshape(-1, samples, *sample), history_samples(found)
+    clips = signal.reshape(-1, samples, *sample)
+    before = history_samples(found)
     silence = ((0, 0), (before, 0), *[(0, 0)] * len(sample))
     result = np.empty((len(clips), frames, found.width), np.float32)
-    plan, step = make_plan(found), max(_AT_ONCE // (samples * found.axes), 1)
+    plan = make_plan(found)
+    step = max(_AT_ONCE // (samples * found.axes), 1)
     for first in range(0, len(clips), step):
         counts = np.pad(_to_sensor_counts(found, clips[first : first + step]), silence)
         raw = plan.unscaled(counts, found.start + before, frames)
@@ -141,7 +145,9 @@ class Extractor:
 
     def __call__(self, inputs: Sequence[Array]) -> list[Array]:
         """Compute the network's input features from the raw signal of one call of the module."""
-        front_end, plan, kept = self._front_end, make_plan(self._found), self._before.shape[1]
+        front_end = self._front_end
+        plan = make_plan(self._found)
+        kept = self._before.shape[1]
         signal = np.concatenate([self._before, inputs[0]], axis=1)
         self._before = signal[:, signal.shape[1] - kept :]
         start = self._found.start + kept

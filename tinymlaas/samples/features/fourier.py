@@ -54,12 +54,14 @@ class Fourier:
     @cached_property
     def stages(self) -> tuple[Stage, ...]:
         """The FFT's stages in order. The largest radix comes last, where it needs no twiddles."""
-        radices, left = list[int](), self.points
+        radices = list[int]()
+        left = self.points
         for radix in (4, 2, *range(3, int(left**0.5) + 1, 2)):
             while left % radix == 0:
                 radices.append(radix)
                 left //= radix
-        stages, stride = [], 1
+        stages = []
+        stride = 1
         for radix in sorted([*radices, left] if left > 1 else radices):
             stages.append(Stage(radix, self.points // stride // radix, stride))
             stride *= radix
@@ -91,7 +93,9 @@ class Fourier:
         return real[: self.size // 2 + 1].T, imaginary[: self.size // 2 + 1].T
 
     def _twiddle(self, x: Pair, by: Array) -> Pair:
-        times, cosine, sine = self.arithmetic.multiply, by[..., 0], by[..., 1]
+        times = self.arithmetic.multiply
+        cosine = by[..., 0]
+        sine = by[..., 1]
         return times(x[0], cosine) - times(x[1], sine), times(x[0], sine) + times(x[1], cosine)
 
     def _run_stage(self, stage: Stage, x: Pair) -> Pair:
@@ -113,23 +117,35 @@ class Fourier:
 
     def _odd_radix_butterflies(self, radix: int, r: Array, i: Array) -> list[Pair]:
         """Return butterflies of an odd radix, from the sums and differences of opposite points."""
-        times, outputs = self.arithmetic.multiply, np.arange(1, radix // 2 + 1)[:, None, None, None]
-        first, ar, ai, br, bi = (r[0], i[0]), r[0], i[0], 0 * r[0], 0 * r[0]
+        times = self.arithmetic.multiply
+        outputs = np.arange(1, radix // 2 + 1)[:, None, None, None]
+        first = (r[0], i[0])
+        ar = r[0]
+        ai = i[0]
+        br = 0 * r[0]
+        bi = 0 * r[0]
         for k in range(1, radix // 2 + 1):
             turn = self.twiddles[outputs * k % radix * (self.points // radix)]
-            sr, si = r[k] + r[-k], i[k] + i[-k]
+            sr = r[k] + r[-k]
+            si = i[k] + i[-k]
             first = first[0] + sr, first[1] + si
-            ar, ai = ar + times(sr, turn[..., 0]), ai + times(si, turn[..., 0])
-            br, bi = br + times(i[k] - i[-k], turn[..., 1]), bi + times(r[k] - r[-k], turn[..., 1])
+            ar = ar + times(sr, turn[..., 0])
+            ai = ai + times(si, turn[..., 0])
+            br = br + times(i[k] - i[-k], turn[..., 1])
+            bi = bi + times(r[k] - r[-k], turn[..., 1])
         upper = list(zip(ar + br, ai - bi, strict=True))
         return [first, *zip(ar - br, ai + bi, strict=True), *upper[::-1]]
 
     def _split_real_spectrum(self, x: Pair) -> Pair:
-        (r, i), low = x, np.arange(self.points // 2 + 1)
+        (r, i) = x
+        low = np.arange(self.points // 2 + 1)
         high = (self.points - low) % self.points
-        er, ei = r[low] + r[high], i[low] - i[high]
+        er = r[low] + r[high]
+        ei = i[low] - i[high]
         tr, ti = self._twiddle((i[low] + i[high], r[high] - r[low]), self.splitters[:, None])
         real, imaginary = np.empty((2, self.points + 1, r.shape[1]), r.dtype)
-        real[low], imaginary[low] = er + tr, ei + ti
-        real[self.points - low], imaginary[self.points - low] = er - tr, ti - ei
+        real[low] = er + tr
+        imaginary[low] = ei + ti
+        real[self.points - low] = er - tr
+        imaginary[self.points - low] = ti - ei
         return real, imaginary

@@ -22,7 +22,9 @@ WEIGHT_BITS = 11
 """The bits of an interpolation weight. Two weights times an 8-bit pixel fit into 32 bits."""
 _ONE = 1 << 16  # 1.0 in the fixed point of the colour factors
 # The shares of red, green and blue in brightness (ITU-R BT.601).
-_RED, _GREEN, _BLUE = 0.299, 0.587, 0.114
+_RED = 0.299
+_GREEN = 0.587
+_BLUE = 0.114
 LUMA = tuple(round(share * _ONE) for share in (_RED, _GREEN, _BLUE))
 _UNSCALED = Quantization(scale=1, zero_point=0)
 
@@ -46,7 +48,8 @@ class YuvFactors:
         """Return the factors for JPEG's full range, or for video's, where Y is 16 to 235."""
         limited = features.yuv_range == "limited"
         black, brightness, colour = (16, 255 / 219, 255 / 224) if limited else (0, 1, 1)
-        red, blue = 2 * (1 - _RED) * colour, 2 * (1 - _BLUE) * colour
+        red = 2 * (1 - _RED) * colour
+        blue = 2 * (1 - _BLUE) * colour
         factors = (brightness, red, -blue * _BLUE / _GREEN, -red * _RED / _GREEN, blue)
         return YuvFactors(black, *(round(factor * _ONE) for factor in factors))
 
@@ -66,7 +69,8 @@ class Taps:
     @staticmethod
     def of(span: Span, interpolation: str) -> Taps:
         """Return the taps with pixel centres at halves, as in TensorFlow 2, PyTorch and OpenCV."""
-        centres, per_pixel = (2 * np.arange(span.filled) + 1) * span.read, 2 * span.filled
+        centres = (2 * np.arange(span.filled) + 1) * span.read
+        per_pixel = 2 * span.filled
         if interpolation == "nearest":
             exact = centres // per_pixel << WEIGHT_BITS
         else:
@@ -92,7 +96,8 @@ class ImagePlan:
         """Make the tables for the model's input `feeds`, or for float32 if that is None."""
         self.features = features
         self.rows, self.columns = (Taps.of(span, features.interpolation) for span in features.spans)
-        mean, deviation = np.array(features.mean)[:, None], np.array(features.deviation)[:, None]
+        mean = np.array(features.mean)[:, None]
+        deviation = np.array(features.deviation)[:, None]
         real = np.broadcast_to((np.arange(256) - mean) / deviation, (features.depth, 256))
         self.tables = real.astype(np.float32)
         if feeds is not None and feeds.dtype is not DType.FLOAT32:
@@ -113,7 +118,8 @@ class ImagePlan:
 
     def __call__(self, frame: Array) -> Array:
         """Return the model's input, in its layout, for the bytes of one frame."""
-        keys, (down, along) = self.features, self.features.spans
+        keys = self.features
+        (down, along) = self.features.spans
         pixels = _decode_frame(keys, frame.reshape(keys.frame_shape).astype(np.int32))
         blended = self.columns.resize_axis(self.rows.resize_axis(pixels, 0), 1)
         image = np.full(
@@ -150,9 +156,12 @@ def _decode_frame(keys: ImageFeatures, frame: Array) -> Array:
     if keys.is_yuv:
         return _from_yuv(keys, frame)
     if keys.pixel_bytes == 2:
-        first, second = frame[..., 0], frame[..., 1]
+        first = frame[..., 0]
+        second = frame[..., 1]
         word = first << 8 | second if keys.format == "rgb565-be" else second << 8 | first
-        red, green, blue = word >> 11, word >> 5 & 63, word & 31
+        red = word >> 11
+        green = word >> 5 & 63
+        blue = word & 31
         # Repeating the upper bits makes the largest value 255.
         rgb = np.stack([red << 3 | red >> 2, green << 2 | green >> 4, blue << 3 | blue >> 2], -1)
     else:
@@ -165,7 +174,8 @@ def _rgb_to_luma(rgb: Array) -> Array:
 
 
 def _from_yuv(keys: ImageFeatures, frame: Array) -> Array:
-    factors, at = YuvFactors.for_features(keys), 0 if keys.format == "yuyv" else 1
+    factors = YuvFactors.for_features(keys)
+    at = 0 if keys.format == "yuyv" else 1
     base = (frame[..., at] - factors.black) * factors.brightness + _ONE // 2
     u, v = (frame[:, first::2, 1 - at].repeat(2, axis=1) - 128 for first in (0, 1))
     colours = [factors.red_v * v, factors.green_u * u + factors.green_v * v, factors.blue_u * u]
@@ -188,7 +198,8 @@ def encode_camera_frame(keys: ImageFeatures, rgb: Array) -> Array:
 
 
 def _to_yuv(keys: ImageFeatures, rgb: Array) -> Array:
-    factors, luma = YuvFactors.for_features(keys), rgb @ np.array(LUMA)
+    factors = YuvFactors.for_features(keys)
+    luma = rgb @ np.array(LUMA)
     brightness = luma / factors.brightness + factors.black
     u, v = (
         (rgb[..., at] * _ONE - luma).reshape(keys.height, -1, 2).mean(axis=2) / factor + 128
@@ -208,7 +219,8 @@ def preprocess(features: ImageFeatures, frames: Array, feeds: TensorSpec | None 
     if features.input_width is None:
         raise UsageError("features: without a model, set input_width and input_height")
     frames = _to_frame_bytes(features, frames)
-    plan, each = ImagePlan(features, feeds), frames.reshape(-1, *features.frame_shape)
+    plan = ImagePlan(features, feeds)
+    each = frames.reshape(-1, *features.frame_shape)
     first = plan(each[0])
     result = np.empty((len(each), *first.shape), first.dtype)
     result[0] = first

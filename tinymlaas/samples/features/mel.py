@@ -54,7 +54,8 @@ class MelPlan:
 
     def _normalised_filters(self) -> tuple[tables.SparseFilterBank, float]:
         """Return the filters, and the factor that was taken out to make their largest weight 1."""
-        found, table = self.found, self.arithmetic.to_table
+        found = self.found
+        table = self.arithmetic.to_table
         if found.kind == "spectrogram":
             ones = np.ones(found.bands, np.int64)
             return tables.SparseFilterBank(np.array(found.bins), ones, table(ones)), 1.0
@@ -94,9 +95,11 @@ class MelPlan:
         """Compute unscaled features [clips, frames, width] of audio [clips, samples] from `start`
         on.
         """
-        found, numbers = self.found, self.arithmetic
+        found = self.found
+        numbers = self.arithmetic
         gains = [np.repeat(each, frames)[:, None] for each in self._normalisation_gains(signal)]
-        parts, done = [], 0
+        parts = []
+        done = 0
         for part in iter_batches(self._cut_frames(signal, start, frames)):
             parts.append(self._log_bands(part, *(each[done : done + len(part)] for each in gains)))
             done += len(part)
@@ -131,7 +134,9 @@ class MelPlan:
 
     def _log_bands(self, frames: Array, factors: Array, shifts: Array) -> Array:
         """Return the log energy in each band of audio frames; linear if `log` is "none"."""
-        found, numbers, precise = self.found, self.arithmetic, self.fourier.arithmetic
+        found = self.found
+        numbers = self.arithmetic
+        precise = self.fourier.arithmetic
         if found.remove_dc:
             frames = frames - numbers.mean(frames, axis=1)
         if found.normalize:
@@ -152,12 +157,14 @@ class MelPlan:
         return np.column_stack([logs, level])
 
     def _apply_filter_bank(self, energies: Array) -> Array:
-        numbers, bands = self.arithmetic, self.bands
+        numbers = self.arithmetic
+        bands = self.bands
         sums = np.tile(self.offset, (len(energies), len(bands.counts), 1))
         firsts = np.cumsum(bands.counts) - bands.counts
         for tap in range(bands.counts.max()):
             wide = np.flatnonzero(bands.counts > tap)
-            read, weights = energies[:, bands.starts[wide] + tap], bands.weights[firsts[wide] + tap]
+            read = energies[:, bands.starts[wide] + tap]
+            weights = bands.weights[firsts[wide] + tap]
             sums[:, wide] = numbers.add(sums[:, wide], numbers.weight_energies(read, weights))
         return sums
 
@@ -170,11 +177,13 @@ class MelPlan:
         return sums
 
     def _append_deltas(self, values: Array) -> Array:
-        frames, planes = values.shape[1], [values]
+        frames = values.shape[1]
+        planes = [values]
         for matrix in self.deltas(frames):
             size = len(matrix)
             firsts = (np.arange(frames) - size // 2).clip(0, frames - size)
-            taps, sums = matrix[np.arange(frames) - firsts], np.zeros_like(values)
+            taps = matrix[np.arange(frames) - firsts]
+            sums = np.zeros_like(values)
             for tap in range(size):
                 sums += self.arithmetic.multiply(values[:, firsts + tap], taps[:, tap, None])
             planes.append(sums)

@@ -62,7 +62,8 @@ class MicroPlan:
         ]
         levels = np.concatenate(parts).reshape(len(signal), frames, found.bands)
         noise = np.zeros((len(signal), found.bands), np.int64) if noise is None else noise
-        raised, estimates = levels << found.smoothing_bits & _WORD, np.empty_like(levels)
+        raised = levels << found.smoothing_bits & _WORD
+        estimates = np.empty_like(levels)
         smoothing = np.resize(self.smoothing, found.bands)
         for frame in range(frames):
             noise[:] = raised[:, frame] * smoothing + noise * ((1 << 14) - smoothing) >> 14
@@ -89,7 +90,10 @@ class MicroPlan:
         return np.asarray(roots >> shift)
 
     def _fft(self, real: Array, imaginary: Array) -> Pair:
-        r, i, length, radix = real[:, self.order], imaginary[:, self.order], 1, self.first_radix
+        r = real[:, self.order]
+        i = imaginary[:, self.order]
+        length = 1
+        radix = self.first_radix
         while length < self.points:
             r, i = (_divide_q15(p, radix).reshape(len(p), -1, radix, length) for p in (r, i))
             places = np.arange(length) * (self.points // radix // length)
@@ -106,7 +110,8 @@ class MicroPlan:
                 )
                 y = [[ar + cr, br + di, ar - cr, br - di], [ai + ci, bi - dr, ai - ci, bi + dr]]
             r, i = (_to_int16(np.stack(part, axis=2)).reshape(real.shape) for part in y)
-            length, radix = length * radix, 4
+            length = length * radix
+            radix = 4
         return r, i
 
     def _split_real_spectrum(self, x: Pair) -> Pair:
@@ -120,10 +125,13 @@ class MicroPlan:
             for p in (x[0][:, low], x[1][:, low], x[0][:, high], -x[1][:, high])
         )
         tr, ti = map(_to_int16, _twiddle(_to_int16(ar - br), _to_int16(ai - bi), self.splitters))
-        sr, si = _to_int16(ar + br), _to_int16(ai + bi)
+        sr = _to_int16(ar + br)
+        si = _to_int16(ai + bi)
         real, imaginary = np.zeros((2, *x[0].shape), np.int64)
-        real[:, low], imaginary[:, low] = sr + tr >> 1, si + ti >> 1
-        real[:, high], imaginary[:, high] = sr - tr >> 1, ti - si >> 1
+        real[:, low] = sr + tr >> 1
+        imaginary[:, low] = si + ti >> 1
+        real[:, high] = sr - tr >> 1
+        imaginary[:, high] = ti - si >> 1
         return real, imaginary
 
     def _pcan_gain(self, noise: Array) -> Array:
@@ -161,7 +169,8 @@ def _divide_q15(values: Array, by: int) -> Array:
 
 
 def _twiddle(real: Array, imaginary: Array, by: Array) -> Pair:
-    cosine, sine = by[:, 0], by[:, 1]
+    cosine = by[:, 0]
+    sine = by[:, 1]
     return (
         real * cosine - imaginary * sine + (1 << 14) >> 15,
         real * sine + imaginary * cosine + (1 << 14) >> 15,

@@ -47,7 +47,8 @@ def mel_filter_weights(found: Definition) -> Array:
         logs = _log1pf(hertz) if real is _F else np.log1p(hertz.astype(real) / 700)
         return (1127 * logs).astype(_F)
 
-    points, (low, high) = found.fft // 2, mels([found.low, found.high])
+    points = found.fft // 2
+    (low, high) = mels([found.low, found.high])
     corners = low + (high - low) / _F(found.bands + 1) * np.arange(found.bands + 2, dtype=_F)
     each = _F(found.sample_rate / 2 / points)
     bins = np.arange(int(real(1.5) + _F(found.low) / each), points)

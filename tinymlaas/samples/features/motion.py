@@ -56,7 +56,8 @@ class MotionPlan:
         return np.concatenate(parts).reshape(len(signal), frames, self.found.width)
 
     def _axis_features(self, windows: Array) -> Array:
-        numbers, bins = self.arithmetic, self.found.bins
+        numbers = self.arithmetic
+        bins = self.found.bins
         sums = numbers.constant(0)
         for first in self.segments:
             part = windows[:, first : first + self.found.fft]
@@ -75,7 +76,8 @@ def clipping_text(found: Definition, signal: Array) -> str:
 
     `signal` is [..., axes], in real units. The text continues a sentence that names the signal.
     """
-    rows, ends = signal.reshape(-1, found.axes), 32768 * np.array(found.resolutions)
+    rows = signal.reshape(-1, found.axes)
+    ends = 32768 * np.array(found.resolutions)
     counts = np.count_nonzero((rows > ends) | (rows < -ends), axis=0)
     said = [
         f"{counts[axis]:,} of {len(rows):,} samples of axis {axis} beyond ±{ends[axis]:g}"

@@ -13,7 +13,9 @@ from tinymlaas.models.arrays import Array
 _COSINES = {"hann": 0.5, "hamming": 0.46, "rectangular": 0.0, "povey": 0.5}
 _POVEY_POWER = 0.85
 # Slaney's scale is linear below this frequency, and has 27 steps from there to 6.4 times as much.
-_KNEE_HERTZ, _KNEE_MELS, _LOG_STEP = 1000.0, 15.0, np.log(6.4) / 27
+_KNEE_HERTZ = 1000.0
+_KNEE_MELS = 15.0
+_LOG_STEP = np.log(6.4) / 27
 
 
 @dataclass(frozen=True, eq=False)
@@ -58,7 +60,8 @@ def mel_filters(found: Definition) -> Array:
 
     Those of TensorFlow and Kaldi are straight in mels, the others in hertz.
     """
-    bins, half = found.fft // 2 + 1, found.sample_rate / 2
+    bins = found.fft // 2 + 1
+    half = found.sample_rate / 2
     hertz = np.linspace(0, half // 1 if found.like == "torchaudio" else half, bins)
     if found.like in ("librosa", "kaldi"):
         hertz = np.arange(bins) * found.sample_rate / found.fft
@@ -78,14 +81,19 @@ def mel_filters(found: Definition) -> Array:
 
 
 def _triangular_filters(places: Array, corners: Array) -> Array:
-    left, middle, right = corners[:-2], corners[1:-1], corners[2:]
+    left = corners[:-2]
+    middle = corners[1:-1]
+    right = corners[2:]
     triangles = np.minimum((places - left) / (middle - left), (right - places) / (right - middle))
     return np.asarray(np.maximum(np.round(triangles, 12), 0))
 
 
 def _whole_bin_filters(bins: int, corners: Array) -> Array:
     """Return triangular mel filters whose corners lie on whole FFT bins, which may coincide."""
-    places, left, middle, right = np.arange(bins), corners[:-2], corners[1:-1], corners[2:]
+    places = np.arange(bins)
+    left = corners[:-2]
+    middle = corners[1:-1]
+    right = corners[2:]
     rising = (places - left) / np.maximum(middle - left, 1)
     falling = (right - places) / np.maximum(right - middle, 1)
     return np.asarray(np.maximum(np.where(places < middle, rising, falling), 0))
@@ -135,7 +143,8 @@ def delta_matrices(found: Definition, frames: int) -> Array:
         # The derivative of a fitted polynomial of that order, which is the same in all its frames.
         fits = [np.linalg.pinv(np.vander(offsets, n + 1))[0] * factorial(n) for n in (1, 2)]
         return np.stack([np.tile(fit, (len(fit), 1)) for fit in fits[: found.deltas]])
-    slope, size = offsets / (offsets**2).sum(), min(2 * reach * found.deltas + 1, frames)
+    slope = offsets / (offsets**2).sum()
+    size = min(2 * reach * found.deltas + 1, frames)
     first = _edge_padded_filter_matrix(slope, size)
     # Kaldi repeats the frames at the ends once; the others repeat their deltas again.
     kaldi = found.like == "kaldi"
@@ -145,7 +154,8 @@ def delta_matrices(found: Definition, frames: int) -> Array:
 
 def _edge_padded_filter_matrix(taps: Array, size: int) -> Array:
     """Return the matrix of a centred filter that sees the first and last frame beyond the ends."""
-    matrix, rows = np.zeros((size, size)), np.arange(size)
+    matrix = np.zeros((size, size))
+    rows = np.arange(size)
     for offset, tap in enumerate(taps, -(len(taps) // 2)):
         matrix[rows, (rows + offset).clip(0, size - 1)] += tap
     return matrix

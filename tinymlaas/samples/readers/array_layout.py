@@ -65,7 +65,8 @@ def layout_of(array: Shape, wanted: Shape) -> Layout:
 def _find_axis_order(sample: Shape, wanted: Shape) -> Shape | None:
     """Return the order of a sample's axes for the wanted shape; None if it is right already."""
     ours = [axis for axis, size in enumerate(sample) if size != 1]
-    sizes, target = [sample[axis] for axis in ours], [size for size in wanted if size != 1]
+    sizes = [sample[axis] for axis in ours]
+    target = [size for size in wanted if size != 1]
     if _is_merged_shape(sizes, target) or _is_merged_shape(target, sizes):
         return None
     if sorted(sizes) != sorted(target) or len(sizes) > _MAX_PERMUTED_AXES:

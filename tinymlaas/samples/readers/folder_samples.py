@@ -152,7 +152,8 @@ class Folder:
                 f"{2 * lengths.sum() >> 20:,} MiB {taken}: give fewer here, and all to `tinymlaas "
                 "run` without --sequence"
             )
-        count, longest = len(lengths), lengths.max()
+        count = len(lengths)
+        longest = lengths.max()
         padded = padded and not np.ptp(rates) and 2 * count * longest <= MAX_OUT_BYTES
         steps = np.zeros((count, longest) if padded else lengths.sum(), np.int16)
         offsets = np.arange(count) * longest if padded else lengths.cumsum() - lengths
@@ -170,11 +171,13 @@ class Folder:
 
         Unless the module is a stream, only the beginning of each file is read.
         """
-        rate, window = tensors.audio_rate(cut), cut.window
+        rate = tensors.audio_rate(cut)
+        window = cut.window
         if rate is None:
             check_one_rate(self.name, sorted({file.rate for file in self.files}))
         needed = window.length if window else max((spec.size for spec in tensors.inputs), default=1)
-        group, held = list[_WavEntry](), 0.0
+        group = list[_WavEntry]()
+        held = 0.0
         for whole in self.files:
             ratio = whole.rate / rate if rate else 1
             most = (
@@ -184,7 +187,8 @@ class Folder:
             size = max(file.frames, file.frames / ratio, needed)
             if group and held + size > AT_ONCE:
                 yield replace(self, files=group, labels=None, groups=None)
-                group, held = [], 0
+                group = []
+                held = 0
             group.append(file)
             held += size
         yield replace(self, files=group, labels=None, groups=None)
@@ -289,11 +293,13 @@ class PictureFolder:
     def split_into_batches(self, tensors: ModelTensors, _: CutSettings) -> Iterator[PictureFolder]:
         """Split the folder's pictures into unlabelled batches of limited file and tensor size."""
         most = _SAMPLE_BYTES_AT_ONCE // max(tensors.sample_bytes, 1)
-        group, held = list[tuple[Path, int]](), 0
+        group = list[tuple[Path, int]]()
+        held = 0
         for file, size in self.files:
             if group and (len(group) >= most or held + size > MAX_PICTURE_BYTES):
                 yield replace(self, files=group, labels=None, groups=None)
-                group, held = [], 0
+                group = []
+                held = 0
             group.append((file, size))
             held += size
         yield replace(self, files=group, labels=None, groups=None)
@@ -339,7 +345,8 @@ class LogFolder:
         Raises:
             UsageError: a file cannot be read, or they are too large together.
         """
-        content, sizes = bytearray(), []
+        content = bytearray()
+        sizes = []
         for file in self.paths:
             data = read_log_bytes(file)
             content += data
@@ -416,10 +423,12 @@ def open_split(split: Split, what: str, choice: FolderChoice, notes: list[str]) 
     Raises:
         UsageError: see `open_samples`.
     """
-    path, (kind, every) = split.folder, _list_files(split)
+    path = split.folder
+    (kind, every) = _list_files(split)
     if any(file_types.NPY.has_suffix(x) and is_label(x.stem) for x in every):
         return ArrayFolder(path, every, tuple(notes))
-    named, said = apply_pattern(path, every, choice.pattern, notes), list[str]()
+    named = apply_pattern(path, every, choice.pattern, notes)
+    said = list[str]()
     found = named
     if choice.labelled and not named.labels and every:
         are_long = choice.names_are_classes and kind is LogFolder

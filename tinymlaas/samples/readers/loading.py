@@ -136,7 +136,8 @@ class LoadResult:
         """Split the batched input arrays into a list of individual samples."""
         count = len(self.inputs[0]) if self.inputs else 0
         each = [[array[index, ...] for array in self.inputs] for index in range(count)]
-        remarks, starts = tuple(self.remarks), () if self.starts is None else self.starts.tolist()
+        remarks = tuple(self.remarks)
+        starts = () if self.starts is None else self.starts.tolist()
         found = Samples(each, self.labels, remarks, self.unlabelled, self.output, self.overlap)
         found = replace(found, groups=self.groups, group_names=self.group_names)
         return replace(
@@ -193,14 +194,13 @@ def load(
     """
     specs = tensors.inputs
     size = specs[0].size if len(specs) == 1 else None
-    lines, signal = (
-        _line_limit(file, limit) if spread else limit,
-        tensors.table_signal(readings=readings),
-    )
+    lines = _line_limit(file, limit) if spread else limit
+    signal = tensors.table_signal(readings=readings)
     arrays = open_arrays(file, name, lines, size, gaps=tensors.gaps, signal=signal)
     arrays = find_pictures(arrays, specs, tensors.camera, name) or arrays
     opened, audio = _cut_recordings(arrays, tensors, cut or CutSettings(), name)
-    arrays, audio = opened, replace(audio, starts=None) if spread else audio
+    arrays = opened
+    audio = replace(audio, starts=None) if spread else audio
     chosen = naming.assign_roles(
         arrays.names, specs, lambda each: _fits(arrays, each, specs[0]), name
     )
@@ -208,10 +208,12 @@ def load(
         _checked_layout(arrays.head(array), array, spec, specs, name)
         for array, spec in zip(chosen.inputs, specs, strict=True)
     ]
-    counts, picked = {each.count for each in layouts}, None
+    counts = {each.count for each in layouts}
+    picked = None
     if spread and limit and len(counts) == 1 and (total := layouts[0].count) > limit:
         arrays = picked = SubsampledArrays(arrays, file, chosen.inputs, chosen.labels, total, limit)
-        layouts, counts = [replace(each, count=limit) for each in layouts], {limit}
+        layouts = [replace(each, count=limit) for each in layouts]
+        counts = {limit}
         partly = total == _line_limit(file, limit)  # only the first lines of a table were read
         picked.remarks = (
             _subsample_note(limit, total, 0 if partly else picked.reach),
@@ -261,7 +263,9 @@ def _convert_inputs(
 ) -> tuple[list[Array], list[str]]:
     """Return `count` samples for each input in its type and shape, and remarks on that."""
     declared = _is_declared_quantised(arrays, tensors, name)
-    inputs, remarks, specs = [], list[str](), tensors.inputs
+    inputs = []
+    remarks = list[str]()
+    specs = tensors.inputs
     step = _read_resolution(arrays, tensors)
     for array, spec, each in zip(chosen.inputs, specs, layouts, strict=True):
         rows = arrays.get(array, count if each.count > 1 else None)
@@ -514,7 +518,8 @@ def _is_declared_quantised(arrays: Arrays, tensors: ModelTensors, name: str) -> 
     """Return whether the user or the file says that integers are quantised already; None if
     unknown.
     """
-    declared, mark = tensors.quantised, naming.find_quantised_flag(arrays.names)
+    declared = tensors.quantised
+    mark = naming.find_quantised_flag(arrays.names)
     if declared is None and mark is not None:
         value = arrays.get(mark)
         if value is None or value.size != 1 or value.dtype.kind not in "biu":

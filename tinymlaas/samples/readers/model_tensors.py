@@ -80,7 +80,8 @@ class ModelTensors:
         columns: Sequence[InputColumn] = (),
     ) -> ModelTensors:
         """Describe a model for loading samples, given its `inputs` and all its `outputs`."""
-        first, further = outputs[0], outputs[1:]
+        first = outputs[0]
+        further = outputs[1:]
         tensors = cls(inputs, first, beside_float, quantised, further, classes, None, gaps, sensor)
         tensors = replace(tensors, columns=columns)
         if isinstance(front_end, ImageFrontEnd):
@@ -132,7 +133,8 @@ class ModelTensors:
 
         With `readings`, a row may be one time step of a log; otherwise it is a whole sample.
         """
-        columns, width = self.sensor.columns if self.sensor else None, self.step
+        columns = self.sensor.columns if self.sensor else None
+        width = self.step
         named = column_names.find_wanted(self.inputs)
         found = ColumnSelection(
             columns=columns,

@@ -126,7 +126,8 @@ def read_calls(
     clips = given.ends if isinstance(given, Recording) else None
     if clips and every_call:
         of_calls = take_groups(given.groups, np.searchsorted(clips, range(len(given.samples))))
-        clips, given = None, replace(given, labels=None, truth=None, groups=of_calls)
+        clips = None
+        given = replace(given, labels=None, truth=None, groups=of_calls)
     calls = np.array(clips or range(len(given.samples)))
     return RecordedCalls(given, calls, 1 if clips or window is None else window.hops)
 
@@ -178,14 +179,16 @@ def _cut_raw_signals(
 
     None if the features depend on more than their window, as with an estimate of the noise.
     """
-    own, x = module.front_end, loaded.inputs[0]
+    own = module.front_end
+    x = loaded.inputs[0]
     if not isinstance(own, FrontEnd):
         return None
     frames = x[0].size // own.features.definition.width
     if frames != own.frames and not own.continuous:
         return None
     feeds = own.feeds.model_copy(update={"shape": x.shape[1:]})
-    length, hops = own.samples * frames // own.frames, -(-frames // own.frames)
+    length = own.samples * frames // own.frames
+    hops = -(-frames // own.frames)
     step = -(-len(ends) * hops * calls[0][0].nbytes // _MAX_RAW_BYTES)
     signals = {
         at: np.concatenate([calls[call][0][0] for call in range(end + 1 - hops, end + 1)])[-length:]

@@ -43,7 +43,8 @@ def are_unquantised_integers(array: Array, spec: TensorSpec, *, beside_float: bo
     """
     if spec.quantization is None or not beside_float:
         return False
-    limits, scale = np.iinfo(spec.dtype.value), spec.quantization.scale
+    limits = np.iinfo(spec.dtype.value)
+    scale = spec.quantization.scale
     low, high = ((end - spec.quantization.zero_point) * scale for end in (limits.min, limits.max))
     if high - low > _WIDER * (limits.max - limits.min):
         return False

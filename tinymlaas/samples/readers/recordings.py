@@ -266,7 +266,8 @@ def split_into_hops(
     Raises:
         UsageError: the recording is shorter than a hop, or the clips than half a window.
     """
-    count, hop = len(pieces.inputs[0]), window.hop
+    count = len(pieces.inputs[0])
+    hop = window.hop
     if pieces.starts is not None:
         return _join_folder_files(pieces)
     length = pieces.inputs[window.inputs[0]].shape[1 + window.axis]
@@ -281,13 +282,16 @@ def split_into_hops(
     if not hops:
         raise UsageError(f"{name}: has {left:,} steps of time, and a hop takes {hop:,}")
     if limit is not None and not clips and hops > limit:
-        hops, left = limit, 0
+        hops = limit
+        left = 0
     owners = (np.arange(1, hops + 1) * hop - 1) // padded
     inputs = [
         _pad_and_join(array, spec, window, padded, hops) if at in window.inputs else array[owners]
         for at, (array, spec) in enumerate(zip(pieces.inputs, tensors.inputs, strict=True))
     ]
-    remarks, labels, last = list(pieces.remarks), pieces.labels, None
+    remarks = list(pieces.remarks)
+    labels = pieces.labels
+    last = None
     if clips:
         last = range(padded // hop - 1, hops, padded // hop)
         remarks.append(

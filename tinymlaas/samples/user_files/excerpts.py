@@ -117,7 +117,9 @@ class ExcerptReader(io.RawIOBase):
 
     def read_at_offsets(self, starts: Sequence[int], size: int) -> list[memoryview]:
         """Read `size` bytes at each file offset in `starts`; request all missing ranges at once."""
-        pieces, found, missing = self._excerpt.pieces, [], []
+        pieces = self._excerpt.pieces
+        found = []
+        missing = []
         for start in starts:
             offset, piece = pieces[bisect_right(pieces, start, key=lambda each: each[0]) - 1]
             if offset <= start and start + size <= offset + len(piece):
@@ -195,7 +197,8 @@ class UserFile:
                 plain = stat.S_ISREG(facts.st_mode)
                 if plain and _SMALL < facts.st_size <= limit:
                     digest = hashlib.file_digest(file, "sha256").hexdigest()
-                    size, changed = facts.st_size, facts.st_mtime_ns
+                    size = facts.st_size
+                    changed = facts.st_mtime_ns
                     return UserFile(path.name, size, digest, path=path, changed=changed)
                 too_large = plain and facts.st_size > limit
                 data = b"" if too_large else read_at_most(file, min(limit, _MAX_BYTES) + 1)
@@ -260,7 +263,8 @@ class UserFile:
                 f"{self.name}: more than {_MAX_BYTES >> 20:,} MiB of it would have to be read at "
                 "once"
             )
-        parts, at = [], start
+        parts = []
+        at = start
         for offset, data in joined:
             if offset > at:
                 parts.append(self._read_range(MissingRange(at, offset - at)))

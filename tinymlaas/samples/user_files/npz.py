@@ -185,7 +185,8 @@ class Npz:
         Raises:
             UsageError: it is damaged.
         """
-        info, head = self._members[name], self.head(name)
+        info = self._members[name]
+        head = self.head(name)
         if info.compress_type != zipfile.ZIP_STORED:
             return None
         archive.seek(info.header_offset + _LOCAL_HEADER - 4)  # the lengths of its name and extras

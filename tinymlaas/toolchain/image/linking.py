@@ -112,7 +112,9 @@ def link(recipe: ImageRecipe) -> LinkedImage:
         NoImage: the module depends on its address, or writes outside its arena.
         ToolchainError: a tool is missing or failed.
     """
-    here, toolchain, flags = Path(), toolchain_for(recipe.core), _image_flags(recipe)
+    here = Path()
+    toolchain = toolchain_for(recipe.core)
+    flags = _image_flags(recipe)
     job_files.write(here, recipe.files)
     (here / "obj").mkdir()
     objects = []
@@ -174,7 +176,8 @@ def _support_sources(core: Core, *, more_math: bool) -> list[str]:
 
 def _calls_more_math(objects: Sequence[str]) -> bool:
     """Return whether `objects` have unresolved math calls, as only few modules do."""
-    called, defined = set[str](), set[str]()
+    called = set[str]()
+    defined = set[str]()
     for path in objects:
         with Path(path).open("rb") as stream:
             table = ELFFile(stream).get_section_by_name(".symtab")
@@ -198,7 +201,8 @@ def _link(
     recipe: ImageRecipe, flags: Sequence[str], objects: Sequence[str], base: int
 ) -> LinkedImage:
     toolchain = toolchain_for(recipe.core)
-    program, avr = f"{base:x}.elf", family_of(recipe.core) is CoreFamily.AVR
+    program = f"{base:x}.elf"
+    avr = family_of(recipe.core) is CoreFamily.AVR
     arguments = [
         *("-nostartfiles", "-static", "-Wl,--gc-sections"),
         *(() if avr else ("-no-pie", "-Wl,--no-relax", "-Wl,--no-warn-rwx-segments")),

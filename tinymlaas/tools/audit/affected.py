@@ -266,7 +266,8 @@ def _read_module(store: ObjectStore, copies: list[Key]) -> Module | None:
             record = read_record(archive)
         except (ObjectNotFound, ObjectDamaged, VerificationError):
             continue
-        manifest, used = archive.manifest, archive.manifest.compiler
+        manifest = archive.manifest
+        used = archive.manifest.compiler
         made_by, remark = list_build_components(archive)
         return Module(
             digest=archive.digest,

@@ -35,7 +35,9 @@ from tinymlaas.tools.module_tools import module_rebuild
 from tinymlaas.tools.module_tools.model_origin import GivenFiles, list_needed_options
 
 SIGNATURE = "evidence.dsse.json"
-_INDEX, _MODULE, _KEY = "evidence.json", "module.zip", "builder.pub"
+_INDEX = "evidence.json"
+_MODULE = "module.zip"
+_KEY = "builder.pub"
 _UNPACKED = ("verify/", SBOM_PATH, RECORD_PATH)
 _README = """\
 # Evidence for the module {name}
@@ -101,7 +103,8 @@ def make_evidence(
         UsageError: a `given` file is not the module's, or needs another.
         Failure: a tool is missing or broke, which says nothing of the module.
     """
-    archive, (key, envelope) = checked.archive, checked.signed[0]
+    archive = checked.archive
+    (key, envelope) = checked.signed[0]
     content = read_input(module, "module", stored_zip.MAX_ARCHIVE_BYTES)
     if sha256(content) != archive.digest:
         raise VerificationError(f"{module} has changed while it was read")
@@ -163,7 +166,8 @@ def verify(path: Path, key: Path | None) -> Evidence:
         raise VerificationError(
             f"{path.name} was made by a newer tinymlaas: upgrade tinymlaas"
         ) from None
-    signed, found = evidence.files | {_INDEX: sha256(index)}, _member_digests(members)
+    signed = evidence.files | {_INDEX: sha256(index)}
+    found = _member_digests(members)
     if changed := sorted({name for name, _ in signed.items() ^ found.items()}):
         raise VerificationError(
             f"evidence files changed, added or removed after signing: {', '.join(changed)}"

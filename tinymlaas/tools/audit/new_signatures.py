@@ -49,7 +49,8 @@ def sign_pinned(
         if copy is not None and copy.digest in pinned and (signer := keys.signer_of(key)):
             envelopes[copy][signer] = key
     signing = _SignatureRenewer(store, keyring, folder, now, after_overlap)
-    signed, problems = set(), dict[str, str]()
+    signed = set()
+    problems = dict[str, str]()
     for copy, present in envelopes.items():
         try:
             if signing.renew(copy, present):
@@ -67,8 +68,11 @@ class _SignatureRenewer:
     def __init__(
         self, store: ObjectStore, keyring: Keyring, folder: Path, now: datetime, after_overlap: bool
     ) -> None:
-        self._store, self._keyring, self._folder = store, keyring, folder
-        self._now, self._after_overlap = now, after_overlap
+        self._store = store
+        self._keyring = keyring
+        self._folder = folder
+        self._now = now
+        self._after_overlap = after_overlap
         self._successors = {
             builder: public.fingerprint
             for builder, public in key_folder.public_keys(folder).items()

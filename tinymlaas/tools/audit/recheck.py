@@ -92,20 +92,25 @@ def recheck(
     store: ObjectStore, modules: tuple[Module, ...], cache: Path, progress: Progress
 ) -> Iterator[RecheckedModule]:
     """Verify each of the stored `modules` as a new build would be, without writing to the store."""
-    scratch, model = MemoryStore(), ""
+    scratch = MemoryStore()
+    model = ""
     for number, module in enumerate(sorted(modules, key=lambda each: each.model_digest)):
         if module.model_digest != model:  # the modules of one model share its references
-            scratch, model = MemoryStore(), module.model_digest
+            scratch = MemoryStore()
+            model = module.model_digest
         progress.stage("modules", f"running {number + 1:,} of {len(modules):,}")
         try:
             archive = read_archive(store.get(keys.Key(module.key)))
             finding, reasons = _recheck_archive(archive, store, scratch, cache)
         except RunTimedOut as error:
-            finding, reasons = Finding.UNCHECKED, error.reasons
+            finding = Finding.UNCHECKED
+            reasons = error.reasons
         except (OutputMismatch, RunFailed) as error:
-            finding, reasons = Finding.WRONG, error.reasons
+            finding = Finding.WRONG
+            reasons = error.reasons
         except TinymlaasError as error:
-            finding, reasons = Finding.UNCHECKED, error.reasons
+            finding = Finding.UNCHECKED
+            reasons = error.reasons
         yield RecheckedModule(module=module, finding=finding, reasons=reasons)
     progress.end("modules", "checked")
 
@@ -118,7 +123,8 @@ def _recheck_archive(
     if data is None:
         return Finding.UNCHECKED, ("the store no longer has its model",)
     job = _make_job(archive, data, store, scratch)
-    files, summary = fetch_model_files(job, scratch), job.task.summary
+    files = fetch_model_files(job, scratch)
+    summary = job.task.summary
     io_specs = [each.spec for each in (*manifest.inputs, *manifest.outputs)]
     # Earlier versions gave an SVM with probabilities no output for its class.
     added = [each for each in summary.outputs[len(manifest.outputs) :] if each.name.endswith(PLACE)]

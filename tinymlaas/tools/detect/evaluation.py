@@ -215,13 +215,16 @@ def _measure(
     archive: Archive, request: Request, progress: Progress, cleanup: ExitStack
 ) -> DetectionReport:
     configure_sandbox()
-    manifest, remarks = archive.manifest, list[str]()
+    manifest = archive.manifest
+    remarks = list[str]()
     tensors, number = _find_scores(archive, request)
-    spec, header = tensors.outputs[number], read_record(archive).detector
+    spec = tensors.outputs[number]
+    header = read_record(archive).detector
     named = () if request.positive else tensors.classes
     found = sources.find_recordings(request.recordings, request.events, remarks, named, cleanup)
     player = Player(manifest, tensors, found)
-    window, hop = window_of(manifest.stream, manifest.front_end), player.hop_seconds
+    window = window_of(manifest.stream, manifest.front_end)
+    hop = player.hop_seconds
     filling = window.hops - 1 if window else 0
     window_seconds = (filling + 1) * hop
     usual = max(_USUAL_SECONDS, window_seconds)
@@ -239,7 +242,8 @@ def _measure(
     meant, assumed = classes.map_labels_to_classes(marks, folders, request.positive, rows)
     of_rows = meant | {"": None}  # an empty row lies between events, unlike a mark without a label
 
-    lead, tail = filling + max(MAX_SMOOTHED, detector.smooth) - 1, seconds_to_hops(tolerance, hop)
+    lead = filling + max(MAX_SMOOTHED, detector.smooth) - 1
+    tail = seconds_to_hops(tolerance, hop)
     total = player.estimate_hop_count(lead, tail)
 
     def advanced(_: int, hops: int) -> None:
@@ -328,7 +332,8 @@ def _choose_tolerance(requested: float | None, usual: float) -> float:
 
 def _collect_scores(runs: Iterable[RunResult], output: int) -> tuple[Array, str]:
     """Return one `output` of all `runs` as [hops, classes], and the machine that has run them."""
-    pieces, machine = [], ""
+    pieces = []
+    machine = ""
     for ran in runs:
         pieces.append(np.stack([outputs[output].ravel() for outputs in ran.outputs]))
         machine = f"{ran.machine} ({ran.level})"

@@ -31,7 +31,9 @@ from tinymlaas.verify.replay.recordings import cut_settings, load_in_parts, load
 
 _MAX_NOTES = 20
 _AT_ONCE = 1 << 20  # samples of audio
-_KEPT_HOPS, _KEPT_BYTES = 200_000, 64 << 20  # of logs, between reading their labels and playing
+# of logs, between reading their labels and playing
+_KEPT_HOPS = 200_000
+_KEPT_BYTES = 64 << 20
 
 
 class Player:
@@ -53,16 +55,22 @@ class Player:
         Raises:
             UsageError: one cannot be read, the module takes no audio, or no rate is known.
         """
-        self._manifest, self._tensors, self._sources = manifest, tensors, sources
+        self._manifest = manifest
+        self._tensors = tensors
+        self._sources = sources
         self._window = window_of(manifest.stream, manifest.front_end)
         self._wavs = dict[int, tuple[int, int]]()  # the rate and the frames, by position
-        self._kept, self.starts = dict[Path, Samples](), list[int]()
-        self.marked, self.leads, self.remarks = list[LabelledClip](), list[int](), dict[str, None]()
+        self._kept = dict[Path, Samples]()
+        self.starts = list[int]()
+        self.marked = list[LabelledClip]()
+        self.leads = list[int]()
+        self.remarks = dict[str, None]()
         for at, source in enumerate(sources):
             if file_types.WAV.has_suffix(source.path):
                 with open_wav(source.path) as wav:
                     self._wavs[at] = wav.rate, wav.frames
-        rates, spec = sorted({rate for rate, _ in self._wavs.values()}), tensors.inputs[0]
+        rates = sorted({rate for rate, _ in self._wavs.values()})
+        spec = tensors.inputs[0]
         if rates:
             self._check_audio()
             self._audio_rate = self._playback_rate(rates)
@@ -92,7 +100,9 @@ class Player:
         return chosen
 
     def _check_audio(self) -> None:
-        spec, front_end, window = self._tensors.inputs[0], self._tensors.front_end, self._window
+        spec = self._tensors.inputs[0]
+        front_end = self._tensors.front_end
+        window = self._window
         one_channel = spec.size == (window.hop if window else max(spec.shape, default=1))
         motion = front_end is not None and front_end.features.kind == "motion"
         if len(self._tensors.inputs) > 1 or not one_channel or motion:
@@ -120,13 +130,15 @@ class Player:
         Raises:
             UsageError: a log cannot be read.
         """
-        rows, folders = set[str](), set[str]()
+        rows = set[str]()
+        folders = set[str]()
         room = min(_KEPT_HOPS, _KEPT_BYTES // max(self._tensors.sample_bytes, 1))
         for at, source in enumerate(self._sources):
             words: Sequence[str] = ()
             if at not in self._wavs and source.marked_in is None:
                 loaded = self._load_sensor_log(source)
-                words, room = loaded.words, room - len(loaded.samples)
+                words = loaded.words
+                room = room - len(loaded.samples)
                 if room >= 0 or len(self._sources) == 1:
                     self._kept[source.path] = loaded
             rows.update(words)
@@ -158,12 +170,14 @@ class Player:
             at: _label_events(self._sources[at], frames / rate, rate, meant)
             for at, (rate, frames) in self._wavs.items()
         }
-        done, spec = 0, self._tensors.inputs[0]
+        done = 0
+        spec = self._tensors.inputs[0]
         before: Hop
         after: Hop
         for at, source in enumerate(self._sources):
             if at in known:
-                marked, clip = known[at], source.folder is not None
+                marked = known[at]
+                clip = source.folder is not None
                 if not clip and marked.seconds < self.hop_seconds:
                     raise UsageError(
                         f"{source.path}: is shorter than one hop of the module, one call's audio"
@@ -293,7 +307,8 @@ def _label_events(
     """
     lags = None if log_clock is None else log_clock.lags
     origin = 0.0 if log_clock is None else _find_origin(source, log_clock, seconds + unplayed)
-    file, events = LabelledClip(source.name, seconds, lags=lags), []
+    file = LabelledClip(source.name, seconds, lags=lags)
+    events = []
     clock = None if lags is None else lags.sum(axis=0)
 
     def played(time: float) -> float:

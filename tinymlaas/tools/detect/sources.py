@@ -97,7 +97,8 @@ def find_recordings(
     sources = list(found.values())
     if events is not None:
         return _with_table_events(sources, events, remarks)
-    transcripts, notes = list[Path](), FileNotes()
+    transcripts = list[Path]()
+    notes = FileNotes()
     sources = [_with_label_file_events(each, transcripts, notes) for each in sources]
     remarks += notes.summarise()
     if transcripts:
@@ -140,7 +141,8 @@ def _find_recordings(
         own = [
             file for file in recordings if next(filter(file.is_relative_to, splits), folder) == part
         ]
-        listed, entries = edge_impulse.find_list(part), edge_impulse.read_entries(part)
+        listed = edge_impulse.find_list(part)
+        entries = edge_impulse.read_entries(part)
         periods = {file: edge_impulse.find_entry(entries, file).periods for file in own}
         loose = [file for file in own if file.parent == part and len(periods[file]) < 2]
         named = label_loose_files(part, loose, classes, remarks) if loose and not events else {}
@@ -191,7 +193,8 @@ def _with_table_events(sources: Sequence[Source], events: Path, remarks: list[st
     Raises:
         UsageError: a row could mean several recordings, or all rows are for other recordings.
     """
-    notes, own = FileNotes(), defaultdict[int, list[MarkedEvent]](list)
+    notes = FileNotes()
+    own = defaultdict[int, list[MarkedEvent]](list)
     marks = _read_event_file(events, notes)
     remarks += notes.summarise()
     by_stem = defaultdict[str, list[int]](list)

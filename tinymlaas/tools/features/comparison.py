@@ -45,7 +45,8 @@ def check_features(
     from tinymlaas.samples.features.diagnosis import diagnose
 
     described = signal_features(features)
-    found, notes = described.definition, list[str]()
+    found = described.definition
+    notes = list[str]()
     clip_at, rate = _load_clip(clip, found, columns, notes)
     theirs = _read_array(Path(expected)) if isinstance(expected, str | PathLike) else expected
     report = diagnose(described, clip_at, rate, np.asarray(theirs))

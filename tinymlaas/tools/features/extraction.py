@@ -42,7 +42,8 @@ def read_features(
         return source
     name = "features"
     if isinstance(source, str | PathLike):
-        name, source = Path(source).name, read_input(Path(source), "features", MAX_TOML_BYTES)
+        name = Path(source).name
+        source = read_input(Path(source), "features", MAX_TOML_BYTES)
     try:
         keys = _parse_toml(source) if isinstance(source, bytes) else source
         return parse_features(dict(keys) if isinstance(keys, Mapping) else keys)
@@ -118,7 +119,8 @@ def compute_features(
     feeds = None
     if isinstance(features, str | PathLike) and Path(features).suffix.lower() == ".zip":
         camera = _read_image_front_end(Path(features))
-        features, feeds = camera.features, camera.feeds
+        features = camera.features
+        feeds = camera.feeds
     features = read_features(features)
     if isinstance(features, ImageFeatures):
         if columns is not None:

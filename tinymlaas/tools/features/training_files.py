@@ -55,7 +55,8 @@ def write_features(
     from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
 
     described = signal_features(features)
-    found, target = described.definition, Path(output)
+    found = described.definition
+    target = Path(output)
     given = Options(columns=columns, label_column=label_column, group_column=group_column)
     options = to_read_options(replace(given, file_pattern=file_pattern))
     options = replace(options, rate=found.sample_rate, axes=found.axes)
@@ -80,9 +81,11 @@ def _write_clips(
         count = 0
         with (scratch / "x").open("wb") as file:
             for part in clips.iter_features(progress):
-                x, count = _to_model_input_layout(part, described), count + len(part)
+                x = _to_model_input_layout(part, described)
+                count = count + len(part)
                 file.write(x.tobytes())
-        shape, arrays = (count, *x.shape[1:]), clips.list_labels_and_groups()
+        shape = (count, *x.shape[1:])
+        arrays = clips.list_labels_and_groups()
         x_on_disk = np.memmap(scratch / "x", np.float32, "r", shape=shape)
         np.savez(scratch / "all.npz", x=x_on_disk, **arrays)
         del x_on_disk
@@ -106,11 +109,9 @@ class _ClipFeatures:
 
         if not folder.is_dir():
             raise UsageError(f"{folder} is not a folder of recordings")
-        self._found, self._name, self.notes = (
-            features.definition,
-            folder.resolve().name,
-            list[str](),
-        )
+        self._found = features.definition
+        self._name = folder.resolve().name
+        self.notes = list[str]()
         self._is_motion = features.kind == "motion"
         split = choose_split(folder, self.notes, training=True)
         files = open_split(split, "folder", options.folder_choice, [])
@@ -155,7 +156,8 @@ class _ClipFeatures:
         from tinymlaas.samples.readers.training_sets.whole_data_set import number_classes_and_groups
 
         found = number_classes_and_groups(self._clips)
-        clips, counts = found.recordings, [len(each.readings) for each in found.recordings]
+        clips = found.recordings
+        counts = [len(each.readings) for each in found.recordings]
         arrays = {
             "files": np.repeat([each.file for each in clips], counts),
             "groups": np.repeat([str(each.group) for each in clips], counts),
@@ -165,13 +167,15 @@ class _ClipFeatures:
             return arrays
         if lacking := next((x.file for x in clips if x.labels is None and len(x.readings)), None):
             raise UsageError(f"{lacking}: has no labels, but other logs do: label or remove it")
-        labels, classes = np.concatenate(known).astype(np.int64), to_labels(found.classes)
+        labels = np.concatenate(known).astype(np.int64)
+        classes = to_labels(found.classes)
         if classes.dtype.kind == "U":
             return arrays | {"classes": classes, "labels": labels}
         return arrays | {"labels": classes[labels]}
 
     def _iter_recordings(self, progress: Progress) -> Iterator[Recording]:
-        total, seen = len(self.reader.files), set[str]()
+        total = len(self.reader.files)
+        seen = set[str]()
         for recording in self.reader.iter_recordings(self.samples + 1):
             is_due = recording.file not in seen and not len(seen) % _REPORTED_FILES
             if total > _REPORTED_FILES and is_due:
@@ -188,7 +192,8 @@ class _ClipFeatures:
         """
         import numpy as np
 
-        labels, kept = None, np.ones(len(last_steps), bool)
+        labels = None
+        kept = np.ones(len(last_steps), bool)
         if recording.labels is not None:
             kept = np.array(recording.classes)[recording.labels[last_steps]] != ""
             labels = recording.labels[last_steps[kept]]
@@ -220,7 +225,8 @@ class _ClipFeatures:
 
         from tinymlaas.samples.features.extraction import extract_features
 
-        found, frames = self._found, self._found.frames(self.samples)
+        found = self._found
+        frames = self._found.frames(self.samples)
         if len(recording.readings) < self.samples:
             self.reader.add_note(
                 recording.file, f"was left out: a clip has {self.samples:,} readings"

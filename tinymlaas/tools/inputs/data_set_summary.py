@@ -151,7 +151,8 @@ def _summarise_pictures(path: Path, options: ReadOptions) -> DataSetSummary:
     from tinymlaas.samples.readers.training_sets.summary import Share, sum_shares
     from tinymlaas.samples.readers.training_sets.whole_data_set import open_splits
 
-    notes, shares = list[str](), list[Share]()
+    notes = list[str]()
+    shares = list[Share]()
     with unpack_if_zipped(path) as unpacked:
         for split, folder in open_splits(unpacked, options, notes):
             if not isinstance(folder, PictureFolder):

@@ -68,10 +68,12 @@ def load_model(
         raise UsageError("example is only for a framework's model in memory: leave it out")
     with report_broken_imports():
         if origin is None:
-            found, source = _serialise(model, example, samples), None
+            found = _serialise(model, example, samples)
+            source = None
         else:
             found, source = _read(origin, limit, samples)
-    name, data = origin.name if origin else "", found.model
+    name = origin.name if origin else ""
+    data = found.model
     return ModelFile(
         name,
         len(data),

@@ -38,7 +38,8 @@ def read_samples_each_way(
     ways: list[tuple[bool, tuple[str, ...]]] = [(False, ()), (True, ())]
     if is_data:  # only these have labels
         ways = [(True, named) for named in sorted({(), *map(tuple, class_lists)})]
-    ways, errors = ways[: None if is_folder_or_zipped(path) else 1], []
+    ways = ways[: None if is_folder_or_zipped(path) else 1]
+    errors = []
     open_way = partial(open_job_path, path, is_data=is_data, pattern=pattern)
     for whole, named in ways:
         try:

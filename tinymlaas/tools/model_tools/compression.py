@@ -74,7 +74,8 @@ def make_compression_request(
         raise UsageError(FASTEST_NEEDS_LATENCY)
     aims = {"max_loss": options.max_loss, "objective": str(objective), "fastest": options.fastest}
     goal = Goal.model_validate(limits | aims)
-    cycles, features = _to_cycles(options["max_time"], board), None
+    cycles = _to_cycles(options["max_time"], board)
+    features = None
     if options.features is not None:
         from tinymlaas.tools.features.extraction import read_features
 
@@ -174,7 +175,8 @@ def report(asked: Request, result: Result, board: DeviceProfile, path: Path) -> 
 
 
 def _size_limit_violations(form: Form, asked: Request) -> Iterator[str]:
-    goal, capacity = asked.goal, asked.target.capacity
+    goal = asked.goal
+    capacity = asked.target.capacity
     needs = (
         ("B of flash", form.flash_bytes, (goal.flash_bytes, capacity(MemoryKind.FLASH) or None)),
         ("B of RAM", form.ram_bytes, (goal.ram_bytes, capacity(MemoryKind.RAM) or None)),
@@ -194,10 +196,8 @@ def _size_limit_violations(form: Form, asked: Request) -> Iterator[str]:
 def _loss_errors(form: Form, asked: Request, plain: Form | None) -> Iterator[str]:
     if form.loss is None:
         return
-    most, advice = (
-        asked.goal.max_loss,
-        "allow more loss, widen a limit, or give more calibration samples",
-    )
+    most = asked.goal.max_loss
+    advice = "allow more loss, widen a limit, or give more calibration samples"
     if plain and plain.loss and not judging.is_acceptable(plain.loss, most, asked.criteria):
         advice = (
             "the 8-bit form loses too much already, and compression starts from it; `tinymlaas "
@@ -231,5 +231,6 @@ def _accuracy_warnings(form: Form, asked: Request) -> Iterator[str]:
 
 def _summarise_losses(lost: Sequence[str]) -> str:
     """Join the first few descriptions of accuracy losses, and count the remaining ones."""
-    shown, more = "; ".join(lost[:_LISTED]), len(lost) - _LISTED
+    shown = "; ".join(lost[:_LISTED])
+    more = len(lost) - _LISTED
     return f"{shown}; and {more:,} more" if more > 0 else shown

@@ -80,7 +80,8 @@ class Estimator:
     def _make_requests(
         self, compilers: Sequence[CompilerDescription], target: CapabilityClass
     ) -> list[_EstimateRequest]:
-        summary, target = self.inspection.summary, target.model_copy(update={"memory": ()})
+        summary = self.inspection.summary
+        target = target.model_copy(update={"memory": ()})
         listed = list_candidates(
             compilers,
             options=self.options["options"] or {},
@@ -91,7 +92,8 @@ class Estimator:
         return [_EstimateRequest(each, target) for each in sorted(listed, key=self._round_of)]
 
     def _round_of(self, candidate: Candidate) -> int:
-        about, summary = candidate.compiler, self.inspection.summary
+        about = candidate.compiler
+        summary = self.inspection.summary
         if self.options.compiler == AUTO and about.cannot_win(summary, [*Objective]):
             return _RESERVE
         if candidate.kernels in about.can.spare_kernels:
@@ -119,7 +121,8 @@ class Estimator:
 
     def _estimate_batch(self, batch: Sequence[_EstimateRequest]) -> None:
         """Have one compiler estimate the sizes of a batch of candidates; set each `answer`."""
-        asked, tasks = [], []
+        asked = []
+        tasks = []
         for each in batch:
             if rejected := find_rejection(each.candidate, self.inspection.summary, each.target):
                 each.answer = CandidateEstimate(each.candidate, reasons=rejected.reasons)

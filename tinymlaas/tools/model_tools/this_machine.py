@@ -58,7 +58,8 @@ def list_compilers() -> CompilerList:
     Raises:
         UsageError: a folder of compilers is malformed.
     """
-    registry, optional = discover(from_environment().compilers), discover_accelerators()
+    registry = discover(from_environment().compilers)
+    optional = discover_accelerators()
     return CompilerList(
         compilers=_compiler_entries(registry),
         unavailable=registry.unavailable,

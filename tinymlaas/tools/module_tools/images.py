@@ -83,7 +83,8 @@ def find_ota_obstacle(archive: Archive) -> str | None:
     The result is None if there is no such reason. If that is not known for the module's compiler, a
     trial link finds out, provided that the toolchain is installed.
     """
-    target, compiler = archive.manifest.target, archive.manifest.compiler.name
+    target = archive.manifest.target
+    compiler = archive.manifest.compiler.name
     if compiler in image.COMPILERS or target.core.hosted or record_of(target.core).small:
         return None
     if known := image.unsupported_reason(target, compiler):
@@ -145,11 +146,13 @@ def write_image(
         UsageError: the file cannot be written, or `version` is out of range.
     """
     check_directory(target.parent)
-    stated, archive = parse_stated_meaning(meaning), checked.archive
+    stated = parse_stated_meaning(meaning)
+    archive = checked.archive
     record = read_record(archive, module)
     if record.updatable is None:
         linked = link_image(archive, address)
-        unsigned, ran = linked.image, linked.ran
+        unsigned = linked.image
+        ran = linked.ran
     elif address is not None:
         raise UsageError("an image of weights lies at any address: leave --address out")
     else:

@@ -50,7 +50,8 @@ def compare_layers(checked: CheckedModule, model: Path | None, progress: Progres
             f"{archive.manifest.compiler.name} made this module and cannot show its layers: "
             f"compile the model again with --compiler {NATIVE}, and verify that module"
         )
-    signer, cache = UserSigner(settings), settings.toolchain_cache
+    signer = UserSigner(settings)
+    cache = settings.toolchain_cache
     tools = BuildTools(registry, MemoryStore(), signer, cache, progress)
     source = find_built_model(archive, GivenFiles(model), tools, takes_samples=False)
     job = make_rebuild_job(archive, checked.asked, source, tools)

@@ -75,14 +75,16 @@ def find_built_model(
         UsageError: a file is missing or is another one; says which to give.
         Rejection, Failure: the step cannot be repeated today.
     """
-    record, digest = read_record(archive), archive.manifest.model_digest
+    record = read_record(archive)
+    digest = archive.manifest.model_digest
     step = next(iter(record.origin.steps), None) if record.origin else None
     original = record.origin.model if record.origin else record.compressed_from or digest
     held = archive.members.get(MODEL_PATH) or archive.members.get(TRAINED_MODEL_PATH)
     if held is not None and sha256(held) != digest:
         raise UsageError(f"{MODEL_PATH} is not the model that the module was built from")
     files = _open_named_files(given, record, is_former=not has_record(archive))
-    own, name = None, given.model.name if given.model else "model"
+    own = None
+    name = given.model.name if given.model else "model"
     if given.model is not None and (held is None or record.compressed_from is not None):
         own = read_model(given.model, DEFAULT_LIMITS.file_bytes)
         if sha256(own) == digest:
@@ -152,7 +154,8 @@ def _open_named_files(
     Raises:
         UsageError: a file is not the one that the module was made with.
     """
-    named, opened = record.sources, []
+    named = record.sources
+    opened = []
     for option in ("calibration", "data", "student"):
         if (path := getattr(given, option)) is None:
             continue
@@ -219,7 +222,8 @@ def _repeat_step(
         UsageError: a file that the step needs is missing, or is not the original.
         Rejection, Failure: the step gives no model today.
     """
-    work, files = _parse_task(step), {each.digest: each for each in (model, *opened)}
+    work = _parse_task(step)
+    files = {each.digest: each for each in (model, *opened)}
     for option, file in _list_files(work).items():
         if file.digest not in files:  # one file may serve twice
             files[file.digest] = open_given_file(option, given, file.digest, record)

@@ -134,7 +134,8 @@ def with_detector(
 
 
 def _with_job_facts(built: bytes, source: Archive) -> bytes:
-    facts, trained = read_record(source).job_facts, source.members.get(TRAINED_MODEL_PATH)
+    facts = read_record(source).job_facts
+    trained = source.members.get(TRAINED_MODEL_PATH)
     return built if facts == JobFacts() else add_job_facts(read_archive(built), facts, trained)
 
 
@@ -150,7 +151,8 @@ def has_different_sources(before: Archive, now: bytes) -> bool:
 def _make_scratch_workbench(progress: Progress) -> BuildTools:
     configure_sandbox()
     settings = from_environment()
-    registry, cache = discover(settings.compilers), settings.toolchain_cache
+    registry = discover(settings.compilers)
+    cache = settings.toolchain_cache
     return BuildTools(registry, MemoryStore(), UserSigner(settings), cache, progress)
 
 
@@ -180,7 +182,8 @@ def make_rebuild_job(
     """
     name, kernels = compiler_and_kernels_of(archive)
     described = tools.compilers.get(name).describe()
-    record, service = read_record(archive), service_digest()
+    record = read_record(archive)
+    service = service_digest()
     source = ModelSource(sha256(model.data), model.name, lambda: model.data)
     inspection = inspect_cached(
         source,

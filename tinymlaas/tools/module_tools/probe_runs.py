@@ -47,7 +47,9 @@ class ProbeRunner:
         Raises:
             Rejection: the module has no image, or is for a core that a probe cannot run it on.
         """
-        self._archive, self._connection, self._profile = checked.archive, connection, profile
+        self._archive = checked.archive
+        self._connection = connection
+        self._profile = profile
         self.device = profiles.board_of(checked.archive, path, board)
         check_target(checked.archive.manifest.target, self.device)
         self._image, self._entries = _load_linked_image(checked, path)
@@ -94,7 +96,8 @@ def _load_linked_image(checked: CheckedModule, path: Path) -> tuple[Image, Layer
     Raises:
         UsageError: the module can have no image, or there is no signed one and this is not Linux.
     """
-    beside, manifest = path.with_name(image_name(path.name)), checked.archive.manifest
+    beside = path.with_name(image_name(path.name))
+    manifest = checked.archive.manifest
     if obstacle := image.unsupported_reason(manifest.target, manifest.compiler.name):
         raise UsageError(
             "a debug probe runs the module's image, but no image can be made of this module: "

@@ -209,7 +209,8 @@ def _write_folder(folder: Path, files: Mapping[str, bytes]) -> None:
         UsageError: the user has edited one of those files. Nothing is written then.
     """
     check_directory(folder)
-    before, now = _read_sums(folder), {path: sha256(content) for path, content in files.items()}
+    before = _read_sums(folder)
+    now = {path: sha256(content) for path, content in files.items()}
     for path in sorted(before | now):
         file = folder / path
         if file.exists() and _hash_line_end_variants(file).isdisjoint(

@@ -95,7 +95,8 @@ class BatchRunner:
             return self._run_on_unpacked(unpacked, limit)
 
     def _run_on_unpacked(self, data: Path | UserFile, limit: int | None) -> RunOutcome:
-        name, reported = data.resolve().name if isinstance(data, Path) else data.name, False
+        name = data.resolve().name if isinstance(data, Path) else data.name
+        reported = False
 
         def report(stage: str) -> None:
             nonlocal reported
@@ -108,7 +109,8 @@ class BatchRunner:
             open_folder(data, "data", choice) if isinstance(data, Path) and data.is_dir() else None
         )
         if isinstance(folder, ArrayFolder):
-            data, folder = folder.pack(), None
+            data = folder.pack()
+            folder = None
         if isinstance(data, UserFile):
             outcome = self._run_on_file(data, report, limit)
         elif folder is None:
@@ -143,7 +145,9 @@ class BatchRunner:
         """Run the module on the samples of one file; see `Cut` for `aligned`."""
         in_one_run = self.on_board or (self.sequence and not self._can_resume_sequence)
         parts: Iterable[tuple[Samples, int]]
-        loaded, expected, evaluated = Samples([], None), None, None
+        loaded = Samples([], None)
+        expected = None
+        evaluated = None
         if in_one_run or self.original is not None or may_be_autoencoder(self.tensors):
             if file.size > _PIECE_BYTES:
                 report("reading")
@@ -179,7 +183,9 @@ class BatchRunner:
         pieces = [*folder.split_into_batches(self.tensors, cut_settings(self.manifest))]
         classes = folder.load_class_labels(self.tensors)
         outcomes = list(self._run_on_batches(pieces, report))
-        starts, ends, before = list[int](), list[int](), 0
+        starts = list[int]()
+        ends = list[int]()
+        before = 0
         for each in outcomes:
             starts += [before + number for number in each.loaded.starts]
             if isinstance(each.loaded, Recording):
@@ -207,7 +213,8 @@ class BatchRunner:
     def _run_on_batches(
         self, pieces: Sequence[Folder | PictureFolder], report: Report
     ) -> Iterator[RunOutcome]:
-        done, total = 0, sum(len(piece.files) for piece in pieces)
+        done = 0
+        total = sum(len(piece.files) for piece in pieces)
         for piece in pieces:
             last = done + len(piece.files)
             files = f"file {last:,}" if last == done + 1 else f"files {done + 1:,} to {last:,}"
@@ -228,7 +235,8 @@ class BatchRunner:
             return self._run_on_file(piece.pack(padded=False), report)
         # So long a recording is a piece of its own, and is read in parts like a single file.
         outcome = self._run_on_file(open_samples(first.path, "data"), report, aligned=True)
-        found, last = outcome.loaded, len(outcome.ran.outputs) - 1
+        found = outcome.loaded
+        last = len(outcome.ran.outputs) - 1
         remarks = (*found.remarks, about_file(piece.name, Code.JUDGED_AT_END()))
         loaded = Recording(found.samples, None, remarks, starts=(0,), ends=[last])
         return replace(outcome, loaded=loaded)

@@ -33,7 +33,8 @@ def open_original(path: Path, manifest: ModuleManifest, asked: ExternalParameter
     Raises:
         Rejection: it is no model, or its inputs and outputs are not those of the module.
     """
-    data, store = read_model(path, limit=MAX_FILE_BYTES), MemoryStore()
+    data = read_model(path, limit=MAX_FILE_BYTES)
+    store = MemoryStore()
     source = ModelSource(sha256(data), path.name, lambda: data)
     found = inspect_cached(
         source,
@@ -44,7 +45,8 @@ def open_original(path: Path, manifest: ModuleManifest, asked: ExternalParameter
         signature=asked.signature,
         stream=asked.stream,
     )
-    summary, inputs = found.summary, [each.spec for each in manifest.inputs]
+    summary = found.summary
+    inputs = [each.spec for each in manifest.inputs]
     if manifest.front_end is not None:
         inputs[0] = manifest.front_end.feeds
     _check_shapes(path.name, "inputs", summary.inputs, inputs)

@@ -40,7 +40,8 @@ from tinymlaas.verify.replay import archive_run
 
 _SAMPLES = "samples"
 # The outputs of a converted estimator for which its `predict` has one number a sample.
-_LABEL, _VALUES = "label", "values"
+_LABEL = "label"
+_VALUES = "values"
 _ONE_CLASS_TASKS = (None, TaskName.BINARY, TaskName.MULTI_CLASS)
 
 
@@ -143,7 +144,9 @@ def _holds_class(spec: TensorSpec) -> bool:
 
 def _find_classes(values: Sequence[Array], tensors: ModelTensors, task: TaskName | None) -> Any:
     """Return each sample's class as the user calls it; None if the module is no classifier."""
-    first, names, alone = tensors.outputs[0], tensors.classes, len(tensors.outputs) == 1
+    first = tensors.outputs[0]
+    names = tensors.classes
+    alone = len(tensors.outputs) == 1
     if first.name.endswith(class_names.PLACE) and names:
         return np.array(names)[values[0]]
     if _holds_class(first) and (alone or first.name.endswith(_LABEL)):

@@ -82,7 +82,8 @@ def board_of(archive: Archive, file: str | Path, name: str | None = None) -> Dev
         UnknownBoard: there is no board `name`.
         UsageError: the module is for another core than that board's.
     """
-    target, file_name = archive.manifest.target, Path(file).name
+    target = archive.manifest.target
+    file_name = Path(file).name
     saved = read_record(archive, file if isinstance(file, Path) else None).board
     if saved is not None and name in (None, saved.name):
         return saved

@@ -53,7 +53,8 @@ def predict_recordings(
     x = x if is_list else objects.to_array(x, "x")
     shape = () if is_list else x.shape
     if len(shape) == 2 and axes > 1 and shape[1] == length * axes:  # a window in each row
-        x, shape = x.reshape(len(x), length, axes), ()
+        x = x.reshape(len(x), length, axes)
+        shape = ()
     is_single = len(shape) == 1 or (len(shape) == 2 and (axes > 1 or shape[1] == 1))
     parts = []
     for at, each in enumerate([x] if is_single else x):

@@ -115,7 +115,8 @@ def _table_code(
     for side, tensors in (("input", manifest.inputs), ("output", manifest.outputs)):
         sizes = ", ".join(f"{tensor.spec.nbytes}u" for tensor in tensors) or "0"
         yield f"static const uint32_t {side}_bytes[] = {{{sizes}}};\n"
-    inputs, outputs = len(manifest.inputs), len(manifest.outputs)
+    inputs = len(manifest.inputs)
+    outputs = len(manifest.outputs)
     counts = int(counter is Counter.STANDARD)
     yield (
         "\nconst struct tinymlaas_facts tinymlaas_facts = {\n"

@@ -104,7 +104,8 @@ def project_files(
     Raises:
         UsageError: `system` cannot build the module.
     """
-    manifest, layout = archive.manifest, _LAYOUTS[system.name]
+    manifest = archive.manifest
+    layout = _LAYOUTS[system.name]
     if manifest.target.core.hosted:
         raise UsageError(
             f"a module for {manifest.target.core} needs no firmware: 'tinymlaas verify --ssh' "
@@ -116,7 +117,8 @@ def project_files(
             "out, and add the sources to a firmware that has the driver"
         )
     names = path_placeholders(archive, system, Metadata())
-    library, sources = layout.library.format(**names), layout.sources.format(**names)
+    library = layout.library.format(**names)
+    sources = layout.sources.format(**names)
     files = {
         f"{library}/{path}": content
         for path, content in make_files(archive, system, Metadata()).items()

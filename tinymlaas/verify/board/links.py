@@ -109,9 +109,12 @@ class _SocketLink(_DescriptorLink):
     """A link over TCP. On Windows a socket is no file descriptor."""
 
     def __init__(self, name: str, connection: socket.socket) -> None:
-        self.name, self.speed = name, _TCP_BAUD / _BITS
+        self.name = name
+        self.speed = _TCP_BAUD / _BITS
         self._descriptor = connection.fileno()
-        self._read, self._write, self._close = connection.recv, connection.send, connection.close
+        self._read = connection.recv
+        self._write = connection.send
+        self._close = connection.close
         connection.setblocking(False)
 
 
@@ -121,7 +124,8 @@ class _ComPortLink:
     def __init__(self, name: str, path: str, baud: int) -> None:
         import serial
 
-        self.name, self.speed = name, baud / _BITS
+        self.name = name
+        self.speed = baud / _BITS
         try:
             self._port = serial.Serial(path, baud)
         except (OSError, ValueError) as error:
@@ -181,7 +185,8 @@ def _open_tcp(place: str) -> _DescriptorLink:
 def _open_serial_port(place: str) -> _DescriptorLink | _ComPortLink:
     path, _, speed = place.rpartition(":")
     if not path or not speed.isdecimal():
-        path, speed = place, str(_BAUD)
+        path = place
+        speed = str(_BAUD)
     if sys.platform == "win32":
         return _ComPortLink(place, path, int(speed) or _BAUD)
     import termios
@@ -211,7 +216,9 @@ def _make_raw(descriptor: int, baud: int) -> None:
     import termios
 
     characters = termios.tcgetattr(descriptor)[6]
-    characters[termios.VMIN], characters[termios.VTIME] = 1, 0  # then no data is not the end
+    # then no data is not the end
+    characters[termios.VMIN] = 1
+    characters[termios.VTIME] = 0
     control = termios.CS8 | termios.CREAD | termios.CLOCAL
     raw = [0, 0, control, 0, baud, baud, characters]
     termios.tcsetattr(descriptor, termios.TCSANOW, raw)

@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from tinymlaas.contract.errors import Failure
 from tinymlaas.verify.board.links import Link
 
-_REQUEST, _ANSWER = b"TMLQ", b"TMLA"
+_REQUEST = b"TMLQ"
+_ANSWER = b"TMLA"
 _REQUEST_HEAD = struct.Struct("<BBHI")
 _ANSWER_HEAD = struct.Struct("<BBHI")
 _SUM = struct.Struct("<I")
@@ -21,7 +22,8 @@ _HELLO = struct.Struct("<IIII64s")
 _MEASUREMENT = struct.Struct("<iIII")
 _REPEATED = struct.Struct("<III")
 _INDICES = 1 << 16
-_DAMAGED, _SPOILED = 1, 3
+_DAMAGED = 1
+_SPOILED = 3
 _PROTOCOL = 2
 _AGAIN = 1.0
 _TRIES = 8
@@ -163,7 +165,9 @@ class HarnessClient:
     def _ask(self, kind: str, size: int, index: int = 0, payload: bytes = b"") -> bytes:
         """Send a request to the board, retrying if it is lost; return the reply's `size` bytes."""
         request = self._encode_request(kind, index, payload)
-        damaged, silence, wait = 0, 0.0, _AGAIN
+        damaged = 0
+        silence = 0.0
+        wait = _AGAIN
         while damaged < _TRIES:
             sent = self._send(request)
             answer = self._await_answer(ord(kind), size, sent, min(wait, self._patience - silence))
@@ -173,7 +177,8 @@ class HarnessClient:
                 if silence >= self._patience:
                     raise self._no_answer_error(kind)
             elif answer.status == _DAMAGED:
-                damaged, silence = damaged + 1, 0.0
+                damaged = damaged + 1
+                silence = 0.0
             elif answer.status == _SPOILED:
                 raise _InputsDamaged
             elif len(answer.payload) == size:

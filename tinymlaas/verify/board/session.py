@@ -46,7 +46,8 @@ def run_on_board(
     facts = board.read_harness_info()
     _check_harness_module(facts, module, link)
     empty = board.init().count
-    answers, counts = [], []
+    answers = []
+    counts = []
     for number, sample in enumerate(with_progress(samples, progress or Silent())):
         if number in resets:
             board.init()

@@ -23,7 +23,9 @@ from tinymlaas.verify.simulators import host
 _DESTINATION = re.compile(r"(ssh://)?(\w[\w.@-]*@)?[\w:\[][\w.:%\[\]-]*", re.ASCII)
 _WITH_PORT = re.compile(r"([^:]+|.*\]):\d+")
 _MICROSECONDS = 500_000  # long enough for a governor to raise the clock
-_SSH_FAILED, _NOT_EXECUTABLE, _ILLEGAL_INSTRUCTION = 255, 126, 128 + 4
+_SSH_FAILED = 255
+_NOT_EXECUTABLE = 126
+_ILLEGAL_INSTRUCTION = 128 + 4
 _BEGIN = "tinymlaas-outputs"  # a login script may print something before
 # One line for any POSIX shell. The home folder comes first, as /tmp is often mounted noexec.
 _SCRIPT = (
@@ -83,7 +85,8 @@ def _pack_tar(files: Mapping[str, bytes]) -> bytes:
     with tarfile.open(fileobj=packed, mode="w", format=tarfile.USTAR_FORMAT) as archive:
         for name, content in files.items():
             member = tarfile.TarInfo(name)
-            member.size, member.mode = len(content), 0o700
+            member.size = len(content)
+            member.mode = 0o700
             archive.addfile(member, io.BytesIO(content))
     return packed.getvalue()
 

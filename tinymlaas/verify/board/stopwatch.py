@@ -59,7 +59,8 @@ def time_inference(
     """
 
     def shortest(times: int) -> _BatchDuration | None:
-        seconds, answers = [], []
+        seconds = []
+        answers = []
         for _ in range(_TRIES):
             if times:
                 board.write_inputs(inputs)
@@ -75,8 +76,10 @@ def time_inference(
     for times in _REPEATS if repeatable else _REPEATS[:1]:
         if empty is None or (span := shortest(times)) is None:
             break
-        timer_hz, clock_hz = span.answer.timer_hz, span.answer.clock_hz or None
-        ticks, seconds = span.answer.ticks - empty.answer.ticks, span.seconds - empty.seconds
+        timer_hz = span.answer.timer_hz
+        clock_hz = span.answer.clock_hz or None
+        ticks = span.answer.ticks - empty.answer.ticks
+        seconds = span.seconds - empty.seconds
         # Use the board's timer only if it has advanced, and the batch was too short for it to wrap.
         if ticks > 0 and 0 < span.seconds * timer_hz < _TIMER_RANGE:
             if ticks >= (_ENOUGH_TICKS if repeatable else _MIN_TICKS):

@@ -5,11 +5,15 @@ The time of an instruction follows from its first word alone, even that of a jum
 
 from __future__ import annotations
 
-_PC, _SR, _CONSTANTS = 0, 2, 3
+_PC = 0
+_SR = 2
+_CONSTANTS = 3
 _REGISTER, _INDEXED, _INDIRECT, _INCREMENT = range(4)
-_FIRST_JUMP, _FIRST_WITH_TWO_OPERANDS = 0x2000, 0x4000
+_FIRST_JUMP = 0x2000
+_FIRST_WITH_TWO_OPERANDS = 0x4000
 _ONE_ACCESS = (0x4, 0x9, 0xB)  # mov, cmp and bit do not both read and write their destination
-_PUSH, _CALL = 4, 5
+_PUSH = 4
+_CALL = 5
 # By the mode of the source:
 _TO_REGISTER = (1, 3, 2, 2)
 _SHIFT = (1, 4, 3, 3)
@@ -21,7 +25,8 @@ def count_cycles(word: int) -> int:
         return _two_operand_cycles(word)
     if word >= _FIRST_JUMP:
         return 2
-    operation, register = word >> 7 & 7, word & 15
+    operation = word >> 7 & 7
+    register = word & 15
     mode = _addressing_mode(word, register)
     if operation == _PUSH:
         return 3 + (mode == _INDEXED)
@@ -31,7 +36,8 @@ def count_cycles(word: int) -> int:
 
 
 def _two_operand_cycles(word: int) -> int:
-    source, to_memory = word >> 8 & 15, word & 0x80
+    source = word >> 8 & 15
+    to_memory = word & 0x80
     mode = _addressing_mode(word, source)
     if to_memory:
         return _TO_REGISTER[mode] + 3 - (word >> 12 in _ONE_ACCESS)

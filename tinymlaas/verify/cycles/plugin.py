@@ -85,7 +85,8 @@ def _load_or_compile(
 
 def compile_plugin(command: list[str]) -> bytes:
     """Return the shared library that the compiler's `command` makes; runs in the sandbox."""
-    program, arguments = command[0], [*command[1:], "-O2", "-ftree-vectorize"]
+    program = command[0]
+    arguments = [*command[1:], "-O2", "-ftree-vectorize"]
     if sys.platform == "win32" and arguments[0] == "cc":
         # `zig cc` keeps a cache, which needs system calls that wine lacks.
         headers = f"-isystem{Path(program).with_name('lib') / 'include'}"

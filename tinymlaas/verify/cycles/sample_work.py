@@ -10,7 +10,8 @@ from tinymlaas.verify.harness_streams import Sample
 
 _STEADY = 0.05  # a time that varies by less than this share is stated as one number
 _CALL_INSTRUCTIONS = 16  # by which a trace and the harness's count may differ
-_MAX_TRACED_CALLS, _MAX_TRACED_INSTRUCTIONS = 256, 8_000_000
+_MAX_TRACED_CALLS = 256
+_MAX_TRACED_INSTRUCTIONS = 8_000_000
 
 Tracer = Callable[[Sequence[Sample]], SampleWork | None]
 """Traces a module on samples in a row."""
@@ -38,7 +39,9 @@ def measure_sample_work(
     """
     if first is None or first.accelerator_cycles or not costs:
         return None
-    unit, mean, most = first.instructions or first.cycles, fmean(costs), max(costs)
+    unit = first.instructions or first.cycles
+    mean = fmean(costs)
+    most = max(costs)
     facts: dict[str, object] = {"samples": len(costs), "given": given}
     if tracer and first.flash and len(samples) > 1:
         chosen = choose_traced_samples(len(samples), most)

@@ -60,7 +60,9 @@ class Trace:
         *,
         with_capstone: bool = False,
     ) -> None:
-        self._tracing, self._folder, self._core = tracing, program.parent, core
+        self._tracing = tracing
+        self._folder = program.parent
+        self._core = core
         self.listing = read_listing(program, core, with_capstone=with_capstone)
         names = {layer.function for layer in tracing.layers}
         symbols = self.listing.symbols
@@ -150,7 +152,8 @@ class Trace:
 
     def _count_cycles(self, lines: Iterable[Sequence[int]], unaligned: int) -> tuple[int, int]:
         """Sum the cycles and instructions of traced code, in which an address may repeat."""
-        executed, jumped = Counter[int](), Counter[int]()
+        executed = Counter[int]()
+        jumped = Counter[int]()
         for address, times, jumps in lines:
             executed[address] += times
             jumped[address] += jumps
@@ -159,7 +162,8 @@ class Trace:
 
     def _layer_flash_bytes(self) -> Counter[str]:
         """Return each layer's flash bytes: its function, and all symbols with that name prefix."""
-        sizes, functions = Counter[str](), set(self._layers.values())
+        sizes = Counter[str]()
+        functions = set(self._layers.values())
         for symbol in self.listing.symbols:
             owner = symbol.name
             while owner and owner not in functions:

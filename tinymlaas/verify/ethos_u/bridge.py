@@ -17,7 +17,8 @@ from tinymlaas.verify.ethos_u.commands import BadStream, Unsupported, decode
 from tinymlaas.verify.ethos_u.interpreter import execute
 from tinymlaas.verify.run_job import RunFailed
 
-_CALLS, _ANSWERS = "npu.calls", "npu.answers"
+_CALLS = "npu.calls"
+_ANSWERS = "npu.answers"
 _FILES = ("npu.payload", "npu.weights", "npu.arena")
 
 

@@ -55,7 +55,10 @@ _REGISTERS = _names_by_code(
 _U85_REGISTERS = _REGISTERS | _names_by_code(
     {_LONG | 0x92: "WEIGHT2_BASE WEIGHT2_LENGTH WEIGHT3_BASE WEIGHT3_LENGTH"}
 )
-_CONFIGURATION, _STREAM, _PADDING = 1, 2, 5  # the driver's actions
+# the driver's actions
+_CONFIGURATION = 1
+_STREAM = 2
+_PADDING = 5
 _PRODUCTS = ("u55", "u65", "u85")
 
 
@@ -155,11 +158,14 @@ def decode(payload: bytes, accelerator: str) -> tuple[Operation, ...]:
     if payload[:4] != b"COP1" or len(payload) % 4:
         raise BadStream("it is not a payload for Arm's driver")
     words = struct.unpack(f"<{len(payload) // 4}I", payload)
-    at, npu = 1, None
+    at = 1
+    npu = None
     while at + 1 < len(words):
-        action, at = words[at], at + 1
+        action = words[at]
+        at = at + 1
         if action & 0xFF == _CONFIGURATION and words[at] >> 28 < len(_PRODUCTS):
-            npu, at = Npu(_PRODUCTS[words[at] >> 28], 1 << (words[at] & 15)), at + 2
+            npu = Npu(_PRODUCTS[words[at] >> 28], 1 << (words[at] & 15))
+            at = at + 2
         elif action & 0xFF == _STREAM:
             if npu is None or npu.name != accelerator:
                 raise BadStream(f"it is for {npu.name if npu else 'no NPU'}, not {accelerator}")
@@ -176,7 +182,8 @@ def _decode_operations(words: tuple[int, ...], npu: Npu) -> Iterator[Operation]:
     registers: dict[str, int] = {}
     numbered = enumerate(words)
     for at, word in numbered:
-        code, value = word & 0xFFFF, word >> 16
+        code = word & 0xFFFF
+        value = word >> 16
         if code == _STOP:
             return
         if code in _OPERATIONS:

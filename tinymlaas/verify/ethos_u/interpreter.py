@@ -105,7 +105,9 @@ def _inputs_per_kernel_tap(op: Operation, image: Array, padding: int = 0) -> Ite
     """Yield, for each kernel tap, the input values that it covers at every output position."""
     top, bottom, left, right = (op.bits(f"PAD_{side}") for side in _SIDES)
     padded = np.pad(image, ((top, bottom), (left, right), (0, 0)), constant_values=padding)
-    (height, width, _), (down, across), (gap_y, gap_x) = op.shape, op.stride, op.dilation
+    (height, width, _) = op.shape
+    (down, across) = op.stride
+    (gap_y, gap_x) = op.dilation
     for y, x in product(*map(range, op.kernel)):
         yield padded[y * gap_y :: down, x * gap_x :: across][:height, :width]
 
@@ -113,7 +115,8 @@ def _inputs_per_kernel_tap(op: Operation, image: Array, padding: int = 0) -> Ite
 def _convolution(op: Operation, memory: Memory) -> Array:
     if op.mode:
         raise Unsupported("weights that are a feature map, and no constants, in an NPU convolution")
-    weights, depthwise = decode_weights(op, memory), op.kind == "DEPTHWISE"
+    weights = decode_weights(op, memory)
+    depthwise = op.kind == "DEPTHWISE"
     # Doubles hold sums of 48 bits exactly, and NumPy multiplies their matrices much faster.
     image = _read_input(op, memory, weights.shape[0 if depthwise else 3]).astype(np.float64)
     taps = weights.reshape(len(weights), -1, weights.shape[3]).transpose(1, 2, 0)
@@ -153,7 +156,8 @@ def _read_operand(op: Operation, memory: Memory, name: str) -> Array:
 
 
 def _elementwise(op: Operation, memory: Memory) -> Array:
-    mode, a = _mode_name(op, _ELEMENTWISE), _read_operand(op, memory, "IFM")
+    mode = _mode_name(op, _ELEMENTWISE)
+    a = _read_operand(op, memory, "IFM")
     if mode == "clz":
         return np.asarray(32 - np.frexp(a & 0xFFFFFFFF)[1], np.int64)
     if mode == "abs":
@@ -171,7 +175,8 @@ def _binary_elementwise(op: Operation, mode: str, a: Array, b: Array) -> Array:
     if mode == "shr":
         return scale_and_shift(np.broadcast_to(a, op.shape), 1, b & 63, rounding_of(op))
     if op.npu.is_u85 and mode not in ("mul", "shl"):
-        a, b = requantise(op, a, "OPA"), requantise(op, b, "OPB")
+        a = requantise(op, a, "OPA")
+        b = requantise(op, b, "OPB")
     elif mode in ("add", "sub"):
         a, b = _rescale_add_operands(op, a, b)
     result: Array = _BINARY[mode](a, b)
@@ -189,7 +194,8 @@ def _rescale_add_operands(op: Operation, a: Array, b: Array) -> tuple[Array, Arr
 
     Either both get a 16-bit factor, or one gets a 32-bit factor and the other TFLite's fixed shift.
     """
-    mode, size = op.bits("IFM_PRECISION", 8, 2), element_dtype(op, "IFM").itemsize
+    mode = op.bits("IFM_PRECISION", 8, 2)
+    size = element_dtype(op, "IFM").itemsize
     if size == 4:
         return a, b
     if mode == 0:

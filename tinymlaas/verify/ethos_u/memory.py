@@ -12,7 +12,9 @@ from tinymlaas.verify.ethos_u.commands import BadStream, Operation, Unsupported
 
 _TABLE_BYTES = 2048
 _BRICK = 16  # channels that lie together in the format NHCWB16
-_TILED, _CHAINED = 0, 2  # how a U85 stores a feature map
+# how a U85 stores a feature map
+_TILED = 0
+_CHAINED = 2
 _AXES = {0: (0, 1, 2), 1: (1, 0, 2), 2: (0, 2, 1), 3: (1, 2, 0), 6: (2, 0, 1), 7: (2, 1, 0)}
 
 
@@ -57,7 +59,8 @@ class Memory:
         """Execute a DMA operation."""
         if op.bits("DMA_SRC_REGION", 8) or op.bits("DMA_DST_REGION", 9):
             raise Unsupported("a DMA with strides or indices on the NPU")
-        length, to = op.bits("DMA_LEN"), op.bits("DMA_DST")
+        length = op.bits("DMA_LEN")
+        to = op.bits("DMA_DST")
         data = self.region_view(op.bits("DMA_SRC_REGION", 0, 3), op.bits("DMA_SRC"), length)
         if not op.bits("DMA_DST_REGION", 8, 1):
             self.region_view(op.bits("DMA_DST_REGION", 0, 3), to, length, write=True)[:] = data
@@ -91,7 +94,8 @@ class Memory:
             self._chained[op.bits("OFM_REGION")] = values
             return
         if op.npu.is_u85:
-            mirrored, order = op.bits("OFM_PRECISION", 9, 2), op.bits("OFM_PRECISION", 11, 3)
+            mirrored = op.bits("OFM_PRECISION", 9, 2)
+            order = op.bits("OFM_PRECISION", 11, 3)
             if mirrored or order not in _AXES:
                 raise Unsupported("a reversed output feature map of the NPU")
             values = values.transpose(_AXES[order])

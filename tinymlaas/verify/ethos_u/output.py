@@ -18,10 +18,12 @@ _U85_TABLES = {1: "u1", 4: "i1", 5: "i1", 7: "i1", 8: "i2", 9: "i2"}  # types of
 def rounding_of(op: Operation, name: str = "OFM") -> str:
     """Return the NPU's rounding mode for scaling its output, or its operand OPA or OPB."""
     if op.npu.is_u85:
-        names, mode = list(_U85_ROUNDINGS), op.bits(f"{name}_SCALE", 45, 3)
+        names = list(_U85_ROUNDINGS)
+        mode = op.bits(f"{name}_SCALE", 45, 3)
     else:
         register = "OFM_PRECISION" if name == "OFM" else "IFM_PRECISION"
-        names, mode = list(_ROUNDINGS), op.bits(register, 14, 2)
+        names = list(_ROUNDINGS)
+        mode = op.bits(register, 14, 2)
     if mode >= len(names):
         raise Unsupported(f"rounding mode {mode} of the NPU")
     return names[mode]
@@ -36,9 +38,11 @@ def scale_and_shift(
     """
     shifts = np.asarray(shift)
     if int(np.abs(values).max()) * int(np.max(scale)) >= 1 << 62 or shifts.max() > 62:
-        values, shifts = values.astype(object), shifts.astype(object)
+        values = values.astype(object)
+        shifts = shifts.astype(object)
     exact = values * scale
-    half, negative = (1 << shifts) >> 1, (exact < 0).astype(np.int64)
+    half = (1 << shifts) >> 1
+    negative = (exact < 0).astype(np.int64)
     if rounding.startswith("double"):
         sign = 1 if rounding == "double up" else 1 - 2 * negative
         exact += half + (shifts > 31 - early) * sign * (1 << 30 - early)
@@ -84,7 +88,8 @@ def apply_activation(op: Operation, values: Array, memory: Memory) -> Array:
 
 def _lookup_table_settings(op: Operation) -> tuple[str | None, int]:
     """Return the index type and the offset of an NPU operation's lookup table, if any."""
-    function, stored = op.bits("ACTIVATION", 0, 5), element_dtype(op, "OFM")
+    function = op.bits("ACTIVATION", 0, 5)
+    stored = element_dtype(op, "OFM")
     forced = 0 if op.npu.is_u85 else op.bits("ACTIVATION", 12, 4)
     if not function and not forced:
         return None, 0

@@ -43,12 +43,14 @@ class _WeightLayout:
 
     def subkernels(self, axis: int) -> list[range]:
         """Return the rows or columns of each subkernel that the NPU splits a large kernel into."""
-        size, step = self.kernel[axis], _SUBKERNEL // self.dilation[axis]
+        size = self.kernel[axis]
+        step = _SUBKERNEL // self.dilation[axis]
         return [range(first, min(first + step, size)) for first in range(0, size, step)]
 
     def weight_indices(self, outputs: Array, taps: list[int], inputs: Array) -> Array:
         """Return flat OHWI weight indices as [output group, tap, input group, output, input]."""
-        o, i = outputs[:, None, None, :, None], inputs[:, None, :]
+        o = outputs[:, None, None, :, None]
+        i = inputs[:, None, :]
         t = np.array(taps)[:, None, None, None]
         number = (o * self.kernel[0] * self.kernel[1] + t) * self.inputs + i
         return np.where((o < self.outputs) & (t != _NONE) & (i < self.inputs), number, _NONE)
@@ -60,7 +62,8 @@ _DECODED = RecentValues[tuple[_WeightLayout, tuple[bytes, ...]], Array](256 << 2
 
 def decode_weights(op: Operation, memory: Memory) -> Array:
     """Decode an NPU convolution's weights to OHWI order; I is 1 if it is depthwise."""
-    npu, depthwise = op.npu, op.kind == "DEPTHWISE"
+    npu = op.npu
+    depthwise = op.kind == "DEPTHWISE"
     if op.bits("KERNEL_STRIDE", 5, 1):
         raise Unsupported("subkernels of 4×4, one way in which the NPU splits a convolution kernel")
     microblock = 4 if npu.macs == 32 else 8
@@ -95,7 +98,8 @@ def decode_biases_and_scales(op: Operation, memory: Memory) -> tuple[Array, Arra
     records = np.zeros((op.size("OFM_DEPTH"), _RECORD), np.int64)
     cores = 1 if op.npu.is_u85 else op.npu.weight_decoder_count
     for core in range(cores):
-        own, data = records[core::cores], _read_stream(op, memory, "SCALE", core)
+        own = records[core::cores]
+        data = _read_stream(op, memory, "SCALE", core)
         if len(data) < own.size:
             raise BadStream("it has fewer scales than channels in an NPU operation's output")
         own[:] = data[: own.size].reshape(own.shape)

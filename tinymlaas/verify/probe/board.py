@@ -85,7 +85,10 @@ class Board:
         `ProbeSetup` describes `timeout`.
         """
         self.name = name
-        self._core, self._flash, self._ram, self.timeout = core, flash, ram, timeout
+        self._core = core
+        self._flash = flash
+        self._ram = ram
+        self.timeout = timeout
         self._hertz: int | None = None
 
     def self_test(self) -> int | None:
@@ -94,7 +97,8 @@ class Board:
         Raises:
             BoardError: the board cannot run the loop.
         """
-        core, layout = self._core, RamLayout.from_sizes(len(self._core.stub), 0, 0, 0)
+        core = self._core
+        layout = RamLayout.from_sizes(len(self._core.stub), 0, 0, 0)
         places = placement.ram_ranges(core.target, layout.size, self._ram, "use another board")
         try:
             with self._take_over_core(places, None):
@@ -134,9 +138,13 @@ class Board:
         progress = progress or Silent()
         progress.stage(_WHO, "loading the module")
         with self._load_image(image, modelled_cycles) as loaded:
-            run, arena, watch = loaded.address + image.run, loaded.arena, loaded.watch
+            run = loaded.address + image.run
+            arena = loaded.arena
+            watch = loaded.watch
             placed = [layer.relocate(loaded.address) for layer in layers]
-            sample, outputs, counts = samples[0], [], []
+            sample = samples[0]
+            outputs = []
+            counts = []
             try:
                 progress.stage(_WHO, "timing the first sample")
                 first_run, cycles = watch.time_calls(run, arena, lambda: loaded.restart(samples[0]))
@@ -170,7 +178,8 @@ class Board:
 
     @contextlib.contextmanager
     def _load_image(self, image: Image, modelled_cycles: int | None) -> Iterator[_LoadedImage]:
-        core, data = self._core, mark_image_temporary(image_format.encode(image))
+        core = self._core
+        data = mark_image_temporary(image_format.encode(image))
         in_ram = 0 if self._flash else len(data)
         layout = RamLayout.from_sizes(len(core.stub), image.arena_bytes, in_ram, image.stack_bytes)
         hint = "compile with --objective ram" if self._flash else "add --flash to run from flash"
@@ -191,7 +200,8 @@ class Board:
                     "that the firmware does not write there"
                 )
             core.write_memory(ram.start + layout.arena, _FILLING * image.arena_bytes)
-            hertz, limit = self._get_clock_hz(), self.timeout
+            hertz = self._get_clock_hz()
+            limit = self.timeout
             if modelled_cycles and hertz:
                 limit = max(limit, _PATIENCE * modelled_cycles / hertz)
             watch = Stopwatch(core, hertz, limit)
@@ -217,7 +227,8 @@ def _locate_fault(
     fault: CpuFault, loaded: _LoadedImage, layers: Sequence[Layer], sample: Sequence[bytes]
 ) -> ModuleFailed:
     """Build the error for a module's CPU fault, re-running the sample to find the layer."""
-    where, offset = f"{fault.address:#x}", fault.address - loaded.address
+    where = f"{fault.address:#x}"
+    offset = fault.address - loaded.address
     if 0 <= offset < image_format.HEADER_BYTES + len(loaded.image.content):
         where += f" (offset {offset:#x} of the image)"
     if layers:

@@ -153,7 +153,8 @@ def connect(
             server = servers.identify_server(remote)
             core = _CORES[family_of(target.core)](remote, target)
             core.check_core_type()
-            chip, flash = find_chip_traits(target, profile), None
+            chip = find_chip_traits(target, profile)
+            flash = None
             if connection.flash:
                 free = FreeFlash(connection.flash_range, connection.firmware)
                 flash = Flash(remote, server, target, chip.erased, free, connection.warn)

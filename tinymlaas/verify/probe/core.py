@@ -22,7 +22,9 @@ from tinymlaas.verify.probe.remote import Disconnected, GdbClient, GdbError
 
 _BOX = struct.Struct("<4IiI2Q2I")
 _ROUTINE_SECONDS = 30.0
-_SOFTWARE, _HARDWARE = 0, 1  # kinds of breakpoint
+# kinds of breakpoint
+_SOFTWARE = 0
+_HARDWARE = 1
 
 
 class StubResults(NamedTuple):
@@ -56,7 +58,9 @@ class CpuFault(ModuleFailed):
     def __init__(self, cause: str, address: int, layer: int | None) -> None:
         """Store the CPU fault's cause, address and layer, so that callers can add context."""
         super().__init__(f"{cause} at {address:#x}")
-        self.cause, self.address, self.layer = cause, address, layer
+        self.cause = cause
+        self.address = address
+        self.layer = layer
 
 
 class NotEnoughBreakpoints(Exception):
@@ -79,7 +83,8 @@ class HaltedCore(ABC):
 
     def __init__(self, remote: GdbClient, target: CapabilityClass) -> None:
         """Control a core through the GDB connection `remote`, to run modules for `target`."""
-        self.remote, self.target = remote, target
+        self.remote = remote
+        self.target = target
         self.counter: CycleCounter | None = None
         self.period = 1 << 32
         self._ram = self._code = range(0)
@@ -166,7 +171,10 @@ class HaltedCore(ABC):
             BoardUnavailable: the core cannot be taken; it is as it was.
             BoardNeedsReset: it cannot be given back.
         """
-        self._ram, self._code, self._undo, self._ram_differs = ram, code, [], False
+        self._ram = ram
+        self._code = code
+        self._undo = []
+        self._ram_differs = False
         restorable = True
         try:
             with self.remote.suspend_cancellation():
@@ -268,7 +276,8 @@ class HaltedCore(ABC):
         self.remote.step()
 
     def _stub_is_intact(self) -> bool:
-        stub, done = self._relocated_stub()[: self.offsets["box"]], self.offsets["done"]
+        stub = self._relocated_stub()[: self.offsets["box"]]
+        done = self.offsets["done"]
         found = self.read_memory(self._ram.start, len(stub))
         # Some servers show the breakpoint that they have written at `done`.
         return found[:done] == stub[:done] and found[done + 4 :] == stub[done + 4 :]
@@ -360,7 +369,8 @@ class HaltedCore(ABC):
     def _run_until_stop(self, limit: float, stops: Mapping[int, int]) -> tuple[int, float]:
         """Resume the core until the stub finishes or a breakpoint hits; return PC and seconds."""
         with self._temporary_breakpoints(stops):
-            seconds, before = 0.0, None
+            seconds = 0.0
+            before = None
             while True:
                 begun = time.perf_counter()
                 stopped = self.remote.run(limit - seconds)

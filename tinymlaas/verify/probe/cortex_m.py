@@ -19,21 +19,37 @@ from tinymlaas.verify.probe.remote import GdbClient, GdbError
 
 SYSTICK_PERIOD = 1 << 24
 
-_DWT_CTRL, _DWT_CYCCNT, _DWT_LAR = 0xE0001000, 0xE0001004, 0xE0001FB0
-_SYST_CSR, _SYST_RVR, _SYST_CVR = 0xE000E010, 0xE000E014, 0xE000E018
-_CPUID, _VTOR, _CCR, _CFSR, _HFSR = 0xE000ED00, 0xE000ED08, 0xE000ED14, 0xE000ED28, 0xE000ED2C
-_CPACR, _MPU_CTRL, _DEMCR, _FPCCR = 0xE000ED88, 0xE000ED94, 0xE000EDFC, 0xE000EF34
-_ICIALLU, _DCCIMVAC = 0xE000EF50, 0xE000EF70
+_DWT_CTRL = 0xE0001000
+_DWT_CYCCNT = 0xE0001004
+_DWT_LAR = 0xE0001FB0
+_SYST_CSR = 0xE000E010
+_SYST_RVR = 0xE000E014
+_SYST_CVR = 0xE000E018
+_CPUID = 0xE000ED00
+_VTOR = 0xE000ED08
+_CCR = 0xE000ED14
+_CFSR = 0xE000ED28
+_HFSR = 0xE000ED2C
+_CPACR = 0xE000ED88
+_MPU_CTRL = 0xE000ED94
+_DEMCR = 0xE000EDFC
+_FPCCR = 0xE000EF34
+_ICIALLU = 0xE000EF50
+_DCCIMVAC = 0xE000EF70
 
-_THUMB, _EXCEPTION_NUMBER = 1 << 24, 0x1FF  # in xPSR
+# in xPSR
+_THUMB = 1 << 24
+_EXCEPTION_NUMBER = 0x1FF
 _UNPRIVILEGED = 1  # in CONTROL
-_TRCENA, _DWT_KEY = 1 << 24, 0xC5ACCE55
+_TRCENA = 1 << 24
+_DWT_KEY = 0xC5ACCE55
 _SYSTICK_ON_CORE_CLOCK = 0b101
 _FPU_ACCESS = 0xF << 20
 _AUTOMATIC_FPU_STACKING = 0xC000_0001  # ASPEN, LSPEN and LSPACT
 _DEFAULT_FPSCR = 4 << 16  # round to nearest; LTPSIZE is 4 outside Helium's loops
 _FPU_BYTES = 4 * 33
-_CACHES_ON, _CACHE_LINE = 0b11 << 16, 32
+_CACHES_ON = 0b11 << 16
+_CACHE_LINE = 32
 _NMI = 2
 _HALTS_FOR_THREAD_MODE = 5
 
@@ -47,8 +63,11 @@ _SPECIAL = {
 class CortexM(HaltedCore):
     """A Cortex-M of any architecture from ARMv6-M on."""
 
-    stub, offsets = stub_code.ARM, stub_code.ARM_OFFSETS
-    argument_register, link_register, function_bit = "r0", "lr", 1
+    stub = stub_code.ARM
+    offsets = stub_code.ARM_OFFSETS
+    argument_register = "r0"
+    link_register = "lr"
+    function_bit = 1
 
     def __init__(self, remote: GdbClient, target: CapabilityClass) -> None:
         """Control a Cortex-M through the GDB connection `remote`, to run modules for `target`."""
@@ -94,7 +113,9 @@ class CortexM(HaltedCore):
                 self.remote.write_word(_DCCIMVAC, line)
 
     def _save_state(self) -> None:
-        self._own_vectors, self._firmware_handler, self.counter = False, None, None
+        self._own_vectors = False
+        self._firmware_handler = None
+        self.counter = None
         self._exception = self.remote.get(self._xpsr) & _EXCEPTION_NUMBER
         self._save_registers([*(f"r{n}" for n in range(13)), "sp", "lr", "pc", self._xpsr])
         # An MPU usually forbids executing from RAM, so the stub cannot be what switches it off.
@@ -224,7 +245,8 @@ class CortexM(HaltedCore):
                 self.call_stub("store", _DWT_LAR, _DWT_KEY)
             self._write_with_undo(_DWT_CTRL, self._read_optional(_DWT_CTRL) | 1)
             if self._counter_advances(_DWT_CYCCNT):
-                self.counter, self.period = CycleCounter.DWT, 1 << 32
+                self.counter = CycleCounter.DWT
+                self.period = 1 << 32
                 return
         self._write_with_undo(_SYST_CSR, 0)
         self._undo.append(partial(self.call_stub, "store", _SYST_CVR, 0))
@@ -232,7 +254,8 @@ class CortexM(HaltedCore):
         self.call_stub("store", _SYST_CVR, 0)
         self._write_with_undo(_SYST_CSR, _SYSTICK_ON_CORE_CLOCK)
         if self._counter_advances(_SYST_CVR):
-            self.counter, self.period = CycleCounter.SYSTICK, SYSTICK_PERIOD
+            self.counter = CycleCounter.SYSTICK
+            self.period = SYSTICK_PERIOD
 
     def _counter_advances(self, counter: int) -> bool:
         box = self.call_stub("measure", self.address_of("idle") | 1, 0, counter, 0)

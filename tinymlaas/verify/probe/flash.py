@@ -43,7 +43,8 @@ def list_flash_sectors(memory_map: str, target: CapabilityClass) -> list[range]:
         if attributes.get("type") != "flash" or block is None:
             continue
         with contextlib.suppress(KeyError, ValueError):
-            start, size = int(attributes["start"], 0), int(block[1], 0)
+            start = int(attributes["start"], 0)
+            size = int(block[1], 0)
             starts = range(start, start + int(attributes["length"], 0), size)
             sectors += (
                 range(at, at + size)
@@ -83,8 +84,11 @@ class Flash:
                 "this chip's erased flash cannot be read, so free sectors cannot be found, and "
                 "nothing was written: leave --flash out to run from RAM"
             )
-        self._remote, self._server = remote, server
-        self._erased, self._free, self._warn = erased, free, warn
+        self._remote = remote
+        self._server = server
+        self._erased = erased
+        self._free = free
+        self._warn = warn
         self._sectors = list_flash_sectors(remote.fetch_xml("memory-map"), target)
         if not self._sectors:
             raise BoardUnavailable(

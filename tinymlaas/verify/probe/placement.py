@@ -88,7 +88,8 @@ def ram_ranges(target: CapabilityClass, size: int, free: FreeRam, hint: str) -> 
         found = [place for span in spans for place in _range_in_middle(span, size)]
     if found:
         return found
-    needs, largest = f"this run needs {size:,} bytes of RAM in one piece", max(map(len, regions))
+    needs = f"this run needs {size:,} bytes of RAM in one piece"
+    largest = max(map(len, regions))
     if size > largest or spans == regions:
         raise WrongBoard(f"{needs}, but the board has {largest:,}: {hint}")
     owner = "the second core" if free.firmware is None else free.firmware.name

@@ -58,9 +58,13 @@ class GdbClient:
         """
         self._socket = socket.create_connection((host, port), seconds)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._seconds, self._checkpoint = seconds, checkpoint
-        self._buffer, self._console, self._lost = b"", b"", ""
-        self._acknowledge, self._reads_one_register = True, True
+        self._seconds = seconds
+        self._checkpoint = checkpoint
+        self._buffer = b""
+        self._console = b""
+        self._lost = ""
+        self._acknowledge = True
+        self._reads_one_register = True
         try:
             self._transmit(b"+")
             features = self._request(b"qSupported:swbreak+;hwbreak+")
@@ -83,7 +87,8 @@ class GdbClient:
     @contextlib.contextmanager
     def suspend_cancellation(self) -> Iterator[None]:
         """Suspend cancellation checks, such as for Ctrl-C, during GDB requests in this context."""
-        checkpoint, self._checkpoint = self._checkpoint, lambda: None
+        checkpoint = self._checkpoint
+        self._checkpoint = lambda: None
         try:
             yield
         finally:
@@ -101,7 +106,8 @@ class GdbClient:
 
     def fetch_xml(self, kind: str, name: str = "", depth: int = 0) -> str:
         """Fetch an XML document, such as the memory map, from the GDB server; "" if absent."""
-        text, part = b"", b"m"
+        text = b""
+        part = b"m"
         while part.startswith(b"m") and len(text) < _MAX_REPLY_BYTES:
             size = self._packet_bytes // 2
             part = self._request(f"qXfer:{kind}:read:{name}:{len(text):x},{size:x}".encode())
@@ -314,7 +320,8 @@ def _unhex(digits: bytes) -> bytes:
 
 def _parse_registers(description: str) -> dict[str, Register]:
     """Return the registers of a target description, by their names in lower case."""
-    registers, number = {}, 0
+    registers = {}
+    number = 0
     for tag in re.findall(r"<reg\s[^>]*>", description):
         attributes = dict(re.findall(r"""(\w+)=["']([^"']*)["']""", tag))
         try:

@@ -34,12 +34,15 @@ _CAUSES = {
 class RiscV(HaltedCore):
     """A 32-bit RISC-V core under a debug probe, halted in any privilege mode."""
 
-    stub, offsets = stub_code.RISCV, stub_code.RISCV_OFFSETS
-    argument_register, link_register = "a0", "ra"
+    stub = stub_code.RISCV
+    offsets = stub_code.RISCV_OFFSETS
+    argument_register = "a0"
+    link_register = "ra"
 
     def check_core_type(self) -> None:
         """Raise `WrongBoard` unless the core is an RV32 with the extensions the module needs."""
-        wanted, registers = self.target.core.value, self.remote.registers
+        wanted = self.target.core.value
+        registers = self.remote.registers
         if "sp" not in registers or "ra" not in registers or registers["ra"].size != 4:
             raise WrongBoard(
                 f"the module is for an {wanted}, but the board has a core that is not an RV32: "
@@ -87,7 +90,8 @@ class RiscV(HaltedCore):
         self.remote.write_register("mstatus", self.remote.get("mstatus") & ~_INTERRUPTS_ON)
 
     def _set_up(self) -> None:
-        self.counter, self.period = None, 1 << 64
+        self.counter = None
+        self.period = 1 << 64
         self.remote.write_register("mtvec", self.address_of("trap"))
         if self.target.fpu is not Fpu.NONE:
             self.remote.write_register("mstatus", self.remote.get("mstatus") | _FPU_ON)

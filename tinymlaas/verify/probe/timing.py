@@ -20,7 +20,9 @@ CLOCK_SECONDS = 1.0  # debug servers poll the core about every 10 ms, which is 1
 _MAX_CYCLES = 1 << 31  # the longest wait that the stub is asked for
 _REPEATS = 2  # further runs of the first sample, only to see whether its count repeats
 # Caches and branch predictors let equal runs differ a little, even without interrupts.
-_STEADY_SHARE, _LAYERS_SHARE, _SLACK_CYCLES = 0.02, 0.05, 100
+_STEADY_SHARE = 0.02
+_LAYERS_SHARE = 0.05
+_SLACK_CYCLES = 100
 
 
 @dataclass(frozen=True)
@@ -64,7 +66,9 @@ class Stopwatch:
 
     def __init__(self, core: HaltedCore, hertz: int | None, limit: float) -> None:
         """Measure the overhead of a call. `hertz` is the result of `measure_clock`, if any."""
-        self._core, self._hertz, self._limit = core, hertz or 0, limit
+        self._core = core
+        self._hertz = hertz or 0
+        self._limit = limit
         self._remarks: dict[str, None] = {}
         self._unsteadiness: str | None = None
         nothing = core.address_of("nothing") | core.function_bit

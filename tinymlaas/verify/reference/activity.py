@@ -16,7 +16,9 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import Place
 from tinymlaas.verify.reference.decisions import SIGMOID, SOFTMAX, guess_scores_output
 
-_MAX_TENSORS, _MAX_ELEMENTS, _MAX_CHANNELS = 48, 1 << 20, 512
+_MAX_TENSORS = 48
+_MAX_ELEMENTS = 1 << 20
+_MAX_CHANNELS = 512
 _ALL_CHANNELS = 0.25  # the weight of a whole tensor's saturation, beside that of its channels
 
 
@@ -68,7 +70,8 @@ class Watch:
             rows = rows.reshape(-1, rows.shape[-1] if rows.ndim else 1)[:, :_MAX_CHANNELS]
             high, low = rows.max(axis=0), rows.min(axis=0)
             if tensor.dtype.kind == "f":
-                states, ends = [high > 0, low <= 0], []
+                states = [high > 0, low <= 0]
+                ends = []
             else:
                 least, most = np.iinfo(tensor.dtype).min, np.iinfo(tensor.dtype).max
                 lowest, highest = low == least, high == most
@@ -85,7 +88,8 @@ def pick_by_coverage(features: Array, count: int) -> list[int]:
 
     A covered feature keeps part of its weight, since one input seldom shows a small fault.
     """
-    worth, found = np.ones(features.shape[1]), list[int]()
+    worth = np.ones(features.shape[1])
+    found = list[int]()
     left = np.ones(len(features), bool)
     for _ in range(min(count, len(features))):
         # Rounded, as linear algebra libraries differ in their last digits.

@@ -22,20 +22,33 @@ MAX_EXTRA_INPUTS = 2000
 MAX_USER_SAMPLES = 1000
 """The most samples that are taken of each of a user's files, unless they are a recording."""
 
-_MIN_INPUTS, _MAX_VARIED, _MAX_TRIES = 4, 48, 240
+_MIN_INPUTS = 4
+_MAX_VARIED = 48
+_MAX_TRIES = 240
 _WORK = 24_000_000  # a third of a second in QEMU
 _GIVEN_WORK = 20 * _WORK
-_STATE_WORK, _RECORDING_WORK, _MAX_RECORDING_CALLS = 12 * _WORK, 60 * _WORK, 10_000
+_STATE_WORK = 12 * _WORK
+_RECORDING_WORK = 60 * _WORK
+_MAX_RECORDING_CALLS = 10_000
 # A fast interpreter takes a tenth of QEMU's time for an operation.
-_SEARCH_WORK, _MIN_STEPS, _MAX_STEPS, _MAX_SEQUENCE_TRIES = 120 * _WORK, 32, 400, 40_000
-_CLASSES_WORK, _BORDER_INPUTS = 8 * _WORK, 4
-_BYTES, _GIVEN_BYTES = 8 << 20, 32 << 20
+_SEARCH_WORK = 120 * _WORK
+_MIN_STEPS = 32
+_MAX_STEPS = 400
+_MAX_SEQUENCE_TRIES = 40_000
+_CLASSES_WORK = 8 * _WORK
+_BORDER_INPUTS = 4
+_BYTES = 8 << 20
+_GIVEN_BYTES = 32 << 20
 _SEARCH_ELEMENTS = 16 << 20  # in all the inputs that a search keeps, as float64
 _BRANCH = 8  # evaluating one decision node of a tree takes about as long as this many MACs
 _SOFT_FLOAT = 10
 _UNPACKING = 4  # MACs that take as long as unpacking a weight
-_HOPS, _WINDOWS, _STREAM_EFFORT = 1000, 3, 5  # of a stream: hops if cheap, else windows
-_GOLDEN_HOPS, _GOLDEN_BYTES = 32, 128 << 10
+# of a stream: hops if cheap, else windows
+_HOPS = 1000
+_WINDOWS = 3
+_STREAM_EFFORT = 5
+_GOLDEN_HOPS = 32
+_GOLDEN_BYTES = 128 << 10
 
 
 def count_ops(summary: ModelSummary) -> int:
@@ -135,7 +148,8 @@ def recording_count(task: CompileTask) -> int:
 
 def user_count(task: CompileTask) -> int:
     """Return how many of a user's samples to verify the module of a compile `task` on."""
-    summary, total = task.summary, _GIVEN_WORK
+    summary = task.summary
+    total = _GIVEN_WORK
     if PACKED.items() <= task.options.items():
         total = (
             total

@@ -24,7 +24,8 @@ _SUM_ERROR = 0.02  # of probabilities, beside the rounding of each
 
 def dequantise(values: Array, spec: TensorSpec) -> Array:
     """Return the real numbers that `values` of a tensor stand for."""
-    real, parameters = values.astype(np.float64), spec.quantization
+    real = values.astype(np.float64)
+    parameters = spec.quantization
     return real if parameters is None else (real - parameters.zero_point) * parameters.scale
 
 
@@ -71,7 +72,8 @@ def find_decision_output(
     if number is not None and summary.outputs[number].size == named > 1:
         return number
     number = guess_scores_output(summary)
-    spec, operators = summary.outputs[number], {use.name for use in summary.operators}
+    spec = summary.outputs[number]
+    operators = {use.name for use in summary.operators}
     if not spec.size or is_discrete(spec) or spec.size != max(spec.shape, default=1):
         return None
     rows = dequantise(outputs[number], spec).reshape(-1, spec.size)

@@ -11,7 +11,9 @@ from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import Reference
 
-_QUIETEST, _LOUDEST = 1.0, 16.0  # bits of a sound's level: the loudest are clipped
+# bits of a sound's level: the loudest are clipped
+_QUIETEST = 1.0
+_LOUDEST = 16.0
 _PARTIALS = 4
 _MAX_SHAPES = 24
 
@@ -23,8 +25,10 @@ class FrontEndReference:
         """Put the feature extraction `front_end` before a freshly reset reference `network`."""
         from tinymlaas.samples.features.extraction import make_extractor
 
-        self._network, self._extractor = network, make_extractor(front_end)
-        self.name, self.exact = f"{network.name} after compute_features", network.exact
+        self._network = network
+        self._extractor = make_extractor(front_end)
+        self.name = f"{network.name} after compute_features"
+        self.exact = network.exact
 
     def reset(self) -> None:
         """Reset the state of both the feature extractor and the reference network."""
@@ -56,7 +60,8 @@ def make_signals(front_end: AnyFrontEnd, random: np.random.RandomState, count: i
     if isinstance(front_end, ImageFrontEnd):
         return np.stack([_generate_test_frame(front_end, random) for _ in range(count)])
     found = front_end.features.definition
-    signal, start = np.zeros((count * front_end.samples, found.axes)), 0
+    signal = np.zeros((count * front_end.samples, found.axes))
+    start = 0
     while start < len(signal):
         part = signal[start : start + random.randint(1, 12) * max(found.hop, found.window)]
         start += len(part)
@@ -74,10 +79,12 @@ def _generate_test_frame(front_end: ImageFrontEnd, random: np.random.RandomState
     from tinymlaas.samples.features.image import encode_camera_frame
 
     keys = front_end.features
-    down, along = np.linspace(0, 1, keys.height)[:, None], np.linspace(0, 1, keys.width)
+    down = np.linspace(0, 1, keys.height)[:, None]
+    along = np.linspace(0, 1, keys.width)
     scene = np.full((keys.height, keys.width, 3), random.randint(256, size=3))
     for _ in range(random.randint(1, _MAX_SHAPES)):
-        (y, x), (high, wide) = random.rand(2), 2.0 ** random.uniform(-5, -1, 2)
+        (y, x) = random.rand(2)
+        (high, wide) = 2.0 ** random.uniform(-5, -1, 2)
         inside = ((down - y) / high) ** 2 + ((along - x) / wide) ** 2 < 1
         scene[inside] = random.randint(256, size=3)
     noise = 1 << random.randint(1, 7)
@@ -88,6 +95,7 @@ def _generate_test_frame(front_end: ImageFrontEnd, random: np.random.RandomState
 def _generate_test_sound(random: np.random.RandomState, length: int) -> Array:
     """Generate a test sound: a few gliding tones in noise, with an amplitude of about 1."""
     time = np.arange(length)[:, None]
-    pitch, glide = 2.0 ** random.uniform(-6, 1.5, _PARTIALS), random.uniform(-0.2, 0.2, _PARTIALS)
+    pitch = 2.0 ** random.uniform(-6, 1.5, _PARTIALS)
+    glide = random.uniform(-0.2, 0.2, _PARTIALS)
     tones = np.sin(pitch * time * (1 + glide * time / length)) * random.rand(_PARTIALS) / 2
     return np.asarray(tones.sum(axis=1) + 2.0 ** random.uniform(-9, 0) * random.randn(length))

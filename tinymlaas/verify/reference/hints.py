@@ -93,10 +93,12 @@ class Tracer:
     def __init__(self, specs: Sequence[TensorSpec], names: Sequence[Name]) -> None:
         """Start tracing at the model inputs `specs`, which the graph calls `names`."""
         size = sum(spec.size for spec in specs)
-        nothing, no = np.full(size, np.nan), np.zeros(size, bool)
+        nothing = np.full(size, np.nan)
+        no = np.zeros(size, bool)
         self.hints = Hints(np.zeros(size), np.ones(size), nothing, nothing.copy(), no, no.copy())
         self.traced: dict[Name, AffineTensor] = {}
-        self._room, start = _MAX_TRACED, 0
+        self._room = _MAX_TRACED
+        start = 0
         for spec, name in zip(specs, names, strict=True):
             places = np.arange(start, start + spec.size).reshape(spec.shape)
             self._record(name, AffineTensor(places, np.ones(spec.shape), np.zeros(spec.shape)))
@@ -180,7 +182,8 @@ class Tracer:
 
     def set_range(self, source: Name, low: float, high: float, *, index: bool = False) -> None:
         """Bound the model's inputs by the range that `source` is quantised to or must index."""
-        tensor, hints = self.traced.get(source), self.hints
+        tensor = self.traced.get(source)
+        hints = self.hints
         if tensor is None or not low <= high:
             return
         ends = (tensor.inputs_for(low), tensor.inputs_for(high))
@@ -207,7 +210,8 @@ class Tracer:
 
     def trace_dense(self, source: Name, weights: Array, bias: Array | float) -> None:
         """Estimate typical inputs from the first dense layer, which may have a scaler folded in."""
-        tensor, hints = self.traced.get(source), self.hints
+        tensor = self.traced.get(source)
+        hints = self.hints
         if tensor is None or hints.middle is not None or not tensor.shaped:
             return
         if weights.ndim != 2 or len(weights) != tensor.places.size or weights.size > _MAX_SOLVED:
@@ -221,7 +225,8 @@ class Tracer:
             return
         widths[widths < 1 / _MAX_VALUE] = 1.0
         steps = np.linalg.lstsq((slopes / widths[:, None]).T, -at_start, rcond=1e-6)[0]
-        centre, spread = hints.centre.copy(), hints.spread.copy()
+        centre = hints.centre.copy()
+        spread = hints.spread.copy()
         # Rounded, as linear algebra libraries differ in their last digits.
         centre[places] = np.float32(start + np.round(steps, 1) / widths)
         spread[places] = np.float32(1 / widths)

@@ -15,7 +15,8 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import Place, list_places, list_state_places
 from tinymlaas.verify.reference.runners import ModelFiles
 
-MAX_BYTES, MAX_PLACES = 16 << 20, 512
+MAX_BYTES = 16 << 20
+MAX_PLACES = 512
 MAX_SAMPLES = 512
 _FIRST = 64  # samples that are all kept, since a slow simulator runs no more
 _ITEM_BYTES = {"INT8": 1, "UINT8": 1, "INT16": 2}
@@ -63,8 +64,11 @@ def plan_inner_tensors(files: ModelFiles, count: int) -> tuple[list[Place], list
     """
     from tinymlaas.models.tflite.model import read_tflite
 
-    data, form = files.static, files.summary.format
-    graph, places, size = read_tflite(data).graphs[0], list[Place](), 0
+    data = files.static
+    form = files.summary.format
+    graph = read_tflite(data).graphs[0]
+    places = list[Place]()
+    size = 0
     for layer, output in sorted({*list_places(data, form), *list_state_places(data, form)})[::-1]:
         operator = graph.operators[layer]
         variables = (n for n in operator.inputs if n >= 0 and graph.tensors[n].variable)

@@ -118,13 +118,15 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
     watch = examiner.choose_watch(usual[0])
     search = InputSearch(summary, drawing, examiner.open_fastest(watch.places).run, watch)
     chosen = search.choose(replace_golden=not summary.stateful)
-    samples, searched = [*chosen.golden, *chosen.further], search.calls
+    samples = [*chosen.golden, *chosen.further]
+    searched = search.calls
     if summary.stateful:
         quick = examiner.open_fastest(watch.only_logits().places)
         episodes = SequenceSearch(summary, drawing, quick.run)
         calls = episodes.choose(budget.extra_count(summary) - len(chosen.further))
         # The first episode is the most telling. It ships with the golden inputs, for self-tests.
-        first, rest = calls[: budget.EPISODE_CALLS], calls[budget.EPISODE_CALLS :]
+        first = calls[: budget.EPISODE_CALLS]
+        rest = calls[budget.EPISODE_CALLS :]
         samples = [*chosen.golden, *first, *chosen.further, *rest]
         chosen = replace(chosen, needed=chosen.needed and chosen.needed + len(first))
         searched += episodes.calls
@@ -193,7 +195,8 @@ def classify_samples(files: ModelFiles, samples: list[Sample]) -> list[int]:
         UnsupportedModel: the reference cannot run the model.
     """
     examiner = _ReferenceRunner(files, None, samples[0], Effort.BOTH, sequence=True)
-    run, scored = examiner.open_fastest().run, guess_scores_output(files.summary)
+    run = examiner.open_fastest().run
+    scored = guess_scores_output(files.summary)
     spec = files.summary.outputs[scored]
     if not 0 < spec.size <= MAX_WATCHED_CLASSES:
         return []
@@ -268,7 +271,9 @@ class _ReferenceRunner:
         *,
         sequence: bool,
     ) -> None:
-        self._files, self._drawing, self._sequence = files, drawing, sequence
+        self._files = files
+        self._drawing = drawing
+        self._sequence = sequence
         self._sample = sample
         self._both = effort is Effort.BOTH
         self._runners = RuntimeFactory(files if self._both else replace(files, source=None), sample)
@@ -320,7 +325,10 @@ class _ReferenceRunner:
         if not self._both or summary.stream or self.openers[0] != self._runners.open_second:
             return None
         places, shown = plan_inner_tensors(self._files, len(samples))
-        outputs, kept, count, wanted = [], [], len(summary.outputs), set(shown)
+        outputs = []
+        kept = []
+        count = len(summary.outputs)
+        wanted = set(shown)
         try:
             reference = self.openers[0](keep=places)
             for number, sample in enumerate(samples):
@@ -340,7 +348,9 @@ class _ReferenceRunner:
     def _run_with(
         self, opener: Opener, samples: Sequence[Sample], resets: Sequence[int] = ()
     ) -> ReferenceOutputs:
-        reference, anew, outputs = opener(), set(resets), []
+        reference = opener()
+        anew = set(resets)
+        outputs = []
         for number, sample in enumerate(samples):
             if number in anew:
                 reference.reset()
@@ -413,7 +423,8 @@ class _ReferenceRunner:
         self, first: ReferenceOutputs, second: ReferenceOutputs, samples: list[Sample]
     ) -> tuple[str, bool]:
         """Return a remark if two references differ by more than rounding, and whether by much."""
-        files, expected = self._files, first.head(len(samples)).outputs
+        files = self._files
+        expected = first.head(len(samples)).outputs
         errors = sample_errors(expected, second.outputs, first.outputs, stepped=files.quantised)
         notable = gross = np.array(float_tolerances(files.summary.outputs)) * _FLOAT_MARGIN
         steps = np.zeros(len(expected))

@@ -145,7 +145,8 @@ def find_rounding_layers(data: bytes) -> list[tuple[int, int]]:
 
 def make_noisy_models(data: bytes, pairs: int) -> Iterator[bytes]:
     """Yield `pairs` pairs of models with opposite noise before each layer that rounds its input."""
-    layers, tree = find_rounding_layers(data), unpack(data)
+    layers = find_rounding_layers(data)
+    tree = unpack(data)
     factors = [_insert_mul(tree, tree.subgraphs[number], index) for number, index in layers[::-1]]
     random = np.random.default_rng(0)
     for _ in range(pairs):

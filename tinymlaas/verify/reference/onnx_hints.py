@@ -83,7 +83,8 @@ class _Graph:
 
     def trace(self, node: Any) -> None:
         """Record what the ONNX `node` reveals about the likely range of the model's inputs."""
-        kind, tracer = node.op_type, self._tracer
+        kind = node.op_type
+        tracer = self._tracer
         if kind == "Constant":
             (self._constants[node.output[0]],) = _attributes(node).values()
         elif kind in ("Identity", "Cast", "Reshape") and node.input[0] in self._constants:
@@ -122,8 +123,11 @@ class _Graph:
         self._tracer.arithmetic(node.op_type, node.output[0], source, value, first)
 
     def _trace_data_movement(self, node: Any) -> None:
-        kind, tracer, given = node.op_type, self._tracer, _attributes(node)
-        result, source = node.output[0], node.input[0]
+        kind = node.op_type
+        tracer = self._tracer
+        given = _attributes(node)
+        result = node.output[0]
+        source = node.input[0]
         if kind == "Cast":
             tracer.trace_cast(result, source, real=given["to"] in _REAL)
         elif kind in _RESHAPES or (kind == "Expand" and self._has_same_size(source, result)):
@@ -162,17 +166,22 @@ class _Graph:
         return tuple(found)
 
     def _trace_parameterised_layer(self, node: Any) -> None:
-        kind, tracer, given, source = node.op_type, self._tracer, _attributes(node), node.input[0]
+        kind = node.op_type
+        tracer = self._tracer
+        given = _attributes(node)
+        source = node.input[0]
         if kind not in ("BatchNormalization", "Gemm", "MatMul", "QuantizeLinear"):
             return
         first, *rest = (self._constant(name) for name in node.input[1:] if name)
         if kind == "QuantizeLinear":
             zero = rest[0] if rest else np.zeros((), np.uint8)
-            limits, step = np.iinfo(zero.dtype), float(first.min())
+            limits = np.iinfo(zero.dtype)
+            step = float(first.min())
             tracer.set_range(source, *((n - zero.mean()) * step for n in (limits.min, limits.max)))
         elif kind == "BatchNormalization":
             along = (-1, *[1] * (len(self._shapes[source]) - 2))
-            mean, deviation = rest[1].reshape(along), np.sqrt(rest[2].reshape(along) + 1e-5)
+            mean = rest[1].reshape(along)
+            deviation = np.sqrt(rest[2].reshape(along) + 1e-5)
             tracer.scale((source, "normalised"), source, 1 / deviation, -mean / deviation)
         else:
             weights = first.T if given.get("transB") else first

@@ -50,7 +50,8 @@ class InputGenerator:
         """
         # NumPy promises that this generator's numbers never change.
         self.random = np.random.RandomState(list(bytes.fromhex(summary.digest)))
-        self._summary, self._hints = summary, hints
+        self._summary = summary
+        self._hints = hints
         self._ends = np.cumsum([spec.size for spec in summary.inputs])[:-1]
         self._whole = hints.index | self._expand([s.dtype not in _FLOATS for s in summary.inputs])
         self._unsigned = ~self._whole & non_negative
@@ -62,7 +63,8 @@ class InputGenerator:
         narrow = self._whole & ~counts & ~hints.index
         counts &= ~hints.real & ~hints.index
         counts[self._places] = False
-        self._least[counts], self._most[counts] = 0, INDEX_LIMIT - 1
+        self._least[counts] = 0
+        self._most[counts] = INDEX_LIMIT - 1
         self._least[hints.index] = np.fmax(self._least, np.ceil(hints.low))[hints.index]
         self._most[hints.index] = np.fmin(self._most, np.floor(hints.high))[hints.index]
         self._discrete = counts | hints.index | (self._most - self._least == 1)
@@ -77,7 +79,9 @@ class InputGenerator:
 
     def _find_input_distributions(self) -> list[tuple[Array, Array]]:
         """Return plausible (centre, spread) distributions of real inputs, the likeliest first."""
-        hints, ranged, size = self._hints, self._ranged, self._ranged.size
+        hints = self._hints
+        ranged = self._ranged
+        size = self._ranged.size
         spread = np.where(ranged, (self._high - self._low) / 4, hints.spread)
         found = [(np.where(ranged, (self._low + self._high) / 2, hints.centre), spread)]
         if self._places.size:
@@ -178,7 +182,8 @@ class InputGenerator:
 
     def _draw_pattern(self, shape: tuple[int, ...]) -> Array:
         """Generate unit-scale noise, spikes or blocks. Most are not noise, which pooling erases."""
-        random, kind = self.random, self.random.randint(4)
+        random = self.random
+        kind = self.random.randint(4)
         if kind == 0 or not shape or not prod(shape):
             return random.standard_normal(prod(shape))
         if kind == 1:  # a few spikes
@@ -219,7 +224,8 @@ class InputGenerator:
             yield from (self._complete_input(each) for each in turn if each is not None)
 
     def _complete_input(self, partial: PartialInput) -> Array:
-        point, (places, values) = self.generate_typical_input(), partial
+        point = self.generate_typical_input()
+        (places, values) = partial
         point[places] = values
         return point
 

@@ -37,7 +37,8 @@ from tinymlaas.verify.reference.random_inputs import InputGenerator, Sample
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.verify.sample_errors import max_differences
 
-_SHAKES, _ULPS = 4, 4
+_SHAKES = 4
+_ULPS = 4
 _STEP_MARGIN = 2.0
 _SUM_MARGIN = 6.0  # a plain loop over a short sum errs more than the vector lanes of a reference
 _TIE = 1e-5
@@ -159,7 +160,8 @@ def _argmax_argmin_inputs(files: ModelFiles) -> list[tuple[Place, int, int]]:
     if files.summary.format is ModelFormat.TFLITE:
         from tinymlaas.models.tflite.model import constant_bytes, read_tflite
 
-        graph, buffers = read_tflite(files.static).graphs[0], constant_bytes(files.static)
+        graph = read_tflite(files.static).graphs[0]
+        buffers = constant_bytes(files.static)
         operators = graph.operators
         results = [[str(index) for index in each.outputs] for each in operators]
         readers = [

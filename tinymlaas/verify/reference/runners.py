@@ -77,8 +77,10 @@ class RuntimeFactory:
 
     def __init__(self, files: ModelFiles, sample: Sequence[Array]) -> None:
         """Test with a valid `sample` whether the user's original model file can be run."""
-        self._summary, self._static = files.summary.unstreamed(), files.static
-        self._stream, self._front_end = files.summary.stream, files.summary.front_end
+        self._summary = files.summary.unstreamed()
+        self._static = files.static
+        self._stream = files.summary.stream
+        self._front_end = files.summary.front_end
         self._onnx = files.summary.format is ModelFormat.ONNX
         self._model = files.static
         self._saturates = files.saturates
@@ -237,7 +239,9 @@ class _NumPyReference:
     def __init__(
         self, name: str, load: Callable[[], Compute], summary: ModelSummary, most_calls: int
     ) -> None:
-        self.name, self._summary, self._calls_left = name, summary, most_calls
+        self.name = name
+        self._summary = summary
+        self._calls_left = most_calls
         self._compute = self._call_wrapping_errors(load)
 
     def _call_wrapping_errors(self, function: Callable[..., Any], *arguments: Any) -> Any:
@@ -279,7 +283,8 @@ def _open_onnx_evaluator(data: bytes, summary: ModelSummary) -> Reference:
     from onnx.reference import ReferenceEvaluator
 
     def load() -> Compute:
-        evaluator, names = ReferenceEvaluator(data), [spec.name for spec in summary.inputs]
+        evaluator = ReferenceEvaluator(data)
+        names = [spec.name for spec in summary.inputs]
         return lambda inputs: list(evaluator.run(None, dict(zip(names, inputs, strict=True))))
 
     return _NumPyReference(name, load, summary, _MAX_CALLS)

@@ -32,7 +32,8 @@ Run = Callable[[Sample], list[Array]]
 NEVER = 2 * budget.MAX_EXTRA_INPUTS
 """A count of test inputs that is never reached; it means that coverage is incomplete."""
 MAX_SOUGHT_CLASSES = 64
-_SATURATING_STEPS, _MAX_SWEPT = 160, 256
+_SATURATING_STEPS = 160
+_MAX_SWEPT = 256
 _FEW_CLASSES = 16  # a longer output without a softmax is seldom a row of logits
 _OUTPUT_WEIGHT = 2  # of new outputs, beside 1 for the channels of a tensor
 _NOTHING_WATCHED = Watch()
@@ -84,7 +85,10 @@ class InputSearch:
         watch: Watch = _NOTHING_WATCHED,
     ) -> None:
         """Draw candidates from `drawing`; `run` returns outputs and the tensors of `watch`."""
-        self._summary, self._drawing, self._run, self._watch = summary, drawing, run, watch
+        self._summary = summary
+        self._drawing = drawing
+        self._run = run
+        self._watch = watch
         self._scored = guess_scores_output(summary)
         self.calls = 0
 
@@ -98,7 +102,8 @@ class InputSearch:
         )
         if all(spec.quantization for spec in summary.inputs):
             # These only saturate, as some typical inputs do too, so they have to compete.
-            pool, extreme = pool + extreme, []
+            pool = pool + extreme
+            extreme = []
         novel = self._pick_by_new_coverage(pool, varied - len(extreme))
         further = _interleave_trials(novel, extreme)
         points = self._drawing.generate_coverage_inputs()
@@ -132,10 +137,8 @@ class InputSearch:
 
         Hops soon use up a check's time, and most inputs saturate a classifier's scores.
         """
-        pool, varied = (
-            self._candidates(budget.trial_count(self._summary)),
-            budget.random_count(self._summary),
-        )
+        pool = self._candidates(budget.trial_count(self._summary))
+        varied = budget.random_count(self._summary)
         extreme = self._try_points(
             islice(self._drawing.generate_extreme_inputs(), (varied + 2) // 3)
         )
@@ -173,14 +176,13 @@ class InputSearch:
         return [trial for point in points if (trial := self._try_point(point)) is not None]
 
     def _try_point(self, point: Array) -> Trial | None:
-        sample, count, watch = (
-            self._drawing.to_sample(point),
-            len(self._summary.outputs),
-            self._watch,
-        )
+        sample = self._drawing.to_sample(point)
+        count = len(self._summary.outputs)
+        watch = self._watch
         if (found := self._try_with_tensors(sample)) is None:
             return None
-        scores, spec = found[self._scored], self._summary.outputs[self._scored]
+        scores = found[self._scored]
+        spec = self._summary.outputs[self._scored]
         logits = scores if watch.logits is None else found[count + watch.logits]
         winner = int(classify(scores[None], spec)[0]) if spec.size else 0
         margins = class_margins(logits[None])[0, :MAX_SOUGHT_CLASSES] if spec.size else np.zeros(0)
@@ -218,9 +220,11 @@ class InputSearch:
         may_be_classes = spec.size == max(spec.shape, default=1) or spec.size <= MAX_SOUGHT_CLASSES
         if (self._watch.logits is not None and may_be_classes) or 1 < spec.size <= _FEW_CLASSES:
             tries = budget.step_count(self._summary)
-        classes, steps = range(len(pool[0].margins)), list[Trial]()
+        classes = range(len(pool[0].margins))
+        steps = list[Trial]()
         best = [max(pool, key=lambda trial: trial.margins[n]) for n in classes]
-        seen, end = {trial.winner for trial in pool if trial.clear}, self.calls + tries
+        seen = {trial.winner for trial in pool if trial.clear}
+        end = self.calls + tries
         while self.calls < end:
             lacking = [n for n in classes if n not in seen]
             if not lacking:
@@ -229,7 +233,8 @@ class InputSearch:
             if not lacking:
                 break
             wanted = lacking[self._drawing.random.randint(len(lacking))]
-            start, change = best[wanted], self._drawing.draw_change()
+            start = best[wanted]
+            change = self._drawing.draw_change()
             for sign in (1, -1):
                 if (
                     found := self._try_point(self._drawing.clip(start.point + sign * change))
@@ -264,7 +269,8 @@ class InputSearch:
         if self._watch.logits is None or spec.size != 1 or not has_table or count <= 0:
             return []
         found = {trial.margins[1]: trial for trial in pool}
-        gaps, end = deque(pairwise(found[logit] for logit in sorted(found))), self.calls + 2 * count
+        gaps = deque(pairwise(found[logit] for logit in sorted(found)))
+        end = self.calls + 2 * count
         while gaps and self.calls < end:
             low, high = gaps.popleft()
             if high.margins[1] - low.margins[1] > 1:
@@ -286,7 +292,8 @@ class InputSearch:
         reached = [self._coverage_features(trial) for trial in pool]
         columns = {each: n for n, each in enumerate(sorted(set().union(*reached)))}
         winners = np.unique([trial.winner for trial in pool], return_inverse=True)[1]
-        classes, outputs = np.eye(winners.max() + 1)[winners], np.zeros((len(pool), len(columns)))
+        classes = np.eye(winners.max() + 1)[winners]
+        outputs = np.zeros((len(pool), len(columns)))
         for row, own in zip(outputs, reached, strict=True):
             row[[columns[each] for each in own]] = _OUTPUT_WEIGHT / max(len(own), 1)
         classes[[not trial.clear for trial in pool]] /= 2
@@ -315,7 +322,8 @@ class InputSearch:
         spare = iter(pool)
         for place, found in enumerate(outputs):
             if found is None and self._is_refused(golden[place]) and (trial := next(spare, None)):
-                golden[place], outputs[place] = trial.sample, trial.outputs
+                golden[place] = trial.sample
+                outputs[place] = trial.outputs
         known = [each for each in outputs if each is not None]
         if len(known) < len(golden):  # where a model gives NaN, so must its module
             return golden
@@ -332,7 +340,8 @@ class InputSearch:
                 moved = [self._try_sample(each) for each in shaken]
                 # Firmware must repeat a golden output, so rounding must not move it.
                 if all(e and self._matches_any(e, [trial.outputs], everything, 4) for e in moved):
-                    golden[place], known[alike.pop(0)] = trial.sample, trial.outputs
+                    golden[place] = trial.sample
+                    known[alike.pop(0)] = trial.outputs
         return golden
 
     def _is_refused(self, sample: Sample) -> bool:

@@ -65,7 +65,9 @@ class SequenceSearch:
         self, summary: ModelSummary, drawing: InputGenerator, run: Callable[[Sample], list[Array]]
     ) -> None:
         """Prepare a search. `run` runs the model, and may append its logits to the outputs."""
-        self._summary, self._drawing, self._run = summary, drawing, run
+        self._summary = summary
+        self._drawing = drawing
+        self._run = run
         self._scored = guess_scores_output(summary)
         self.calls = 0
 
@@ -91,7 +93,8 @@ class SequenceSearch:
         pool = [each for _ in range(_STARTS) if (each := self._try(self._draw_episode()))]
         if not pool or len(pool[0].margins) > MAX_SOUGHT_CLASSES:
             return []
-        classes, steps = range(len(pool[0].margins)), list[_Episode]()
+        classes = range(len(pool[0].margins))
+        steps = list[_Episode]()
         best = [max(pool, key=lambda episode: episode.margins[n]) for n in classes]
         seen = set().union(*(episode.classes for episode in pool))
         for turn in range(budget.sequence_trial_count(self._summary) // _CALLS // 2):
@@ -101,11 +104,13 @@ class SequenceSearch:
             if not lacking:
                 break
             wanted = lacking[turn % len(lacking)]
-            start, change = best[wanted], self._draw_change()
+            start = best[wanted]
+            change = self._draw_change()
             for sign in (1, -1):
                 found = self._try(self._drawing.clip(start.points + sign * change))
                 if found is not None and found.margins[wanted] >= start.margins[wanted]:
-                    best[wanted], seen = found, seen | found.classes
+                    best[wanted] = found
+                    seen = seen | found.classes
                     steps.append(found)
                     break
         way = steps[:: len(steps) // _KEPT_STEPS + 1]
@@ -113,11 +118,13 @@ class SequenceSearch:
 
     def _draw_episode(self) -> Array:
         """Generate a short random input sequence, a row for each call: noisy plateaus and ramps."""
-        drawing, parts = self._drawing, list[Array]()
+        drawing = self._drawing
+        parts = list[Array]()
         end = drawing.generate_typical_input()
         while sum(map(len, parts)) < _CALLS:
             start, end = end, drawing.generate_typical_input()
-            span, glides = drawing.random.choice(_SPANS), drawing.random.randint(2)
+            span = drawing.random.choice(_SPANS)
+            glides = drawing.random.randint(2)
             shares = np.linspace(1 - glides, 1, span + 1)[1:, None]
             parts.append(drawing.add_noise(drawing.blend(start, end, shares)))
         return drawing.clip(np.concatenate(parts)[:_CALLS])

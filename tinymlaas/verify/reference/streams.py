@@ -28,11 +28,13 @@ class StreamReference:
         A state has overflowed once its magnitude reaches the `limit`.
         """
         self._limit = np.float32(limit)
-        self._model, self._stream = model, stream
+        self._model = model
+        self._stream = stream
         self._has_variables = variables
         self._restarts = variables and stream.overlaps
         self._inputs = [_zero_point_tensor(spec) for spec in stream.inputs]
-        self.name, self.exact = model.name, model.exact
+        self.name = model.name
+        self.exact = model.exact
 
     def reset(self) -> None:
         """Reset the model, and clear the sliding window and the state that is fed back."""
@@ -41,7 +43,8 @@ class StreamReference:
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:
         """Slide the window by one hop of `inputs`, run the whole model, and feed its state back."""
-        stream, window = self._stream, self._stream.window
+        stream = self._stream
+        window = self._stream.window
         for at, new in zip(stream.given, inputs, strict=True):
             slides = window is not None and at in window.inputs
             if window is not None and slides:

@@ -66,7 +66,9 @@ class _Graph:
 
     def trace(self, place: int, operator: TfliteOperator) -> None:
         """Record what a TFLite operator reveals about the likely range of the model's inputs."""
-        kind, inputs, tracer = operator.name, operator.inputs, self.tracer
+        kind = operator.name
+        inputs = operator.inputs
+        tracer = self.tracer
         shapes = [self.graph.tensors[index].shape for index in inputs]
         if kind == "GATHER" and inputs[1] in tracer.traced:
             count = shapes[0][self._axis(place, "GatherOptions")]
@@ -97,19 +99,24 @@ class _Graph:
         self.tracer.arithmetic(operator.name.title(), operator.outputs[0], source, value, first)
 
     def _trace_type_conversion(self, operator: TfliteOperator) -> None:
-        source, result = operator.inputs[0], operator.outputs[0]
+        source = operator.inputs[0]
+        result = operator.outputs[0]
         before, after = self.graph.tensors[source], self.graph.tensors[result]
         if operator.name == "DEQUANTIZE":
-            scale, zero = before.quantization.scales[0], before.quantization.zero_points[0]
+            scale = before.quantization.scales[0]
+            zero = before.quantization.zero_points[0]
             self.tracer.scale(result, source, scale, -scale * zero)
         elif not before.quantization.scales:
-            scale, zero = after.quantization.scales[0], after.quantization.zero_points[0]
+            scale = after.quantization.scales[0]
+            zero = after.quantization.zero_points[0]
             limits = np.iinfo(after.type.lower())
             self.tracer.set_range(source, (limits.min - zero) * scale, (limits.max - zero) * scale)
 
     def _trace_data_movement(self, place: int, operator: TfliteOperator) -> None:
-        kind, tracer = operator.name, self.tracer
-        source, result = operator.inputs[0], operator.outputs[0]
+        kind = operator.name
+        tracer = self.tracer
+        source = operator.inputs[0]
+        result = operator.outputs[0]
         tensor = self.graph.tensors[result]
         if kind == "CAST":
             tracer.trace_cast(result, source, real=tensor.type.startswith("FLOAT"))
@@ -127,7 +134,8 @@ class _Graph:
             shapes = [self.graph.tensors[each].shape for each in operator.outputs]
             tracer.split(operator.outputs, operator.inputs[kind == "SPLIT"], shapes)
         elif kind == "GATHER":
-            places, axis = self._constant(operator.inputs[1]), self._axis(place, "GatherOptions")
+            places = self._constant(operator.inputs[1])
+            axis = self._axis(place, "GatherOptions")
             tracer.rearrange(result, source, lambda x: np.asarray(x.take(places, axis)))
         elif kind in _MOVES:
             for each in operator.outputs:

@@ -53,7 +53,8 @@ def trace_trees(
     There are at most `most` inputs for leaves. `whole` marks the elements of the model's inputs
     that are integers. With `nan`, each branch is also tried with a missing value.
     """
-    tensor, hints = tracer.traced.get(source), tracer.hints
+    tensor = tracer.traced.get(source)
+    hints = tracer.hints
     if tensor is None or not tensor.shaped:
         hints.all_leaves = False
         return
@@ -76,7 +77,9 @@ def _choose_values(
     tracer: Tracer, row: AffineTensor, feature: int, branches: Sequence[Branch], whole: Array
 ) -> list[float]:
     """Return the nearest values on both sides of a feature's thresholds, and its sets' members."""
-    place, gain, offset = row.places[feature], row.gain[feature], row.offset[feature]
+    place = row.places[feature]
+    gain = row.gain[feature]
+    offset = row.offset[feature]
     limits = np.array([each.threshold for each in branches if each.members is None])
     members = np.unique([value for each in branches for value in each.members or ()])
     others = [members.max() + 1] if members.size else []
@@ -121,7 +124,9 @@ class _TreeSearch:
         row: AffineTensor,
     ) -> None:
         """Try each feature with its sorted `values`, and those that may be `missing` with NaN."""
-        self._values, self._row, self._steps = values, row, 0
+        self._values = values
+        self._row = row
+        self._steps = 0
         self._sets: dict[Branch, int] = {}
         self._numbers = {n: (1 << len(each) + 1) - 1 - _NAN for n, each in values.items()}
         self._allowed = {n: mask | _NAN * (n in missing) for n, mask in self._numbers.items()}
@@ -136,7 +141,8 @@ class _TreeSearch:
         """Return the part of `tree` that inputs in `box` reach, without NaN if `by_numbers`."""
         if isinstance(tree, Leaf):
             return _Node(tree, open_leaves=int(by_numbers))
-        feature, values = tree.feature, self._values[tree.feature]
+        feature = tree.feature
+        values = self._values[tree.feature]
         allowed = box[feature]
         left = allowed & self._left_mask(tree)
         if tree.members is None:
@@ -209,7 +215,8 @@ class _TreeSearch:
         """Yield inputs until each branch has been tried with the values next to its threshold."""
         self._steps = 0
         while self._steps < _MAX_STEPS:
-            box, found = dict(self._allowed), False
+            box = dict(self._allowed)
+            found = False
             for root in sorted(self._roots, key=lambda root: -root.open_values):
                 while self._narrow_to_threshold(box, root, give_up=not found):
                     found = True

@@ -66,7 +66,8 @@ def measure_archive_accuracy(
     limits: Sequence[MetricLimit],
 ) -> Accuracy:
     """Do the work of `plan_accuracy`, for a module that need not be stored."""
-    manifest, tensors = archive.manifest, get_io_tensors(archive)
+    manifest = archive.manifest
+    tensors = get_io_tensors(archive)
     read = partial(load_samples, manifest, data)
     loaded = read(tensors)
     found = Accuracy(module=archive.digest, data=data.digest, samples=0, accuracy=None)

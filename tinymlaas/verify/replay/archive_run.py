@@ -315,7 +315,8 @@ def make_serial_runner(place: str, patience: float, progress: Progress | None = 
 
 def make_golden_run_job(archive: Archive, cache: Path) -> RunJob:
     """Build the job that runs a Linux or WebAssembly module on its golden inputs."""
-    manifest, golden = archive.manifest, decode_golden(archive.members)
+    manifest = archive.manifest
+    golden = decode_golden(archive.members)
     inputs, outputs = map(tuple, _input_output_specs(archive))
     samples = split_samples(golden.inputs, golden.samples)
     places = (host.build_target(manifest.target, cache, counted=False),)
@@ -341,7 +342,8 @@ def replay_over_ssh(archive: Archive, place: str, patience: float, cache: Path) 
     """
     from tinymlaas.verify.board.ssh import run_over_ssh
 
-    core, before = archive.manifest.target.core, archive.manifest.verification
+    core = archive.manifest.target.core
+    before = archive.manifest.verification
     if (chip := archive.manifest.chip) is not None and chip.run_by:
         raise UsageError(f"--ssh cannot reach the {chip.name} that this module needs: use --rerun")
     if family_of(core) is not CoreFamily.LINUX:

@@ -66,7 +66,8 @@ def hits(
     number = scores_index([each.spec for each in manifest.outputs]) or 0
     values = np.array([sample[number].ravel() for sample in outputs])
     smoothed = SmoothedScores(as_scores(values, manifest, starts), detector.smooth, ignored)
-    hops, end = smoothed.find_hits(detector.threshold, detector.pause), manifest.front_end
+    hops = smoothed.find_hits(detector.threshold, detector.pause)
+    end = manifest.front_end
     columns = (hops.tolist(), smoothed.best[hops].tolist(), smoothed.best_means(hops).tolist())
     return [
         Hit(
@@ -90,8 +91,10 @@ def detector_warnings(
 ) -> list[str]:
     """Return warnings on detector settings that can never fire, or that firmware cannot use."""
     number = scores_index([each.spec for each in manifest.outputs]) or 0
-    spec, found = manifest.outputs[number].spec, []
-    steps, asked = spec.quantization, f"--threshold {detector.threshold:g}"
+    spec = manifest.outputs[number].spec
+    found = []
+    steps = spec.quantization
+    asked = f"--threshold {detector.threshold:g}"
     scale, zero = (steps.scale, steps.zero_point) if steps else (1.0, 0)
     scores = np.array([sample[number].ravel() for sample in outputs], np.float64)
     highest = (np.fmax.reduce(scores, axis=None, initial=-np.inf) - zero) * scale

@@ -81,7 +81,8 @@ def evaluate_outputs(
     got = evaluated(list(map(real_values, stack_outputs(outputs), tensors.outputs)))
     want = None if original is None else evaluated(original)
     if loaded.labels is not None and not (is_judged := loaded.labels != UNJUDGED).all():
-        context, got = context.select_samples(is_judged), [each[is_judged] for each in got]
+        context = context.select_samples(is_judged)
+        got = [each[is_judged] for each in got]
         want = None if want is None else [each[is_judged] for each in want]
     understood = infer_meanings(got if want is None else want, context)
     if not clips and manifest.front_end is None and window is None:
@@ -101,7 +102,8 @@ def find_peak_hops(
     lasts = loaded.ends if isinstance(loaded, Recording) and loaded.starts else None
     if not lasts or loaded.labels is None or scores_index(tensors.outputs) != loaded.output:
         return None
-    rows, names = scores.reshape(len(scores), -1).astype(np.float64), list(tensors.classes)
+    rows = scores.reshape(len(scores), -1).astype(np.float64)
+    names = list(tensors.classes)
     if rows.shape[1] == 1 and np.isin(loaded.labels, (0, 1, UNJUDGED)).all():
         lead = rows[:, 0]
     elif len(names) == rows.shape[1] and (named := background_classes(len(names), names)):
@@ -109,7 +111,8 @@ def find_peak_hops(
         lead = np.delete(rows, background, axis=1).max(axis=1) - rows[:, background].max(axis=1)
     else:
         return None
-    window, lead = window_of(manifest.stream, manifest.front_end), np.nan_to_num(lead, nan=-np.inf)
+    window = window_of(manifest.stream, manifest.front_end)
+    lead = np.nan_to_num(lead, nan=-np.inf)
     filling = window.hops - 1 if window else 0
     firsts = np.minimum(np.add(loaded.starts, filling), lasts).tolist()
     return [a + int(lead[a : z + 1].argmax()) for a, z in zip(firsts, lasts, strict=True)]
@@ -158,7 +161,8 @@ def _autoencoder_inputs(
     """Return the network's inputs at `calls` if it may be an autoencoder, otherwise None."""
     if not may_be_autoencoder(tensors):
         return None
-    front_end, samples = manifest.front_end, loaded.samples
+    front_end = manifest.front_end
+    samples = loaded.samples
     spec = tensors.inputs[0] if front_end is None else front_end.feeds
     if front_end is not None:
         from tinymlaas.samples.features.extraction import make_extractor

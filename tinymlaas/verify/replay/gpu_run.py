@@ -33,7 +33,8 @@ def replay_on_gpu(archive: Archive, api: str) -> Verification:
     if archive.manifest.target.accelerator != GPU:
         raise UsageError("this module has no GPU kernels: compile the model with --board gpu")
     golden = decode_golden(archive.members)
-    outputs, seconds = [], []
+    outputs = []
+    seconds = []
     try:
         with guardian.scratch_folder("gpu") as folder:
             manifest = {"manifest.json": archive.manifest.model_dump_json().encode()}

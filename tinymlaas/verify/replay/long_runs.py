@@ -22,9 +22,11 @@ from tinymlaas.verify.run_job import RunResult
 Hop = Sequence[Array]
 Call = tuple[Hop, bool]
 """The inputs of one call, and whether the module is reset before it."""
-_PIECE_BYTES, _PIECE_HOPS = 8 << 20, 20_000
+_PIECE_BYTES = 8 << 20
+_PIECE_HOPS = 20_000
 # Instructions of the module in a piece, which keep it far below the time limit of a run.
-_SIMULATED, _NATIVE = 2 * 10**9, 5 * 10**10
+_SIMULATED = 2 * 10**9
+_NATIVE = 5 * 10**10
 
 
 @dataclass(frozen=True)
@@ -48,7 +50,9 @@ class PieceRunner:
         Raises:
             Failure: the module crashed, or a tool failed.
         """
-        held, resets, done = list[Hop](), list[int](), 0
+        held = list[Hop]()
+        resets = list[int]()
+        done = 0
         arena: bytes | None = None
         carries = self.sequence and self.resumes
 
@@ -61,7 +65,10 @@ class PieceRunner:
         for sample, reset in calls:
             if len(held) >= self.at_once and (reset or self.resumes or not self.sequence):
                 ran = run_held(last=False)
-                done, arena, held, resets = done + len(held), ran.arena, [], []
+                done = done + len(held)
+                arena = ran.arena
+                held = []
+                resets = []
                 yield replace(ran, arena=b"")
             resets += [len(held)] if reset else []
             held.append(sample)
@@ -77,7 +84,8 @@ def choose_fast_runner(
     The sources are much faster than a simulator, and are used if they reproduce the module's golden
     outputs; the second result then says so. With `simulate` they are never used.
     """
-    manifest, proof = archive.manifest, archive.manifest.verification
+    manifest = archive.manifest
+    proof = archive.manifest.verification
     size = max(sum(tensor.spec.nbytes for tensor in manifest.inputs), 1)
     work = (proof.instructions if proof else None) or 1
 

@@ -41,7 +41,8 @@ def run_image(
     With `device`, the measurement has the modelled cycles too. `entries` are where the layers begin
     in the image; with `profile` each is timed. Raises as `Board.run` does.
     """
-    manifest, work = archive.manifest, read_cycle_counts(archive)
+    manifest = archive.manifest
+    work = read_cycle_counts(archive)
     inputs, outputs = ([each.spec for each in side] for side in (manifest.inputs, manifest.outputs))
     layers = []
     if work is not None and entries:

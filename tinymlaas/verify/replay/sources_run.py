@@ -45,7 +45,8 @@ class HostLibrary:
             return None
         flags = (*toolchain_for(Core.HOST).cflags(_HOST), "-Iinclude", "-fno-strict-aliasing")
         recipe = Recipe(archive.manifest.name, Core.HOST, files, units, flags, {}, {}, False, ())
-        step, what = sandbox.WorkKind.COMPILE, "compiling the module's sources"
+        step = sandbox.WorkKind.COMPILE
+        what = "compiling the module's sources"
         return HostLibrary(
             archive, sandbox.call(make_library, recipe, step=step, what=what).library
         )

@@ -85,7 +85,8 @@ def _emulate_npu_if_needed(bench: RunFolder) -> contextlib.AbstractContextManage
 
 
 def _link_for_machine(bench: RunFolder, machine: Machine) -> Path:
-    name, stack_bytes = bench.job.name, machine.stack_bytes
+    name = bench.job.name
+    stack_bytes = machine.stack_bytes
     return bench.link(
         linker_scripts.render(
             linker_scripts.Placement.for_machine(machine), name, stack_bytes=stack_bytes
@@ -94,8 +95,10 @@ def _link_for_machine(bench: RunFolder, machine: Machine) -> Path:
 
 
 def _run_program(bench: RunFolder, place: int, machine: Machine) -> Trace | None:
-    job, program = bench.job, _link_for_machine(bench, machine)
-    entry, in_unicorn = f"{job.name}_invoke", machine.emulator == UNICORN
+    job = bench.job
+    program = _link_for_machine(bench, machine)
+    entry = f"{job.name}_invoke"
+    in_unicorn = machine.emulator == UNICORN
     trace = None
     if job.tracing:
         trace = Trace(job.tracing, program, job.target.core, entry, with_capstone=in_unicorn)

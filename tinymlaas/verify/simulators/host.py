@@ -59,7 +59,8 @@ def _query(core: Core, option: str) -> str:
 
 def _prepare_run(job: RunJob) -> tuple[RunFolder, list[str]]:
     """Link `job` and write its samples; return the command that runs it. Runs in the sandbox."""
-    bench, core = RunFolder.of(job, 0), job.target.core
+    bench = RunFolder.of(job, 0)
+    core = job.target.core
     bench.write_inputs(job.samples, job.script)
     if family_of(core) is CoreFamily.WASM:
         webassembly.link(bench.module, bench.folder)

@@ -20,7 +20,8 @@ from tinymlaas.verify.cycles import msp430
 from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.run_job import HarnessRun, JobResult, RunFailed, RunFolder, RunJob
 
-SIMULATOR, MACHINE = "mspdebug", "mspdebug-msp430"
+SIMULATOR = "mspdebug"
+MACHINE = "mspdebug-msp430"
 SOURCES = ("harness_streams.c", "measure.c", "port_mspdebug.c")
 _PIECE = 256  # bytes of input at a time, as in harness/port_mspdebug.c
 _RAM = MemoryRegion(name="ram", kind=MemoryKind.RAM, origin=0x200, length=0x3000)
@@ -41,7 +42,8 @@ _PRICED = 4096  # instructions, which gives their mean to about 1%
 _NEXT_WORD = re.compile(r"\(R15: .*\n\S.*:\n +[0-9a-f]+: ([0-9a-f]{2}) ([0-9a-f]{2})")
 # A MAC takes about 1,400 instructions in floats and 260 in int8. With the golden inputs, these
 # many keep the simulator busy for two minutes.
-_MAX_FLOAT_MACS, _MAX_INT8_MACS = 150_000, 800_000
+_MAX_FLOAT_MACS = 150_000
+_MAX_INT8_MACS = 800_000
 
 
 def check_duration(summary: ModelSummary) -> None:
@@ -64,7 +66,8 @@ def run_in_mspdebug(job: RunJob) -> JobResult:
         CannotSimulate: the module and the harness do not fit 16-bit addresses.
         RunFailed: the module crashed, reported an error or did not end in time.
     """
-    bench, placement = RunFolder.of(job, 0), linker_scripts.Placement(_FLASH, _FLASH, _RAM, _RAM)
+    bench = RunFolder.of(job, 0)
+    placement = linker_scripts.Placement(_FLASH, _FLASH, _RAM, _RAM)
     # mspdebug has its multiplier only at the classic address; see nn_msp430.h of the kernels.
     offset = CLASSIC_ADDRESS - (multiplier_address(job.target.cpu) or CLASSIC_ADDRESS)
     moved = (f"--defsym=tinymlaas_multiplier_offset={offset}",)

@@ -83,7 +83,9 @@ def _run_in_batches(bench: RunFolder, chip: Chip) -> Iterator[HarnessRun]:
     """
     job = bench.job
     total = len(job.samples)
-    begin, count, arena = 0, total, b""
+    begin = 0
+    count = total
+    arena = b""
     while True:
         end = min(begin + count, total)
         saved = job.state_bytes if end < total else 0
@@ -102,7 +104,8 @@ def _run_in_batches(bench: RunFolder, chip: Chip) -> Iterator[HarnessRun]:
         yield HarnessRun(end - begin, stream[:cut])
         if end == total:
             return
-        begin, arena = end, stream[cut:]
+        begin = end
+        arena = stream[cut:]
 
 
 def _read_sample_cycles(bench: RunFolder) -> list[int]:
@@ -126,7 +129,8 @@ def _link(bench: RunFolder, chip: Chip, samples: Sequence[Sample], script: Comma
     bench.write_inputs(samples, script)
     target = bench.module.target
     toolchain = toolchain_for(target.core)
-    inputs, source = "inputs.o", HARNESS_DIR / "inputs_avr.S"
+    inputs = "inputs.o"
+    source = HARNESS_DIR / "inputs_avr.S"
     flags = (*toolchain.cflags(target), "-Wa,-I.")
     compile_source(toolchain, flags, str(source), inputs, bench.folder)
     stack = _MIN_STACK if chip.ram >= _LARGE_RAM else _SAFE_STACK

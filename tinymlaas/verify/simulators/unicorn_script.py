@@ -41,11 +41,19 @@ PAGE = 4096
 TRANSLATION_BYTES = 64 << 20  # the default is 1 GiB
 NOWHERE = 0xFFFFFFFF  # Unicorn wants an address to stop at
 # Arm's "Semihosting for AArch32 and AArch64", which RISC-V has adopted.
-OPEN, CLOSE, WRITE0, WRITE, READ, EXIT = 0x01, 0x02, 0x04, 0x05, 0x06, 0x20
-INPUT_FILE, OUTPUT_FILE, MODE_RB = 1, 2, 1
+OPEN = 0x01
+CLOSE = 0x02
+WRITE0 = 0x04
+WRITE = 0x05
+READ = 0x06
+EXIT = 0x20
+INPUT_FILE = 1
+OUTPUT_FILE = 2
+MODE_RB = 1
 MAX_MESSAGE_BYTES = 1000
 # `fault` in unicorn_hooks.c; negative, to tell them from Unicorn's own errors.
-ABSENT_INSTRUCTION, UNALIGNED_ACCESS = -1, -2
+ABSENT_INSTRUCTION = -1
+UNALIGNED_ACCESS = -2
 BAD_FETCH = (uc.UC_ERR_FETCH_UNMAPPED, uc.UC_ERR_FETCH_PROT)
 BAD_READ = (uc.UC_ERR_READ_UNMAPPED, uc.UC_ERR_READ_PROT)
 BAD_WRITE = (uc.UC_ERR_WRITE_UNMAPPED, uc.UC_ERR_WRITE_PROT)
@@ -107,7 +115,9 @@ class Machine:
     THUMB = 0
 
     def __init__(self, hooks: ctypes.CDLL, flash: bytes, cpu: int) -> None:
-        self.hooks, self.flash, self.origin = hooks, flash, SETTINGS["flash"][0]
+        self.hooks = hooks
+        self.flash = flash
+        self.origin = SETTINGS["flash"][0]
         self.engine: Any = uc.Uc(*self.ARCHITECTURE)
         self.engine.ctl_set_cpu_model(cpu)
         self.engine.ctl_set_tcg_buffer_size(TRANSLATION_BYTES)
@@ -149,7 +159,8 @@ class Machine:
         self._add_hook(uc.UC_HOOK_BLOCK, self.hooks.on_block)
         if trace_settings:
             self._add_hook(uc.UC_HOOK_MEM_READ | uc.UC_HOOK_MEM_WRITE, self.hooks.on_access)
-        pc, faulted = self.reset(), False
+        pc = self.reset()
+        faulted = False
         while True:
             error, pc = self._run_from(pc)
             if self.shared.traced:
@@ -163,7 +174,8 @@ class Machine:
             elif faulted:
                 sys.exit(f"lockup: the fault handler has failed too, at {pc:#010x}")
             else:
-                pc, faulted = self.enter_fault_handler(error, pc), True
+                pc = self.enter_fault_handler(error, pc)
+                faulted = True
 
     def _run_from(self, pc: int) -> tuple[int, int]:
         """Run until the core stops; return why, and where."""
@@ -226,7 +238,10 @@ class CortexM(Machine):
     ARGUMENTS = arm.UC_ARM_REG_R0, arm.UC_ARM_REG_R1
     REQUEST = bytes.fromhex("abbe")  # bkpt 0xab
     THUMB = 1
-    CONTROL_SPACE, CFSR, HARD_FAULT, THUMB_STATE = 0xE000E000, 0xE000ED28, 3, 1 << 24
+    CONTROL_SPACE = 0xE000E000
+    CFSR = 0xE000ED28
+    HARD_FAULT = 3
+    THUMB_STATE = 1 << 24
     STATUS = {  # the bits of CFSR
         **dict.fromkeys(BAD_FETCH, 0x100),
         **dict.fromkeys((*BAD_READ, *BAD_WRITE), 0x8200),

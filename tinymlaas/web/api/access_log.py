@@ -26,7 +26,8 @@ class Entry:
 
     def log(self) -> None:
         """Write the request's line in the access log, without the query, which may hold a token."""
-        scope, grant = self.scope, self.grant
+        scope = self.scope
+        grant = self.grant
         fields = {
             "method": scope["method"],
             "path": scope["path"][:_MAX_PATH_CHARS],

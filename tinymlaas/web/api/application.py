@@ -54,9 +54,12 @@ ROUTERS = (
 )
 OPERATIONS = tuple(each for router in ROUTERS for each in router.routes if isinstance(each, Route))
 DOCUMENT = "/v1/openapi.json"
-REQUESTS, REQUESTS_OF_A_TENANT = 256, 128  # at a time; one that waits or follows holds a thread
+# at a time; one that waits or follows holds a thread
+REQUESTS = 256
+REQUESTS_OF_A_TENANT = 128
 _ALWAYS = [(b"cache-control", b"no-store"), (b"x-accel-buffering", b"no")]  # nginx holds events
-_CHALLENGE, _BEARER = "WWW-Authenticate", 'Bearer realm="tinymlaas"'
+_CHALLENGE = "WWW-Authenticate"
+_BEARER = 'Bearer realm="tinymlaas"'
 _OIDC_THREADS = 8  # of their own: a slow provider keeps no other token waiting
 _EXPECTED = (TinymlaasError, Busy, RequestValidationError, HTTPException, ClientDisconnect)
 _log = logging.getLogger(__name__)
@@ -83,11 +86,13 @@ class Api:
         Raises:
             UsageError: the access file cannot be read, or has mistakes.
         """
-        self._keyring, self._removed = keyring, removed
+        self._keyring = keyring
+        self._removed = removed
         self._answers_early = answers_early
         self._tokens = tokens
         tokens.load()
-        self._providers, self._strangers = OidcVerifier(), RequestLimiter(_OIDC_THREADS)
+        self._providers = OidcVerifier()
+        self._strangers = RequestLimiter(_OIDC_THREADS)
         self._answered = answered
         self._services: Services | None = None
         self._limiter = RequestLimiter(REQUESTS)
@@ -113,7 +118,8 @@ class Api:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
-        headers, visit = Headers(scope=scope), Entry(scope)
+        headers = Headers(scope=scope)
+        visit = Entry(scope)
 
         async def sent(message: Message) -> None:
             if message["type"] == "http.response.start":
@@ -139,7 +145,8 @@ class Api:
             reason = "a tenant's token is needed: Authorization: Bearer TOKEN"
             raise HttpError(HTTPStatus.UNAUTHORIZED, reason, headers={_CHALLENGE: _BEARER})
         try:
-            found, rules = self._tokens.find_grant(token), self._tokens.oidc
+            found = self._tokens.find_grant(token)
+            rules = self._tokens.oidc
             if found is None:
                 if not rules:
                     raise BadToken("the token is not known")

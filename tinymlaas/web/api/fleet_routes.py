@@ -49,8 +49,11 @@ from tinymlaas.web.api.routing import (
 )
 from tinymlaas.web.status.http import HttpResponse
 
-devices, rollouts = make_router("devices"), make_router("rollouts")
-_DEVICE, _ROLLOUT = "/v1/devices/{name:path}", "/v1/rollouts/{id}"  # a name may have slashes
+devices = make_router("devices")
+rollouts = make_router("rollouts")
+# a name may have slashes
+_DEVICE = "/v1/devices/{name:path}"
+_ROLLOUT = "/v1/rollouts/{id}"
 _BYTES = "application/octet-stream"
 _PIECE_BYTES = 32 << 10
 _MAX_PAGE_SIZE = 1000
@@ -151,7 +154,8 @@ def add_devices(call: Call, body: NewDevices) -> Response:
 
     A key is shown once, in the answer that makes it: that of a device which had one is empty.
     """
-    add, seed = call.client.fleet.add, bytes.fromhex(body.seed or "")
+    add = call.client.fleet.add
+    seed = bytes.fromhex(body.seed or "")
     return as_json(
         add(
             body.names, body.labels, body.key, new_keys_only=True, identity=body.identity, seed=seed
@@ -218,7 +222,9 @@ def get_device_image(
 @rollouts.post("/v1/rollouts", response_model=RolloutStatus, status_code=202)
 def start_rollout(call: Call, body: NewRollout) -> Response:
     """Roll out signed images, or a firmware."""
-    fleet, file, version = call.client.fleet, body.firmware, body.firmware_version
+    fleet = call.client.fleet
+    file = body.firmware
+    version = body.firmware_version
     if bool(body.images) == (file is not None):
         raise UsageError("images: give either module images or a firmware for the rollout")
     if file is None:

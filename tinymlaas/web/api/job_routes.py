@@ -69,10 +69,14 @@ from tinymlaas.web.status.http import TEXT, Busy, HttpResponse
 from tinymlaas.web.status.records import Download
 
 _AGAIN_SECONDS = 1.0
-ZIP, _BYTES = "application/zip", "application/octet-stream"
+ZIP = "application/zip"
+_BYTES = "application/octet-stream"
 _WHEN = "an RFC 3339 time, a day of UTC, or an age such as 12h."
-_SETTLE_SECONDS, _LISTING_SECONDS = 3.0, 20.0
-LISTINGS, LISTINGS_OF_A_TENANT = 8, 3  # pages put together at a time, to bound their memory
+_SETTLE_SECONDS = 3.0
+_LISTING_SECONDS = 20.0
+# pages put together at a time, to bound their memory
+LISTINGS = 8
+LISTINGS_OF_A_TENANT = 3
 _listing = threading.Semaphore(LISTINGS)
 _shares: dict[str, threading.Semaphore] = {}
 router = make_router("jobs")
@@ -177,7 +181,8 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
     if order.training is not None:
         options = _adapt_to_training(options, order.training)
     options = options.checked(flag)
-    board, device = order.board, order.device
+    board = order.board
+    device = order.device
     if board is not None and device is None:
         board, device = _board_name_or_profile(board, options)
     model = replace(order.model.to_user_file(), prepared=order.prepared, training=order.training)

@@ -84,7 +84,8 @@ class JsonFiles:
             if len(self.text) < start + _MIN_FILE_CHARS:  # its end has yet to arrive
                 self._searched = found.start()
                 return b""
-            key, rest = secrets.token_hex(16), bytes(self.text[start:])
+            key = secrets.token_hex(16)
+            rest = bytes(self.text[start:])
             file = self.files[key] = self._opened.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
             self._decoder = _Decoder(file.write)
             self.text[start:] = key.encode()
@@ -103,7 +104,8 @@ class _Decoder:
         self._digits = ""
 
     def add(self, piece: bytes, *, is_last: bool) -> None:
-        piece, self._escape = self._escape + piece, b""
+        piece = self._escape + piece
+        self._escape = b""
         if not is_last and (cut := piece.rfind(b"\\", -_MAX_ESCAPE_CHARS)) >= 0:
             piece, self._escape = piece[:cut], piece[cut:]
         try:

@@ -58,7 +58,8 @@ class OidcVerifier:
             unverified = jwt.decode_complete(token, options={"verify_signature": False})
         except jwt.PyJWTError:
             raise BadToken("the token is not known") from None
-        issuer, why = unverified["payload"].get("iss"), "its issuer is not trusted"
+        issuer = unverified["payload"].get("iss")
+        why = "its issuer is not trusted"
         for rule in (each for each in rules if each.issuer == issuer):
             try:
                 claims = self._verify(token, unverified["header"], rule)
@@ -98,7 +99,8 @@ class _SigningKeyCache:
     """One provider's signing keys (RFC 7517), fetched again when they are old or lack a key."""
 
     def __init__(self, rule: OidcRule, now: Callable[[], float]) -> None:
-        self._rule, self._now = rule, now
+        self._rule = rule
+        self._now = now
         self._fetching = threading.Lock()
         self._keys: list[dict[str, Any]] = []
         self._asked = self._fetched = float("-inf")
@@ -166,7 +168,8 @@ def route_to_provider(url: str, rule: OidcRule) -> Route:
 
 def _fetch_json(url: str, rule: OidcRule) -> Any:
     """Fetch JSON from an OIDC provider. Token and CA files are reread, as they are rotated."""
-    route, headers = route_to_provider(url, rule), {}
+    route = route_to_provider(url, rule)
+    headers = {}
     if rule.token_file is not None:
         headers["Authorization"] = f"Bearer {token_source(rule.token_file, url).current()}"
     try:

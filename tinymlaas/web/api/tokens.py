@@ -28,7 +28,8 @@ from tinymlaas.web.api.own_cluster import resolve_kubernetes_rule
 TOKENS_VARIABLE = "TINYMLAAS_API_TOKENS"
 ACCESS_VARIABLE = "TINYMLAAS_API_ACCESS"
 # What `farm up` writes for a tenant's own scripts.
-URL_VARIABLE, TOKEN_VARIABLE = API_URL_VARIABLE, API_TOKEN_VARIABLE
+URL_VARIABLE = API_URL_VARIABLE
+TOKEN_VARIABLE = API_TOKEN_VARIABLE
 LOOK_SECONDS = 1.0  # whether the access file has changed
 _PAIR = re.compile(rf"({TENANT})=([!-~]{{16,256}})")
 _log = logging.getLogger(__name__)
@@ -70,7 +71,8 @@ class Tokens:
         for rule in (each for each in rules if not each.claims):
             about = {"issuer": rule.issuer, "reason": NEEDS_CLAIMS}
             _log.error("an OIDC rule admits nobody", extra=about)
-        self._grants, self.oidc = self._fixed | listed, rules
+        self._grants = self._fixed | listed
+        self.oidc = rules
 
     def find_grant(self, token: str) -> Grant | None:
         """Return what `token` allows, None if it is none of ours.

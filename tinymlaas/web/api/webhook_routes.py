@@ -96,7 +96,8 @@ def rotate_webhook_secret(call: Call, id: str, query: Annotated[_Rotating, Query
 @router.get("/v1/webhooks/{id}/deliveries", response_model=DeliveryList)
 def list_webhook_deliveries(call: Call, id: str, query: Annotated[_Listing, Query()]) -> Response:
     """List the latest attempts to call a webhook, and how each ended."""
-    registry, tenant = _registry(call), call.grant.tenant
+    registry = _registry(call)
+    tenant = call.grant.tenant
     if not registry.exists(tenant, id):
         raise HttpError(HTTPStatus.NOT_FOUND, _UNKNOWN)
     shown = (

@@ -15,7 +15,8 @@ from tinymlaas.web.status.reverse_proxy import PREFIX
 PATH = "/app/"
 _HERE = Path(__file__).parent
 _SHARED = _HERE.with_name("status") / "static"
-_CSS, _SCRIPT = "text/css; charset=utf-8", "text/javascript; charset=utf-8"
+_CSS = "text/css; charset=utf-8"
+_SCRIPT = "text/javascript; charset=utf-8"
 _BYTES = "application/octet-stream"
 _FILES = {
     "icon.svg": (_SHARED / "icon.svg", "image/svg+xml"),

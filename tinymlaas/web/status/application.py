@@ -20,7 +20,11 @@ from tinymlaas.web.status.http import FORM, MAX_FORM_BYTES, Busy, HttpResponse, 
 from tinymlaas.web.status.reverse_proxy import PREFIX, prefix_locations, remove_prefix
 
 _FORM_SECONDS = 10.0
-_PAGES, _FORMS, _SCRAPES, _PROBES = 24, 24, 8, 64  # at a time
+# at a time
+_PAGES = 24
+_FORMS = 24
+_SCRAPES = 8
+_PROBES = 64
 _log = logging.getLogger(__name__)
 
 Site = Callable[[Request], HttpResponse]
@@ -67,11 +71,13 @@ class Application:
         probes = RequestLimiter(_PROBES)
         self._own = {"/metrics": RequestLimiter(_SCRAPES), "/healthz": probes, "/readyz": probes}
         self._own["/backlog"] = RequestLimiter(_PROBES)  # asked for each pool, and may wait
-        self._site, self._forms = RequestLimiter(_PAGES), RequestLimiter(_FORMS)
+        self._site = RequestLimiter(_PAGES)
+        self._forms = RequestLimiter(_FORMS)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
-        asked_path, scope = scope["path"], remove_prefix(scope, self._pages.prefix)
+        asked_path = scope["path"]
+        scope = remove_prefix(scope, self._pages.prefix)
         if scope["path"] in self._own:  # not below the prefix, all of which a proxy may pass on
             scope["path"] = asked_path
         send = prefix_locations(send, scope[PREFIX])
@@ -113,7 +119,8 @@ class Application:
             return text_answer(HTTPStatus.INTERNAL_SERVER_ERROR, "this page failed; see the log")
 
     def _route_request(self, request: Request) -> HttpResponse:
-        pages, reads = self._pages, request.method in {"GET", "HEAD"}
+        pages = self._pages
+        reads = request.method in {"GET", "HEAD"}
         if reads and request["path"] == "/metrics":
             return HttpResponse(HTTPStatus.OK, *pages.metrics(request.headers.get("accept", "")))
         if reads and request["path"] in {"/healthz", "/readyz"}:

@@ -49,12 +49,15 @@ class RequestLimiter:
         """Send `answer`; a streamed body is closed even if the client disconnects."""
         headers = {"Content-Type": answer.kind, "X-Content-Type-Options": "nosniff"}
         headers |= answer.headers
-        body, length = answer.body, answer.length
+        body = answer.body
+        length = answer.length
         if isinstance(body, bytes):
             if len(body) <= _PIECE:
                 await Response(body, answer.status, headers)(scope, receive, send)
                 return
-            length, body = len(body), _split_chunks(body)  # so that a slow reader holds its place
+            # so that a slow reader holds its place
+            length = len(body)
+            body = _split_chunks(body)
         if length is not None:
             headers["Content-Length"] = str(length)
         pieces = self._iterate_in_thread(iter(() if scope["method"] == "HEAD" else body))

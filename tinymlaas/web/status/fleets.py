@@ -18,7 +18,10 @@ from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status.http import Busy
 from tinymlaas.web.status.status_client import Snapshot
 
-_ROLLOUTS, _DEVICES, _MODULES = 10, 100, 10  # that are shown
+# that are shown
+_ROLLOUTS = 10
+_DEVICES = 100
+_MODULES = 10
 _LOOKED_AT = 2000  # devices, to find those that are offline
 _FRESH_SECONDS = 1.5
 _REST = 10  # a view is cached for this many times its reading time
@@ -67,7 +70,8 @@ class FleetCache:
 
 
 def _fleet_page_values(fleet: Fleet) -> Facts:
-    page, rollouts = fleet.devices(limit=_LOOKED_AT), fleet.rollouts(_ROLLOUTS).rollouts
+    page = fleet.devices(limit=_LOOKED_AT)
+    rollouts = fleet.rollouts(_ROLLOUTS).rollouts
     devices = page.devices
     running = Counter((d.facts.module, d.facts.version) for d in devices if d.facts.module)
     census = Census(len(devices), sum(device.online for device in devices), running)

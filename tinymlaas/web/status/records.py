@@ -27,8 +27,12 @@ from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status.fleets import FleetCache
 from tinymlaas.web.status.http import HTML, Busy, HttpResponse
 
-READS, DOWNLOADS = 6, 4  # at a time
-_END_BYTES, _TAIL_BYTES = 8 << 20, 1 << 20  # cache sizes
+# at a time
+READS = 6
+DOWNLOADS = 4
+# cache sizes
+_END_BYTES = 8 << 20
+_TAIL_BYTES = 1 << 20
 _WAIT_SECONDS = 2.0
 _MAX_LOG_BYTES = 8 << 20
 _MAX_BUFFERED_BYTES = 2 << 20  # of a module that is checked before its download begins
@@ -60,7 +64,8 @@ class ChunkStream(Iterator[bytes]):
 
     def close(self) -> None:
         """End the download and free its slot. Further calls do nothing."""
-        done, self._done = self._done, None
+        done = self._done
+        self._done = None
         if done is not None:
             done()
 
@@ -263,7 +268,8 @@ class Records:
 
 def _verify_chunks(pieces: Iterator[bytes], digest: str) -> Iterator[bytes]:
     """Yield a download's chunks, holding back the last until the whole matches its SHA-256."""
-    hashed, last = hashlib.sha256(), b""
+    hashed = hashlib.sha256()
+    last = b""
     for piece in pieces:
         if last:
             yield last

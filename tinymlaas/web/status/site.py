@@ -34,7 +34,8 @@ STATIC = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "im
 _PAGE = re.compile(rf"/|/fleets|/(tenants|fleets)/{TENANT}|/jobs/{TENANT}/{JOB_ID}(/report\.html)?")
 _PAGE_BYTES = 4 << 20  # of pages as they were last rendered
 _CALM = 3  # polls a second by pages that refresh themselves; above it they slow down
-_FASTEST_SECONDS, _SLOWEST_SECONDS = 2, 30
+_FASTEST_SECONDS = 2
+_SLOWEST_SECONDS = 30
 _WINDOW_SECONDS = 10.0
 _MAX_RECENT_VISITS = 4096
 
@@ -236,10 +237,8 @@ class StatusSite:
         self, template: str, request: Request, visitor: access.Visitor, seen: Snapshot, **facts: Any
     ) -> HttpResponse:
         """Return a page that browsers poll, or 304 if it has not changed."""
-        poll, tag = (
-            self._poll_seconds(),
-            _make_etag(f"{visitor} {seen.mark} {facts['notice']}".encode()),
-        )
+        poll = self._poll_seconds()
+        tag = _make_etag(f"{visitor} {seen.mark} {facts['notice']}".encode())
 
         def render(tag: str) -> bytes:
             frame = {"path": request["path"], "seen": seen, "poll": poll, "tag": tag}

@@ -31,7 +31,8 @@ _PATIENCE_SECONDS = 2.0
 _SILENT_SECONDS = 15.0  # after this, a scheduler that did not answer is waited for again
 _REMEMBERED = 128  # questions of which the last answer is kept
 # Limits on distinct questions: an overview costs the scheduler more, the more jobs are planned.
-_OVERVIEWS_A_SECOND, _JOBS_A_SECOND = 5, 20
+_OVERVIEWS_A_SECOND = 5
+_JOBS_A_SECOND = 20
 _log = logging.getLogger(__name__)
 
 StatusEvent = QueueStatusReply | JobChanged

@@ -46,7 +46,8 @@ def overview_values(view: FarmView) -> dict[str, Any]:
 
 def unfinished_job_values(event: JobChanged) -> dict[str, Any]:
     """Return the template values for the page of a job that has not ended."""
-    standing, details = event.data, event.data.details
+    standing = event.data
+    details = event.data.details
     order = details.order if details else None
     device = order.device.name if order and order.device else None
     candidates = details.candidates if details else ()
@@ -68,7 +69,8 @@ def unfinished_job_values(event: JobChanged) -> dict[str, Any]:
 
 def finished_job_values(record: JobEnded, tail: str | None) -> dict[str, Any]:
     """Return the template values for the page of a finished job, with the end of its log."""
-    end, status = record.data, finished_job_status(record.data, "", record.user_notes)
+    end = record.data
+    status = finished_job_status(record.data, "", record.user_notes)
     result = CompileResult(
         status=ResultStatus.DONE if end.state is JobState.DONE else ResultStatus.FAILED,
         chosen=status.chosen,

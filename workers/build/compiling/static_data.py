@@ -6,7 +6,8 @@ from tinymlaas.contract.errors import CompilerCrashed, one_line
 from tinymlaas.contract.module.compiler import Compiled
 from tinymlaas.toolchain.static_library import Library
 
-_LISTED, _MAX_NAME_CHARS = 3, 60
+_LISTED = 3
+_MAX_NAME_CHARS = 60
 
 
 def check_static_data(library: Library, compiled: Compiled) -> None:

@@ -59,7 +59,8 @@ def describe_code(
     code_id: str, job: CandidateJob, model: bytes, *, has_test_sequence: bool, saturates: bool
 ) -> UpdatableCode:
     """Return the part of an updatable module's record that later weights are checked against."""
-    summary, decision = job.task.summary, class_names.read_decision(model)
+    summary = job.task.summary
+    decision = class_names.read_decision(model)
     return UpdatableCode(
         code_id=code_id,
         operators=digest_of([[use.name, *use.indices] for use in summary.operators]),

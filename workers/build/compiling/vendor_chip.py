@@ -38,7 +38,8 @@ def check_resources(compiled: Compiled) -> None:
     ]
     memory = compiled.own_memory
     if not lacking and memory is not None and memory.needed_bytes > memory.available_bytes:
-        needed, available = memory.needed_bytes, memory.available_bytes
+        needed = memory.needed_bytes
+        available = memory.available_bytes
         lacking = [f"needs {needed:,} B of the chip's own memory, which has {available:,} B"]
     if lacking:
         raise ChipTooSmall(compiled, *lacking)

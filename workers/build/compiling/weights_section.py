@@ -39,7 +39,8 @@ def place_weights(output: Output, task: CompileTask) -> Output:
     Raises:
         UnsupportedModel: the core has no such sections, or no such header defines the weights.
     """
-    section, compiled = task.build_options().get("weights_section"), output.compiled
+    section = task.build_options().get("weights_section")
+    compiled = output.compiled
     if section is None:
         return output
     if family_of(task.target.core) not in _FAMILIES:

@@ -67,7 +67,8 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
         ToolchainError: a toolchain or simulator is missing or failed.
     """
     manifest = archive.manifest
-    name, target = manifest.name, manifest.target
+    name = manifest.name
+    target = manifest.target
     reason = why_cannot_link(target.core)
     hosted = target.core.hosted and target.core is not Core.HOST
     if hosted or family_of(target.core) is CoreFamily.MSP430:
@@ -244,7 +245,8 @@ class _ImageInterface:
 
 def run_image(made: Image, samples: list[list[Array]], cache: Path) -> RunResult:
     """Run an image without its module; each tensor is one row. Raises as `run_module` does."""
-    tensors, target = tuple(image.decode_tensors(made)), made.target
+    tensors = tuple(image.decode_tensors(made))
+    target = made.target
     arena = ArenaPlan(size=made.arena_bytes, alignment=made.arena_alignment)
     interface = _ImageInterface(tensors[: made.inputs], tensors[made.inputs :], arena)
     if target.fpu is not Fpu.NONE:  # the simulator's firmware must switch the FPU on

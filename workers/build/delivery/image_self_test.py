@@ -26,10 +26,13 @@ Run = Callable[[list[list[Array]]], Sequence[Outputs]]
 _FLOAT_TOLERANCE = 1e-5
 # Firmware builds an updatable module with its own compiler and math.h. In a quantised output, one
 # rounding that falls the other way shows as a few steps.
-_OWN_BUILD_TOLERANCE, _OWN_BUILD_STEPS_TOLERANCE = 1e-3, 1 / 32
+_OWN_BUILD_TOLERANCE = 1e-3
+_OWN_BUILD_STEPS_TOLERANCE = 1 / 32
 _MAX_CALLS = 32  # a device may run them without a pause
 _ROUNDS = (16, 1000)  # of seeds; most classifiers are unsure of one of the first few
-_INSTRUCTIONS, _ELEMENTS = 100_000_000, 1 << 18  # for one round
+# for one round
+_INSTRUCTIONS = 100_000_000
+_ELEMENTS = 1 << 18
 _STRIDE = 0x9E3779BA  # even, so that all seeds are odd: xorshift never leaves 0
 
 
@@ -90,7 +93,8 @@ def make_seeded_calls_test(
     `answers` are the outputs for `generate_first_calls`. The test stops at the call in their second
     half whose answer is most sensitive to damage.
     """
-    specs, count = [each.spec for each in manifest.outputs], len(answers)
+    specs = [each.spec for each in manifest.outputs]
+    count = len(answers)
     last = max(range(count // 2, count), key=lambda at: (_rate(specs, answers[at]), at))
     return last + 1, _encode(first_seed(manifest), answers[last], rounds_otherwise=rounds_otherwise)
 

@@ -42,7 +42,8 @@ from tinymlaas.workers.build.verification.reference_outputs import reference_for
 Run = Callable[[list[list[Array]]], Sequence[Sequence[Array]]]
 """Returns a module's outputs for each sample."""
 
-_READ_BYTES, _MAX_SAMPLES_READ = 64 << 20, 50_000
+_READ_BYTES = 64 << 20
+_MAX_SAMPLES_READ = 50_000
 _MAX_SAMPLES_SCORED = 5000
 _SCORED_PER_RUN = 10  # the module scores the highest tenth, which safely includes its highest 1%
 
@@ -64,7 +65,8 @@ def compute_threshold(
         Rejection: `file` has no normal samples for this model, or it has no finite outputs for one.
         Failure: the module crashed, or a tool failed.
     """
-    summary, number = task.summary, find_reconstruction_output(task.summary)
+    summary = task.summary
+    number = find_reconstruction_output(task.summary)
     real, left_out = _normal_samples(model, file, sensor)
     runs = budget.user_count(task)
     most = runs if own_arithmetic else _SCORED_PER_RUN * runs
@@ -97,7 +99,8 @@ def compute_threshold(
 
 def _normal_samples(model: ModelFiles, file: UserFile, sensor: Sensor | None) -> tuple[Array, int]:
     """Read the samples labelled normal as real numbers; also return how many were left out."""
-    (spec,), outputs = model.summary.inputs, model.summary.outputs
+    (spec,) = model.summary.inputs
+    outputs = model.summary.outputs
     limit = max(min(_READ_BYTES // (spec.size * DType.FLOAT32.itemsize), _MAX_SAMPLES_READ), 1)
     tensors = ModelTensors.of(
         [spec],

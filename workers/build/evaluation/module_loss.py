@@ -47,7 +47,9 @@ _RUNS = 150  # of `budget.user_count` samples each: a few minutes of simulation
 _RUNS_AT_ONCE = 6
 _MIN_SAMPLES = 8  # samples are simulated, however long that takes
 _MAX_CROSS_CHECKED = 50  # samples that both the module's C here and the simulator run
-_FEW_RUNS, _FEW_SLOW_RUNS = 30, 1  # half a minute in QEMU, and in the simulators of small cores
+# half a minute in QEMU, and in the simulators of small cores
+_FEW_RUNS = 30
+_FEW_SLOW_RUNS = 1
 
 Tensors = Sequence[Sequence[Array]]
 
@@ -68,7 +70,8 @@ def encode_original_outputs(checking: HeldOutSet) -> bytes:
 
     Older workers ignore `understanding`, `signal` and `groups`; only they need the measure.
     """
-    context, measure = checking.context, list(Measure).index(checking.original_loss.measure)
+    context = checking.context
+    measure = list(Measure).index(checking.original_loss.measure)
     truth = context.truth
     understanding = _OutputInterpretation(
         meanings=checking.meanings,
@@ -203,13 +206,17 @@ def _measure_loss(
     tools: BuildTools,
     criteria: Criteria,
 ) -> MeasuredLoss:
-    manifest, tensors, each = archive.manifest, get_io_tensors(archive), budget.user_count(job.task)
+    manifest = archive.manifest
+    tensors = get_io_tensors(archive)
+    each = budget.user_count(job.task)
     loaded = load_samples(manifest, file, tensors)
     if len(loaded.samples) <= whole.indices.max():
         raise Failure(f"{file.name} has fewer samples for the module than for the original")
     player = _SampleRunner(archive, loaded.samples, each, tools, loaded.starts)
     slow = record_of(job.task.target.core).slowness > 1
-    checking, outputs, remarks = whole, None, tuple[str, ...]()
+    checking = whole
+    outputs = None
+    remarks = tuple[str, ...]()
     if len(player.calls_for(whole.indices)) > (_FEW_SLOW_RUNS if slow else _FEW_RUNS) * each:
         outputs = player.run_host_build(whole.indices)
     if outputs is not None:
@@ -297,7 +304,8 @@ class _SampleRunner:
 
     def run_in_simulator(self, wanted: Array) -> Tensors:
         """Run the module in its simulator, and return its outputs for the `wanted` samples."""
-        archive, tools = self.archive, self.tools
+        archive = self.archive
+        tools = self.tools
         run = partial(
             run_archive,
             archive,
@@ -312,7 +320,8 @@ class _SampleRunner:
 
         The host build is used only if it matches the simulator bit for bit on some samples.
         """
-        manifest, proof = self.archive.manifest, self.archive.manifest.verification
+        manifest = self.archive.manifest
+        proof = self.archive.manifest.verification
         if not (proof and proof.numerics.bit_exact) or manifest.target.accelerator or manifest.chip:
             return None
         try:

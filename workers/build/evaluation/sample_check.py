@@ -48,7 +48,8 @@ from tinymlaas.workers.build.verification.reference_outputs import (
 from tinymlaas.workers.build.verification.undefined_answers import lacks_clamps
 from tinymlaas.workers.build.verification.weak_checks import flat_outputs, list_winning_classes
 
-_READ_BYTES, _MAX_SAMPLES_READ = 64 << 20, 50_000
+_READ_BYTES = 64 << 20
+_MAX_SAMPLES_READ = 50_000
 _FEATURES = (
     "{}, since that holds features and the module computes its own: give the recordings as --data "
     "to test it with its front end"
@@ -88,7 +89,8 @@ def compare_on_samples(
     def say(what: str) -> None:
         tools.progress.stage(archive.digest[:12], what)
 
-    model, compiler = fetch_model_files(job, tools.store), tools.compilers.get(job.compiler)
+    model = fetch_model_files(job, tools.store)
+    compiler = tools.compilers.get(job.compiler)
     samples: list[list[Array]] = []
     remarks: list[str] = []
     say("running the reference")
@@ -101,7 +103,8 @@ def compare_on_samples(
     try:
         reference = tools.sample_answers.get_or_compute(model, samples) if samples else None
     except Rejection as error:
-        reference, remarks = None, [*remarks, f"the module was not compared on samples: {error}"]
+        reference = None
+        remarks = [*remarks, f"the module was not compared on samples: {error}"]
     if reference is None:
         return SampleCheck(remarks=tuple(remarks))
     if left := len(samples) - reference.vectors.samples:
@@ -145,7 +148,8 @@ def compare_on_samples(
     def trace(chosen: Sequence[Sample]) -> SampleWork | None:
         return run_archive(archive, chosen, cache, trace_all=True).sample_work
 
-    first, tracer = read_cycle_counts(archive), trace if model.summary.trees else None
+    first = read_cycle_counts(archive)
+    tracer = trace if model.summary.trees else None
     pairs = zip(golden.outputs, reference.vectors.outputs, strict=True)
     return SampleCheck(
         samples=reference.vectors.samples,
@@ -192,10 +196,12 @@ def _pick_samples(
     most = count_user_samples(job.task)
     if summary.streams:  # hops continue each other
         samples = load_samples(archive.manifest, file, get_io_tensors(archive), most).samples
-        picked, is_cut = samples[:most], len(samples) >= most
+        picked = samples[:most]
+        is_cut = len(samples) >= most
     else:
         samples = read_samples(file, get_io_tensors(archive), limit).samples
-        picked, is_cut = select_samples(model, samples, most), len(samples) > most
+        picked = select_samples(model, samples, most)
+        is_cut = len(samples) > most
     if is_cut and most < MAX_USER_SAMPLES:
         remarks.append(Code.FEWER_SAMPLES_COMPARED(source=file.name, samples=len(picked)))
     return picked

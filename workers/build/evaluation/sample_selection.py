@@ -10,7 +10,9 @@ from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.reference_outputs import classify_samples, rank_samples
 
-_FEW, _MAX_RANKED = 200, 1000  # samples; so few are worth choosing by their channels too
+# samples; so few are worth choosing by their channels too
+_FEW = 200
+_MAX_RANKED = 1000
 _PARTS = 16  # of a recording that is too long to be run whole
 _SEARCHED = 10  # times as many samples as are selected, since a fast interpreter runs them
 

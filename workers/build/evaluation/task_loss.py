@@ -82,9 +82,11 @@ def _measure_task_loss(
     work: JudgeTask, job: CandidateJob, files: Sequence[UserFile], tools: BuildTools
 ) -> SampleCheck:
     archive = read_archive(tools.store.get(keys.module_archive(work.module)))
-    manifest, tensors = archive.manifest, get_io_tensors(archive)
+    manifest = archive.manifest
+    tensors = get_io_tensors(archive)
     linked = work.sequence or manifest.is_streaming
-    loaded, remarks = load_samples(manifest, files[0], tensors), list[str]()
+    loaded = load_samples(manifest, files[0], tensors)
+    remarks = list[str]()
     if manifest.front_end is None and not manifest.is_streaming:
         rows = find_unseen(loaded.samples, list_seen_samples(job, files[-1], tools), tensors.inputs)
         if _uses_test_samples(work) and (seen := len(loaded.samples) - len(rows)):
@@ -140,7 +142,8 @@ def _run_module(
     archive: Archive, loaded: Samples, tools: BuildTools, *, linked: bool
 ) -> list[Sequence[Array]]:
     """Return the module's outputs. Samples that are `linked` by state take one run together."""
-    samples, outputs = loaded.samples, list[Sequence[Array]]()
+    samples = loaded.samples
+    outputs = list[Sequence[Array]]()
     at_once = len(samples) if linked else MAX_SAMPLES_PER_RUN
     for first in range(0, len(samples), at_once):
         stage = f"measuring the loss: {first:,} of {len(samples):,}"

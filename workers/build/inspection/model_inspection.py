@@ -36,7 +36,8 @@ from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
 from tinymlaas.workers.build.inspection.sum_overflows import inspect_with_sums
 
-_MAX_NOTES, _MAX_NOTE_CHARS = 16, 1000
+_MAX_NOTES = 16
+_MAX_NOTE_CHARS = 1000
 TENSORFLOW_MODULES = ("tinymlaas.frameworks.warm",)
 """The modules to preload for sandbox jobs with TensorFlow."""
 

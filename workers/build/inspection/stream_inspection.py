@@ -22,7 +22,8 @@ def add_stream_summary(found: InspectedModel, asked: StreamRequest) -> Inspected
         UsageError: the model has no such state or axis, its window is shorter than the hop, or it
             streams by itself.
     """
-    summary, notes = found.summary, list(found.notes)
+    summary = found.summary
+    notes = list(found.notes)
     original = state_pairs.as_original_format(summary, found.model)
     pairs, remarks = _choose_state_pairs(original, asked)
     notes += remarks

@@ -85,7 +85,8 @@ def compress_model(
         else:
             result = sandboxed.compress(request, log, tools.progress, seconds)
             tools.progress.end(sandboxed.WHO, "done")
-    forms, stream = [], _matching_stream_request(module)
+    forms = []
+    stream = _matching_stream_request(module)
     for each in result.forms:
         store.put(keys.blob_of(each.model), each.model)
         source = ModelSource(sha256(each.model), "compressed.tflite", each.model.__bytes__)

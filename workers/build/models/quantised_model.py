@@ -230,7 +230,9 @@ def quantise(request: Request, scratch: Path) -> Quantised:
         origins = rounded.origins
     else:
         tested, origins = _quantise_activations(model, request, known.samples.samples, judges)
-    summary, got, evaluation = tested.summary, tested.outputs, tested.evaluation
+    summary = tested.summary
+    got = tested.outputs
+    evaluation = tested.evaluation
     labelled = evaluator.meanings[judged.output]
     # An anomaly model's labels mean normal and anomalous, not the class that its output gives.
     is_anomaly = evaluation.outputs[judged.output].task is TaskName.ANOMALY
@@ -385,7 +387,9 @@ def _read_calibration(
     Raises:
         UsageError: the file is neither.
     """
-    boundary, file, name = model.boundary, request.excerpt, request.calibration_name
+    boundary = model.boundary
+    file = request.excerpt
+    name = request.calibration_name
     is_whole = file.held >= file.size
 
     def read_recording(module: ModelSummary) -> Playback:

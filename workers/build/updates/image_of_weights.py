@@ -36,7 +36,8 @@ def make_own_weights_image(archive: Archive, cache: Path) -> tuple[Image, RunRes
     """
     require_updatable(archive)
     require_verified(archive)
-    bound, golden = with_constants(archive, read_constants(archive)), decode_golden(archive.members)
+    bound = with_constants(archive, read_constants(archive))
+    golden = decode_golden(archive.members)
     ran, tested = run_with_self_test(bound, split_samples(golden.inputs, golden.samples), cache)
     verify_golden(archive, golden, ran)
     return pack_weights(bound, cache, ran, tested), ran
@@ -64,7 +65,8 @@ def run_with_self_test(
     Returns the run for `samples`, and the self-test's outputs. `shown` has the indices of the
     samples after which the arena is dumped.
     """
-    count, inputs = len(samples), [*samples, *generate_first_calls(bound.manifest)]
+    count = len(samples)
+    inputs = [*samples, *generate_first_calls(bound.manifest)]
     ran = run_archive(bound, inputs, cache, thorough=thorough, shown=shown, resets=[count])
     return replace(ran, outputs=ran.outputs[:count]), ran.outputs[count:]
 
@@ -75,7 +77,8 @@ def pack_weights(bound: Archive, cache: Path, ran: RunResult, tested: Outputs) -
     `bound` is the module with those weights, from `with_constants`. `ran` and `tested` come from
     `run_with_self_test`, on samples that begin with the golden ones.
     """
-    manifest, rounds = bound.manifest, require_updatable(bound).has_floats
+    manifest = bound.manifest
+    rounds = require_updatable(bound).has_floats
     made = describe_weights(bound, read_constants(bound))
 
     def run(samples: list[list[Array]]) -> Outputs:
@@ -84,7 +87,8 @@ def pack_weights(bound: Archive, cache: Path, ran: RunResult, tested: Outputs) -
     if manifest.stateful:
         calls, test = make_seeded_calls_test(manifest, tested, rounds_otherwise=rounds)
     else:
-        calls, test = 1, make_self_test(manifest, tested[0], run, rounds_otherwise=rounds)
+        calls = 1
+        test = make_self_test(manifest, tested[0], run, rounds_otherwise=rounds)
     golden = decode_golden(bound.members)
     meaning = image_meaning.infer_meaning_code(manifest, golden)
     made = replace(made, content=made.content + test, selftest_calls=calls, meaning=meaning)

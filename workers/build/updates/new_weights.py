@@ -110,7 +110,8 @@ def make_new_weights(
         Failure: the module's code computes wrong numbers with them, or a tool failed.
     """
     require_verified(stored)
-    files, cache = fetch_model_files(job, tools.store), tools.toolchain_cache
+    files = fetch_model_files(job, tools.store)
+    cache = tools.toolchain_cache
     tools.progress.stage(WHO, "encoding")
     constants = sandbox.call(
         encode_weights,
@@ -152,7 +153,8 @@ def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleR
 
     Class names, scales, columns, and the sensor's and detector's settings are replaced.
     """
-    first, own = read_record(stored), class_names.read_embedded(model)
+    first = read_record(stored)
+    own = class_names.read_embedded(model)
     classes = class_names.UserClassNames.from_names(job.classes, own) or class_names_of(first)
     code = require_updatable(stored)
     return first.model_copy(
@@ -181,7 +183,8 @@ def _check_header_still_holds(stored: Archive, new: ModuleRecord, summary: Model
 
     The firmware was compiled with that header, and new weights cannot change it.
     """
-    first, manifest = read_record(stored), stored.manifest
+    first = read_record(stored)
+    manifest = stored.manifest
     inputs, outputs = ([x.spec for x in side] for side in (manifest.inputs, manifest.outputs))
     columns = [[split_name(x) for x in side] for side in (summary.inputs, inputs)]
     if not all(map(any, columns)):  # a model may have been fitted without their names
@@ -244,7 +247,8 @@ def _as_module_of(stored: Archive, job: CandidateJob, record: ModuleRecord) -> A
     def described(old: Sequence[ArenaTensor], new: Sequence[TensorSpec]) -> tuple[ArenaTensor, ...]:
         return tuple(ArenaTensor(spec=b, offset=a.offset) for a, b in zip(old, new, strict=True))
 
-    summary, first = job.task.summary, stored.manifest
+    summary = job.task.summary
+    first = stored.manifest
     manifest = first.model_copy(
         update={
             "model_digest": job.source_digest,
@@ -280,7 +284,9 @@ def _verify(
         tools.progress.stage(WHO, what)
 
     say("running the reference")
-    summary, target, cache = files.summary, job.task.target, tools.toolchain_cache
+    summary = files.summary
+    target = job.task.target
+    cache = tools.toolchain_cache
     reference = load_or_make_reference(job, tools.pool, tools.store, lambda: make_reference(files))
     reference = reference.head(budget.GOLDEN_SAMPLES + budget.extra_count(summary, target))
     say("running in the simulator")

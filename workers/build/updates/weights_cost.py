@@ -59,7 +59,8 @@ def check_cost(run: NewWeightsRun, max_seconds: float | None = None) -> tuple[st
     Raises:
         Rejection: it no longer meets its limit on time.
     """
-    before, now = run.stored.manifest.footprint.stack_bytes, run.ran.stack_bytes
+    before = run.stored.manifest.footprint.stack_bytes
+    now = run.ran.stack_bytes
     deeper = (
         [Code.MORE_STACK(needed_bytes=now, module_bytes=before)]
         if (before and now and now > before)
@@ -102,12 +103,15 @@ def _compare_time(run: NewWeightsRun, limit: TimeLimit | None, stated: str = "")
         Rejection: the time exceeds `limit`. Equally fast weights pass if only a corrected timing
             model makes them miss the module's own limit, or a looser one.
     """
-    stored, ran, cache = run.stored, run.ran, run.cache
+    stored = run.stored
+    ran = run.ran
+    cache = run.cache
     record = read_record(stored)
     verified = stored.manifest.verification
     if not (verified and verified.instructions and ran.instructions):
         return [Code.TIME_LIMIT_UNCHECKED(limit_ms=limit.most_milliseconds)] if limit else []
-    ratio, where = ran.instructions / verified.instructions, ""
+    ratio = ran.instructions / verified.instructions
+    where = ""
     # The instruction count is the maximum over several inputs. A trace of one input gives the
     # cycles per instruction.
     former = read_cycle_counts(stored) if limit or ratio > _NOTABLE else None
@@ -185,7 +189,8 @@ def _find_current_boards(stored: Archive, limit: TimeLimit) -> list[DeviceProfil
 
 def _replace_former_timing(board: DeviceProfile) -> DeviceProfile:
     """Correct a profile that an earlier version has derived, as from a part number."""
-    former, timing = _FORMER_TIMINGS.get(board.mcu), board.timing
+    former = _FORMER_TIMINGS.get(board.mcu)
+    timing = board.timing
     if not (former and timing and timing == timing.model_copy(update=former)):
         return board
     current = catalog.get(board.mcu).timing or timing

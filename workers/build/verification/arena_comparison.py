@@ -63,7 +63,8 @@ class ArenaView(Model):
             return ""
         memory = np.frombuffer(b"".join(arenas), np.uint8).reshape(len(arenas), -1)
         for tensor, arrays in self._pair_with(inner):
-            spec, offset = tensor.tensor.spec, tensor.tensor.offset
+            spec = tensor.tensor.spec
+            offset = tensor.tensor.offset
             got = memory[:, offset : offset + spec.nbytes].copy().view(spec.dtype.value)
             wrong = (got != _to_module_layout(tensor, arrays[: len(arenas)], got))[
                 :, tensor.start : tensor.end

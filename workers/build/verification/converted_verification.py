@@ -100,7 +100,9 @@ def run_converted_layers(data: bytes, samples: Outputs) -> tuple[list[Tap], Outp
     from tinymlaas.models.onnx.quantised import STATIC_ROUNDING
     from tinymlaas.models.reference import open_reference
 
-    model, rewriter, taps = onnx.load_from_string(data), OnnxModel(data).rewriter, []
+    model = onnx.load_from_string(data)
+    rewriter = OnnxModel(data).rewriter
+    taps = []
     for index, node in enumerate(model.graph.node):
         if node.op_type in STATIC_ROUNDING and rewriter.constant(name := node.output[0]) is None:
             model.graph.output.append(onnx.helper.make_value_info(name, rewriter.types[name]))

@@ -291,7 +291,8 @@ class Verifier:
         """Choose the golden vectors for a module; one with state gets more, if they pass."""
         longer = reference.vectors.select(slice(budget.golden_input_count(self._summary)))
         if longer.samples > GOLDEN_SAMPLES:
-            expected, got = split_samples(longer.outputs, longer.samples), outputs[: longer.samples]
+            expected = split_samples(longer.outputs, longer.samples)
+            got = outputs[: longer.samples]
             if is_within(compare(expected, got, self._tolerances(reference, expected))):
                 return longer
         return reference.golden
@@ -387,7 +388,8 @@ class Verifier:
         return self._build_coverage(reference, found.with_left_out(defined))
 
     def _build_coverage(self, reference: Reference, found: ComparisonResult) -> Coverage:
-        facts, vectors = reference.facts, reference.vectors
+        facts = reference.facts
+        vectors = reference.vectors
         remarks = [facts.remark, *found.remarks, unfilled_warning(self._summary, vectors.samples)]
         unseen, detector = name_unseen_classes(self._summary, vectors.outputs, self.classes)
         return Coverage(
@@ -438,7 +440,8 @@ class Verifier:
         """Check a module's golden outputs against fixed `bounds`, as firmware will."""
         expected = split_samples(golden.proven or golden.outputs, golden.samples)
         numerics = compare(expected, got, bounds)
-        layers, finding = None, ""
+        layers = None
+        finding = ""
         if not numerics.bit_exact and numerics.max_rel_error > FLOAT32_TOLERANCE:
             failed = not is_within(numerics)
             layers, finding = self._find_bad_layer(reference, golden, got, failed=failed)
@@ -469,9 +472,11 @@ class Verifier:
         errors = sample_errors(vectors.outputs, got, golden.outputs, stepped=self.files.quantised)
         beyond = errors.exceeding(bounds)
         linked = sequence and self._summary.stateful
-        by_float64, remark = False, ""
+        by_float64 = False
+        remark = ""
         if beyond.any() and self._can_use_float64_reference(reference):
-            asked, exact = _outliers(beyond, linked=linked), [y.copy() for y in vectors.outputs]
+            asked = _outliers(beyond, linked=linked)
+            exact = [y.copy() for y in vectors.outputs]
             computed = run_in_float64(self.files, vectors.select(asked), sequence=sequence)
             for every, some in zip(exact, computed, strict=True):
                 every[asked] = some
@@ -479,7 +484,8 @@ class Verifier:
             # The ranges stay those of the reference, so that float64 cannot widen a tolerance.
             second = sample_errors(decided, got, golden.outputs, stepped=False)
             errors = replace(second, scale=errors.scale)
-            before, beyond = beyond, errors.exceeding(bounds)
+            before = beyond
+            beyond = errors.exceeding(bounds)
             by_float64 = bool((before & ~beyond).any())
             remark = _sensitivity_warning(reference, vectors.outputs, exact, beyond)
         if beyond.any():
@@ -488,7 +494,8 @@ class Verifier:
             )
             bounds = widen_tolerances(self._summary.outputs, bounds, measured)
             beyond = errors.exceeding(bounds)
-        wrong, doubtful = beyond.copy(), np.flatnonzero(beyond.any(axis=1))
+        wrong = beyond.copy()
+        doubtful = np.flatnonzero(beyond.any(axis=1))
         if doubtful.size and not (self.exact and reference.facts.exact):
             asked = _outliers(beyond, linked=linked)
             leeway = np.zeros(beyond.shape)
@@ -641,7 +648,8 @@ def recheck_with_second(verdict: Verdict, reference: Reference, outputs: Outputs
     This is for a module that shares its kernels with the first reference. Matching that only fixes
     the outputs that later runs must reproduce.
     """
-    name, count = reference.facts.second, min(map(len, reference.second), default=0)
+    name = reference.facts.second
+    count = min(map(len, reference.second), default=0)
     if name is None or count < GOLDEN_SAMPLES:
         return None
     expected = split_samples(reference.second, count)

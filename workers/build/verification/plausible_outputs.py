@@ -59,7 +59,8 @@ def _describe_mismatch(spec: TensorSpec, wanted: Array, actual: Array) -> str:
     finite = np.isfinite(wanted)
     if not np.isfinite(actual[finite]).all():
         return "is not finite"
-    wanted, actual = np.where(finite, wanted, 0.0), np.where(finite, actual, 0.0)
+    wanted = np.where(finite, wanted, 0.0)
+    actual = np.where(finite, actual, 0.0)
     usual = wanted.mean(axis=0) if len(wanted) >= GOLDEN_SAMPLES else wanted.mean()
     error, spread = (float(np.sqrt(np.mean(each**2))) for each in (actual - wanted, wanted - usual))
     if error <= MAX_NOISE * spread:
@@ -78,8 +79,11 @@ def check_build(
     Raises:
         OutputMismatch: see `check_plausible`.
     """
-    summary, vectors, golden = files.summary, tried.vectors, generated.golden
-    expected, first = split_samples(vectors.outputs, vectors.samples), outputs[: golden.samples]
+    summary = files.summary
+    vectors = tried.vectors
+    golden = generated.golden
+    expected = split_samples(vectors.outputs, vectors.samples)
+    first = outputs[: golden.samples]
     got = outputs[-vectors.samples :]
     errors = check_plausible(summary.outputs, expected, got, module, tried.name)
     stored = split_samples(golden.outputs, golden.samples)

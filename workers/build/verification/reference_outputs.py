@@ -117,7 +117,8 @@ def fetch_model_files(job: CandidateJob, store: ObjectStore) -> ModelFiles:
     Raises:
         ObjectUnusable: one of them is missing or damaged.
     """
-    static, source = store.get(keys.blob(job.static_digest)), None
+    static = store.get(keys.blob(job.static_digest))
+    source = None
     if job.source_digest != job.static_digest:
         source = store.get(keys.blob(job.source_digest))
     return ModelFiles(job.task.summary, static, source, job.signature)
@@ -146,7 +147,8 @@ def reference_for_user_samples(files: ModelFiles, samples: Sequence[Sequence[Arr
     Raises:
         UnsupportedModel: there are none. For other errors see `make_reference`.
     """
-    lists, job = [list(sample) for sample in samples], _sandbox_job(files)
+    lists = [list(sample) for sample in samples]
+    job = _sandbox_job(files)
     found = _with_fallbacks(
         lambda effort: sandbox.call(jobs.vectors_for_samples, files, lists, effort, **job),
         Effort.BOTH,
@@ -292,7 +294,9 @@ def _validate_reference(found: GoldenVectors, summary: ModelSummary, counts: ran
 
 def _find_fault(reference: Reference, summary: ModelSummary, counts: range) -> str | None:
     """Say how the reference's arrays mismatch the model's tensors or sample count, if they do."""
-    facts, vectors, second = reference.facts, reference.vectors, reference.second
+    facts = reference.facts
+    vectors = reference.vectors
+    second = reference.second
     sides = [(vectors.inputs, summary.inputs), (vectors.outputs, summary.outputs)]
     if reference.facts.second is not None:
         sides.append((second, summary.outputs))
@@ -368,7 +372,8 @@ def _load_cached_reference(key: keys.Key, summary: ModelSummary, store: ObjectSt
     members = len(specs) + 1
     bound = _max_samples(summary) * sum(spec.nbytes for spec in specs)
     if summary.format is ModelFormat.TFLITE:
-        members, bound = members + inner_tensors.MAX_PLACES, bound + inner_tensors.MAX_BYTES
+        members = members + inner_tensors.MAX_PLACES
+        bound = bound + inner_tensors.MAX_BYTES
     bound += members * _OVERHEAD_BYTES
     found = store.head(key)
     if found is None:

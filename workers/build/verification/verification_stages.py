@@ -174,7 +174,8 @@ class VerificationStages:
         Raises:
             DoesNotFit, Failure, UnsupportedModel: see `Stages.run`.
         """
-        task, self._classes = self._task, classes
+        task = self._task
+        self._classes = classes
         if compiled.unlinked:
             return self._verify_on_host(files, compiled, library)
         if self._description.runs_on(task.target):
@@ -202,7 +203,8 @@ class VerificationStages:
 
     def _link(self, compiled: Compiled, library: Library) -> Footprint:
         self._announce("linking for the board")
-        task, driver = self._task, compiled.driver_symbols
+        task = self._task
+        driver = compiled.driver_symbols
         fast = task.options.get(FAST_REGION, "")
         return link(
             library,
@@ -217,7 +219,9 @@ class VerificationStages:
         self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint | None
     ) -> Evidence:
         """Run a module in the vendor compiler's simulator, and check its outputs as usual."""
-        task, runner, reference = self._task, self._compiler, self._get_reference_outputs(files)
+        task = self._task
+        runner = self._compiler
+        reference = self._get_reference_outputs(files)
         if not isinstance(runner, VendorRunner):
             raise CompilerCrashed(f"{compiled.compiler} says that it runs modules, but cannot")
         self._announce("running in the compiler's simulator")
@@ -271,7 +275,8 @@ class VerificationStages:
         self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint
     ) -> Evidence:
         """Run the module in a simulator, if there is one, and check its outputs and stack use."""
-        reference, target = self._get_reference_outputs(files), self._task.target
+        reference = self._get_reference_outputs(files)
+        target = self._task.target
         try:
             if compiled.driver_symbols:
                 raise CannotSimulate("it calls a driver, and its compiler does not answer 'run'")
@@ -375,7 +380,8 @@ class VerificationStages:
         )
         verdict: Verdict | None
         if self._description.can.judged_by_loss:
-            tried, module = self._calibrated or reference, f"{job.compiler} on {ran.machine}"
+            tried = self._calibrated or reference
+            module = f"{job.compiler} on {ran.machine}"
             verdict = check_build(files, reference, tried, ran.outputs, module)
             seen = {
                 "calibration": job.calibration,

@@ -70,12 +70,15 @@ def generate(
         ToolchainError: these do not compile or run here.
     """
     sites = [CallSite(f"{entry}_l{number}", tree, context.target) for number in range(len(each))]
-    calls, codes, ours = dict[int, Call](), dict[int, KernelCode](), dict[str, str]()
+    calls = dict[int, Call]()
+    codes = dict[int, KernelCode]()
+    ours = dict[str, str]()
     for number, (layer, site) in enumerate(zip(each, sites, strict=True)):
         try:
             calls[number] = _CALLS.get(type(layer), _raise_no_kernel)(layer, site)
         except NoKernel as lack:
-            codes[number], ours[site.function] = _fallback(layer, site, context, lack), str(lack)
+            codes[number] = _fallback(layer, site, context, lack)
+            ours[site.function] = str(lack)
     wanted = [Buffer(size, c.structs) for c in calls.values() for size in c.buffers.values()]
     found = iter(compute_sizes(wanted, tree))
     for number, call in calls.items():

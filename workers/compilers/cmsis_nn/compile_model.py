@@ -41,7 +41,8 @@ def build(
     context = KernelContext(target, switches)
     kernels = arm_kernels.generate([s.layer for s in program.steps], entry, context, tree)
     built = to_c(program, entry, target, switches, kernels.codes, tapped=tapped)
-    live, ours = built.module.live_steps(), kernels.ours
+    live = built.module.live_steps()
+    ours = kernels.ours
     notes = arm_kernels.fallback_notes(
         (s.origin, ours[c.function]) for _, s, c in live if c.function in ours
     )

@@ -97,10 +97,12 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     from tinymlaas.compiler.stream.analysis import macs_per_hop_note
     from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
 
-    tree, reasons = configured_tree(), supports(task).reasons
+    tree = configured_tree()
+    reasons = supports(task).reasons
     if tree is None or reasons:
         raise UnsupportedModel(*reasons)
-    entry, switches = f"{task.name}_run", parse(compile_task_options(task))
+    entry = f"{task.name}_run"
+    switches = parse(compile_task_options(task))
     built, notes = build(
         model,
         entry,

@@ -97,7 +97,8 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
 
     if not task.summary.inputs:
         raise UnsupportedModel("it has no input")
-    name, package = f"{task.name}_emx", distribution("emx-onnx-cgen")
+    name = f"{task.name}_emx"
+    package = distribution("emx-onnx-cgen")
     proto = _strip_names_and_docs(
         _rewrite_tree_ensembles(avoid_bias_overflow(model.read_bytes()), task), task
     )
@@ -113,8 +114,10 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     except CompilerError as error:
         raise UnsupportedModel(f"emx cannot compile it: {error}") from None
     arena = Arena(_ALIGNMENT)
-    inputs, outputs = arena.place(task.summary.inputs), arena.place(task.summary.outputs)
-    state, start = arena.alloc(_ALIGNMENT), arena.size
+    inputs = arena.place(task.summary.inputs)
+    outputs = arena.place(task.summary.outputs)
+    state = arena.alloc(_ALIGNMENT)
+    start = arena.size
     for size in (_tensor_bytes(t["inferred"]) for t in tensors.values() if t["kind"] == "internal"):
         arena.alloc(size if size > _ON_THE_STACK else 0)
     arguments = ", ".join(f"(void *)(arena + {each.offset})" for each in (*inputs, *outputs))
@@ -157,10 +160,12 @@ def _strip_names_and_docs(given: onnx.ModelProto, task: CompileTask) -> onnx.Mod
 
     graph = given.graph
     for value in (*graph.input, *graph.output, *graph.initializer, *graph.value_info):
-        value.name, value.doc_string = numbered(value.name), ""
+        value.name = numbered(value.name)
+        value.doc_string = ""
     for node in graph.node:
         node.name = node.doc_string = ""
         node.input[:], node.output[:] = map(numbered, node.input), map(numbered, node.output)
-    graph.name, graph.doc_string = "model", ""
+    graph.name = "model"
+    graph.doc_string = ""
     standard = [each for each in given.opset_import if each.domain in ("", "ai.onnx")]
     return onnx.helper.make_model(graph, opset_imports=standard, ir_version=given.ir_version)

@@ -24,7 +24,8 @@ def mask_operators(data: bytes, given: Graph, indices: Iterable[int]) -> bytes:
 
     tree = unpack(data)
     for index in indices:
-        code, mask = schema.OperatorCodeT(), schema.OperatorT()
+        code = schema.OperatorCodeT()
+        mask = schema.OperatorT()
         code.builtinCode = code.deprecatedBuiltinCode = schema.BuiltinOperator.CUSTOM
         code.customCode = f"{_MASK}{index}"
         mask.opcodeIndex = len(tree.operatorCodes)
@@ -36,7 +37,8 @@ def mask_operators(data: bytes, given: Graph, indices: Iterable[int]) -> bytes:
     main.operators = [
         main.operators[each.origin.place] for each in given.operators if each.name != _SETUP
     ]
-    tree.subgraphs, tree.signatureDefs = [main], None
+    tree.subgraphs = [main]
+    tree.signatureDefs = None
     return pack(tree)
 
 

@@ -102,7 +102,8 @@ def _cache_collisions(operators: Iterable[Operator]) -> Iterator[Operator]:
     """
     on_npu: dict[tuple[bytes, int], list[_CacheEntry]] = {}
     for layer in (each for each in operators if each.name in _CACHED):
-        (source, weights, bias, *_), result = (*layer.inputs, ABSENT), layer.outputs[0]
+        (source, weights, bias, *_) = (*layer.inputs, ABSENT)
+        result = layer.outputs[0]
         if weights.data is None or not (source.affine and weights.affine and result.affine):
             continue
         entry = _CacheEntry(
@@ -159,7 +160,8 @@ def _has_tiny_slope(operator: Operator) -> bool:
     """
     if operator.name != "LEAKY_RELU":
         return False
-    source, result = operator.inputs[0].affine, operator.outputs[0].affine
+    source = operator.inputs[0].affine
+    result = operator.outputs[0].affine
     slope = abs(operator.option("alpha")) * source.scale / result.scale if source and result else 0
     return bool(0 < slope < _MIN_SLOPE)
 
@@ -193,7 +195,8 @@ def _is_tested(operator: Operator) -> bool:
 
     Vela rewrites even the operators that it leaves on the core, so it must not see any others.
     """
-    name, types = operator.name, (x.element_type for x in operator.inputs if x.data is None)
+    name = operator.name
+    types = (x.element_type for x in operator.inputs if x.data is None)
     dtype = next(filter(None, types), DType.INT8)
     if dtype is DType.UINT8 and name in ("CONCATENATION", "RESHAPE"):
         # TensorFlow 1 lets these change the scale, which Vela refuses or rounds differently.
@@ -204,7 +207,8 @@ def _is_tested(operator: Operator) -> bool:
 
 
 def _is_padded(pool: Operator) -> bool:
-    given, made = pool.inputs[0].shape, pool.outputs[0].shape
+    given = pool.inputs[0].shape
+    made = pool.outputs[0].shape
     return bool(
         (made[1] - 1) * pool.option("stride_h") + pool.option("filter_height") > given[1]
         or (made[2] - 1) * pool.option("stride_w") + pool.option("filter_width") > given[2]

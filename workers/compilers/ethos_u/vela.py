@@ -63,7 +63,8 @@ def optimise(data: bytes, accelerator: str, room: int, *, least_ram: bool = Fals
             made = regor.compile(f"Ethos{product.upper()}", data, "TFLITE", system, options=options)
     except (RuntimeError, ValueError) as error:
         raise UnsupportedModel(f"Vela cannot compile it: {first_line(error)}") from None
-    file, report = bytes(made.model), made.perf_report
+    file = bytes(made.model)
+    report = made.perf_report
     return VelaOutput(from_tflite.read(file), _offsets(file), report.totalCycles, report.macCount)
 
 

@@ -16,7 +16,9 @@ from tinymlaas.contract.wire import format_error_list
 
 _Name = Annotated[str, Field(pattern=r"^[A-Za-z0-9]{1,16}$")]
 _Hertz = Annotated[int, Field(ge=1_000_000, le=400_000_000)]
-_MIN_PHASE_DETECTOR_HZ, _VCO_HZ = 10_000_000, 600_000_000  # Lattice FPGA-DS-02012, "sysCLOCK PLL"
+# Lattice FPGA-DS-02012, "sysCLOCK PLL"
+_MIN_PHASE_DETECTOR_HZ = 10_000_000
+_VCO_HZ = 600_000_000
 _MIN_CLOCKS_PER_BIT = 24  # so that rounding costs the UART at most 2%
 _WORDS = {"extra_forbidden": "unknown key", "missing": "required key is missing"}
 

@@ -41,9 +41,11 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     Raises:
         UnsupportedModel: the engine cannot compute the model, or the design cannot be routed.
     """
-    board, lanes = read_fpga_board(task.target), int(task.options["multipliers"])
+    board = read_fpga_board(task.target)
+    lanes = int(task.options["multipliers"])
     network = lower(tflite_file.read(model.read_bytes()), lanes)
-    tables, driver = build_tables(network.layers, lanes), Driver(task, network)
+    tables = build_tables(network.layers, lanes)
+    driver = Driver(task, network)
     made = _build_design(driver, tables, board, task.options["until"])
     source, _ = driver.render_files()
     _write_files(out, driver.render_files())

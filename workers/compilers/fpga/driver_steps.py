@@ -21,7 +21,9 @@ class Step:
 
 def make_driver_step(operator: Operator) -> Step:
     """Return the FPGA driver's call for a QUANTIZE, DEQUANTIZE, SOFTMAX or LOGISTIC operator."""
-    source, output, name = operator.input(), operator.output, operator.name
+    source = operator.input()
+    output = operator.output
+    name = operator.name
     size = prod(source.shape)
     if name == "QUANTIZE" and source.dtype == "int8":
         factor = to_fixed_point(source.scale / output.scale, most=20)
@@ -36,7 +38,8 @@ def make_driver_step(operator: Operator) -> Step:
         if shift < 0:
             raise Refusal(f"its input scale {source.scale:g} is too small")
         return Step(name, (size, source.zero, multiplier, shift, (15 << 27) >> shift))
-    real, classes = operator.options.beta * source.scale * 2**26, (1, *source.shape)[-1]
+    real = operator.options.beta * source.scale * 2**26
+    classes = (1, *source.shape)[-1]
     if not real > 1 or classes > _MAX_CLASSES:
         raise Refusal(f"its input scale is too small, or it has more than {_MAX_CLASSES} classes")
     multiplier, shift = to_fixed_point(min(real, 2.0**31 - 1), most=31)

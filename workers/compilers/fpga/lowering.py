@@ -51,7 +51,8 @@ def lower(graph: Graph, lanes: int) -> Network:
     """
     if not graph.inputs:
         raise UnsupportedModel("it has no input")
-    lowering, reasons = _Lowering(graph, lanes), []
+    lowering = _Lowering(graph, lanes)
+    reasons = []
     try:
         inputs = tuple(lowering.lower_input(number) for number in range(len(graph.inputs)))
         for operator in graph.operators:
@@ -70,7 +71,8 @@ def lower(graph: Graph, lanes: int) -> Network:
 
 class _Lowering:
     def __init__(self, graph: Graph, lanes: int) -> None:
-        self._graph, self._lanes = graph, lanes
+        self._graph = graph
+        self._lanes = lanes
         self.layers: list[Layer] = []
         self.views: dict[Tensor, View] = {}
         self._steps: dict[Tensor, tuple[Step, ...]] = {}  # what the driver does to such a view
@@ -85,7 +87,8 @@ class _Lowering:
                 raise Refusal(
                     "for the FPGA, an input must be int8, or float32 that is quantised at once"
                 )
-            tensor, steps = readers[0].output, (make_driver_step(readers[0]),)
+            tensor = readers[0].output
+            steps = (make_driver_step(readers[0]),)
         view = self.views[tensor] = View.allocate(tensor.shape)
         size = view.buffer.size
         self.layers.append(Layer(f"input {number}", Kind.LOAD, view, view.buffer, (1, 1, size)))
@@ -130,7 +133,8 @@ class _Lowering:
     def _copy_view(self, view: View, zero: int = 0) -> View:
         """Add an FPGA layer that copies a tensor view into a new contiguous buffer."""
         image, before = _unpad(_reshape_to_hwc(view))
-        copy, shape = View.allocate(view.index.shape), _reshape_to_hwc(view).index.shape
+        copy = View.allocate(view.index.shape)
+        shape = _reshape_to_hwc(view).index.shape
         source = self._ensure_strided(image)
         self.layers.append(
             Layer("a copy", Kind.COPY, source, copy.buffer, shape, before=before, pad_value=zero)
@@ -154,18 +158,22 @@ class _Lowering:
 
     def _align_pixels_to_words(self, image: View) -> View:
         """Lay out `image` so that each pixel starts an FPGA memory word, copying it if needed."""
-        buffer, run = image.buffer, image.index.shape[2]
+        buffer = image.buffer
+        run = image.index.shape[2]
         free = (buffer.run == run or not buffer.settled) and not any(
             strides(buffer.offsets(each, self._lanes, run)) is None for each in buffer.read
         )
         if not (image.in_order and free):
             image = self._copy_view(image)
-        image.buffer.run, image.buffer.settled = run, True
+        image.buffer.run = run
+        image.buffer.settled = True
         return image
 
     def _window_layer(self, operator: Operator, size: Pair, *, lanewise: bool, fill: int) -> Layer:
         """Return an FPGA layer with a convolution's or pool's window, padded with `fill`."""
-        source, output, options = operator.input(), operator.output, operator.options
+        source = operator.input()
+        output = operator.output
+        options = operator.options
         if len(source.shape) != 4 or len(output.shape) != 4 or source.shape[0] != 1:
             raise Refusal("on the FPGA, it must have one image of rows, columns and channels")
         stride = options.strideH, options.strideW
@@ -202,7 +210,8 @@ class _Lowering:
     # Operators
 
     def convolution(self, operator: Operator) -> None:
-        weights, source = _get_int8_weights(operator, 4), operator.input()
+        weights = _get_int8_weights(operator, 4)
+        source = operator.input()
         if operator.name == "DEPTHWISE_CONV_2D":
             weights = weights.transpose(3, 1, 2, 0)
         channels, height, width, depth = weights.shape
@@ -217,15 +226,18 @@ class _Lowering:
         self._append_layer(operator, _attach_weights(layer, operator, weights))
 
     def dense(self, operator: Operator) -> None:
-        weights, source = _get_int8_weights(operator, 2), operator.input()
-        view, (channels, depth) = self._view_of(source), weights.shape
+        weights = _get_int8_weights(operator, 2)
+        source = operator.input()
+        view = self._view_of(source)
+        (channels, depth) = weights.shape
         rows, rest = divmod(view.index.size, depth)
         if rest or operator.options.weightsFormat:
             raise Refusal(f"weights {weights.shape} do not match its input {source.shape}")
         limits = scaling.clamp_range(operator.options.fusedActivationFunction, operator.output)
         layer = Layer("", Kind.ACROSS, view, None, (1, rows, channels), limits=limits)
         if rows == 1:  # the weights are put in the order of the buffer
-            index, given = view.index.ravel(), weights
+            index = view.index.ravel()
+            given = weights
             weights = np.zeros((channels, view.buffer.size), np.int8)
             weights[:, index[index != PADDING]] = given[:, index != PADDING]
             layer = replace(layer, flat=True)
@@ -254,7 +266,8 @@ class _Lowering:
         self._append_layer(operator, replace(layer, scales=scales))
 
     def mean(self, operator: Operator) -> None:
-        source, output = operator.input(), operator.output
+        source = operator.input()
+        output = operator.output
         rank = len(source.shape)
         axes = {rank - 1 - int(axis) % rank for axis in operator.input(1).constant_values.flat}
         layer = self._identity_layer(source)
@@ -289,7 +302,8 @@ class _Lowering:
         self._append_layer(operator, layer)
 
     def rescale(self, operator: Operator) -> None:
-        source, output = operator.input(), operator.output
+        source = operator.input()
+        output = operator.output
         if source in self._steps and operator.name == "QUANTIZE":
             self.lower_to_driver_step(operator)
             return
@@ -308,7 +322,8 @@ class _Lowering:
 
     def minimum_or_maximum(self, operator: Operator) -> None:
         """Lower MINIMUM or MAXIMUM with one number, if possible into the layer before it."""
-        source, other = operator.input(0), operator.input(1)
+        source = operator.input(0)
+        other = operator.input(1)
         if other.constant_values.size != 1 or source.shape != operator.output.shape:
             raise Refusal("on the FPGA, its second input must be one constant number")
         bound = int(other.constant_values.flat[0])
@@ -323,7 +338,8 @@ class _Lowering:
             self._append_layer(operator, replace(self._identity_layer(source), limits=limits))
 
     def reshape(self, operator: Operator) -> None:
-        source, output = operator.input(), operator.output
+        source = operator.input()
+        output = operator.output
         if source in self._steps:
             self.views[output], self._steps[output] = self.views[source], self._steps[source]
             return
@@ -335,13 +351,15 @@ class _Lowering:
         self.views[output] = View(view.buffer, view.index.reshape(output.shape))
 
     def transpose(self, operator: Operator) -> None:
-        view, order = self._view_of(operator.input()), operator.input(1).constant_values.tolist()
+        view = self._view_of(operator.input())
+        order = operator.input(1).constant_values.tolist()
         if PADDING in view.index:
             view = self._copy_view(view, operator.input().zero)
         self.views[operator.output] = View(view.buffer, view.index.transpose(order))
 
     def pad(self, operator: Operator) -> None:
-        view, amounts = self._view_of(operator.input()), operator.input(1).constant_values
+        view = self._view_of(operator.input())
+        amounts = operator.input(1).constant_values
         if amounts.min() < 0 or amounts[-1].any() or amounts[:-3].any():
             raise Refusal("on the FPGA, it may pad only rows and columns")
         index = np.pad(view.index, amounts, constant_values=PADDING)
@@ -383,7 +401,9 @@ def _get_int8_weights(operator: Operator, rank: int) -> Array:
 
 def _attach_weights(layer: Layer, operator: Operator, weights: Array) -> Layer:
     """Attach weights and scales to an FPGA layer, folding the input zero point into the bias."""
-    source, output, channels = operator.input(), operator.output, len(weights)
+    source = operator.input()
+    output = operator.output
+    channels = len(weights)
     given = operator.inputs[2] if len(operator.inputs) > 2 else None
     bias = np.zeros(channels, np.int64) if given is None else given.constant_values
     reals = operator.input(1).scales

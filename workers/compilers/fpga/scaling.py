@@ -11,7 +11,8 @@ from tinymlaas.workers.compilers.fpga.tflite_file import Refusal, Tensor
 
 _ADD_SHIFT = 20  # TFLite's, for int8
 _LIMITS = {0: (-math.inf, math.inf), 1: (0, math.inf), 2: (-1, 1), 3: (0, 6)}  # by the schema
-RELU, RELU6 = 1, 3
+RELU = 1
+RELU6 = 3
 ADD_WEIGHTS = ((1, 0, 0, 0), (64, 64, 64, 64))
 """Taps that make the sum 256 × the coarser input + the finer one, of which it is the low byte."""
 
@@ -38,7 +39,8 @@ def to_fixed_point(real: float, most: int = 30) -> tuple[int, int]:
     fraction, shift = math.frexp(real)
     multiplier = math.floor(fraction * 2**31 + 0.5)
     if multiplier == 1 << 31:
-        multiplier, shift = 1 << 30, shift + 1
+        multiplier = 1 << 30
+        shift = shift + 1
     return (0, 0) if shift < -31 else (multiplier, shift)
 
 
@@ -89,7 +91,8 @@ def addition_params(coarser: Tensor, finer: Tensor, output: Tensor) -> list[Requ
     twice = 2 * coarser.scale
     multiplier, shift = to_fixed_point(finer.scale / twice)
     last, last_shift = to_fixed_point(twice / (output.scale * (1 << _ADD_SHIFT)), most=0)
-    left, scales = _ADD_SHIFT - 1 - 8, []
+    left = _ADD_SHIFT - 1 - 8
+    scales = []
     for value in np.arange(256).astype(np.int8).tolist():
         high = (((value - finer.zero) << _ADD_SHIFT) * multiplier + (1 << 30)) >> 31
         rescaled = (abs(high) + (1 << -shift >> 1)) >> -shift

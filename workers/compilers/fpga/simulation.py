@@ -26,7 +26,8 @@ def simulate(task: RunTask, given: Path, out: Path) -> Ran:
         folder = Path(scratch)
         print_progress("building the simulation with Verilator")
         bench = _compile_test_bench(task.name, module, folder)
-        samples, start = (given / task.samples_file).read_bytes(), 0
+        samples = (given / task.samples_file).read_bytes()
+        start = 0
         whole = sum(each.spec.nbytes for each in task.inputs)
         for number, size in enumerate(each.spec.nbytes for each in task.inputs):
             parts = (samples[at : at + size] for at in range(start, len(samples), whole))

@@ -44,14 +44,16 @@ class Driver:
 
     def __init__(self, task: CompileTask, network: Network) -> None:
         """Lay out the driver's arena: model inputs, outputs, and the FPGA's transfer buffers."""
-        self.name, self.arena = task.name, Arena(_ALIGNMENT)
+        self.name = task.name
+        self.arena = Arena(_ALIGNMENT)
         self.inputs = self.arena.place(task.summary.inputs)
         self.outputs = self.arena.place(task.summary.outputs)
         ends = (*network.inputs, *network.outputs)
         self.steps = list(dict.fromkeys(step.name for end in ends for step in end.steps))
         self.bytes_in = sum(end.size for end in network.inputs)
         self.bytes_out = sum(end.size for end in network.outputs)
-        self.sent, self.received = self.arena.alloc(self.bytes_in), self.arena.alloc(self.bytes_out)
+        self.sent = self.arena.alloc(self.bytes_in)
+        self.received = self.arena.alloc(self.bytes_out)
         self.before = list(_io_calls(network.inputs, self.inputs, self.sent, sending=True))
         self.after = list(_io_calls(network.outputs, self.outputs, self.received, sending=False))
 
@@ -82,7 +84,8 @@ def render_design(
     driver: Driver, tables: Tables, board: Board, pll: Pll | None
 ) -> tuple[dict[str, str], BitstreamFlow]:
     """Render the FPGA design's files, and return them with the tool flow for its bitstream."""
-    name, clock_hz = driver.name, board.design_clock_hz(pll)
+    name = driver.name
+    clock_hz = board.design_clock_hz(pll)
     verilog = [f"{name}_{each}" for each in VERILOG]
     flow = BitstreamFlow(name, board, verilog, clock_hz)
     lane_bits = tables.lanes.bit_length() - 1

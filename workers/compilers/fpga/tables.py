@@ -69,7 +69,9 @@ class Tables:
 def build_tables(layers: Sequence[Layer], lanes: int) -> Tables:
     """Build the layer table and memory contents for an FPGA engine with `lanes` multipliers."""
     places, words = _allocate_buffers(layers, lanes)
-    rows, weights, scales = [], list[Array](), list[RequantParams]()
+    rows = []
+    weights = list[Array]()
+    scales = list[RequantParams]()
     for layer in layers:
         rows.append(_make_row(layer, lanes, places, sum(map(len, weights)), len(scales)))
         if layer.kind not in (Kind.LOAD, Kind.SEND):
@@ -147,7 +149,8 @@ def _is_padded(layer: Layer) -> bool:
 
 def _make_cursor(start: int, steps: Loops, counts: Loops) -> AddressCounter:
     """Convert nested loops' strides to address jumps, each of which rewinds the inner loops."""
-    jumps, inner = [], 0
+    jumps = []
+    inner = 0
     for step, count in zip(steps, counts, strict=True):
         jumps.append(step - inner if count > 1 else 0)
         inner += step * (count - 1)
@@ -190,7 +193,8 @@ def _make_row(
 
 def _read_pattern(layer: Layer, lanes: int, places: dict[Buffer, int]) -> tuple[Loops, int, Loops]:
     """Return how an FPGA layer reads its input: window loop counts, start address and strides."""
-    buffer, (_, height, width, depth) = layer.source.buffer, layer.weights.shape
+    buffer = layer.source.buffer
+    (_, height, width, depth) = layer.weights.shape
     start = places[buffer]
     if layer.kind is Kind.LOAD:
         return (1, 1, 1), 0, (0,) * 6

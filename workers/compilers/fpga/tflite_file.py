@@ -101,7 +101,8 @@ def read(data: bytes) -> Graph:
 
 def _parse_tensor(tensor: Any, content: Any) -> Tensor:
     shape = () if tensor.shape is None else tuple(map(int, tensor.shape))
-    dtype, data = _TYPES[tensor.type], None
+    dtype = _TYPES[tensor.type]
+    data = None
     if content is not None and len(content) and dtype in _PLAIN and tensor.sparsity is None:
         data = np.frombuffer(bytes(content), dtype).reshape(shape)
     scales, zeros = (getattr(tensor.quantization, name, None) for name in ("scale", "zeroPoint"))

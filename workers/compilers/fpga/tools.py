@@ -17,7 +17,10 @@ from tinymlaas.contract.module.compiler import Resource
 from tinymlaas.workers.compilers.fpga import yosys_path
 from tinymlaas.workers.compilers.fpga.board import Board
 
-NETLIST, _ROUTED, _CELLS, _REPORT = "netlist.json", "routed.txt", "cells.json", "report.json"
+NETLIST = "netlist.json"
+_ROUTED = "routed.txt"
+_CELLS = "cells.json"
+_REPORT = "report.json"
 BLOCK_RAMS = "block RAMs"
 # The cells of yosys and of nextpnr for each resource, and how many of it one takes.
 _COUNTED = {

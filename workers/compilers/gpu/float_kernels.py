@@ -55,7 +55,8 @@ def convolution(k: Kernel, layer: layers.ConvolutionF32, x: Tensor, *others: Ten
     place = k.unravel_index(item, layer.output_shape)
     value = emit_convolution_loops(k, layer, x, place).astype("float32")
     if layer.scales is not None:
-        own, given = k.constant(layer.scales)[place[3]], others[0][place[0]]
+        own = k.constant(layer.scales)[place[3]]
+        given = others[0][place[0]]
         value = value * own * given if layer.in_turn else value * (own * given)
     value += k.constant(layer.bias)[place[3]]
     if layer.residual:
@@ -96,7 +97,9 @@ def reduce(k: Kernel, layer: layers.ReduceF32Layer, x: Tensor, y: Tensor) -> Non
 def softmax(k: Kernel, layer: layers.SoftmaxF32Layer, x: Tensor, y: Tensor) -> None:
     """Generate the GPU kernel for a float softmax, with one thread per row."""
     first = k.set_thread_count(layer.rows) * layer.size
-    most, total, beta = k.declare(x[first]), k.declare(0.0), k.float_constant(layer.beta)
+    most = k.declare(x[first])
+    total = k.declare(0.0)
+    beta = k.float_constant(layer.beta)
     with k.loop(layer.size) as i:
         most.value = tirx.max(most.value, k.let(x[first + i]))
     with k.loop(layer.size) as i:
@@ -139,12 +142,14 @@ def quantize_rows(
         if layer.asymmetric:
             scale.value = (high.value - low.value) / k.float_constant(255)
             inverse.value = 1.0 / scale.value
-            below, above = k.let(low.value / scale.value), k.let(high.value / scale.value)
+            below = k.let(low.value / scale.value)
+            above = k.let(high.value / scale.value)
             exact = select(128.0 - below < 127.0 + above, -128.0 - below, 127.0 - above)
             zero.value = _round_half_away(k, _clamp(k, exact, (-128, 127)))
         else:
             peak = k.let(tirx.max(0.0 - low.value, high.value))
-            scale.value, inverse.value = peak / k.float_constant(127), 127.0 / peak
+            scale.value = peak / k.float_constant(127)
+            inverse.value = 127.0 / peak
     with k.loop(layer.size) as i:
         step = _round_half_away(k, k.let(x[row * layer.size + i] * inverse.value)) + zero.value
         steps[row * layer.size + i] = clamp(step, -128, 127) - zero.value

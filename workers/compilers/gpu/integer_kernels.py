@@ -17,12 +17,15 @@ from tinymlaas.workers.compilers.gpu.windows import emit_convolution_loops, emit
 
 _HALF = 0xFFFF
 _MAX_INT32 = (1 << 31) - 1
-_48_OVER_17, _MINUS_32_OVER_17 = 1515870810, -1010580540  # Q2.29
+# Q2.29
+_48_OVER_17 = 1515870810
+_MINUS_32_OVER_17 = -1010580540
 
 
 def _high_mul(k: Kernel, a: Expr, b: Expr) -> Expr:
     """Return a × b / 2^31 with halves rounded up, from four products of 16 bits."""
-    a, b = k.let(a), k.let(b)
+    a = k.let(a)
+    b = k.let(b)
     lowest = (a & _HALF).astype("uint32") * (b & _HALF).astype("uint32")
     one = k.let((a >> 16) * (b & _HALF) + (lowest >> tirx.const(16, "uint32")).astype("int32"))
     two = k.let((a & _HALF) * (b >> 16) + (one & _HALF))
@@ -31,7 +34,8 @@ def _high_mul(k: Kernel, a: Expr, b: Expr) -> Expr:
 
 
 def _rounding_shift(k: Kernel, value: Expr, bits: Expr) -> Expr:
-    value, bits = k.let(value), k.let(bits)
+    value = k.let(value)
+    bits = k.let(bits)
     mask = k.let(k.let(_MAX_INT32) >> 31 - bits)
     return (value >> bits) + select((value & mask) > (mask >> 1) - (value >> 31), 1, 0)
 
@@ -67,7 +71,9 @@ def dense(k: Kernel, layer: layers.DenseLayer, x: Tensor, y: Tensor) -> None:
     channels, depth = layer.weights.shape
     item = k.set_thread_count(layer.batch * channels)
     row, channel = k.unravel_index(item, (layer.batch, channels))
-    total, weights, zero = k.declare(0), k.constant(layer.weights), layer.quant.input_zero_point
+    total = k.declare(0)
+    weights = k.constant(layer.weights)
+    zero = layer.quant.input_zero_point
     with k.loop(depth) as i:
         total.value += (x[row * depth + i] - zero) * weights[channel * depth + i]
     y[item] = _requantise_accumulator(k, layer, total.value, channel)
@@ -88,10 +94,12 @@ def elementwise(
 ) -> None:
     """Generate the GPU kernel for an element-wise operation on two quantised tensors."""
     if isinstance(layer, layers.AddLayer):
-        item, kind = k.set_thread_count(layer.size), "add"
+        item = k.set_thread_count(layer.size)
+        kind = "add"
         places = [item, item]
     else:
-        item, kind = k.set_thread_count(prod(layer.shape)), layer.kind
+        item = k.set_thread_count(prod(layer.shape))
+        kind = layer.kind
         places = [offset(k.unravel_index(item, layer.shape), strides) for strides in layer.strides]
     a, b = (k.let(x[places[n]] - layer.input_zero_points[n]) for n, x in enumerate((one, two)))
     factors = [(int(m), int(s)) for m, s in zip(layer.multipliers, layer.shifts, strict=True)]
@@ -140,8 +148,10 @@ def softmax(k: Kernel, layer: layers.SoftmaxLayer, x: Tensor, y: Tensor) -> None
     powers = np.zeros(256, np.int32)
     for below in range(min(255, -layer.diff_min) + 1):
         powers[below] = exp_negative(doubling_high_mul(-below << layer.shift, layer.multiplier), 5)
-    first, exponential = k.set_thread_count(layer.rows) * layer.size, k.constant(powers)
-    most, total = k.declare(-128), k.declare(0)
+    first = k.set_thread_count(layer.rows) * layer.size
+    exponential = k.constant(powers)
+    most = k.declare(-128)
+    total = k.declare(0)
     with k.loop(layer.size) as i:
         most.value = tirx.max(most.value, x[first + i])
     with k.loop(layer.size) as i:

@@ -138,7 +138,8 @@ class Kernel:
 
     def unravel_index(self, index: Expr, shape: Sequence[int]) -> list[Expr]:
         """Return the coordinates of a row-major `index`; the first size does not matter."""
-        found, index = [], self.let(index)
+        found = []
+        index = self.let(index)
         for size in reversed(shape[1:]):
             found.append(self.let(tirx.truncmod(index, size)))
             index = self.let(tirx.truncdiv(index, size))
@@ -149,7 +150,8 @@ class Kernel:
         """Wrap the GPU statements added within the context in a loop; yield its counter."""
         counter = tirx.Var(f"i{next(self._numbers)}", "int32")
         self._scopes.append([])
-        before, self.iterations = self.iterations, 0
+        before = self.iterations
+        self.iterations = 0
         yield counter
         self.iterations = before + (extent + 1) + extent * self.iterations  # one more ends it
         body = tirx.stmt_seq(*self._scopes.pop())

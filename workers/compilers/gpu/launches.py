@@ -51,7 +51,8 @@ _WRITERS: dict[type, Callable[..., None]] = {
 }
 _WORD_TYPES = {DType.FLOAT32: "float32", DType.UINT8: "uint32"}
 # What every WebGPU device allows (its specification, "Limits").
-_MAX_ELEMENTS, _MAX_BYTES = 65535 * BLOCK, 128 << 20
+_MAX_ELEMENTS = 65535 * BLOCK
+_MAX_BYTES = 128 << 20
 
 
 class LaunchPlan:
@@ -136,9 +137,11 @@ class LaunchPlan:
         self._get_tensor(k, number)[item] = k.tensor_at(start, self._values[number].dtype)[item]
 
     def _add_output_pack_kernel(self, number: int, start: int) -> None:
-        k, size = self._new_kernel("output"), self._element_count(number)
+        k = self._new_kernel("output")
+        size = self._element_count(number)
         bits = 8 * self._values[number].dtype.itemsize
-        item, word = k.set_thread_count(-(-size * bits // 32)), k.declare(0)
+        item = k.set_thread_count(-(-size * bits // 32))
+        word = k.declare(0)
         x = replace(self._get_tensor(k, number), dtype=np.dtype("int32"))
         with k.loop(32 // bits) as part:
             index = k.let(item * (32 // bits) + part)

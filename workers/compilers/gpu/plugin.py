@@ -36,7 +36,9 @@ _WITHOUT_KERNEL = {
 
 
 def _list_operators() -> tuple[OperatorSupport, ...]:
-    tflite, onnx, real = ModelFormat.TFLITE, ModelFormat.ONNX, DType.FLOAT32
+    tflite = ModelFormat.TFLITE
+    onnx = ModelFormat.ONNX
+    real = DType.FLOAT32
     rows = [(onnx, dtype, set(names), False) for dtype, names in INTEGER_OPERATORS.items()]
     rows.append((onnx, real, set(FLOAT_OPERATORS), False))
     for dtype in (DType.INT8, DType.UINT8, DType.INT32, real):
@@ -90,7 +92,8 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     switches = parse(compile_task_options(task))
     program = to_program(unroll_while_loops(to_graph(model, task.format, switches)), switches)
     network = task.summary.unstreamed()
-    specs, inputs = (*network.inputs, *network.outputs), len(program.inputs)
+    specs = (*network.inputs, *network.outputs)
+    inputs = len(program.inputs)
     values = [program.values[n] for n in (*program.inputs, *program.outputs)]
     if [(v.dtype, v.nbytes) for v in values] != [(s.dtype, s.nbytes) for s in specs]:
         raise UnsupportedModel("its inputs and outputs are not computed as the model declares them")

@@ -28,7 +28,8 @@ def generate_files(
     The runners' functions begin with `prefix`. `core` is the C file that calls them, if the module
     has features, a stream or state.
     """
-    shader, constants = _generate_wgsl(launches.kernels), bytes(launches.constants.data)
+    shader = _generate_wgsl(launches.kernels)
+    constants = bytes(launches.constants.data)
     plan = {
         "block": BLOCK,
         "input_bytes": 4 * launches.ends[inputs],

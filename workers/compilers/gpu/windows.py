@@ -45,7 +45,8 @@ def emit_convolution_loops(
 ) -> Expr:
     """Generate the GPU loops that accumulate one convolution output; return the accumulator."""
     _, rows, columns, depth = layer.weights.shape
-    weights, channel = k.constant(layer.weights), place[3]
+    weights = k.constant(layer.weights)
+    channel = place[3]
     total = k.declare(0.0 if x.dtype.kind == "f" else 0)
     with loop_over_window(k, layer, place, (rows, columns), layer.dilation) as (tap, pixel):
         if isinstance(layer, DepthwiseLayer | DepthwiseF32Layer):
@@ -65,7 +66,8 @@ def emit_pool(
 ) -> tuple[Expr, Expr]:
     """Generate the GPU loops over a pooling window; return its maximum or sum, and pixel count."""
     place = k.unravel_index(item, layer.output_shape)
-    total, pixels = k.declare(0.0 if x.dtype.kind == "f" else 0), k.declare(0)
+    total = k.declare(0.0 if x.dtype.kind == "f" else 0)
+    pixels = k.declare(0)
     with loop_over_window(k, layer, place, layer.window) as (_, pixel):
         value = k.let(x[pixel + place[3]])
         if layer.kind == "max":
@@ -81,7 +83,8 @@ def emit_sum(k: Kernel, layer: ReduceLayer | ReduceF32Layer, x: Tensor) -> tuple
     """Generate a GPU reduction; return a thread's output index, its sum, and the term count."""
     kept, counts = ([count for count, _ in axes] for axes in (layer.kept, layer.reduced))
     item = k.set_thread_count(prod(kept))
-    place, total = k.unravel_index(item, kept), k.declare(0.0 if x.dtype.kind == "f" else 0)
+    place = k.unravel_index(item, kept)
+    total = k.declare(0.0 if x.dtype.kind == "f" else 0)
     with k.nested_loops(counts) as inner:
         total.value += x[offset([*place, *inner], [s for _, s in (*layer.kept, *layer.reduced)])]
     return item, total.value, prod(counts)

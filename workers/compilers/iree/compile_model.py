@@ -21,7 +21,8 @@ from tinymlaas.workers.compilers.iree.host_program import ALIGNMENT, HostProgram
 from tinymlaas.workers.compilers.iree.llvm_targets import llvm_target
 from tinymlaas.workers.compilers.plugin_program import Arena
 
-_OBJECT, _SOURCE = "kernels.o", "model.c"
+_OBJECT = "kernels.o"
+_SOURCE = "model.c"
 _FLAGS = (
     "--iree-hal-target-device=local",
     "--iree-hal-local-target-device-backends=llvm-cpu",
@@ -49,7 +50,8 @@ def compile_model(task: CompileTask, model: Path, out: Path, version: str) -> Co
     Raises:
         UnsupportedModel: IREE refuses the model, or its program needs IREE's runtime.
     """
-    target, entry = llvm_target(task.target), f"{task.name}_iree"
+    target = llvm_target(task.target)
+    entry = f"{task.name}_iree"
     flags = (*_FLAGS, *(f"--iree-llvmcpu-target-{n}={v}" for n, v in target.flags.items()))
     arena = Arena(ALIGNMENT)
     inputs = arena.place(task.summary.inputs)

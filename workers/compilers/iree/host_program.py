@@ -86,7 +86,8 @@ class HostProgram:
         self.kernels: dict[str, str] = {}
         self.supplied = {name: f"{entry}_{name}" for name in _EXTREMES}
         self.output_offsets: list[int] = []
-        self._entry, self._arena = entry, arena
+        self._entry = entry
+        self._arena = arena
         self._lines: list[str] = []
         self._reads_weights = False
         (main,) = (op for op in _find_ops(hal, "util.func") if "iree.abi.stub" in op.attributes)
@@ -157,7 +158,8 @@ class HostProgram:
 
     def _emit_fill(self, op: Any) -> None:
         pattern, target, _, offset, length = op.operands
-        to, width = self._c_address(target, offset), max(1, pattern.type.width // 8)
+        to = self._c_address(target, offset)
+        width = max(1, pattern.type.width // 8)
         bits = _bit_pattern(pattern)
         if width == 1 or bits == 0:
             self._lines.append(f"memset({to}, {bits}, {_constant_value(length)});")
@@ -218,7 +220,8 @@ def _constant_value(value: Any) -> Any:
 
 def _bit_pattern(value: Any) -> int:
     """Return the bit pattern of an MLIR integer or float constant as an unsigned integer."""
-    number, width = _constant_value(value), max(8, int(value.type.width))
+    number = _constant_value(value)
+    width = max(8, int(value.type.width))
     if isinstance(number, float):
         return int.from_bytes(np.array(number, f"<f{width // 8}").tobytes(), "little")
     return int(number) % (1 << width)

@@ -58,7 +58,8 @@ def build(
         InvalidModel: the file is damaged.
         UnsupportedModel: operators or options that are not supported, one reason each.
     """
-    asked, last = (data, fmt, switches, summary), _last_program.get()
+    asked = (data, fmt, switches, summary)
+    last = _last_program.get()
     if last is None:
         program = _make_program(data, fmt, switches, summary)
     else:

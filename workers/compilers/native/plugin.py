@@ -245,7 +245,8 @@ def compile(
 
     if reasons := supports(task).reasons:
         raise UnsupportedModel(*reasons)
-    options, version = compile_task_options(task), ""
+    options = compile_task_options(task)
+    version = ""
     if task.kernels == WITH_TVM:
         from tinymlaas.workers.compilers.native.with_tvm import generate
 

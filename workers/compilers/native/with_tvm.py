@@ -148,7 +148,9 @@ def _tvm_operator_span(run: Sequence[Step]) -> list[int]:
 
 def _fill_with_tvm(program: Program, parts: Parts, supplier: TvmPartCompiler) -> Program:
     """Replace each run of placeholder layers in `program` by steps that TVM compiles."""
-    values, steps, done = dict(program.values), list[Step](), 0
+    values = dict(program.values)
+    steps = list[Step]()
+    done = 0
     for foreign, group in groupby(program.steps, _is_tvm_layer):
         run = list(group)
         done += len(run)
@@ -186,7 +188,8 @@ def _renumber_steps(
     ]
     if sizes[0] != sizes[1]:
         raise UnsupportedModel(f"{origin}: TVM changes the types or sizes of its tensors")
-    numbers, first = dict(zip(own, boundary, strict=True)), max(values) + 1
+    numbers = dict(zip(own, boundary, strict=True))
+    first = max(values) + 1
     for number, value in part.values.items():
         values.setdefault(numbers.setdefault(number, first + number), value)
     return [

@@ -89,11 +89,13 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     Raises:
         UnsupportedModel: nncase refuses the model.
     """
-    name, kmodel = task.name, kmodel_name(task.name)
+    name = task.name
+    kmodel = kmodel_name(task.name)
     print_progress("quantising and compiling with nncase")
     call_nncase(lambda: _write_kmodel(task, model, out / kmodel), "compile")
     arena = Arena(16)
-    inputs, outputs = arena.place(task.summary.inputs), arena.place(task.summary.outputs)
+    inputs = arena.place(task.summary.inputs)
+    outputs = arena.place(task.summary.outputs)
     copies = {
         side: "\n".join(
             f"  if (!{function}({i}, arena + {each.offset}, {each.spec.nbytes})) return -1;"
@@ -135,7 +137,9 @@ def _write_kmodel(task: CompileTask, model: Path, kmodel: Path) -> None:
     if task.calibration is None:
         raise UnsupportedModel("it needs calibration samples")
     options = nncase.CompileOptions()
-    options.target, options.dump_ir, options.dump_asm = "k230", False, False
+    options.target = "k230"
+    options.dump_ir = False
+    options.dump_asm = False
     compiler = nncase.Compiler(options)
     if task.format is ModelFormat.ONNX:
         compiler.import_onnx(model.read_bytes(), nncase.ImportOptions())

@@ -9,9 +9,11 @@ from ai_edge_litert import schema_py_generated as schema
 
 def dequantise_weights(model: bytes) -> bytes:
     """Return a model with float activations, whose int8 constants are replaced by real values."""
-    tree, changed = schema.ModelT.InitFromPackedBuf(model), False
+    tree = schema.ModelT.InitFromPackedBuf(model)
+    changed = False
     for tensor in tree.subgraphs[0].tensors:
-        stored, steps = tree.buffers[tensor.buffer].data, tensor.quantization
+        stored = tree.buffers[tensor.buffer].data
+        steps = tensor.quantization
         constant = tensor.type == schema.TensorType.INT8 and stored is not None and len(stored)
         if not constant or steps is None or steps.scale is None:
             continue
@@ -20,8 +22,10 @@ def dequantise_weights(model: bytes) -> bytes:
         values = (np.frombuffer(bytes(stored), np.int8).reshape(tensor.shape) - zero) * scale
         buffer = schema.BufferT()  # another tensor may share the old one
         buffer.data = np.frombuffer(values.astype("<f4").tobytes(), np.uint8)
-        tensor.type, tensor.quantization = schema.TensorType.FLOAT32, None
-        tensor.buffer, changed = len(tree.buffers), True
+        tensor.type = schema.TensorType.FLOAT32
+        tensor.quantization = None
+        tensor.buffer = len(tree.buffers)
+        changed = True
         tree.buffers.append(buffer)
     if not changed:
         return model

@@ -53,7 +53,8 @@ def call_nncase(work: Callable[[], None], action: str) -> None:
         SystemExit: it could not be started, or was killed.
     """
     with tempfile.TemporaryDirectory() as scratch:
-        started, log = Path(scratch, "started"), Path(scratch, "log")
+        started = Path(scratch, "started")
+        log = Path(scratch, "log")
 
         def run() -> None:
             with log.open("wb") as file:
@@ -68,7 +69,8 @@ def call_nncase(work: Callable[[], None], action: str) -> None:
         child = multiprocessing.get_context("fork").Process(target=run)
         child.start()
         child.join()
-        printed, status = log.read_text(errors="replace").strip(), child.exitcode
+        printed = log.read_text(errors="replace").strip()
+        status = child.exitcode
         print(printed, file=sys.stderr)
         if not status:
             return

@@ -49,7 +49,8 @@ def compute_sizes(buffers: Sequence[Buffer], tree: CmsisNnTree) -> list[int]:
     )
     head = '#include <stdio.h>\n#include "arm_nnfunctions.h"\n'
     with tempfile.TemporaryDirectory(prefix="tinymlaas-sizes-") as folder:
-        source, program = Path(folder, "sizes.c"), Path(folder, "sizes")
+        source = Path(folder, "sizes.c")
+        program = Path(folder, "sizes")
         source.write_text(f"{head}int main(void) {{\n{blocks}return 0;\n}}\n", newline="\n")
         paths = [str(tree.root / path) for path in tree.required_sources(tree.functions_in(blocks))]
         flags = ["-w", "-ffunction-sections", "-Wl,--gc-sections", f"-I{tree.root / 'Include'}"]

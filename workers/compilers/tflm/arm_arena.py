@@ -33,14 +33,13 @@ def extra_arena_bytes(model: bytes, target: CapabilityClass, tree: CmsisNnTree) 
     Raises:
         ToolchainError: the tree's size functions do not compile or run here.
     """
-    kept, buffers = 0, []
+    kept = 0
+    buffers = []
     for graph in from_tflite.read(model).iter_with_subgraphs():
         for operator in graph.operators:
             if operator.outputs and operator.outputs[0].element_type in INTEGERS:
-                lasting, scratch = (
-                    _persistent_bytes(operator, target),
-                    _plan_scratch(operator, target, tree),
-                )
+                lasting = _persistent_bytes(operator, target)
+                scratch = _plan_scratch(operator, target, tree)
                 if lasting or scratch:
                     kept += lasting + _REQUESTS
                 buffers += [scratch] if scratch else []
@@ -59,8 +58,10 @@ def _persistent_bytes(operator: Operator, target: CapabilityClass) -> int:
 
 
 def _plan_scratch(operator: Operator, target: CapabilityClass, tree: CmsisNnTree) -> Buffer | None:
-    result, suffix = operator.outputs[0], size_function_suffix(target)
-    bits, depth = 16 if result.element_type is DType.INT16 else 8, (1, *result.shape)[-1]
+    result = operator.outputs[0]
+    suffix = size_function_suffix(target)
+    bits = 16 if result.element_type is DType.INT16 else 8
+    depth = (1, *result.shape)[-1]
     match operator.name, bits:
         case "CONV_2D", _:
             size = f"arm_convolve_wrapper_s{bits}_get_buffer_size{suffix}{_WINDOWS}"

@@ -14,7 +14,9 @@ from tinymlaas.graph import Operator, from_tflite
 
 _INSTEAD = "use --compiler native or tflm/reference"
 _LSTM = "UNIDIRECTIONAL_SEQUENCE_LSTM"
-_CELL, _FINEST_CELL = 19, 2.0**-15  # its position among an LSTM's inputs, and its scale
+# its position among an LSTM's inputs, and its scale
+_CELL = 19
+_FINEST_CELL = 2.0**-15
 _INTEGERS = (DType.INT8, DType.INT16)
 
 

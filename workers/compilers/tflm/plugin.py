@@ -76,7 +76,8 @@ def trees() -> tuple[TreeUse, ...]:
 
 def describe() -> CompilerDescription:
     """Describe the tflm compiler; its version is that of the TFLM sources, or of the wheel."""
-    tree, planner = source_tree.configured_tflm_tree(), tflm_host.name().rpartition(" ")[2]
+    tree = source_tree.configured_tflm_tree()
+    planner = tflm_host.name().rpartition(" ")[2]
     arm = tree.find_cmsis_nn() if tree else None
     unavailable = dict.fromkeys((TFLM_ARM, TFLM_REFERENCE), _NO_TREE)
     if tree is not None:

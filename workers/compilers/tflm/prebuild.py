@@ -83,7 +83,8 @@ def _kernel_libraries(operators: Sequence[str]) -> list[tuple[str, KernelLibrary
         raise UsageError(source_tree.HOW)
     if unknown := sorted(set(operators) - set(METHODS)):
         raise UsageError(f"--operator: TFLM has no {unknown[0]}; write names such as CONV_2D")
-    found, lack = [], describe().unavailable.get(TFLM_ARM)
+    found = []
+    lack = describe().unavailable.get(TFLM_ARM)
     if lack:
         print(f"warning: tflm/{TFLM_ARM} is left out: {lack}", file=sys.stderr)
     for used in (None,) if lack else (None, tree.find_cmsis_nn()):

@@ -199,7 +199,8 @@ class TflmTree:
 
     def _include_closure(self, starts: Iterable[Path]) -> set[Path]:
         """Return `starts` and all files of the tree that they include."""
-        folders, todo = [self.root, *self.third_party], list(starts)
+        folders = [self.root, *self.third_party]
+        todo = list(starts)
         seen: set[Path] = set()
         while todo:
             path = todo.pop()

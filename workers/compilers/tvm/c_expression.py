@@ -117,7 +117,8 @@ class ExprPrinter:
         Raises:
             CodegenError: the expression has no C form here.
         """
-        kind, dtype = type(expr).__name__, str(getattr(expr.ty, "dtype", "handle"))
+        kind = type(expr).__name__
+        dtype = str(getattr(expr.ty, "dtype", "handle"))
         c = self.c_type(dtype)
         match kind:
             case "Var":
@@ -137,7 +138,8 @@ class ExprPrinter:
                 value = self(expr.value)
                 return f"({value} != 0)" if dtype == "bool" else f"(({c}){value})"
             case "Select":
-                yes, no = self(expr.true_value), self(expr.false_value)
+                yes = self(expr.true_value)
+                no = self(expr.false_value)
                 return f"({self(expr.condition)} ? {yes} : {no})"
             case "Call":
                 return self._print_call(str(getattr(expr.op, "name", expr.op)), dtype, *expr.args)
@@ -194,7 +196,8 @@ class ExprPrinter:
     def _print_call(self, op: str, dtype: str, *args: Any) -> str:
         name = op.split(".", 1)[-1]
         if name in ("call_pure_extern", "call_extern"):
-            name, args = str(args[0].value), args[1:]
+            name = str(args[0].value)
+            args = args[1:]
         elif name in _CALL_FORMS:
             return _cast_to_narrow_type(_CALL_FORMS[name].format(*map(self, args)), dtype)
         base = name if name in _MATH else name.removesuffix("f")

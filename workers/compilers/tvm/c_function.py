@@ -72,7 +72,9 @@ class FunctionWriter:
         shared = {n for x in read if self._can_alias(lines, x, results[0]) for n in (x, results[0])}
         sources, targets = parameter_names(len(read), outputs)
         pointers = dict(zip((*read, *results), (*sources, *targets), strict=True))
-        declared, arguments, scratch = [], [], 0
+        declared = []
+        arguments = []
+        scratch = 0
         for name in filter(used.__contains__, names):
             qualifier = "" if name in written else "const "
             c = qualifier + c_type(self._buffers[name].ty.dtype)
@@ -97,7 +99,8 @@ class FunctionWriter:
         return Kernel(self._func, tuple(name in used for name in names), layer)
 
     def _can_alias(self, lines: Sequence[Line], source: str, result: str) -> bool:
-        one, other = self._buffers[source], self._buffers[result]
+        one = self._buffers[source]
+        other = self._buffers[result]
         alike = _length(one) == _length(other) and str(one.ty.dtype) == str(other.ty.dtype)
         return alike and may_share_memory(lines, source, result, _length(one))
 
@@ -112,9 +115,11 @@ class FunctionWriter:
         """Return the C type of a variable or of a buffer's elements, and a new name for it."""
         base = re.sub(r"\W+", "_", var.name)[:40].strip("_") or "v"
         base = f"v{base}" if base[0].isdigit() else base
-        name, number = base, 1
+        name = base
+        number = 1
         while name in self._taken:
-            name, number = f"{base}_{number}", number + 1
+            name = f"{base}_{number}"
+            number = number + 1
         self._taken.add(name)
         self._expr.names[var] = name
         return self._expr.c_type(var.ty.dtype), name
@@ -131,7 +136,8 @@ class FunctionWriter:
             self._emit_statement(s, depth)
 
     def _emit_statement(self, s: Any, depth: int) -> None:
-        expr, emit = self._expr, partial(self._emit, depth)
+        expr = self._expr
+        emit = partial(self._emit, depth)
         match kind := type(s).__name__:
             case "AllocBuffer":
                 c, name = self._declare(s.buffer)
@@ -141,13 +147,16 @@ class FunctionWriter:
             case "AttrStmt":
                 self._emit_statements(s.body, depth)
             case "Bind":
-                value, (c, name) = expr(s.value), self._declare(s.var)
+                value = expr(s.value)
+                (c, name) = self._declare(s.var)
                 emit(f"const {c} {name} = {value};")
             case "BufferStore":
                 name, index = expr.buffer_and_index(s.buffer, s.indices)
                 emit(f"{name}[{index}] = {expr(s.value)};", name, index)
             case "For":
-                low, high, (c, var) = expr(s.min), expr(s.min + s.extent), self._declare(s.loop_var)
+                low = expr(s.min)
+                high = expr(s.min + s.extent)
+                (c, var) = self._declare(s.loop_var)
                 emit(f"for ({c} {var} = {low}; {var} < {high}; ++{var}) {{")
                 self._emit_loop_body(s.body, depth, getattr(s.extent, "value", None))
             case "While":
@@ -169,7 +178,8 @@ class FunctionWriter:
 
     def _declare_buffer_view(self, s: Any, depth: int) -> None:
         """Give a view of a buffer the same C name, or a cast pointer if the type differs."""
-        source, view = s.data.args[0], s.buffer
+        source = s.data.args[0]
+        view = s.buffer
         if str(getattr(s.data.op, "name", "")) != "tirx.buffer_data":
             raise CodegenError("needs a buffer at a computed address")
         self._expr.names[view] = origin = self._expr.c_name(source)

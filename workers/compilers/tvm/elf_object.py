@@ -62,7 +62,8 @@ def emit_object(
 
 def _use_pointers(kernel: Kernel) -> tvm.tirx.PrimFunc:
     """Rewrite a TVM kernel to take raw pointers; unused parameters become droppable locals."""
-    pointers, views = [], []
+    pointers = []
+    views = []
     for buffer, used in zip(kernel.func.params, kernel.used, strict=True):
         if not used:
             views.append(tirx.AllocBuffer(buffer))
@@ -77,7 +78,9 @@ def _llvm_assembly(module: Module, prefix: str) -> Iterator[str]:
     """Yield LLVM assembly of the constants and of ``<entry>_inner``, which calls the kernels."""
     for constant in module.constants():
         yield f"@{constant.name} = internal constant {_llvm_array_literal(constant.data)}"
-    layout, calls, declared = module.layout, [], {_COPY: "ptr, ptr, i16, i1"}
+    layout = module.layout
+    calls = []
+    declared = {_COPY: "ptr, ptr, i16, i1"}
     offsets = set(layout.values.values())
     for index, step, _ in module.live_steps():
         places = [
@@ -89,10 +92,8 @@ def _llvm_assembly(module: Module, prefix: str) -> Iterator[str]:
             calls.append(f"{_COPY}({places[1]}, {places[0]}, i16 {size}, i1 0)")
             continue
         inputs, outputs = parameter_names(len(step.inputs), len(step.outputs))
-        named, start = (
-            dict(zip((*inputs, *outputs), places, strict=True)),
-            layout.scratch.get(index, 0),
-        )
+        named = dict(zip((*inputs, *outputs), places, strict=True))
+        start = layout.scratch.get(index, 0)
         offsets |= {start + at for _, _, at in step.layer.arguments}
         arguments = [named.get(name, f"ptr %a{start + at}") for _, name, at in step.layer.arguments]
         declared[prefix + step.layer.function] = ", ".join(["ptr"] * len(arguments))

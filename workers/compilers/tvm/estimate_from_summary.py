@@ -39,7 +39,9 @@ class _CodeSizeCoefficients:
     quantised: int
 
 
-_STACK, _STACK_HARD, _STACK_CONVOLUTION = 150, 100, 264
+_STACK = 150
+_STACK_HARD = 100
+_STACK_CONVOLUTION = 264
 # Floating-point arithmetic by an FPU, or in software on Thumb-1, on Thumb-2 and on other cores.
 _HARD = {
     "latency": _CodeSizeCoefficients(1100, 580, 130, 220, 640),
@@ -82,7 +84,8 @@ def sizes(task: CompileTask) -> Estimate:
     constants = summary.weight_bytes
     stack = _STACK_CONVOLUTION if convolutions else _STACK_HARD if hard else _STACK
     ends = _min_io_ram_bytes(summary, overlap=parse(task.options).overlap)
-    flash, ram = constants + text, max(activations - STACK_BYTES, ends) + stack
+    flash = constants + text
+    ram = max(activations - STACK_BYTES, ends) + stack
     # Integer layers lose the weights of channels that are constant or never read.
     integer = any(use.dtype in (DType.INT8, DType.UINT8) for use in summary.operators)
     certain = 0 if integer else summary.multiplied_bytes

@@ -60,19 +60,22 @@ def split_long_sums(mod: tvm.IRModule) -> tvm.IRModule:
 
 def _choose_block_sizes(lengths: Mapping[int, int]) -> dict[int, int]:
     """Choose the block size along each axis for one stage of a multi-stage summation."""
-    wanted, found = min(_BLOCK, -(-prod(lengths.values()) // 4)), {}
+    wanted = min(_BLOCK, -(-prod(lengths.values()) // 4))
+    found = {}
     for axis, length in reversed(list(lengths.items())):
         if wanted > 1 and length > 1:
             # A size that divides the axis needs no test for its end in the inner loop.
             sizes = [n for n in range(max(wanted // 2, 2), 2 * wanted) if length % n == 0]
             size = min(sizes or [min(wanted, length)], key=lambda n: abs(n - wanted))
-            found[axis], wanted = size, wanted // size
+            found[axis] = size
+            wanted = wanted // size
     return found
 
 
 def _block_sums(x: Any, blocks: list[tuple[int, int]]) -> Any:
     """Return the sums of the blocks of `x`; `blocks` has axes with the size along each."""
-    sizes, lengths = {int(axis): int(size) for axis, size in blocks}, [int(n) for n in x.shape]
+    sizes = {int(axis): int(size) for axis, size in blocks}
+    lengths = [int(n) for n in x.shape]
     within = {axis: te.reduce_axis((0, size), f"k{axis}") for axis, size in sorted(sizes.items())}
 
     def block(*at: Any) -> Any:

@@ -37,7 +37,8 @@ def flatten(stmt: Any) -> list[Any]:
 
 def _hoist_large_buffers(func: Any) -> Any:
     """Return `func` with a parameter for every large buffer that it allocates at its top."""
-    large, rest = [], []
+    large = []
+    rest = []
     for s in flatten(func.body):
         if isinstance(s, tirx.AllocBuffer) and buffer_bytes(s.buffer) > LOCAL_BYTES:
             large.append(s.buffer)

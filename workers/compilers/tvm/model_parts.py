@@ -77,7 +77,8 @@ class OnnxParts:
 
 def _find_failing_operators(rewriter: Rewriter, attempt: _Attempt) -> list[str]:
     """Return the operators that TVM fails on individually, or all if only together they fail."""
-    found, seen = list[str](), set[str]()
+    found = list[str]()
+    seen = set[str]()
     for node in rewriter.nodes:
         name = operator_name(node)
         types = {n: rewriter.types.get(n) for n in node.input if n and rewriter.constant(n) is None}
@@ -107,12 +108,16 @@ class TfliteParts:
     def subgraph(self, inputs: Sequence[Any], outputs: Sequence[Any]) -> bytes:
         """Extract the TFLite subgraph that computes the tensors `outputs` from `inputs`."""
         tree = unpack(self.data)
-        graph, needed, kept = tree.subgraphs[0], set(outputs), list[Any]()
+        graph = tree.subgraphs[0]
+        needed = set(outputs)
+        kept = list[Any]()
         for operator in reversed(graph.operators):
             if needed.intersection(operator.outputs):
                 kept.insert(0, operator)
                 needed |= set(operator.inputs) - set(inputs)
-        graph.operators, graph.inputs, graph.outputs = kept, list(inputs), list(outputs)
+        graph.operators = kept
+        graph.inputs = list(inputs)
+        graph.outputs = list(outputs)
         tree.signatureDefs = None
         return pack(tree)
 

@@ -18,7 +18,8 @@ from tinymlaas.models.onnx.node_evaluation import RANDOM
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
 # Operators whose results are elements of these inputs, and how many in a row are followed.
-_PICKED_FROM, _MAX_DEPTH = {"Gather": (0,), "Where": (1, 2)}, 3
+_PICKED_FROM = {"Gather": (0,), "Where": (1, 2)}
+_MAX_DEPTH = 3
 
 
 def as_reshape(node: Node, rewriter: Rewriter) -> None:
@@ -51,7 +52,8 @@ def slice_(node: Node, rewriter: Rewriter) -> None:
 
 def split(node: Node, rewriter: Rewriter) -> None:
     """Remove the parts without elements from a Split, since TVM's importer refuses them."""
-    x, axis = node.input[0], attributes(node).get("axis", 0)
+    x = node.input[0]
+    axis = attributes(node).get("axis", 0)
     shapes = {name: rewriter.infer_shape(node, name) for name in node.output}
     kept = {name: shape[axis] for name, shape in shapes.items() if 0 not in shape}
     if len(kept) == len(shapes):

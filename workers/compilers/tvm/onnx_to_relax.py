@@ -65,7 +65,8 @@ class _Importer(ONNXGraphImporter):  # type: ignore[misc]
             return mean
 
         def mean_of_differences(a: Any, b: Any) -> Any:
-            each, axes = topi.subtract(a, b), [int(axis) for axis in mean.attrs.axis]
+            each = topi.subtract(a, b)
+            axes = [int(axis) for axis in mean.attrs.axis]
             total = topi.sum(each * each if squared else each, axes, mean.attrs.keepdims)
             return topi.divide(total, float(prod(int(each.shape[axis]) for axis in axes)))
 

@@ -35,8 +35,10 @@ class TvmPartCompiler:
     def compile_to_program(self, mod: tvm.IRModule) -> Program:
         """Compile a TVM Relax module into a program of C kernel calls. TVM's errors propagate."""
         mod = reschedule(fuse(mod), self._machine)
-        main, functions = _RelaxMainReader(mod), lower(mod)
-        kernels, steps = dict[str, Kernel](), []
+        main = _RelaxMainReader(mod)
+        functions = lower(mod)
+        kernels = dict[str, Kernel]()
+        steps = []
         for called, inputs, outputs in main.calls:
             if called not in kernels:
                 words = re.sub(r"[^A-Za-z0-9]+", "_", called)[:40].strip("_")
@@ -58,7 +60,8 @@ class _RelaxMainReader:
     """
 
     def __init__(self, mod: tvm.IRModule) -> None:
-        self._mod, main = mod, mod["main"]
+        self._mod = mod
+        main = mod["main"]
         self.values: dict[int, Value] = {}
         self.calls: list[tuple[str, tuple[int, ...], tuple[int, ...]]] = []
         self._constants: dict[tuple[str, bytes], int] = {}  # equal ones share a value
@@ -85,7 +88,8 @@ class _RelaxMainReader:
             case "TupleGetItem":
                 return self._resolve_expression(expr.tuple_value)[expr.index]
             case "GenericConst":
-                value, data = _flat_value(expr.ty), expr.value.numpy().reshape(-1)
+                value = _flat_value(expr.ty)
+                data = expr.value.numpy().reshape(-1)
                 if (key := (str(data.dtype), data.tobytes())) not in self._constants:
                     self._constants[key] = self._add(replace(value, data=data))
                 return self._constants[key]

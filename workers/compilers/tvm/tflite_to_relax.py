@@ -37,7 +37,8 @@ from tinymlaas.workers.compilers.tvm.tflite_operator_fixes import batch_matmul, 
 
 def import_tflite(data: bytes) -> tvm.IRModule:
     """Return the Relax module of a TFLite model. Raises whatever TVM's importer raises."""
-    ours, tensors = read(data), read_tflite(data).graphs[0].tensors
+    ours = read(data)
+    tensors = read_tflite(data).graphs[0].tensors
     mark_saturating_operators(ours)
     model = tflite.Model.GetRootAs(_with_unique_tensor_names(data, tensors))
     return from_tflite(model, op_converter=partial(_Converter, ours))
@@ -86,7 +87,8 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
         if bounds := context.operator.option(SATURATES):
             expr = relax.op.clip(expr, *bounds)
         expr = self.bb.normalize(expr)
-        dtype, made = context.output().type_name.lower(), getattr(expr.ty, "dtype", None)
+        dtype = context.output().type_name.lower()
+        made = getattr(expr.ty, "dtype", None)
         return expr if made is None or str(made) == dtype else relax.op.astype(expr, dtype)
 
     def _check_same_quantisation(self, name: str, op: Any) -> None:
@@ -111,8 +113,10 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
 
     def _convert_with_fixes(self, context: Context, op: Any) -> Any:
         """Return our own conversion of `op`, or None where TVM's is right."""
-        source, result = self.get_input_tensors(op)[0], self.get_output_tensors(op)[0]
-        options, expr = context.options, None
+        source = self.get_input_tensors(op)[0]
+        result = self.get_output_tensors(op)[0]
+        options = context.options
+        expr = None
         operand = partial(self.get_tensor_expr, source)
         match context.operator.name:
             # TVM 0.27 fails at the first, and does not support computed shapes for the second.
@@ -160,17 +164,21 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
 
     def _convert_fully_connected(self, context: Context, op: Any) -> Any:
         """Convert FULLY_CONNECTED, first reshaping its input to rows of the weights' length."""
-        number, table = context.numbering.of(context.input()), self.exp_tab.exprs
-        name, whole = get_tensor_name(self.subgraph, number), self.get_expr(number)
+        number = context.numbering.of(context.input())
+        table = self.exp_tab.exprs
+        name = get_tensor_name(self.subgraph, number)
+        whole = self.get_expr(number)
         if context.input().shape[-1:] != (depth := context.input(1).shape[-1:]):
             table[name] = self.bb.normalize(relax.op.reshape(whole, (-1, *depth)))
-        expr, table[name] = self.convert_fully_connected(op), whole
+        expr = self.convert_fully_connected(op)
+        table[name] = whole
         return relax.op.reshape(expr, context.output().shape)
 
 
 def _convert_gather(context: Context, table: Any, indices: Any) -> Any:
     """Convert TFLite's GATHER to Relax, clamping the out-of-range indices that TFLite rejects."""
-    shape, known = context.input().shape, context.input(1).data
+    shape = context.input().shape
+    known = context.input(1).data
     axis = context.options.axis % len(shape)
     if known is not None and ((known < 0) | (known >= shape[axis])).any():
         raise UnsupportedModel("GATHER: a constant index lies outside its tensor")
@@ -203,9 +211,11 @@ def _quantised_average_pool(context: Context, steps: Any) -> Any:
     (reference_integer_ops::AveragePool).
     """
     *_, size, stride, padding = pooling.pool_geometry(context)
-    reals, half = relax.op.astype(steps, "float32"), relax.const(0.5, "float32")
+    reals = relax.op.astype(steps, "float32")
+    half = relax.const(0.5, "float32")
     mean = relax.op.nn.avg_pool2d(reals, size, stride, padding, layout="NHWC")
-    up, down = relax.op.floor(mean + half), relax.op.ceil(mean - half)
+    up = relax.op.floor(mean + half)
+    down = relax.op.ceil(mean - half)
     rounded = relax.op.where(relax.op.less(mean, relax.const(0.0, "float32")), down, up)
     whole = relax.op.astype(rounded, str(context.output().dtype.name))
     return whole if context.bounds() == UNBOUNDED else relax.op.clip(whole, *context.int_bounds())

@@ -96,10 +96,13 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     Raises:
         UnsupportedModel: xcore-opt refuses the model.
     """
-    name, optimised, threads = task.name, optimised_model_name(task.name), task.options["threads"]
+    name = task.name
+    optimised = optimised_model_name(task.name)
+    threads = task.options["threads"]
     _run_xcore_opt(model, out / optimised, f"{name}_xcore_", threads)
     arena = Arena(8)
-    inputs, outputs = arena.place(task.summary.inputs), arena.place(task.summary.outputs)
+    inputs = arena.place(task.summary.inputs)
+    outputs = arena.place(task.summary.outputs)
     copies = {
         "inputs": "\n".join(
             f"  memcpy({name}_xcore_input_ptr({i}), arena + {each.offset}, {each.spec.nbytes});"

@@ -51,14 +51,17 @@ class _Stage:
 
 def fuse_into_row_chains(program: Program, pairs: Pairs, *, far: bool) -> Pairs:
     """Fuse consecutive steps into row-by-row chains, chosen to minimise the peak RAM."""
-    stages, private = [_make_chain_stage(program, step) for step, _ in pairs], program.read_once()
+    stages = [_make_chain_stage(program, step) for step, _ in pairs]
+    private = program.read_once()
     # For the first n steps: the bytes of the largest, and the chains or steps as (start, end).
     best: list[tuple[int, list[tuple[int, int]]]] = [(0, [])]
     for end, (last, code) in enumerate(pairs, 1):
         sizes = [program.values[n].nbytes for n in (*last.inputs[:1], last.outputs[0])]
         needs = {end - 1: (max if code.in_place else sum)(sizes) + code.scratch_bytes}
         for start in reversed(range(max(0, end - _MAX_CHAIN_LAYERS), end - 1)):
-            step, after, stage = pairs[start][0], pairs[start + 1][0], stages[start]
+            step = pairs[start][0]
+            after = pairs[start + 1][0]
+            stage = stages[start]
             linked = step.outputs == after.inputs and step.outputs[0] in private
             if not (linked and stage and stage.kind != "total" and stages[end - 1]):
                 break
@@ -75,7 +78,8 @@ def fuse_into_row_chains(program: Program, pairs: Pairs, *, far: bool) -> Pairs:
 
 
 def _make_chain_stage(program: Program, step: Step) -> _Stage | None:
-    layer, source = step.layer, program.values[step.inputs[0]] if step.inputs else None
+    layer = step.layer
+    source = program.values[step.inputs[0]] if step.inputs else None
     if source is None or source.dtype is not DType.INT8 or source.shape[:-3] != (1,):
         return None
     _, height, width, depth = source.shape
@@ -108,12 +112,11 @@ def _scratch_offsets(stages: Sequence[_Stage]) -> list[int]:
 
 
 def _fuse_chain(pairs: Pairs, stages: list[_Stage], *, far: bool) -> tuple[Step, KernelCode]:
-    (first, code), (last, _) = pairs[0], pairs[-1]
-    name, layers, (*rings, size) = (
-        code.function,
-        tuple(s.layer for s in stages),
-        _scratch_offsets(stages),
-    )
+    (first, code) = pairs[0]
+    (last, _) = pairs[-1]
+    name = code.function
+    layers = tuple(s.layer for s in stages)
+    (*rings, size) = _scratch_offsets(stages)
     stages = [replace(stages[0], first=True), *stages[1:]]
     constants = tuple(
         Constant(f"{name}_filters{n}", encode_filters(layer), far)

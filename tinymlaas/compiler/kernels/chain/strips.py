@@ -33,8 +33,11 @@ def fuse_strip_chain(
     function runs the whole timetable in one call, or with `by_tick` one tick in each call.
     """
     indices = [stage.index for stage in table.stages if stage.index is not None]
-    steps, codes = tuple(program.steps[index] for index in indices), [*kernels.values()]
-    name, first, last = f"{names[indices[0]]}_strips", steps[0], steps[-1]
+    steps = tuple(program.steps[index] for index in indices)
+    codes = [*kernels.values()]
+    name = f"{names[indices[0]]}_strips"
+    first = steps[0]
+    last = steps[-1]
     slide = render_shared("chain/slide.c.j2", "tk_slide")
     summing, numbers = (
         mask_fields(last.layer, names[indices[-1]], context) if table.total else (None, ())

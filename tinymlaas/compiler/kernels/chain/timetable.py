@@ -89,10 +89,13 @@ def plan_strip_schedule(
         return Stage(index, num_rows(value), value.nbytes // num_rows(value))
 
     last = program.steps[max(windows)]
-    stages, total, inputs = [new(None, source)], is_channel_sum(program, last), {}
+    stages = [new(None, source)]
+    total = is_channel_sum(program, last)
+    inputs = {}
     of = {source: (stages[0], Window())}  # a value is a stage, perhaps with padding around it
     for index in sorted(windows):
-        step, reads = program.steps[index], []
+        step = program.steps[index]
+        reads = []
         for number, w in zip(step.inputs, windows[index], strict=True):
             stage, around = of[number]
             if len(fills := {w.fill, around.fill} - {None}) > 1:
@@ -102,7 +105,8 @@ def plan_strip_schedule(
             of[step.outputs[0]] = reads[0]
             continue
         stages.append(new(index, (step.inputs if total and step is last else step.outputs)[0]))
-        of[step.outputs[0]], inputs[stages[-1]] = (stages[-1], Window()), reads
+        of[step.outputs[0]] = (stages[-1], Window())
+        inputs[stages[-1]] = reads
     if not _assign_stage_timing(stages, inputs, rows):
         return None
     result = program.values[last.outputs[0]].nbytes
@@ -125,16 +129,19 @@ def _assign_stage_timing(
             if read.period not in (0, period) or len({read.fill, w.fill} - {None}) > 1:
                 return False
             ahead = max(0, (rows - 1) * w.stride + w.span - 1 - w.top) // rows
-            read.period, read.start = period, min(read.start, stage.start - ahead * period)
+            read.period = period
+            read.start = min(read.start, stage.start - ahead * period)
             read.fill = read.fill if w.fill is None else w.fill
     for stage in stages[1:]:
         for read, w in inputs[stage]:
             back = ((stage.start - read.start) // read.period + 1) * rows + w.top
             stage.reads.append((read, back))
             read.held = max(read.held, back)
-    tick, begin = gcd(*(stage.period for stage in stages)), stages[0].start
+    tick = gcd(*(stage.period for stage in stages))
+    begin = stages[0].start
     for stage in stages:
-        stage.period, stage.start = stage.period // tick, (stage.start - begin) // tick
+        stage.period = stage.period // tick
+        stage.start = (stage.start - begin) // tick
     return True
 
 
@@ -160,7 +167,8 @@ def _assign_scratch_offsets(stages: Sequence[Stage], rows: int, end: int) -> Non
 
 def _output_lead_bytes(source: Stage, result: Stage, rows: int) -> int:
     """Return how many bytes a chain's output can get ahead of the input that it overwrites."""
-    copied, each = result.start // source.period + 1, result.period // source.period
+    copied = result.start // source.period + 1
+    each = result.period // source.period
     early = min(-(-(source.height - copied * rows) // (each * rows)), -(-result.height // rows))
     extremes = (0, early - 1) if early > 0 else ()  # the difference is linear in between
     ahead = (rows * ((n + 1) * result.line - (copied + n * each) * source.line) for n in extremes)

@@ -36,8 +36,10 @@ _INT8 = {
     Family.PLAIN: _Costs(3.2, 5.0, 16, 4),
 }
 _THUMB1 = _Costs(4.5, 7.0, 35, 6)
-_FLOAT, _SOFT_FLOAT = _Costs(4, 6, 6, 0), _Costs(80, 80, 60, 0)
-_FLOAT_IN_INTEGERS, _THUMB1_FLOAT_IN_INTEGERS = _Costs(7, 45, 90, 0), _Costs(20, 95, 130, 0)
+_FLOAT = _Costs(4, 6, 6, 0)
+_SOFT_FLOAT = _Costs(80, 80, 60, 0)
+_FLOAT_IN_INTEGERS = _Costs(7, 45, 90, 0)
+_THUMB1_FLOAT_IN_INTEGERS = _Costs(20, 95, 130, 0)
 _DEPTHWISE = (layers.DepthwiseLayer, layers.DepthwiseS16Layer, f32.DepthwiseF32Layer)
 _IMAGES = (layers.Convolution, layers.ConvolutionS16, f32.ConvolutionF32)
 
@@ -63,7 +65,8 @@ def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> flo
     if not isinstance(layer, _IMAGES):
         return 0 if isinstance(layer, layers.ReshapeLayer) else _CALL + prices.result * elements
     *sides, channels = layer.output_shape
-    pixels, weights = prod(sides), layer.weights.size
+    pixels = prod(sides)
+    weights = layer.weights.size
     if isinstance(layer, _DEPTHWISE):  # a channel at a time, from a copy
         each = prices.depthwise * weights + prices.result * channels
         return _CALL * channels + pixels * each + prices.copy * prod(layer.input_shape)

@@ -37,7 +37,9 @@ from tinymlaas.contract.tensors import DType
 
 _MIN_SMALL_MACS = 24_576  # a network with fewer takes under a millisecond, and little flash
 _SMALL_LAYER_FACTOR = 8
-_MIN_SIZE, _MIN_OWN_COPY = 512, 64  # elements
+# elements
+_MIN_SIZE = 512
+_MIN_OWN_COPY = 64
 # The generic kernel of two tensors is hardly smaller, and that of a softmax ten times as slow.
 _MIN_SIZES: dict[type, int] = {layers.ElementwiseLayer: 128, layers.SoftmaxLayer: 64}
 # The vector unit's kernels gain more than scalar ones, and layers share most of their code.
@@ -78,7 +80,8 @@ def small_layer_factor(network: Sequence[Layer], context: KernelContext, turns: 
     Layers that are too small for a fast kernel one by one get it if they take much of the time
     together. On ARMv6-M that would gain nothing.
     """
-    isa, total = context.isa, sum(map(_count_macs, network))
+    isa = context.isa
+    total = sum(map(_count_macs, network))
     helium = isa.family is Family.MVE  # its convolutions gain most, and are short
     counted = (each for each in network if isinstance(each, _Image) or not helium)
 
@@ -99,7 +102,8 @@ def _count_macs(layer: Layer) -> int:
 
 
 def _is_large_convolution(layer: _Image, family: Family, times: int) -> bool:
-    macs, results = times * _count_macs(layer), times * prod(layer.output_shape)
+    macs = times * _count_macs(layer)
+    results = times * prod(layer.output_shape)
     if family is Family.MVE:  # its kernels are shorter, and gain more
         return macs >= (4096 if isinstance(layer, ConvLayer) else 1024)
     if isinstance(layer, ConvLayer) and family is Family.DSP and results >= 1024:

@@ -40,7 +40,8 @@ MAX_SMALL_ARRAY = 32_767  # the largest array in bytes on a core with 16-bit poi
 _PADDING = 4  # bytes that ``nn_take`` may read beyond the last field
 # Ranges in which a leaf's number of training samples is searched for. Most leaves have few.
 _SAMPLE_COUNTS = ((1, 64), (64, 2048), (2048, 65_536))
-_CODE_BYTES, _SMALL_CODE_BYTES = 550, 1500
+_CODE_BYTES = 550
+_SMALL_CODE_BYTES = 1500
 _DIVISION_BYTES = 600  # code size of the software float division on a core without an FPU
 
 
@@ -53,9 +54,11 @@ class Bits(NamedTuple):
 
 def concat(*parts: Bits) -> Bits:
     """Return the concatenation of the bit strings `parts`."""
-    value, length = 0, 0
+    value = 0
+    length = 0
     for part in parts:
-        value, length = value | part.value << length, length + part.length
+        value = value | part.value << length
+        length = length + part.length
     return Bits(value, length)
 
 
@@ -208,7 +211,8 @@ def _leaf_counts(leaf: Leaf, ensemble: Ensemble) -> list[int] | None:
 
     The list has a count for each column, followed by the number of samples in no column.
     """
-    weights, trees = np.array([weight for _, weight in leaf.votes]), _weight_divisor(ensemble)
+    weights = np.array([weight for _, weight in leaf.votes])
+    trees = _weight_divisor(ensemble)
     if not ((weights > 0) & (weights <= 1)).all():
         return None
     for span in _SAMPLE_COUNTS:
@@ -217,7 +221,8 @@ def _leaf_counts(leaf: Leaf, ensemble: Ensemble) -> list[int] | None:
             divisors = (totals * trees).astype(np.float32)
             totals = totals[np.rint(weight * divisors).astype(np.float32) / divisors == weight]
         if totals.size:
-            counts, total = [0] * ensemble.columns, int(totals[0])
+            counts = [0] * ensemble.columns
+            total = int(totals[0])
             for column, weight in leaf.votes:
                 counts[column] = round(weight * total * trees)
             exact = total * trees < 1 << 24
@@ -231,7 +236,8 @@ def build_packed_ensemble(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
     Raises:
         UnsupportedModel: one tree is too large for the stream's length field (8 MB).
     """
-    ensemble, sides = layer.ensemble, nan_directions(layer.ensemble)
+    ensemble = layer.ensemble
+    sides = nan_directions(layer.ensemble)
     ways = filter(None, (_encode_by_weight(ensemble), _encode_leaves_by_count(ensemble, traits)))
     leaves = min(ways, key=lambda each: each.nbytes(ensemble))
     compared = [value for branch in ensemble.branches for value in _compared_values(branch)]
@@ -291,7 +297,8 @@ def _into_streams(trees: Iterable[Bits], *, small: bool) -> list[list[Bits]]:
 
     There is one stream unless the core is `small`: 16-bit pointers limit an array to 32,767 bytes.
     """
-    parts, length = [list[Bits]()], 0
+    parts = [list[Bits]()]
+    length = 0
     for tree in trees:
         if small and length and length + tree.length > 8 * (MAX_SMALL_ARRAY - _PADDING):
             parts.append([])

@@ -15,7 +15,9 @@ from tinymlaas.compiler.packers.tree_leaves import MAX_ROW
 
 _BYTES_PER_KEY = 48  # trees of so many bytes visit at most the two branches that repay a key
 _TOGETHER = 32  # trees whose leaves are found before their votes are added; each takes a pointer
-_CODE_BYTES, _MORE_BYTES = 900, 900  # for one score, and for several
+# for one score, and for several
+_CODE_BYTES = 900
+_MORE_BYTES = 900
 _ROUNDED = (
     "a forest's votes may be rounded to 16 bits, so a probability is off by up to 2.5e-05, and a "
     "class that close to the best may win; --option specialise=off keeps them exact"
@@ -24,7 +26,8 @@ _ROUNDED = (
 
 def kernel(layer: TreesLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return a tree ensemble's kernel, whose C depends on the capacity but not on the trees."""
-    ensemble, several = layer.ensemble, layer.ensemble.columns > 1
+    ensemble = layer.ensemble
+    several = layer.ensemble.columns > 1
     rounds = context.traits.rounds_votes and context.traits.tiled and layer.labelled and several
     rounds &= not ensemble.counts_absence
 

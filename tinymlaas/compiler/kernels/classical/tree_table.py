@@ -29,7 +29,8 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.trees import Branch, Ensemble, Leaf, Tree
 
 _LINK_BITS = (16, 32, 64)
-_CODE_BYTES, _SMALL_CODE_BYTES = 450, 1300
+_CODE_BYTES = 450
+_SMALL_CODE_BYTES = 1300
 # Converting a feature to its key beforehand costs as much as converting it at this many branches.
 _VISITS_PER_KEY = 2
 
@@ -51,7 +52,8 @@ def _build_table(
     shared: bool,
 ) -> TreeCode:
     """Return the table. If leaves are not `shared` between trees, their numbers need fewer bits."""
-    ensemble, sides = layer.ensemble, nan_directions(layer.ensemble)
+    ensemble = layer.ensemble
+    sides = nan_directions(layer.ensemble)
     numbered, votes, counts = _number_leaves(trees, coding, shared=shared)
     has_sets = any(branch.members is not None for tree in trees for branch in tree)
     feature_bits = (layer.features * len(sides) - 1 + has_sets).bit_length()
@@ -59,7 +61,9 @@ def _build_table(
     child_bits = 1 + (most - 1).bit_length()
     bits = next(each for each in _LINK_BITS if feature_bits + 2 * child_bits <= each)
     moved = has_sets or any(branch.threshold < 0 for tree in trees for branch in tree)
-    keys, links, sets = list[int](), list[int](), list[int]()
+    keys = list[int]()
+    links = list[int]()
+    sets = list[int]()
     for tree, leaves in zip(trees, numbered, strict=True):
         places = {branch: at for at, branch in enumerate(tree)}
         thresholds = order_keys(each.threshold + 0.0 for each in tree)  # 0 for both zeros
@@ -110,7 +114,8 @@ def _list_branches(tree: Tree) -> list[Branch]:
     """Return a tree's distinct branches, each before its larger child. A lone leaf gets one."""
     if isinstance(tree, Leaf):
         return [Branch(0, 0.0, None, False, tree, tree, 1, 1)]
-    branches, pending = dict[Branch, None](), list[Tree]([tree])
+    branches = dict[Branch, None]()
+    pending = list[Tree]([tree])
     while pending:
         if isinstance(node := pending.pop(), Branch) and node not in branches:
             branches[node] = None
@@ -123,9 +128,12 @@ def _number_leaves(
 ) -> tuple[list[Mapping[Leaf, int]], Array, list[int]]:
     """Return the numbers of each tree's leaves, all entries, and how many each numbering has."""
     groups = [[branch for tree in trees for branch in tree]] if shared else trees
-    numbered, entries, counts = list[Mapping[Leaf, int]](), list[Sequence[float]](), list[int]()
+    numbered = list[Mapping[Leaf, int]]()
+    entries = list[Sequence[float]]()
+    counts = list[int]()
     for group in groups:
-        numbers, start = dict[Leaf, int](), len(entries)
+        numbers = dict[Leaf, int]()
+        start = len(entries)
         for child in (each for branch in group for each in (branch.left, branch.right)):
             if isinstance(child, Leaf) and child not in numbers:
                 numbers[child] = len(entries) - start
@@ -136,7 +144,8 @@ def _number_leaves(
 
 
 def _branch_arrays(keys: Sequence[int], links: Sequence[int], bits: int) -> dict[str, Array]:
-    thresholds, linked = np.array(keys, np.int32), np.array(links, f"u{bits // 8}")
+    thresholds = np.array(keys, np.int32)
+    linked = np.array(links, f"u{bits // 8}")
     if bits == 32:  # side by side, they are one read of the flash
         return {"branches": np.stack([thresholds, linked.view(np.int32)], axis=1)}
     return {"branches": thresholds, "links": linked.view(f"i{bits // 8}")}

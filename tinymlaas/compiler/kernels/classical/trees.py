@@ -32,7 +32,8 @@ def tree_ensemble_kernel(layer: TreesLayer, prefix: str, context: KernelContext)
     """Return the kernel of `layer`, in the form that suits the core and the objective."""
     if context.updatable:
         return tree_block.kernel(unmasked(layer), prefix, context)
-    form, far = _choose_representation(layer, context.traits), bool(context.traits.flash)
+    form = _choose_representation(layer, context.traits)
+    far = bool(context.traits.flash)
     values = {"name": prefix, "layer": layer, "ensemble": layer.ensemble, **form.values}
     return KernelCode(
         prefix,

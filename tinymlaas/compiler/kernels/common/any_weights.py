@@ -149,7 +149,8 @@ def finish(code: KernelCode, folded: FoldedLayer) -> KernelCode:
     """
     if not isinstance(folded, StandIn):
         return code
-    g, numbers = folded.g, f"{code.function}_numbers"
+    g = folded.g
+    numbers = f"{code.function}_numbers"
     call, scratch = _call_general_routine(code, folded)
     window = f"static const nn_window window = {braces(*astuple(g)[1:])};"
     code = replace(
@@ -248,7 +249,8 @@ def with_input_zero(
         return write(0)
     if not context.updatable:
         return write(layer.quant.input_zero_point)
-    code, paths = write(RuntimeNumber("input_zero")), ["quant.input_zero_point"]
+    code = write(RuntimeNumber("input_zero"))
+    paths = ["quant.input_zero_point"]
     (zero,) = packed_constants(
         code.function, pack_scalars, layer, context, paths=paths, dtype="int32"
     )
@@ -258,10 +260,14 @@ def with_input_zero(
 
 def _call_general_routine(code: KernelCode, folded: StandIn) -> tuple[str, int]:
     """Return the C call of the slow fallback that suits any weights, and its scratch bytes."""
-    g, name, (channels, taps) = folded.g, code.function, folded.weights.shape
-    params, weights = f"{name}_params", f"(const int8_t *){name}_weights"
+    g = folded.g
+    name = code.function
+    (channels, taps) = folded.weights.shape
+    params = f"{name}_params"
+    weights = f"(const int8_t *){name}_weights"
     if all(each.name != params for each in code.constants):
-        params, weights = f"{name}_weights", f"{weights} + {12 * channels}"
+        params = f"{name}_weights"
+        weights = f"{weights} + {12 * channels}"
     shared = f"&window, {name}_numbers, (const int32_t *)(const void *){params}, {weights}, in, out"
     if isinstance(folded.layer, DepthwiseLayer):
         delay = _count_delayed_results(g) if code.in_place else 0

@@ -59,12 +59,15 @@ def weighted_call(
     updatable: bool = False,
 ) -> CmsisCall:
     """Return the CMSIS-NN call of a layer with weights; `shapes` are input, filter and output."""
-    quant, arrays = channel_quant_params(prefix), channel_constants(layer.quant, len(layer.bias))
+    quant = channel_quant_params(prefix)
+    arrays = channel_constants(layer.quant, len(layer.bias))
     if call == "arm_fully_connected_s8":
         if updatable:
-            factors, arrays = f"{{*{prefix}_m, *{prefix}_s}}", channel_constants(layer.quant, 1)
+            factors = f"{{*{prefix}_m, *{prefix}_s}}"
+            arrays = channel_constants(layer.quant, 1)
         else:
-            factors, arrays = braces(*layer.quant.multipliers, *layer.quant.shifts), {}
+            factors = braces(*layer.quant.multipliers, *layer.quant.shifts)
+            arrays = {}
         quant = [f"const cmsis_nn_per_tensor_quant_params quant = {factors};"]
     return CmsisCall(
         prefix,

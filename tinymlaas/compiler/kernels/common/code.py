@@ -156,7 +156,8 @@ def _literals(data: Array) -> list[str]:
         return [float_literal(value, "f" if data.itemsize == 4 else "") for value in data.tolist()]
     if data.itemsize < 4:
         return list(map(str, (data.view("u1") if data.dtype == bool else data).tolist()))
-    kind, least = str(data.dtype).upper(), -(1 << 8 * data.itemsize - 1)
+    kind = str(data.dtype).upper()
+    least = -(1 << 8 * data.itemsize - 1)
     form = "{}" if data.itemsize == 4 else f"{kind}_C({{}})"
     return [f"{kind}_MIN" if value == least else form.format(value) for value in data.tolist()]
 

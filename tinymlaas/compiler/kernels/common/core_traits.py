@@ -43,8 +43,10 @@ class CoreTraits:
         """Describe `target` for the float kernels; for the objective ``flash`` nothing
         is unrolled.
         """
-        fpu, tiled = target.fpu is not Fpu.NONE, switches.objective != "flash"
-        host, core = target.core.hosted, record_of(target.core)
+        fpu = target.fpu is not Fpu.NONE
+        tiled = switches.objective != "flash"
+        host = target.core.hosted
+        core = record_of(target.core)
         scalar_arm = fpu and tiled and bool(core.thumb) and target.mve is not Mve.FLOAT
         multiply_add: Literal["fused", "unfused", ""] = ""
         if scalar_arm and switches.allows_fused_multiply_add(target.core):

@@ -51,7 +51,8 @@ class KernelBuilder:
 
         Its template gets `int8`, which writes that expression, and the C parameters `bounds`.
         """
-        folded, vectors = self.folded, self.family is Family.MVE
+        folded = self.folded
+        vectors = self.family is Family.MVE
         if not folded.narrow:
             name += "_wide"
         if not (folded.saturates or vectors):
@@ -81,10 +82,12 @@ class KernelBuilder:
         self, body: Body, kernels: Sequence[Snippet], layout: Mapping[str, object], **fields: Any
     ) -> KernelCode:
         """Return the layer's finished kernel; `layout` has the parameters of `pack_compact`."""
-        name, narrow = self.function, self.folded.narrow
+        name = self.function
+        narrow = self.folded.narrow
         constants = store(name, pack_compact, self.folded, **layout)
         if self.family is Family.MVE:
-            needed, fields["includes"] = requant.vector_snippets(narrow, self.isa), requant.HELIUM
+            needed = requant.vector_snippets(narrow, self.isa)
+            fields["includes"] = requant.HELIUM
         else:
             pairs = dsp_snippets() if self.family is Family.DSP else ()
             needed = (*pairs, *requant.snippets(narrow, self.isa))

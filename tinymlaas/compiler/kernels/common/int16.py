@@ -101,7 +101,8 @@ def acc32_call(
     more: str = "",
 ) -> KernelCode:
     """Return the call of ``nn_<layout>_s16``, which has 32-bit accumulators."""
-    scaling, call = usual_scaling(layer, context), f"nn_{layout}_s16"
+    scaling = usual_scaling(layer, context)
+    call = f"nn_{layout}_s16"
     numbers = braces(*shape, scaling.activation_min, scaling.activation_max)
     body = [
         f"static const {call}_shape shape = {numbers};",
@@ -133,10 +134,8 @@ def _call_wide_kernel(
 ) -> KernelCode:
     """Write the call. `weights` is the C of their address, if they are stored already."""
     call, shape = _describe_wide_kernel(layer)
-    scaling, (bias, *scales) = (
-        layer.scaling,
-        packed_constants(prefix, packers.pack_scaling, layer, context),
-    )
+    scaling = layer.scaling
+    (bias, *scales) = packed_constants(prefix, packers.pack_scaling, layer, context)
     if not context.updatable and (bias.data.astype(np.int32) == scaling.bias).all():
         bias = replace(bias, data=bias.data.astype(np.int32))
     biases = f"{bias.name}, 0" if bias.data.dtype == np.int32 else f"0, {bias.name}"
@@ -153,7 +152,8 @@ def _call_wide_kernel(
 
 def _describe_wide_kernel(layer: ConvolutionS16) -> tuple[str, Shape]:
     """Return the name of a layer's kernel with 64-bit accumulators, and its shape's numbers."""
-    source, (*target, channels) = layer.input_shape, layer.output_shape[1:]
+    source = layer.input_shape
+    (*target, channels) = layer.output_shape[1:]
     *window, depth = layer.weights.shape[1:]
     steps: Shape = (*layer.stride, *layer.dilation, *layer.padding[:2])
     if isinstance(layer, DepthwiseS16Layer):

@@ -58,9 +58,12 @@ class RuntimeNumber(_Masked):
         return self.expression
 
     __neg__ = _operator("(-{0})")
-    __add__, __radd__ = _operator("({0} + {1})"), _operator("({1} + {0})")
-    __sub__, __rsub__ = _operator("({0} - {1})"), _operator("({1} - {0})")
-    __mul__, __rmul__ = _operator("({0} * {1})"), _operator("({1} * {0})")
+    __add__ = _operator("({0} + {1})")
+    __radd__ = _operator("({1} + {0})")
+    __sub__ = _operator("({0} - {1})")
+    __rsub__ = _operator("({1} - {0})")
+    __mul__ = _operator("({0} * {1})")
+    __rmul__ = _operator("({1} * {0})")
     __mod__ = _operator("({0} % {1})")
 
 

@@ -88,7 +88,9 @@ def render_kernel(
     ``include(file)`` adds a file of the library. ``constant(suffix, array)`` and
     ``shared(template, name, …)`` add a constant and a snippet, and give their names.
     """
-    constants, snippets, library = list[Constant](), list[Snippet](), list[str]()
+    constants = list[Constant]()
+    snippets = list[Snippet]()
+    library = list[str]()
 
     def constant(suffix: str, data: Array) -> str:
         constants.append(Constant(f"{name}_{suffix}", data))

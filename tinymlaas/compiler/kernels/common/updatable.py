@@ -54,7 +54,8 @@ def updatable_constants(
 ) -> tuple[Constant, ...]:
     """Return what `packed_constants` gives in an updatable module."""
     layer = unmasked(layer)
-    name, text = name_of(packer), json.dumps(parameters, sort_keys=True)
+    name = name_of(packer)
+    text = json.dumps(parameters, sort_keys=True)
     return tuple(
         Constant(f"{prefix}_{key}", array, packing=Packing(layer, name, text, key))
         for key, array in packer(layer, **json.loads(text)).items()

@@ -79,7 +79,8 @@ class SimdSet:
         """Return the tile with which a layer takes the fewest multiplications and loads."""
 
         def cost(tile: tuple[int, int]) -> float:
-            rows, vectors = tile[0], tile[1] / self.lanes
+            rows = tile[0]
+            vectors = tile[1] / self.lanes
             return -pixels // rows * (-channels // tile[1]) * (rows * vectors + rows + vectors)
 
         return min(self.tiles, key=cost)
@@ -90,7 +91,8 @@ _SCALAR = Tier("one", "one", 1, 1, 1)
 _AVX512_VNNI = Tier("wide", "wide", 16, 24, 4, bytes=True, unrolled=True)
 _AVX_VNNI = Tier("dot", "vec", 8, 12, 2, bytes=True)
 _AVX2 = Tier("vec", "vec", 8, 6, 1, unrolled=True)
-_SDOT, _NEON = Tier("dot", "vec", 4, 24, 4, bytes=True), Tier("vec", "vec", 4, 16, 4, load=3)
+_SDOT = Tier("dot", "vec", 4, 24, 4, bytes=True)
+_NEON = Tier("vec", "vec", 4, 16, 4, load=3)
 _DOTS = {
     "vnni": DotProductSet("vnni", (_AVX512_VNNI, _AVX_VNNI, _AVX2, _SCALAR), offset=128),
     "sdot": DotProductSet("sdot", (_SDOT, _NEON, _SCALAR)),

@@ -50,7 +50,8 @@ def write_product(
     wrapped = pairs.find_wrapped_weights(weights)
     if pairs.is_mostly_wrapped(wrapped):
         return None
-    scale, corrected = scale_of(folded, 8), bool(wrapped.any())
+    scale = scale_of(folded, 8)
+    corrected = bool(wrapped.any())
     late_bias = folded.narrow and pairs.sums_fit_24_bits(weights)
     if len(weights) <= _MAX_CHANNELS and (scale or late_bias):
         late = np.column_stack([folded.multipliers, 2 * folded.bias, folded.right - 1])
@@ -68,7 +69,8 @@ def write_product(
 def _write_for_any_weights(
     folded: FoldedLayer, run: int, isa: Isa, function: str, brief: bool
 ) -> Product:
-    (channels, taps), room = folded.weights.shape, pairs.room_for_corrections(folded.weights)
+    (channels, taps) = folded.weights.shape
+    room = pairs.room_for_corrections(folded.weights)
     if channels <= _MAX_CHANNELS and taps <= pairs.MAX_WHOLE_TAPS:
         scale = any_scale(8, signed=None)
         snippets = _write_in_assembly(folded, scale, isa, corrected=True, brief=brief)
@@ -81,7 +83,8 @@ def _write_for_any_weights(
 def _write_in_assembly(
     folded: FoldedLayer, scale: Scale | None, isa: Isa, *, corrected: bool, brief: bool
 ) -> tuple[Snippet, ...]:
-    channels, groups = len(folded.weights), round_up(folded.weights.shape[1], 4) // 4
+    channels = len(folded.weights)
+    groups = round_up(folded.weights.shape[1], 4) // 4
     kind = scale.name if scale else f"_late_bias{name_outputs(folded)}"
     # The loop must fit a 1 KiB instruction cache, as on STM32. With `brief`, its caller must fit
     # too. Dual-issue cores have larger caches.
@@ -105,7 +108,8 @@ def _write_in_assembly(
 
 
 def _write_in_parts(folded: FoldedLayer, parts: pairs.Parts, isa: Isa) -> tuple[Snippet, ...]:
-    channels, taps = len(folded.weights), round_up(folded.weights.shape[1], 4)
+    channels = len(folded.weights)
+    taps = round_up(folded.weights.shape[1], 4)
     sums = render_shared(
         "convolution/fast_sums_2x4_s8.c.j2",
         f"tk_sums_2x4_{parts.taps}",

@@ -18,7 +18,9 @@ from tinymlaas.contract.module.stand_in import ESP_NN_MACRO
 
 _ALIGNMENT = 16  # of the S3's vector loads
 _MAX_DIMENSION = 0xFFFF  # esp-nn keeps sizes in 16 bits
-_MAX_PADDED_BYTES, _MAX_WIDENED_BYTES = 40 << 10, 48 << 10  # beyond these it works row by row
+# beyond these it works row by row
+_MAX_PADDED_BYTES = 40 << 10
+_MAX_WIDENED_BYTES = 48 << 10
 
 
 def is_supported(layer: Layer) -> TypeGuard[ConvLayer | DepthwiseLayer]:

@@ -131,13 +131,15 @@ def _lengthen_tiles(matmul: _Matmul) -> _Matmul:
 
 def conv_s16(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCode | None:
     """Return the fast int16 convolution kernel for Helium, or None."""
-    g, scaling = _normalised_geometry(layer), usual_scaling(layer, context)
+    g = _normalised_geometry(layer)
+    scaling = usual_scaling(layer, context)
     rows = layer.weights.reshape(g.out_channels, -1)
     if context.isa.family is not Family.MVE:
         return None
     if reason := _find_unsuited_shape(g, context.isa):
         return context.decline(reason)
-    narrow, vectors = is_narrow(layer, context), pad_taps(rows, 8).reshape(len(rows), -1, 8)
+    narrow = is_narrow(layer, context)
+    vectors = pad_taps(rows, 8).reshape(len(rows), -1, 8)
     bounds = "_".join(map(signed_name, (scaling.activation_min, scaling.activation_max)))
     kind = "" if narrow else "_short" if scaling.short else "_wide"
     code = render_shared(
@@ -167,7 +169,8 @@ def _normalised_geometry(layer: ConvLayer | ConvS16Layer) -> Geometry:
 
 def _choose_tile(matmul: _Matmul, g: Geometry, context: KernelContext) -> tuple[int, int]:
     """Return how many output pixels a convolution computes at a time, and its scratch bytes."""
-    quad, room = 4 * matmul.quad_words, context.budget.bytes_to_use(_WORTH_RAM)
+    quad = 4 * matmul.quad_words
+    room = context.budget.bytes_to_use(_WORTH_RAM)
     if matmul.layout == "vectors":  # a column is the window itself, and the product takes any count
         tile = max(1, min(4 * room // quad, g.pixels, 4 * matmul.max_quads))
         return tile, tile * quad // 4
@@ -196,12 +199,15 @@ def _packed_tile(
     matmul: _Matmul, g: Geometry, room: int, free: int, window: int
 ) -> tuple[int, int]:
     """Return the pixels in a tile and the bytes of scratch for the ``packed`` layout."""
-    pair, beyond, most_pairs = 4 * matmul.quad_words, window, 2 * matmul.max_quads
+    pair = 4 * matmul.quad_words
+    beyond = window
+    most_pairs = 2 * matmul.max_quads
     if _is_1d_convolution(g):  # its columns overlap
         step = 4 * g.step_x * g.channels
         pair, beyond = step, pair - step
     if matmul.is_cached:  # then longer tiles save next to nothing
-        room, most_pairs = min(room, max(free, _WORTH_RAM_IF_CACHED)), _MAX_QUADS
+        room = min(room, max(free, _WORTH_RAM_IF_CACHED))
+        most_pairs = _MAX_QUADS
     pairs = max(1, min((room - beyond) // pair, most_pairs))
     tiles = ceil(g.pixels / (2 * pairs))
     pairs = ceil(g.pixels / (2 * tiles))  # as many tiles, in less RAM
@@ -330,7 +336,8 @@ def _leftover_window_elements(g: Geometry) -> list[list[tuple[int, int, int]]]:
 
     Each is given as its row, its contiguous run in that row, and its position in the run.
     """
-    run, parts = _contiguous_window_elements(g), 1 if g.dilation_x == 1 else g.window_width
+    run = _contiguous_window_elements(g)
+    parts = 1 if g.dilation_x == 1 else g.window_width
     taps = list(product(range(g.window_height), range(parts), range(run - run % 4, run)))
     return [taps[at : at + 4] for at in range(0, len(taps), 4)]
 
@@ -350,19 +357,22 @@ def _dsp_matmul_2x4(
 
 
 def _matmul_1x4(folded: FoldedLayer, function: str, quads: int, context: KernelContext) -> _Matmul:
-    taps, constants = folded.weights.shape[1], store(function, pack_1x4, folded)
+    taps = folded.weights.shape[1]
+    constants = store(function, pack_1x4, folded)
     unroll = unroll_factor(taps, 12)  # as far as a conditional branch reaches
     sums = render_shared(
         "convolution/fast_sums_1x4_s8.c.j2", f"tk_sums_1x4_{taps}", taps=taps, unroll=unroll
     )
-    tile, row = "1x4" if quads == 1 else "1x4_tiles", 3 + round_up(taps, 4) // 4
+    tile = "1x4" if quads == 1 else "1x4_tiles"
+    row = 3 + round_up(taps, 4) // 4
     code = _matmul_snippet(tile, folded, context, unroll=unroll, row=row, quads=quads)
     snippets = (*requant.snippets(folded.narrow, context.isa), sums, code)
     return _Matmul("halves", 2 * taps, constants, snippets, output_arguments(folded), quads)
 
 
 def _matmul_4x4(folded: FoldedLayer, function: str, context: KernelContext) -> _Matmul:
-    taps, constants = folded.weights.shape[1], store(function, pack_4x4, folded)
+    taps = folded.weights.shape[1]
+    constants = store(function, pack_4x4, folded)
     unroll = next(n for n in (4, 3, 2, 1) if taps % n == 0)
     sums = render_shared(
         "convolution/fast_sums_4x4_s8.c.j2", f"tk_sums_4x4_by_{unroll}", unroll=unroll
@@ -390,12 +400,14 @@ def _packed_pixels_matmul(
         correction=packed_pixels.CORRECTION,
     )
     arguments = taps, channels, folded.output_zero, folded.low, folded.high
-    snippets, spare = (types_snippet(), code), 3 * (room or 0) // 2
+    snippets = (types_snippet(), code)
+    spare = 3 * (room or 0) // 2
     return _Matmul("packed", taps, constants, snippets, arguments, spare_bytes=spare)
 
 
 def _helium_matmul(folded: FoldedLayer, function: str, context: KernelContext) -> _Matmul:
-    taps, constants = round_up(folded.weights.shape[1], 16), store(function, pack_vectors, folded)
+    taps = round_up(folded.weights.shape[1], 16)
+    constants = store(function, pack_vectors, folded)
     code = _matmul_snippet("vectors", folded, context, vectors=taps // 16)
     return _Matmul("vectors", taps, constants, (types_snippet(), code), output_arguments(folded))
 

@@ -29,8 +29,11 @@ from tinymlaas.compiler.packers import compact
 from tinymlaas.compiler.packers.float32 import pack_conv
 
 # Of an indirect product: shallower pixels are faster to copy, and its pointers lie on the stack.
-_MIN_DEPTH, _MAX_POINTERS = 8, 9
-_MIN_GROUP_DEPTH, _MAX_GROUP_POINTERS = 2, 25  # all groups share the work of finding the pointers
+_MIN_DEPTH = 8
+_MAX_POINTERS = 9
+# all groups share the work of finding the pointers
+_MIN_GROUP_DEPTH = 2
+_MAX_GROUP_POINTERS = 25
 _MAX_PAIRWISE_CHANNELS = 4  # channels at a time, each with its partial sums on the stack
 _VECTOR_UNROLL = 8  # taps in a turn of Helium's loop
 _LARGE = 30_000  # From this many MACs in a layer, a few percent of speed are worth more code.
@@ -100,19 +103,19 @@ def conv_f32(
     ):
         return code
     groups = layer.input_shape[3] // layer.weights.shape[3]
-    channels, taps, integer = (
-        len(layer.weights) // groups,
-        layer.weights[0].size,
-        layer.scales is not None,
-    )
+    channels = len(layer.weights) // groups
+    taps = layer.weights[0].size
+    integer = layer.scales is not None
     direct = groups == 1 and _has_adjacent_windows(layer)
     if direct and layer.int16_inputs:
         return dense_kernel(layer, prefix, context)
-    images, pixels = layer.output_shape[0], prod(layer.output_shape[1:3])
+    images = layer.output_shape[0]
+    pixels = prod(layer.output_shape[1:3])
     if direct and not integer:
         images, pixels = 1, images * pixels
     depth = layer.weights.shape[3]
-    rows, pairwise = layer.weights.reshape(-1, taps), sums_pairwise(layer, context)
+    rows = layer.weights.reshape(-1, taps)
+    pairwise = sums_pairwise(layer, context)
     compacts = not (context.traits.tiled or integer or context.updatable)
     # Scaling the sum instead of each weight may change the last bit.
     may_scale = (compacts or layer.int8_weights) and not (pairwise or layer.in_order)

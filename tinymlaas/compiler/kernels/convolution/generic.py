@@ -38,7 +38,8 @@ def transpose_conv_s8(
     layer: layers.TransposeConvLayer, prefix: str, context: KernelContext
 ) -> KernelCode:
     """Return `layer` as a call of ``nn_transpose_conv_s8``, which needs no buffers."""
-    q, call = layer.quant, "nn_transpose_conv_s8"
+    q = layer.quant
+    call = "nn_transpose_conv_s8"
     sizes = (*layer.input_shape, *layer.output_shape[1:], *layer.weights.shape[1:3])
     numbers = (*sizes, *layer.stride, *layer.padding, q.input_zero_point, q.output_zero_point)
     params = braces(*numbers, q.activation_min, q.activation_max)

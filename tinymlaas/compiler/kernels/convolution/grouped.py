@@ -66,11 +66,14 @@ def kernel(
     whole = layer
     if context.isa.family is not Family.PLAIN and not context.saves_flash:
         layer = _with_narrow_groups_merged(layer)
-    g, itemsize = geometry_of(layer), 1 + isinstance(layer, ConvS16Layer)
-    depth, channels = layer.weights.shape[3], g.out_channels // count_groups(layer)
+    g = geometry_of(layer)
+    itemsize = 1 + isinstance(layer, ConvS16Layer)
+    depth = layer.weights.shape[3]
+    channels = g.out_channels // count_groups(layer)
 
     def sizes(tile: Pair) -> tuple[int, int]:
-        patch, results = prod(_patch_sides(g, tile)) * depth, prod(tile) * channels
+        patch = prod(_patch_sides(g, tile)) * depth
+        results = prod(tile) * channels
         return round_up(itemsize * patch, 16), round_up(itemsize * results, 16)
 
     def cost(tile: Pair) -> float:
@@ -90,7 +93,8 @@ def kernel(
             parts = list(_split_into_groups(layer, tile))
             if left >= 0 and (runs := _write_groups(parts, function, inner, left)):
                 join = partial(_join_groups, layer, context.isa, function, runs, tile, sizes(tile))
-                code, groups = with_input_zero(join, whole, context), count_groups(layer)
+                code = with_input_zero(join, whole, context)
+                groups = count_groups(layer)
                 stacked = {each.name for run in runs for each in run.constants}
                 constants = (
                     as_part_of(c, whole, pack_groups, groups=groups) if c.name in stacked else c
@@ -117,7 +121,8 @@ def _with_narrow_groups_merged(layer: Grouped) -> Grouped:
 
 def _split_into_groups(layer: Grouped, tile: Pair) -> Iterator[Grouped]:
     """Yield for each group the convolution that computes a `tile` of results from its patch."""
-    channels, groups = len(layer.weights), count_groups(layer)
+    channels = len(layer.weights)
+    groups = count_groups(layer)
     shapes: dict[str, Any] = {
         "input_shape": (1, *_patch_sides(geometry_of(layer), tile), layer.weights.shape[3]),
         "output_shape": (1, *tile, channels // groups),
@@ -134,9 +139,11 @@ def _write_groups(
     codes = list(takewhile(bool, (inner(part, function, most) for part in parts)))
     if len(codes) < len(parts):
         return None
-    runs, first = list[GroupRun](), 0
+    runs = list[GroupRun]()
+    first = 0
     for _, alike in groupby(filter(None, codes), _code_without_data):
-        members, code = list(alike), inner(parts[first], f"{function}_group{first}", most)
+        members = list(alike)
+        code = inner(parts[first], f"{function}_group{first}", most)
         assert code is not None  # noqa: S101 - only its name differs
         constants = zip(code.constants, *(each.constants for each in members), strict=True)
         stacked = tuple(_stack(arrays, f"{own.name}_each") for own, *arrays in constants)
@@ -151,7 +158,8 @@ def _code_without_data(code: KernelCode) -> object:
 
 def _stack(constants: list[Constant], name: str) -> Constant:
     """Return `constants` as the rows of one array, each of which begins at a word."""
-    first, rows = constants[0], stack_rows([each.data for each in constants])
+    first = constants[0]
+    rows = stack_rows([each.data for each in constants])
     return Constant(name, rows, alignment=first.alignment, packing=first.packing, fixed=first.fixed)
 
 
@@ -164,7 +172,9 @@ def _join_groups(
     sizes: Pair,
     zero: object,
 ) -> KernelCode:
-    g, codes, helium = geometry_of(layer), [run.code for run in runs], isa.family is Family.MVE
+    g = geometry_of(layer)
+    codes = [run.code for run in runs]
+    helium = isa.family is Family.MVE
     itemsize = 1 + isinstance(layer, ConvS16Layer)
     body = render_body(
         "convolution/fast_grouped.c.j2",

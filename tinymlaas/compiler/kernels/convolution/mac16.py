@@ -38,7 +38,8 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
 
     Return None if not even one pixel fits, or if some input could overflow a sum.
     """
-    g, folded = geometry_of(layer), fold_layer(layer, context)
+    g = geometry_of(layer)
+    folded = fold_layer(layer, context)
     taps = round_up(folded.weights.shape[1], 4)
     if isinstance(product := _product_snippet(folded, taps, context), str):
         return context.decline(product)
@@ -49,7 +50,8 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     tiles = -(-g.pixels // room)
     tile = -(-g.pixels // tiles)
     # The widening loop reads whole words, so other inputs are first copied side by side.
-    direct, suffix = g.pointwise and g.channels % 4 == 0, "" if g.channels % 4 else "_words"
+    direct = g.pointwise and g.channels % 4 == 0
+    suffix = "" if g.channels % 4 else "_words"
     copy = (
         ()
         if direct
@@ -88,7 +90,8 @@ def _product_snippet(folded: FoldedLayer, taps: int, context: KernelContext) -> 
     """Return the function that multiplies and rescales, or why the layer does not suit it."""
     render = partial(render_shared, "convolution/fast_mac16_product.c.j2", taps=taps)
     if context.updatable:
-        long_sums, both = 255 * 128 * taps >= _MAX_ACCUMULATOR, taps < _LONG_TAPS
+        long_sums = 255 * 128 * taps >= _MAX_ACCUMULATOR
+        both = taps < _LONG_TAPS
         return render(f"tk_mac16_{taps}_any", scale=None, long_sums=long_sums, both=both)
     if (scale := scale_of(folded, BITS)) is None:
         return UNSUITED_SCALE

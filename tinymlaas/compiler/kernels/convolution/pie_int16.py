@@ -36,9 +36,11 @@ def conv(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCo
     """Return the kernel; None if its scratch is too large."""
     if reason := find_unsuited_shape(layer):
         return context.decline(reason)
-    g, taps = geometry_of(layer), layer.weights[0].size
+    g = geometry_of(layer)
+    taps = layer.weights[0].size
     row = pad_column(taps)
-    window, sums = 2 * row, 2 * SUM_BYTES
+    window = 2 * row
+    sums = 2 * SUM_BYTES
     fixed = max(0, window - sums) + VECTOR_BYTES  # the split needs room for one more window
     if window + sums + fixed > context.budget.max_bytes:
         return None

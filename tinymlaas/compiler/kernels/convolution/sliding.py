@@ -33,7 +33,8 @@ _MAX_TILE_ROW_INPUTS = 11  # inputs in a row of a tile; the pointer to each take
 _MAX_INPUT_POINTERS = 36  # input pointers for all rows of a tile, which are kept on the stack
 _MAX_ITERATION_MACS = 84  # MACs in one iteration, so that the function fits a code cache of 1 KiB
 # Cycles per MAC of the ordinary convolution kernel, in tiles of four pixels and of one pixel.
-_PLAIN_CYCLES, _SINGLE_CYCLES = 3.5, 6.5
+_PLAIN_CYCLES = 3.5
+_SINGLE_CYCLES = 6.5
 
 
 def kernel(layer: ConvF32Layer, prefix: str, context: KernelContext) -> KernelCode | None:
@@ -42,7 +43,8 @@ def kernel(layer: ConvF32Layer, prefix: str, context: KernelContext) -> KernelCo
     """
     if layer.scales is not None or layer.in_order or sums_pairwise(layer, context):
         return None
-    given, layer = layer, _transpose_column_to_row(layer)
+    given = layer
+    layer = _transpose_column_to_row(layer)
     channels, _, columns, depth = layer.weights.shape
     if columns == 1 or layer.stride[1] != 1 or layer.dilation[1] != 1:
         return None
@@ -69,10 +71,8 @@ def _transpose_column_to_row(layer: ConvF32Layer) -> ConvF32Layer:
 
     The tensors' memory layout does not change. Any other layer is returned unchanged.
     """
-    (images, height, width, depth), (_, results, across, channels) = (
-        layer.input_shape,
-        layer.output_shape,
-    )
+    (images, height, width, depth) = layer.input_shape
+    (_, results, across, channels) = layer.output_shape
     if (width, across, layer.weights.shape[2], layer.padding[1]) != (1, 1, 1, 0):
         return layer
     return replace(
@@ -90,7 +90,8 @@ def _candidate_tiles(layer: ConvF32Layer) -> list[Matmul]:
     """Return the tile sizes (pixels by channels) that fit the FPU's registers and
     the convolution.
     """
-    (channels, rows, columns, _), width = layer.weights.shape, layer.output_shape[2]
+    (channels, rows, columns, _) = layer.weights.shape
+    width = layer.output_shape[2]
     ending = activation_for_bounds(layer.bounds)
     return [
         Matmul(pixels, block, 1, 0, ending, layer.residual, indirect=True, columns=columns)
@@ -106,8 +107,10 @@ def _candidate_tiles(layer: ConvF32Layer) -> list[Matmul]:
 
 def _cycles_per_mac(layer: ConvF32Layer, tile: Matmul) -> float:
     """Estimate the cycles per MAC with `tile`, on a Cortex-M4 with flash wait states."""
-    depth, (_, _, width, channels) = layer.input_shape[3], layer.output_shape
-    span, weights = tile.pixels + tile.columns - 1, tile.columns * tile.channels
+    depth = layer.input_shape[3]
+    (_, _, width, channels) = layer.output_shape
+    span = tile.pixels + tile.columns - 1
+    weights = tile.columns * tile.channels
     products = weights * tile.pixels
     turn = 2 * products + 3.5 * weights + 2 * span + 5
     pointers = (span + 6) / depth

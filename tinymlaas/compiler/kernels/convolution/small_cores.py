@@ -45,7 +45,8 @@ def weighted_kernel(
         g = geometry_of(convolution)
     else:
         g = geometry_of(layer)
-    depthwise, taps = isinstance(layer, DepthwiseLayer), layer.weights.size // g.out_channels
+    depthwise = isinstance(layer, DepthwiseLayer)
+    taps = layer.weights.size // g.out_channels
     if not depthwise and layer.weights.shape[-1] != g.channels:
         return None  # grouped
     direct = g.whole and not depthwise

@@ -42,19 +42,24 @@ def _byte_im2col_kernel(draft: KernelBuilder, g: Geometry, pixels: int) -> Kerne
 
     They are stored as x + 128 if the core loads unsigned bytes faster.
     """
-    taps, flip = draft.folded.weights.shape[1], 0 if draft.isa.signed_loads else 0x80
+    taps = draft.folded.weights.shape[1]
+    flip = 0 if draft.isa.signed_loads else 0x80
     step = taps if g.pointwise else round_up(taps, 4)
     layout: dict[str, object] = {}
     if draft.family is Family.MVE:
-        product, suffix, scratch = _helium_matmul, "_vectors", pixels * round_up(taps, 4)
+        product = _helium_matmul
+        suffix = "_vectors"
+        scratch = pixels * round_up(taps, 4)
     else:
-        product, scratch = plain.scalar_matmul, pixels * step
+        product = plain.scalar_matmul
+        scratch = pixels * step
         suffix = "" if g.channels % 4 else "_words"
         layout = plain.choose_layout(draft, unsigned_input=bool(flip))
     tiles = {
         n: product(draft, n, step, "to" if g.pointwise else "out") for n in _tile_sizes(g, pixels)
     }
-    calls, zero = {n: call for n, (_, call) in tiles.items()}, draft.folded.input_zero
+    calls = {n: call for n, (_, call) in tiles.items()}
+    zero = draft.folded.input_zero
     zero = zero if draft.updatable else zero & 0xFF ^ flip
     source = _loop(draft, g, calls, pairs=False, suffix=suffix, flip=flip, zero=zero, step=step)
     copy = render_shared("convolution/copy_s8.c.j2", f"tk_copy{suffix}", suffix=suffix)
@@ -67,7 +72,8 @@ def _helium_matmul(draft: KernelBuilder, pixels: int, step: int, to: str) -> tup
 
     Four pixels share each load of sixteen weights.
     """
-    (channels, taps), some = draft.folded.weights.shape, pixels < _LANES
+    (channels, taps) = draft.folded.weights.shape
+    some = pixels < _LANES
     name = f"tk_mve_conv_s8{partial_vector_suffix(taps)}{'_some' if some else ''}"
     kernel = draft.kernel("convolution/mve_conv_s8.c.j2", name, taps=taps, some=some)
     numbers = f"{taps}, {channels}, {draft.ending(to)}{f', {pixels}' if some else ''}"
@@ -81,13 +87,15 @@ def _dsp_kernel(draft: KernelBuilder, g: Geometry, pixels: int, small: bool) -> 
     inputs once for all output channels. Columns are interleaved: for every four taps, the two words
     of each pixel follow one another, so that one load-multiple feeds two pixels.
     """
-    folded, weights = draft.folded, pad_taps(draft.folded.weights, 4)
+    folded = draft.folded
+    weights = pad_taps(draft.folded.weights, 4)
     # If biases and shifts share a word, that saves the bytes that padded rows cost.
     packed = folded.packable and (small or weights.size > folded.weights.size)
     groups = weights.shape[1] // 4  # of four taps; `unroll` of them are one turn of the loop
     unroll = next(n for n in (4, *range(_MAX_UNROLL_FACTOR, 0, -1)) if groups % n == 0)
     numbers = f"{groups // unroll}, {len(weights)}, {draft.ending('to' if g.pointwise else 'out')}"
-    snippets, calls = list[Snippet](), {}
+    snippets = list[Snippet]()
+    calls = {}
     for n in _tile_sizes(g, pixels):
         name = f"tk_product_1x{n}_by_{4 * unroll}{'_packed' if packed else ''}"
         product = draft.kernel(

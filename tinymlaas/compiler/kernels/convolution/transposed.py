@@ -99,7 +99,8 @@ def kernel(
 def _join_parts(
     layer: Transposed, function: str, parts: list[SubConvolution], helium: bool, zero: object
 ) -> KernelCode:
-    codes, wide = [part.code for part in parts], isinstance(layer, TransposeConvS16Layer)
+    codes = [part.code for part in parts]
+    wide = isinstance(layer, TransposeConvS16Layer)
     values = {"layer": layer, "parts": parts, "zero": zero, "itemsize": 1 + wide, "helium": helium}
     return KernelCode(
         function,
@@ -130,8 +131,10 @@ def _stride_phases(layer: Transposed, axis: int, *, apart: bool) -> list[Phases]
     """Return a transposed convolution's stride offsets along `axis`, if `apart` split by
     tap count.
     """
-    window, stride = layer.weights.shape[1 + axis], layer.stride[axis]
-    size, cut = layer.output_shape[1 + axis], layer.padding[axis]
+    window = layer.weights.shape[1 + axis]
+    stride = layer.stride[axis]
+    size = layer.output_shape[1 + axis]
+    cut = layer.padding[axis]
     longer = window % stride if apart and window > stride else 0
     return [
         Phases(
@@ -153,7 +156,8 @@ def _phase_conv(
 
     The tile may take half of the `room` bytes of scratch; the rest is left to the inner kernel.
     """
-    (rows, columns), itemsize = phases, 1 + isinstance(layer, TransposeConvS16Layer)
+    (rows, columns) = phases
+    itemsize = 1 + isinstance(layer, TransposeConvS16Layer)
     weights = phase_weights(layer.weights, layer.stride, rows.of_window, columns.of_window)
     steps = rows.end - rows.begin, columns.end - columns.begin
 
@@ -170,7 +174,8 @@ def _phase_conv(
 
     fitting = (t for t in _TILES if t[0] * t[1] >= 4 and sum(sizes(t)) <= room // 2)
     tile = min(fitting, key=cost, default=(2, 2))
-    (source, target), (patch, results) = shapes(tile), sizes(tile)
+    (source, target) = shapes(tile)
+    (patch, results) = sizes(tile)
 
     def each(values: Array) -> Array:
         return np.tile(np.broadcast_to(values, len(layer.weights)), rows.count * columns.count)

@@ -107,7 +107,8 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
         for y in range(g.window_height)
         for x in columns
     ]
-    depth, integer = layer.weights.size // g.out_channels // len(offsets), scaling.numbers != "f32"
+    depth = layer.weights.size // g.out_channels // len(offsets)
+    integer = scaling.numbers != "f32"
     odd = depth % 2 if integer and not depthwise else 0
     beyond = -g.channels % width if depthwise else odd  # read, but unused
     plane = padded_input_layout(g, beyond, copied=scaling.numbers == "s8")
@@ -164,7 +165,8 @@ def padded_input_layout(g: Geometry, beyond: int = 0, *, copied: bool = False) -
     its end.
     """
     step = max(g.reach_x, g.left + g.width) * g.channels
-    size, begin = max(g.reach_y, g.top + g.height) * step, g.top * step + g.left * g.channels
+    size = max(g.reach_y, g.top + g.height) * step
+    begin = g.top * step + g.left * g.channels
     return _PaddedInput(copied or g.padded or beyond > 0, size + beyond, step, begin)
 
 

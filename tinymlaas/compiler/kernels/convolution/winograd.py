@@ -42,7 +42,8 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     else:
         stream = lay_out_winograd(folded.weights, folded.bias, scale.numbers)
         constants = (Constant(f"{function}_weights", stream),)
-    groups, across = g.channels // 4, -(-g.out_width // 2)
+    groups = g.channels // 4
+    across = -(-g.out_width // 2)
     sums = render_shared(
         "convolution/winograd_sums.c.j2",
         f"tk_winograd_sums_{g.channels}",

@@ -75,7 +75,8 @@ def _lay_out(
 ) -> tuple[Constant, ...]:
     """Return the weights and scales of an ordinary module, with corrections if it needs any."""
     words = parts.words if parts else pairs.pack_weight_pairs(folded.weights, folded.bias)
-    stream, wrapped = interleave(DENSE_BLOCK, words), pairs.find_wrapped_weights(folded.weights)
+    stream = interleave(DENSE_BLOCK, words)
+    wrapped = pairs.find_wrapped_weights(folded.weights)
     if wrapped.any():
         stream = pairs.append_corrections(stream, DENSE_BLOCK, wrapped)
     scales = as_words(scale.numbers) if scale else folded.params()

@@ -33,11 +33,13 @@ def _dsp_kernel(draft: KernelBuilder, batch: int) -> KernelCode:
     There is only one column, so expanding it in advance would save nothing. The weights of four
     channels are stored side by side, four taps each, for one load-multiple.
     """
-    folded, uniform = draft.folded, draft.folded.uniform
+    folded = draft.folded
+    uniform = draft.folded.uniform
     weights = pad_taps(folded.weights, 4)
     channels, taps = weights.shape
     scratch = taps if taps != folded.weights.shape[1] else 0
-    turn, blocks = gcd(taps // 4, 4), channel_blocks(channels)
+    turn = gcd(taps // 4, 4)
+    blocks = channel_blocks(channels)
     name = f"tk_dense_{'_and_'.join(map(str, blocks))}_by_{4 * turn}{'_uniform' if uniform else ''}"
     product = draft.kernel(
         "dense/product_4x1_s8.c.j2", name, unroll=turn, blocks=blocks.items(), uniform=uniform
@@ -54,7 +56,8 @@ def _dsp_kernel(draft: KernelBuilder, batch: int) -> KernelCode:
 
 
 def _helium_kernel(draft: KernelBuilder, batch: int) -> KernelCode:
-    folded, uniform = draft.folded, draft.folded.uniform
+    folded = draft.folded
+    uniform = draft.folded.uniform
     channels, taps = folded.weights.shape
     name = f"tk_mve_dense_s8{partial_vector_suffix(taps)}{'_uniform' if uniform else ''}"
     product = draft.kernel("dense/mve_dense_s8.c.j2", name, taps=taps, uniform=uniform)

@@ -15,7 +15,9 @@ from tinymlaas.compiler.layers import DepthwiseLayer
 from tinymlaas.compiler.packers.int8_dual_mac import lay_out_depthwise, pack_depthwise
 
 # An instruction's offset has 12 bits. Beyond the near channels, a pointer walks the outputs.
-_MAX_WIDTH, _MAX_NEAR_CHANNELS, _MAX_CHANNELS = 512, 512, 4095
+_MAX_WIDTH = 512
+_MAX_NEAR_CHANNELS = 512
+_MAX_CHANNELS = 4095
 
 
 def dsp_3x3_kernel(

@@ -14,14 +14,17 @@ from tinymlaas.compiler.layers.float32 import DepthwiseF32Layer
 from tinymlaas.compiler.packers.float32 import pack_depthwise
 
 _REGISTERS = 28  # for the weights, biases, inputs and sums; products and bounds take the others
-_LANES, _MAX_VECTORS = 4, 4  # of Helium; the sums leave half of its registers for operands
+# of Helium; the sums leave half of its registers for operands
+_LANES = 4
+_MAX_VECTORS = 4
 _MIN_OUTPUT_PIXELS = 9  # with fewer output pixels, keeping the weights in registers does not pay
 
 
 def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, context: KernelContext) -> KernelCode:
     """Return a depthwise convolution that computes neighbouring channels together."""
     layer = unmasked(layer)
-    channels, integer = layer.output_shape[3], layer.scales is not None
+    channels = layer.output_shape[3]
+    integer = layer.scales is not None
     together = context.traits.tiled and channels == layer.input_shape[3]
     if together and not integer and (code := _weights_in_registers_kernel(layer, prefix, context)):
         return code
@@ -66,7 +69,8 @@ def _weights_in_registers_kernel(
     It passes over the image once for each group of channels, which does not suit a core with a data
     cache. Returns None if the core is unsuited, the image is small, or the weights do not fit.
     """
-    channels, taps = layer.output_shape[3], prod(layer.weights.shape[1:3])
+    channels = layer.output_shape[3]
+    taps = prod(layer.weights.shape[1:3])
     widths = [n for n in (4, 2) if channels % n == 0 and n * (taps + 3) <= _REGISTERS]
     few = prod(layer.output_shape[1:3]) < _MIN_OUTPUT_PIXELS
     if context.traits.multiply_add != "unfused" or few or not widths:

@@ -25,7 +25,8 @@ def depthwise_s8(
 
 def depthwise_s16(layer: layers.ConvolutionS16, prefix: str, context: KernelContext) -> KernelCode:
     """Return `layer` as a call of ``nn_taps_s16``, or of ``nn_depthwise_conv_s16``."""
-    sizes, channels = (*layer.input_shape, *layer.output_shape[1:3]), layer.output_shape[3]
+    sizes = (*layer.input_shape, *layer.output_shape[1:3])
+    channels = layer.output_shape[3]
     steps = (*layer.weights.shape[1:3], *layer.stride, *layer.dilation, *layer.padding[:2])
     taps = layer.weights.size // channels
     if channels > layer.input_shape[3] or taps > _MAX_TAPS or not is_narrow(layer, context):

@@ -94,7 +94,8 @@ class RowBand:
     @cached_property
     def runs(self) -> list[WeightVector]:
         """The depthwise window's weights, split into groups that each fit one vector."""
-        runs, lanes = list[WeightVector](), _VECTOR // self.sweep.itemsize
+        runs = list[WeightVector]()
+        lanes = _VECTOR // self.sweep.itemsize
         for tap in self.plane.taps:
             last = runs[-1] if runs else WeightVector(-lanes, 0, 0)
             if tap - last.offset < lanes:
@@ -120,7 +121,8 @@ class RowBand:
     @property
     def is_supported(self) -> bool:
         """Whether load offsets fit Helium's instructions, and computing in place loses no input."""
-        g, sweep = self.sweep.g, self.sweep
+        g = self.sweep.g
+        sweep = self.sweep
         step, gap = (g.step_y, sweep.reads[0]) if self.column else (g.step_x, sweep.reads[1])
         near = step <= _REACH and gap * sweep.itemsize < _GATHERED
         behind = g.out_width <= g.width and g.top < self.kept + g.step_y
@@ -130,7 +132,8 @@ class RowBand:
     @property
     def cycles(self) -> int:
         """An estimate of the cycles that the Helium depthwise kernel takes for one channel."""
-        g, runs = self.sweep.g, len(self.runs)
+        g = self.sweep.g
+        runs = len(self.runs)
         rows = 0 if self.column else 8 * g.out_height + g.height * (round_up(g.width, 4) + 4)
         return g.pixels * 2 * runs + rows + -(-g.out_height // self.rows) * (4 * runs + 20)
 
@@ -160,18 +163,19 @@ def kernel(
     band = min((b for b in bands if b.is_supported), key=lambda b: b.cycles, default=None)
     if band is None:
         return context.decline("its window or its rows are too large")
-    n, g, span = sweep.numbers, sweep.g, band.runs[-1].first + band.runs[-1].length
+    n = sweep.numbers
+    g = sweep.g
+    span = band.runs[-1].first + band.runs[-1].length
     starts = np.searchsorted([run.offset for run in band.runs], band.plane.taps, "right") - 1
     places = np.array([run.first - run.offset for run in band.runs])[starts] + band.plane.taps
     if isinstance(n, FoldedLayer):
         layout = {"places": places.tolist(), "turned": band.sweep.turned_rows}
-        constants, in_and_out = store(function, pack_depthwise_vectors, n, **layout), "in, out"
+        constants = store(function, pack_depthwise_vectors, n, **layout)
+        in_and_out = "in, out"
     elif sweep.layer:
         layout = {"places": places.tolist(), "turned": band.sweep.turned}
-        constants, in_and_out = (
-            store_s16(function, sweep.layer, "runs", context, **layout),
-            INT16_IN_AND_OUT,
-        )
+        constants = store_s16(function, sweep.layer, "runs", context, **layout)
+        in_and_out = INT16_IN_AND_OUT
     name = f"tk_depthwise_{band.sweep.name}_by_{band.rows}"
     routine = render_shared("depthwise/fast_helium.c.j2", name, band=band, span=span)
     arguments = (

@@ -33,17 +33,20 @@ _MAX_CHANNELS = 1 << 16  # channels; gathers have 16-bit offsets
 
 def kernels(draft: KernelBuilder, g: Geometry) -> Iterator[KernelCode]:
     """Yield the int8 depthwise kernels for one image: Helium or DSP if suited, then plain C."""
-    plane, own = PaddedChannel(g), replace(draft, family=draft.isa.family)
+    plane = PaddedChannel(g)
+    own = replace(draft, family=draft.isa.family)
     if reads_input_directly(g):
         yield _direct_input_kernel(own if own.family is Family.MVE else draft, g)
         return
-    size, small = plane.width * plane.height, g.window_height * g.window_width <= _MAX_TAPS
+    size = plane.width * plane.height
+    small = g.window_height * g.window_width <= _MAX_TAPS
     if small and own.family is Family.MVE and g.channels * 8 < _MAX_CHANNELS:
         # The fill is in whole vectors; loads of a short row reach beyond its end.
         room = round_up(size + _LANES * g.step_x, 16)
         yield _render(own, "depthwise/mve_depthwise_s8.c.j2", "tk_mve", plane, room)
     if small and own.family is Family.DSP and g.dilation_y == g.dilation_x == 1:
-        wide, held = PaddedChannel(g, align=2), _assign_weight_registers(g)
+        wide = PaddedChannel(g, align=2)
+        held = _assign_weight_registers(g)
         # The last pair reads beyond the plane's end.
         room = 2 * (wide.width * wide.height + round_up(g.window_width, 2))
         products = [[*_row_macs(g, output, held)] for output in range(2)]
@@ -78,7 +81,8 @@ def _render(
     **values: object,
 ) -> KernelCode:
     g = plane.geometry
-    name, unroll = f"{prefix}_depthwise_{shape_suffix(g)}", copy_unroll_factor(g.width)
+    name = f"{prefix}_depthwise_{shape_suffix(g)}"
+    unroll = copy_unroll_factor(g.width)
     kernel = draft.kernel(template, name, g=g, plane=plane, size=size, unroll=unroll, **values)
     numbers = f"{g.channels}, {draft.folded.input_zero}, {draft.ending()}"
     call = f"{kernel.name}(in, out, (void *)scratch, {draft.operands()}, {numbers});"

@@ -34,7 +34,8 @@ class DepthwiseView:
         """Describe a depthwise layer, untransposed; None if its sums or scales need over
         32 bits.
         """
-        g, weights = geometry_of(layer), np.moveaxis(layer.weights[0], 2, 0)
+        g = geometry_of(layer)
+        weights = np.moveaxis(layer.weights[0], 2, 0)
         if isinstance(layer, DepthwiseS16Layer):
             view = DepthwiseView(g, weights, usual_scaling(layer, context), layer=layer)
             if is_narrow(layer, context):

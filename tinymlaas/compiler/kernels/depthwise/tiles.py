@@ -83,7 +83,8 @@ class Tile:
         """The multiplications of one window row: output pixel, input operand, and
         weight positions.
         """
-        g, parts = self.sweep.g, 1 + self.pairs
+        g = self.sweep.g
+        parts = 1 + self.pairs
         multiplications = []
         for output in range(self.outputs):
             taps = {output * g.step_x + tap * g.dilation_x: tap for tap in range(g.window_width)}
@@ -102,7 +103,8 @@ class Tile:
         """The number of window rows that one iteration of the kernel's loop handles: all,
         or one.
         """
-        height, few = self.sweep.g.window_height, self.spare < 3
+        height = self.sweep.g.window_height
+        few = self.spare < 3
         short = (
             height * len(self._build_instructions(1)) <= _MAX_UNROLLED
             and height * self.pitch < _FARTHEST
@@ -115,7 +117,8 @@ class Tile:
         return self._build_instructions(self.rows)
 
     def _build_instructions(self, rows: int) -> list[Load | Multiply]:
-        number, count = {met: n for n, met in enumerate(self.words)}, len(self.words)
+        number = {met: n for n, met in enumerate(self.words)}
+        count = len(self.words)
         products: list[Product] = [
             (output, ("x", row * self.pitch + at), ("w", row * count + number[met]))
             for row in range(rows)
@@ -128,7 +131,8 @@ class Tile:
         """An estimate of the cycles that the depthwise kernel takes for one channel with
         this tile.
         """
-        g, turns = self.sweep.g, self.sweep.g.window_height // self.rows
+        g = self.sweep.g
+        turns = self.sweep.g.window_height // self.rows
         each = sum(3 if isinstance(s, Load) else 2 if self.pairs else 4 for s in self.steps) // 2
         tile = turns * (each + (6 if turns > 1 else 0)) + 12
         spread = 3 * g.window_height * len(self.words) if self.pairs else 0
@@ -154,7 +158,8 @@ def _order_instructions(products: Sequence[Product], registers: int) -> Iterator
 
 
 def _candidate_tiles(sweep: DepthwiseView, isa: Isa) -> Iterator[Tile]:
-    g, pairs = sweep.g, isa.family is Family.DSP
+    g = sweep.g
+    pairs = isa.family is Family.DSP
     registers = _DSP_REGISTERS if pairs else isa.registers
     if 2 * g.window_width > _MAX_ROW_LENGTH or (g.window_width * g.dilation_x) > _FARTHEST // 2:
         return
@@ -182,7 +187,9 @@ def kernel(
     if not tiles:
         return context.decline("its window is too wide")
     tile = min(tiles, key=lambda each: each.cycles)
-    g, plane, numbers = tile.sweep.g, tile.plane, sweep.numbers
+    g = tile.sweep.g
+    plane = tile.plane
+    numbers = sweep.numbers
     # The last tile of a row computes outputs that are not there, and reads on into the next.
     size = plane.width * plane.height + (-g.out_width % tile.outputs) * g.step_x + tile.pairs
     size = round_up(size * (2 if tile.pairs else sweep.itemsize), 4)
@@ -192,12 +199,11 @@ def kernel(
     flipped = sweep.itemsize == 1 and not context.isa.signed_loads
     if isinstance(numbers, FoldedLayer):
         layout = {"turned": tile.sweep.turned_rows, "unsigned_input": flipped}
-        constants, in_and_out = store(function, pack_compact, numbers, **layout), "in, out"
+        constants = store(function, pack_compact, numbers, **layout)
+        in_and_out = "in, out"
     elif sweep.layer:
-        constants, in_and_out = (
-            store_s16(function, sweep.layer, "tiles", context, turned=tile.sweep.turned),
-            INT16_IN_AND_OUT,
-        )
+        constants = store_s16(function, sweep.layer, "tiles", context, turned=tile.sweep.turned)
+        in_and_out = INT16_IN_AND_OUT
     routine = render_shared(
         "depthwise/fast_tiles.c.j2",
         f"tk_depthwise_{tile.sweep.name}",

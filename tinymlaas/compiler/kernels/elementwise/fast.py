@@ -54,8 +54,11 @@ def binary(
             if context.isa.family is Family.MVE
             else None
         )
-    same_shapes, given, layer = isinstance(layer, AddLayer), layer, as_elementwise_layer(layer)
-    wide, linear = layer.dtypes[0] is DType.INT16, layer.kind in ("add", "sub")
+    same_shapes = isinstance(layer, AddLayer)
+    given = layer
+    layer = as_elementwise_layer(layer)
+    wide = layer.dtypes[0] is DType.INT16
+    linear = layer.kind in ("add", "sub")
     if context.updatable:
         if wide:
             return _for_any_scales(given, function, pack_sum_s16, context) if linear else None
@@ -92,7 +95,8 @@ def _for_any_scales(
     layer: AddLayer | ElementwiseLayer, function: str, packer: Packer, context: KernelContext
 ) -> KernelCode:
     """Return the kernel of an updatable module, which leaves odd scales to the generic one."""
-    weighted, shape = packer is pack_weighted_sum, as_elementwise_layer(layer)
+    weighted = packer is pack_weighted_sum
+    shape = as_elementwise_layer(layer)
     names = WEIGHTED_SUM if weighted else PRODUCT
     n: dict[str, Any] = {name: RuntimeNumber(name) for name in (*WEIGHTED_SUM, *PRODUCT)}
     if wide := packer is pack_sum_s16:

@@ -14,7 +14,9 @@ _MIN_LAST_RUN = 2 * VECTOR_BYTES  # it holds a whole vector at any address
 _LONG_RUN = 256  # its call takes a twentieth of the time
 _MAX_COPY_BYTES = 1024
 # The cycles of a call, of its ends in plain C, and of copying a byte.
-_CALL_CYCLES, _ENDS_CYCLES, _COPY_CYCLES = 70, 400, 1
+_CALL_CYCLES = 70
+_ENDS_CYCLES = 400
+_COPY_CYCLES = 1
 
 
 @dataclass(frozen=True)

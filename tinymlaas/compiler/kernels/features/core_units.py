@@ -25,7 +25,8 @@ from tinymlaas.samples.features.tables import SparseFilterBank
 Unit = Literal["mve", "dsp", "pie", ""]
 """Helium, Arm's DSP extension, the ESP32-S3's vector unit, or none: plain C."""
 
-_LANES, _PIE_LANES = 4, 8
+_LANES = 4
+_PIE_LANES = 8
 _RADIX = 4
 _MIN_FLOAT_FFT = 16  # a shorter one gains nothing
 

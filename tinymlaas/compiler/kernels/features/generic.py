@@ -52,7 +52,8 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
     """
     end = layer.front_end
     definition = end.features.definition
-    plan, fixed = make_plan(definition), definition.arithmetic == "fixed"
+    plan = make_plan(definition)
+    fixed = definition.arithmetic == "fixed"
     along, between, across = end.strides
     template, scratch, library = _choose_template(plan, end.frames)
     core_unit = core_units.choose_unit(definition, context.traits)
@@ -128,7 +129,8 @@ def _choose_template(plan: Plan, frames: int) -> tuple[str, int, tuple[str, ...]
     """Return a feature extractor's C template, its scratch bytes, and the library files
     it needs.
     """
-    definition, spectrum = plan.found, f"nn_spectrum_{plan.arithmetic.name}.h"
+    definition = plan.found
+    spectrum = f"nn_spectrum_{plan.arithmetic.name}.h"
     if isinstance(plan, MelPlan):
         logs = plan.levels * (frames if definition.top_db or definition.relative else 1)
         stored = definition.plane * frames if definition.deltas or definition.subtract_mean else 0

@@ -19,8 +19,10 @@ def camera_preprocessing_kernel(
     """Return the camera preprocessing kernel, which decodes only the needed pixels, without a
     buffer.
     """
-    keys, feeds = layer.front_end.features, layer.front_end.feeds
-    plan, planar = ImagePlan(keys, feeds), keys.layout == "channels-first"
+    keys = layer.front_end.features
+    feeds = layer.front_end.feeds
+    plan = ImagePlan(keys, feeds)
+    planar = keys.layout == "channels-first"
     down, along = keys.spans
     tables = packed_constants(prefix, pack_pixel_tables, layer, context)
     code = render_kernel(

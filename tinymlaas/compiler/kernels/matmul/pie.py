@@ -26,7 +26,9 @@ from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.compiler.packers.pie import LANES, pack_scale, requantisation_of
 
 _MAX_DEPTH = 1 << 15  # its sums fit 32 bits
-_MIN_ROW_MACS, _MIN_BAND_MACS = 16, 128  # with eight columns; fewer do not repay the calls
+# with eight columns; fewer do not repay the calls
+_MIN_ROW_MACS = 16
+_MIN_BAND_MACS = 128
 _WORTH_RAM_ROWS = 16
 
 
@@ -38,7 +40,8 @@ def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelC
     if layer.depth > _MAX_DEPTH:
         return context.decline(f"a result has over {_MAX_DEPTH:,} inputs")
     line = pad_column(2 * layer.depth)
-    band, each = LANES * line, line + SUM_BYTES
+    band = LANES * line
+    each = line + SUM_BYTES
     room = min(
         context.budget.max_bytes - band,
         max(context.budget.free_bytes - band, _WORTH_RAM_ROWS * each),
@@ -47,7 +50,8 @@ def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelC
         return None
     tiles = -(-layer.rows // (room // each))
     tile = -(-layer.rows // tiles)
-    rescale, dot = rescale_snippets(requantisation_of(layer), context), _dot_snippet(line)
+    rescale = rescale_snippets(requantisation_of(layer), context)
+    dot = _dot_snippet(line)
     masked, numbers = mask_fields(layer, function, context)
     code = render_kernel(
         "matmul/fast_pie.c.j2",
@@ -70,7 +74,8 @@ def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelC
 
 @cache
 def _dot_snippet(line: int) -> Snippet:
-    statement, width = write_dot_products(line, bits=16), line // 2
+    statement = write_dot_products(line, bits=16)
+    width = line // 2
     name = f"tk_pie_dot16_{width}"
     return render_shared("matmul/fast_pie_dot.c.j2", name, statement=statement, width=width)
 

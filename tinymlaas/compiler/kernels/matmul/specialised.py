@@ -25,7 +25,8 @@ from tinymlaas.contract.tensors import DType
 
 _MAX_INNER_DIM = (1 << 30) // 255**2  # so that twice a sum fits
 _BANDS = (2048, 512)  # bytes
-_MIN_REGISTERS, _MANY_REGISTERS = 8, 24
+_MIN_REGISTERS = 8
+_MANY_REGISTERS = 24
 _TAPS = {Family.PLAIN: 1, Family.DSP: 2, Family.MVE: 8}  # of one instruction
 
 

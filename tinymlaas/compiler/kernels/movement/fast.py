@@ -40,7 +40,8 @@ def move(layer: MoveLayer, function: str, context: KernelContext) -> KernelCode:
     """Return the fast kernel of a layer that `is_strided` or `has_own_copy`."""
     if not is_strided(layer):
         helium = context.isa.family is Family.MVE
-        own_copy, short = helium or context.isa.rv32, 0 if helium else _MAX_SHORT_ROW
+        own_copy = helium or context.isa.rv32
+        short = 0 if helium else _MAX_SHORT_ROW
         code = render_kernel("movement/move.c.j2", layer, function, own_copy=own_copy, short=short)
         template = "movement/fast_vectors.c.j2" if helium else "movement/fast_words.c.j2"
         called = (name for name in ("tk_copy_bytes", "tk_fill_bytes") if name in code.source())

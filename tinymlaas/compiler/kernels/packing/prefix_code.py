@@ -59,10 +59,13 @@ class PrefixCode:
 
     def pack(self, data: Bytes) -> Bytes:
         """Huffman-encode `data`, which must have an even number of bytes."""
-        values, words = self._sorted_symbols(), np.zeros(256, np.uint8)  # from the highest bit
+        # from the highest bit
+        values = self._sorted_symbols()
+        words = np.zeros(256, np.uint8)
         spans = 256 >> self.lengths[values]
         words[values] = np.cumsum(spans) - spans
-        fields, widths = [], []
+        fields = []
+        widths = []
         for start, coded, plain in _split_into_runs(self.lengths > 0, data):
             few, rest = np.split(data[start : start + coded + plain], [coded])
             fields += [np.array([coded // 2, plain // 2], np.uint8), words[few], rest]

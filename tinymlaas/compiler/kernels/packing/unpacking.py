@@ -64,7 +64,8 @@ class UnpackingKernel:
         """Return the kernel rewritten to read its constants from scratch, after the statement
         `first`.
         """
-        lines, at = [first] if first else [], 0
+        lines = [first] if first else []
+        at = 0
         for c in self.movable:
             lines.append(f"const {c.ctype} *const {c.name} = (const void *)(scratch + {at}u);")
             at += round_up(c.data.nbytes, self.alignment)
@@ -143,7 +144,8 @@ def unpack_in_slices_kernel(
 
     None if the kernel of a part has constants that cannot be moved.
     """
-    channels, pixels = output_channels_per_group(layer), count_output_pixels(layer)
+    channels = output_channels_per_group(layer)
+    pixels = count_output_pixels(layer)
     kinds: dict[str, UnpackingKernel] = {}  # by their C: parts seldom differ in more than constants
     groups: list[tuple[UnpackingKernel, list[Bytes]]] = []
     for first in range(0, channels, count):
@@ -151,7 +153,8 @@ def unpack_in_slices_kernel(
         unpacked = UnpackingKernel(write(part, f"{name}_part0"), alignment)
         if len(unpacked.movable) < len(unpacked.kernel.constants):
             return None
-        text, packed = unpacked.reading_from_scratch().source(), code.pack(unpacked.data)
+        text = unpacked.reading_from_scratch().source()
+        packed = code.pack(unpacked.data)
         if text not in kinds:
             kinds[text] = UnpackingKernel(write(part, f"{name}_part{len(kinds)}"), alignment)
         same = groups and groups[-1][0] is kinds[text]

@@ -27,7 +27,9 @@ from tinymlaas.compiler.layers import PoolLayer, PoolS16Layer
 _MAX_UNROLLED_TAPS = 9
 _MIN_READS = 1024
 _MIN_VECTOR_CHANNELS = 4
-_SHORT_BITS, _LONG_BITS = 23, 31  # n of a product in 32 bits, and of a high multiplication
+# n of a product in 32 bits, and of a high multiplication
+_SHORT_BITS = 23
+_LONG_BITS = 31
 
 
 def is_worth_fast_kernel(layer: PoolLayer | PoolS16Layer, isa: Isa, times: int) -> bool:
@@ -65,7 +67,8 @@ def _write(given: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> KernelCo
     if has_empty_windows(layer):
         return None
     layer = _with_whole_rows_joined(layer)
-    taps, fewest = prod(layer.window), (_fewest_taps(layer, 0), _fewest_taps(layer, 1))
+    taps = prod(layer.window)
+    fewest = (_fewest_taps(layer, 0), _fewest_taps(layer, 1))
     unit, lanes = _choose_unit(layer, isa, itemsize)
     choices = (_LONG_BITS,) if unit == "vector" else (_SHORT_BITS, _LONG_BITS)
     bits = next((n for n in choices if _is_exact(taps, itemsize, n)), 0)
@@ -99,10 +102,13 @@ def _is_exact(taps: int, itemsize: int, bits: int) -> bool:
 
 def _choose_unit(layer: PoolLayer, isa: Isa, itemsize: int) -> tuple[str, int]:
     """Return what holds the channels that are computed together, and how many they are."""
-    channels, taps, average = layer.input_shape[3], prod(layer.window), layer.kind == "average"
+    channels = layer.input_shape[3]
+    taps = prod(layer.window)
+    average = layer.kind == "average"
     if isa.family is Family.MVE and channels >= _MIN_VECTOR_CHANNELS:
         return "vector", 4 if average else 16 // itemsize
-    dsp, pixel = isa.family is not Family.PLAIN, channels * itemsize
+    dsp = isa.family is not Family.PLAIN
+    pixel = channels * itemsize
     gains = itemsize == 1 and _is_exact(taps, 1, _SHORT_BITS) if average else dsp or itemsize == 1
     if gains and (pixel % 4 == 0 or (dsp and pixel > 4)):
         return "word", 4 // itemsize
@@ -111,7 +117,8 @@ def _choose_unit(layer: PoolLayer, isa: Isa, itemsize: int) -> tuple[str, int]:
 
 def _fewest_taps(layer: PoolLayer, axis: int) -> int:
     """Return how many rows (axis 0) or columns of the input every window has."""
-    size, window = layer.input_shape[1 + axis], layer.window[axis]
+    size = layer.input_shape[1 + axis]
+    window = layer.window[axis]
     starts = np.arange(layer.output_shape[1 + axis]) * layer.stride[axis] - layer.padding[axis]
     return int((np.minimum(starts + window, size) - np.maximum(starts, 0)).min())
 

@@ -22,7 +22,8 @@ def pool_f32(layer: PoolF32Layer, prefix: str, context: KernelContext) -> Kernel
         (results - 1) * stride + window <= size for size, results, window, stride in sides
     )
     small = layer.kind == "max" and prod(layer.window) <= _MAX_UNROLLED_INPUTS // 2
-    unrolled, most = context.traits.vfp and small and inside, 1
+    unrolled = context.traits.vfp and small and inside
+    most = 1
     if unrolled:
         most = _MAX_UNROLLED_INPUTS // prod(layer.window)
     elif context.traits.vfp and layer.kind == "average" and not layer.pairwise:

@@ -23,7 +23,8 @@ def pool(
 
 
 def _write(layer: PoolLayer | PoolF32Layer, function: str) -> KernelCode | None:
-    width, integer = gcd(layer.input_shape[3], 16), isinstance(layer, PoolLayer)
+    width = gcd(layer.input_shape[3], 16)
+    integer = isinstance(layer, PoolLayer)
     empty_windows = isinstance(layer, PoolLayer) and has_empty_windows(layer)
     if width < 4 or empty_windows:
         return None

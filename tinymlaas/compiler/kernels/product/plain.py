@@ -33,13 +33,15 @@ def scalar_matmul(
 
     It reads columns in scratch that are `step` bytes apart; without a step, the tensor itself.
     """
-    (channels, taps), uniform = draft.folded.weights.shape, draft.folded.uniform
+    (channels, taps) = draft.folded.weights.shape
+    uniform = draft.folded.uniform
     unsigned = not draft.isa.signed_loads
     x_type = "uint8_t" if unsigned and step else "int8_t"
     unroll = 4 if pixels == 1 else 2  # taps in a turn of the main loop
     if unsigned:
         unroll = 8 if taps % 8 == 0 or taps >= 32 else 4
-    blocks, tail = channel_blocks(channels), taps % unroll != 0
+    blocks = channel_blocks(channels)
+    tail = taps % unroll != 0
     name = (
         f"tk_product_{'_and_'.join(f'{n}x{pixels}' for n in blocks)}_by_{unroll}"
         f"{'_and_1' if tail else ''}{'_uniform' if uniform else ''}"

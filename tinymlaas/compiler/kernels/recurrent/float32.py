@@ -31,7 +31,9 @@ from tinymlaas.compiler.packers import compact
 from tinymlaas.compiler.packers.float32 import count_first_rows, gate_matrices, pack_recurrent
 from tinymlaas.compiler.packers.int8_weights import is_rounded, pack_rounded_recurrent
 
-_MAX_ACCUMULATORS, _MAX_VECTORS = 12, 6  # that stay in registers
+# that stay in registers
+_MAX_ACCUMULATORS = 12
+_MAX_VECTORS = 6
 _MAX_ARM_ACCUMULATORS = 24  # beside these, Arm's FPU has registers for a few weights at a time
 _XTENSA_LANES = 4
 _EXPONENTIALS = "nn_exponentials"
@@ -42,10 +44,8 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
     """Return an LSTM or GRU as a loop over time. Scratch holds the sums of the gates."""
     layer = unmasked(layer)
     rows, size = layer.weights[1].shape
-    first, matrices = (
-        count_first_rows(layer),
-        gate_matrices(layer, joined=context.traits.scalar_arm),
-    )
+    first = count_first_rows(layer)
+    matrices = gate_matrices(layer, joined=context.traits.scalar_arm)
     rounded = {
         name: write_product(context.traits, weights.shape, layer.steps * layer.batch)
         for name, (weights, _) in matrices.items()
@@ -64,7 +64,8 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
     constants = [
         as_float16(each) if half and each.name.endswith("_weights") else each for each in arrays
     ]
-    back_at, back = rows, round_up(first, width)
+    back_at = rows
+    back = round_up(first, width)
     if layer.kind == "lstm" and ("input" not in matrices or "gates" in rounded):
         back = 0  # the state's product goes straight into the gates' sums
     functions: dict[str, Snippet]

@@ -56,10 +56,12 @@ def lstm(layer: LstmLayer, function: str, context: KernelContext) -> KernelCode 
     corrected = [not context.updatable and bool(int8_lstm.find_wrapped(s).any()) for s in sides]
     arrays = int8_lstm.lay_out(sides, form, corrected)
     constants = tuple(Constant(f"{function}_{key}", array) for key, array in arrays.items())
-    places, numbers = {key: f"{function}_{key}" for key in arrays}, dict[str, object]()
+    places = {key: f"{function}_{key}" for key in arrays}
+    numbers = dict[str, object]()
     if context.updatable:
         constants = packed_constants(function, int8_lstm.pack_lstm, layer, context, form=form)
-        start, ctype = arrays["bias"].size if "bias" in arrays else 0, str(arrays["weights"].dtype)
+        start = arrays["bias"].size if "bias" in arrays else 0
+        ctype = str(arrays["weights"].dtype)
         places = {
             "bias": f"(const int32_t *){function}_weights",
             "weights": f"(const {C_TYPES[ctype]} *)({function}_weights + {start})",

@@ -65,7 +65,8 @@ def _find_shape(layer: ReduceLayer) -> tuple[int, int, int] | None:
     counts, (steps,) = strides.merge([n for n, _ in layer.reduced], [s for _, s in layer.reduced])
     if len(counts) != 1:
         return None
-    terms, inner = counts[0], steps[0]
+    terms = counts[0]
+    inner = steps[0]
     kept = strides.merge([n for n, _ in layer.kept], [s for _, s in layer.kept])
     outer = prod(kept[0]) // inner
     in_order = kept == strides.merge((outer, inner), (terms * inner, 1))

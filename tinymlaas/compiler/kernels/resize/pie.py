@@ -24,7 +24,9 @@ from tinymlaas.compiler.packers.pie import LANES, VECTOR_BYTES
 _WHOLE_WEIGHT = 1024
 _WEIGHT_BYTES = 4 * VECTOR_BYTES
 _ELEMENT_BYTES = 9  # a word in each of two lines, and a result
-_MIN_LINE, _WORTH_RAM_LINE = 24, 128  # elements
+# elements
+_MIN_LINE = 24
+_WORTH_RAM_LINE = 128
 
 
 def bilinear(layer: BilinearLayer, function: str, context: KernelContext) -> KernelCode | None:
@@ -79,7 +81,8 @@ def _normalise(places: NDArray[np.int16]) -> NDArray[np.int16] | None:
 
 @cache
 def _blend_snippet() -> Snippet:
-    mac, load = "ee.vmulas.s16.qacc", "ee.vmulas.s16.qacc.ld.ip"
+    mac = "ee.vmulas.s16.qacc"
+    load = "ee.vmulas.s16.qacc.ld.ip"
     eight = [
         *(f"ee.vld.128.ip q{n}, a{2 + n // 2}, 16" for n in range(4)),
         "ee.vunzip.16 q0, q1",

@@ -34,7 +34,9 @@ def kernel(layer: DistanceLayer | SvmLayer, function: str, context: KernelContex
 def _write_kernel(
     layer: DistanceLayer | SvmLayer, function: str, context: KernelContext
 ) -> KernelCode:
-    snippets, facts, scratch = [summation_snippet(context.core)], dict[str, object](), 0
+    snippets = [summation_snippet(context.core)]
+    facts = dict[str, object]()
+    scratch = 0
     constants: tuple[Constant, ...] = ()
     if isinstance(layer, SvmLayer):
         snippets.append(render_shared("soft_float/dot.c.j2", "nn_dot"))
@@ -48,7 +50,8 @@ def _write_kernel(
         code = svm_kernel(layer, function, context, in_integers=True, **facts)
     else:
         code = distance_kernel(layer, function, context, **facts)
-    constants, scratch = (*code.constants, *constants), code.scratch_bytes + scratch
+    constants = (*code.constants, *constants)
+    scratch = code.scratch_bytes + scratch
     return replace(code, constants=constants, snippets=tuple(snippets), scratch_bytes=scratch)
 
 

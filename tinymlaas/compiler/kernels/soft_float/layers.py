@@ -38,10 +38,8 @@ def convolution(layer: ConvF32Layer, function: str, context: KernelContext) -> K
 
     It reads each window directly from the input, or copies it to scratch if its rows are short.
     """
-    constants, layer = (
-        packed_constants(function, pack_conv, layer, context),
-        _as_1d_convolution(layer),
-    )
+    constants = packed_constants(function, pack_conv, layer, context)
+    layer = _as_1d_convolution(layer)
     channels, rows, columns, depth = layer.weights.shape
     taps = rows * columns * depth
     run = columns * depth if layer.dilation[1] == 1 else depth
@@ -93,7 +91,8 @@ def recurrent(layer: RecurrentF32Layer, function: str, context: KernelContext) -
 
     The matrix products and the activations use integers, and the few other operations floats.
     """
-    rows, first = len(layer.weights[1]), count_first_rows(layer)
+    rows = len(layer.weights[1])
+    first = count_first_rows(layer)
     functions = {kind: curves.curve_snippet(kind, helium=False) for kind in ("logistic", "tanh")}
     functions["product"] = render_shared("soft_float/gates.c.j2", "nn_multiply_gates")
     names = {"exponentials": ""} | {role: snippet.name for role, snippet in functions.items()}

@@ -67,8 +67,10 @@ def compare_or_equal(node: Node, rewriter: Rewriter) -> None:
 
 def isinf(node: Node, rewriter: Rewriter) -> None:
     """Rewrite IsInf as a comparison with the infinity of the signs that it detects."""
-    x, given = node.input[0], attributes(node)
-    negative, positive = given.get("detect_negative", 1), given.get("detect_positive", 1)
+    x = node.input[0]
+    given = attributes(node)
+    negative = given.get("detect_negative", 1)
+    positive = given.get("detect_positive", 1)
     if not negative and not positive:
         rewriter.const(np.zeros(rewriter.shape(x), dtype=np.bool_), node.output[0])
         return
@@ -79,7 +81,8 @@ def isinf(node: Node, rewriter: Rewriter) -> None:
 
 def sign(node: Node, rewriter: Rewriter) -> None:
     """Rewrite Sign as two comparisons. NaN stays NaN, as in onnxruntime."""
-    x, op = node.input[0], rewriter.add_op
+    x = node.input[0]
+    op = rewriter.add_op
     zero, one, minus = (add_scalar_like(rewriter, x, value) for value in (0, 1, -1))
     otherwise = x
     if rewriter.for_tflite:  # selecting x itself would force its coarse int8 scale on the result

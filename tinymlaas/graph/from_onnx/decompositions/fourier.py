@@ -37,10 +37,8 @@ def dft(node: Node, rewriter: Rewriter) -> None:
     taken = min(size, shape[axis])  # zero padding adds nothing to the sums
     cosine, sine = (rewriter.const(wave) for wave in _dft_matrices(size, taken, bins))
     parts = _split_real_imaginary(rewriter, x, axis, taken)
-    real, imaginary = (
-        rewriter.add_op("MatMul", parts[0], cosine),
-        rewriter.add_op("MatMul", parts[0], sine),
-    )
+    real = rewriter.add_op("MatMul", parts[0], cosine)
+    imaginary = rewriter.add_op("MatMul", parts[0], sine)
     imaginary = rewriter.add_op("Neg", imaginary)
     if len(parts) > 1:
         real = rewriter.add_op("Add", real, rewriter.add_op("MatMul", parts[1], sine))
@@ -59,7 +57,8 @@ def stft(node: Node, rewriter: Rewriter) -> None:
     batch, length, parts = rewriter.shape(signal)
     if parts != 1:
         raise UnsupportedModel("STFT: complex signals are not supported")
-    window, size_name = input_at(node, 2), input_at(node, 3)
+    window = input_at(node, 2)
+    size_name = input_at(node, 3)
     size = _required_int(rewriter, size_name) if size_name else rewriter.shape(window)[0]
     step = _required_int(rewriter, step_name)
     count = (length - size) // step + 1

@@ -50,9 +50,11 @@ def compress(node: Node, rewriter: Rewriter) -> None:
     condition = rewriter.constant(node.input[1])
     if condition is None:
         raise UnsupportedModel("Compress: the shape of its output depends on input values")
-    x, axis = node.input[0], attributes(node).get("axis")
+    x = node.input[0]
+    axis = attributes(node).get("axis")
     if axis is None:
-        x, axis = reshape(rewriter, x, [int(np.prod(rewriter.shape(x)))]), 0
+        x = reshape(rewriter, x, [int(np.prod(rewriter.shape(x)))])
+        axis = 0
     chosen = rewriter.const(np.flatnonzero(condition).astype(np.int64))
     rewriter.add_op("Gather", x, chosen, outputs=node.output, axis=axis)
 
@@ -63,7 +65,8 @@ def cumsum(node: Node, rewriter: Rewriter) -> None:
     axis_value = rewriter.constant(axis_name)
     if axis_value is None:
         raise UnsupportedModel("CumSum: its axis must be a constant")
-    attrs, shape = attributes(node), rewriter.shape(x)
+    attrs = attributes(node)
+    shape = rewriter.shape(x)
     axis = int(axis_value.item()) % len(shape)
     if shape[axis] > _MAX_CUMSUM:
         raise UnsupportedModel(f"CumSum: an axis of more than {_MAX_CUMSUM} is not supported")
@@ -110,7 +113,8 @@ def pad(node: Node, rewriter: Rewriter) -> None:
 
 def hardmax(node: Node, rewriter: Rewriter) -> None:
     """Rewrite Hardmax as a comparison of each position with the ArgMax."""
-    x, axis = node.input[0], attributes(node).get("axis", -1)
+    x = node.input[0]
+    axis = attributes(node).get("axis", -1)
     along = [1] * len(rewriter.shape(x))
     along[axis] = -1
     numbers = rewriter.const(np.arange(rewriter.shape(x)[axis]).reshape(along))

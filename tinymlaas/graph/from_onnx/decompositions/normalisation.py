@@ -63,7 +63,8 @@ def _standardise(
 
 def layer_normalization(node: Node, rewriter: Rewriter) -> None:
     """Rewrite LayerNormalization as means and arithmetic, with its optional statistics outputs."""
-    x, rank = node.input[0], len(rewriter.shape(node.input[0]))
+    x = node.input[0]
+    rank = len(rewriter.shape(node.input[0]))
     axes = range(attributes(node).get("axis", -1) % rank, rank)
     result, *statistics = _standardise(node, rewriter, x, axes)
     result = rewriter.add_op("Mul", result, node.input[1])
@@ -77,8 +78,10 @@ def layer_normalization(node: Node, rewriter: Rewriter) -> None:
 
 def group_normalization(node: Node, rewriter: Rewriter) -> None:
     """Rewrite GroupNormalization or InstanceNormalization as reshapes, means and arithmetic."""
-    x, shape = node.input[0], rewriter.shape(node.input[0])
-    (batch, channels, *rest), groups = shape, attributes(node).get("num_groups", shape[1])
+    x = node.input[0]
+    shape = rewriter.shape(node.input[0])
+    (batch, channels, *rest) = shape
+    groups = attributes(node).get("num_groups", shape[1])
     affine = list(zip(("Mul", "Add"), node.input[1:], strict=True))
     if (
         rewriter.for_tflite
@@ -100,7 +103,8 @@ def group_normalization(node: Node, rewriter: Rewriter) -> None:
 
 def mean_variance_normalization(node: Node, rewriter: Rewriter) -> None:
     """Rewrite MeanVarianceNormalization as (x − mean) / (standard deviation + 1e-9)."""
-    x, axes = node.input[0], attributes(node).get("axes", (0, 2, 3))
+    x = node.input[0]
+    axes = attributes(node).get("axes", (0, 2, 3))
     if rewriter.for_tflite:  # there is an integer kernel only for a division by the root itself
         set_output(node, rewriter, _standardise(node, rewriter, x, axes, 1e-18)[0])
         return
@@ -118,7 +122,8 @@ def batch_normalization(node: Node, rewriter: Rewriter) -> None:
         return
     if all(is_constant(rewriter, name) for name in node.input[1:]):
         return
-    x, op = node.input[0], rewriter.add_op
+    x = node.input[0]
+    op = rewriter.add_op
     gain, bias, mean, variance = (per_channel_view(rewriter, name, x) for name in node.input[1:])
     epsilon = add_float(rewriter, attributes(node).get("epsilon", 1e-5))
     factor = op("Div", gain, op("Sqrt", op("Add", variance, epsilon)))

@@ -32,7 +32,8 @@ def gather_elements(node: Node, rewriter: Rewriter) -> None:
 
     In our compiler, an index out of range reads the nearest element.
     """
-    (x, at), axis = node.input, attributes(node).get("axis", 0)
+    (x, at) = node.input
+    axis = attributes(node).get("axis", 0)
     if rewriter.constant(at) is not None:
         return
     if not rewriter.for_tflite:
@@ -46,7 +47,8 @@ def gather_elements(node: Node, rewriter: Rewriter) -> None:
 
 def _add_gather_elements(rewriter: Rewriter, x: str, at: str, axis: int) -> str:
     """Return the value of GatherElements(`x`, `at`, `axis`), built from a flat Gather."""
-    shape, firsts = rewriter.shape(x), np.indices(rewriter.shape(at))
+    shape = rewriter.shape(x)
+    firsts = np.indices(rewriter.shape(at))
     firsts[axis] = 0
     stride = rewriter.const(np.array(prod(shape[axis:]) // shape[axis], np.int64))
     steps = rewriter.add_op("Mul", _wrap_indices(rewriter, at, shape[axis]), stride)
@@ -83,7 +85,8 @@ def scatter(node: Node, rewriter: Rewriter) -> None:
 
     A scatter with a reduction is left as it is.
     """
-    (x, at, updates), attrs = node.input, attributes(node)
+    (x, at, updates) = node.input
+    attrs = attributes(node)
     if attrs.get("reduction", "none") != "none":
         return
     shape = rewriter.shape(x)
@@ -132,7 +135,8 @@ def _scatter(rewriter: Rewriter, x: str, at: str, updates: str, axis: int) -> st
 
     `at` is broadcast over the other axes. If an index occurs twice, the last update wins.
     """
-    op, shape = rewriter.add_op, rewriter.shape(x)
+    op = rewriter.add_op
+    shape = rewriter.shape(x)
     at = op("Unsqueeze", _wrap_indices(rewriter, at, shape[axis]), add_ints(rewriter, axis))
     ones = [1] * (len(shape) - axis - 1)
     old = rewriter.const(np.arange(shape[axis]).reshape(-1, 1, *ones))

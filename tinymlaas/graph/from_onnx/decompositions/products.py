@@ -42,7 +42,8 @@ def gemm(node: Node, rewriter: Rewriter) -> None:
 
 def affine_grid(node: Node, rewriter: Rewriter) -> None:
     """Rewrite AffineGrid as a MatMul of theta with the constant identity grid's points."""
-    (batch, rank, _), size = rewriter.shape(node.input[0]), rewriter.constant(node.input[1])
+    (batch, rank, _) = rewriter.shape(node.input[0])
+    size = rewriter.constant(node.input[1])
     unmoved = evaluate(
         node, [np.eye(rank, rank + 1, dtype=np.float32)[None], size], rewriter.opsets
     )

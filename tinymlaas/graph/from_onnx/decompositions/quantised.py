@@ -17,7 +17,8 @@ def dynamic_quantize_linear(node: Node, rewriter: Rewriter) -> None:
 
     If that range is empty the scale is 1, as in onnxruntime. ONNX's definition divides by 0.
     """
-    x, zero = node.input[0], add_float(rewriter, 0)
+    x = node.input[0]
+    zero = add_float(rewriter, 0)
     low, high = (
         rewriter.add_op(op, rewriter.add_op(f"Reduce{op}", x, keepdims=0), zero)
         for op in ("Min", "Max")
@@ -50,7 +51,9 @@ def quantize_linear(node: Node, rewriter: Rewriter) -> None:
     from onnx.helper import tensor_dtype_to_np_dtype
 
     attrs = attributes(node)
-    x, scale, zero = node.input[0], node.input[1], input_at(node, 2)
+    x = node.input[0]
+    scale = node.input[1]
+    zero = input_at(node, 2)
     if rewriter.constant(scale) is None and scale not in rewriter.inputs:
         raise UnsupportedModel(
             "QuantizeLinear: its scale is computed from the input, and may be 0: "
@@ -89,8 +92,11 @@ def dequantize_linear(node: Node, rewriter: Rewriter) -> None:
 
 def _repeat_scales(node: Node, rewriter: Rewriter, scale: str) -> str:
     """Repeat each element of `scale` over its block, cut to the size of the node's input."""
-    attrs, x, shape = attributes(node), node.input[0], rewriter.shape(scale)
-    axis, block = attrs.get("axis", 1) % len(shape), attrs["block_size"]
+    attrs = attributes(node)
+    x = node.input[0]
+    shape = rewriter.shape(scale)
+    axis = attrs.get("axis", 1) % len(shape)
+    block = attrs["block_size"]
     repeated = [*shape[: axis + 1], block, *shape[axis + 1 :]]
     merged = [*shape[:axis], shape[axis] * block, *shape[axis + 1 :]]
 

@@ -40,7 +40,8 @@ def unroll(node: Node, rewriter: Rewriter) -> None:
     Y is [steps, directions, batch, hidden], and states are [directions, batch, hidden]. With layout
     1 the batch comes first.
     """
-    x, batch_first = node.input[0], attributes(node).get("layout", 0)
+    x = node.input[0]
+    batch_first = attributes(node).get("layout", 0)
     if batch_first:
         x = rewriter.add_op("Transpose", x, perm=[1, 0, 2])
     lengths = (
@@ -66,7 +67,10 @@ class _Direction:
     """One direction of a recurrent layer: its weights, activations, and one step of each cell."""
 
     def __init__(self, node: Node, rewriter: Rewriter, way: int) -> None:
-        self.node, self.rewriter, self.way, self.attrs = node, rewriter, way, attributes(node)
+        self.node = node
+        self.rewriter = rewriter
+        self.way = way
+        self.attrs = attributes(node)
         _, width, self.hidden = rewriter.shape(node.input[2])
         self.weights = rewriter.add_op("Transpose", self.input(1), perm=[1, 0])
         self.recurrent = rewriter.add_op("Transpose", self.input(2), perm=[1, 0])
@@ -99,20 +103,23 @@ class _Direction:
 
     def gate(self, number: int, *terms: str) -> str:
         """Compute an RNN gate: sum `terms`, apply the layer's ``clip``, then the activation."""
-        x, rewriter = self.add(*terms), self.rewriter
+        x = self.add(*terms)
+        rewriter = self.rewriter
         if limit := self.attrs.get("clip"):
             x = rewriter.add_op("Clip", x, add_float(rewriter, -limit), add_float(rewriter, limit))
         return self.apply_activation(number, x)
 
     def apply_activation(self, number: int, x: str) -> str:
-        (name, given), rewriter = self.activations[number], self.rewriter
+        (name, given) = self.activations[number]
+        rewriter = self.rewriter
         if name not in _PARAMETERS:
             raise UnsupportedModel(f"activation {name} of a recurrent layer is not supported")
         if name not in ("Affine", "ScaledTanh"):
             return rewriter.add_op(name, x, **given)
         if len(given) < 2:
             raise UnsupportedModel(f"activation {name} of a recurrent layer needs alpha, beta")
-        alpha, beta = add_float(rewriter, given["alpha"]), add_float(rewriter, given["beta"])
+        alpha = add_float(rewriter, given["alpha"])
+        beta = add_float(rewriter, given["beta"])
         if name == "Affine":
             return self.add(rewriter.add_op("Mul", x, alpha), beta)
         return rewriter.add_op(
@@ -127,17 +134,20 @@ class _Direction:
 
     def gru_step(self, x: str, h: str) -> list[str]:
         """Add one step of a GRU cell and return the new hidden state. Gates: z, r, h."""
-        op, width = self.rewriter.add_op, self.hidden
+        op = self.rewriter.add_op
+        width = self.hidden
         xz, xr, xh = self.split_last_axis(x, [width] * 3)
         both, last = self.split_last_axis(self.recurrent, [2 * width, width])
         bias, last_bias = self.split_last_axis(self.recurrent_bias, [2 * width, width])
         hz, hr = self.split_last_axis(self.add(op("MatMul", h, both), bias), [width, width])
-        z, r = self.gate(0, xz, hz), self.gate(0, xr, hr)
+        z = self.gate(0, xz, hz)
+        r = self.gate(0, xr, hr)
         if self.attrs.get("linear_before_reset", 0):
             inner = op("Mul", r, self.add(op("MatMul", h, last), last_bias))
         else:
             inner = self.add(op("MatMul", op("Mul", r, h), last), last_bias)
-        candidate, rest = self.gate(1, xh, inner), op("Sub", add_float(self.rewriter, 1.0), z)
+        candidate = self.gate(1, xh, inner)
+        rest = op("Sub", add_float(self.rewriter, 1.0), z)
         return [self.add(op("Mul", rest, candidate), op("Mul", z, h))]
 
     def lstm_step(self, x: str, h: str, c: str) -> list[str]:
@@ -150,7 +160,8 @@ class _Direction:
             hole = self.peepholes[gate]
             return self.gate(0, sums[gate], hole and op("Mul", hole, state))
 
-        i, coupled = peeping(0, c), self.attrs.get("input_forget", 0)
+        i = peeping(0, c)
+        coupled = self.attrs.get("input_forget", 0)
         forget = op("Sub", add_float(self.rewriter, 1.0), i) if coupled else peeping(2, c)
         candidate = self.gate(1, sums[3])
         cell = self.add(op("Mul", forget, c), op("Mul", i, candidate))
@@ -161,7 +172,8 @@ class _Direction:
 
         The hidden state is zero for steps after the end of a sequence.
         """
-        rewriter, (steps, batch, size) = self.rewriter, self.rewriter.shape(x)
+        rewriter = self.rewriter
+        (steps, batch, size) = self.rewriter.shape(x)
         cells: dict[str, Callable[..., list[str]]]
         cells = {"RNN": self.rnn_step, "GRU": self.gru_step, "LSTM": self.lstm_step}
         zero = rewriter.const(np.zeros((batch, self.hidden), dtype=np.float32))
@@ -171,11 +183,13 @@ class _Direction:
         products = unstack(
             rewriter, reshape(rewriter, self.add(flat, self.bias), [steps, batch, -1]), 0
         )
-        row, backward = [""] * steps, self.way or self.attrs.get("direction") == "reverse"
+        row = [""] * steps
+        backward = self.way or self.attrs.get("direction") == "reverse"
         for t in reversed(range(steps)) if backward else range(steps):
             new = cells[self.node.op_type](products[t], *states)
             if (alive := t < lengths).all():
-                states, row[t] = new, new[0]
+                states = new
+                row[t] = new[0]
             else:
                 mask = rewriter.const(alive.reshape(batch, 1))
                 states = [

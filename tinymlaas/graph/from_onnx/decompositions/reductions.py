@@ -25,7 +25,8 @@ def make_reduction_rewrite(inner: str, outer: str = "Identity") -> Rewrite:
     """Return a rewrite of a reduction as ``outer(ReduceSum(inner(x)))``; Mul squares x."""
 
     def rewrite(node: Node, rewriter: Rewriter) -> None:
-        given, x = attributes(node), node.input[0]
+        given = attributes(node)
+        x = node.input[0]
         axes = [add_ints(rewriter, *given.pop("axes"))] if "axes" in given else node.input[1:]
         terms = rewriter.add_op(inner, *[x] * (2 if inner == "Mul" else 1))
         set_output(
@@ -49,7 +50,8 @@ def global_pool(node: Node, rewriter: Rewriter) -> None:
 
     A reduction needs no particular axis order, and has its own output scale.
     """
-    x, kind = node.input[0], "ReduceMax" if node.op_type == "GlobalMaxPool" else "ReduceMean"
+    x = node.input[0]
+    kind = "ReduceMax" if node.op_type == "GlobalMaxPool" else "ReduceMean"
     set_output(node, rewriter, reduce(rewriter, kind, x, range(2, len(rewriter.shape(x)))))
 
 
@@ -65,7 +67,8 @@ def _all_reduced_axes(node: Node, rewriter: Rewriter) -> list[int] | None:
 
 def log_sum_exp(node: Node, rewriter: Rewriter) -> None:
     """Rewrite ReduceLogSumExp, subtracting the maximum first so that exp cannot overflow."""
-    x, op = node.input[0], rewriter.add_op
+    x = node.input[0]
+    op = rewriter.add_op
     if (axes := _all_reduced_axes(node, rewriter)) is None:
         return
     if not axes:
@@ -85,7 +88,9 @@ def log_sum_exp(node: Node, rewriter: Rewriter) -> None:
 
 def log_softmax(node: Node, rewriter: Rewriter) -> None:
     """Rewrite LogSoftmax as d − log Σ exp d, where d is the input less its maximum."""
-    x, op, axis = node.input[0], rewriter.add_op, attributes(node).get("axis", -1)
+    x = node.input[0]
+    op = rewriter.add_op
+    axis = attributes(node).get("axis", -1)
     below = op("Sub", x, reduce(rewriter, "ReduceMax", x, [axis]))
     total = op("ReduceSum", op("Exp", below), add_ints(rewriter, axis))
     op("Sub", below, op("Log", total), outputs=node.output)

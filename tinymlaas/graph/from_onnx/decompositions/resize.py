@@ -36,7 +36,8 @@ def resize(node: Node, rewriter: Rewriter) -> None:
         if crops:
             at = resampling.source_positions(axis, sampling.coordinate_transformation_mode)
             beyond = (at < 0) | (at > axis.before - 1)
-            matrix[beyond], bias[beyond] = 0.0, outside
+            matrix[beyond] = 0.0
+            bias[beyond] = outside
         x = _apply_axis_matrix(
             rewriter, x, number, matrix.astype(np.float32), bias.astype(np.float32)
         )
@@ -127,11 +128,9 @@ def interpolation_matrices(node: Node, rewriter: Rewriter) -> tuple[Array, Array
     Each has the shape (output size, input size). Return None if the node crops, changes the batch
     or channel axis, or its input is neither 1-D nor 2-D.
     """
-    axes, sampling, shape = (
-        changed_axes(node, rewriter),
-        read_sampling(node),
-        rewriter.shape(node.input[0]),
-    )
+    axes = changed_axes(node, rewriter)
+    sampling = read_sampling(node)
+    shape = rewriter.shape(node.input[0])
     crops = sampling.coordinate_transformation_mode == "tf_crop_and_resize"
     if crops or len(shape) not in (3, 4) or min(axes, default=0) < 2:
         return None

@@ -66,7 +66,8 @@ def _computed_neighbours(node: Node, rewriter: Rewriter) -> tuple[str, str]:
 
     Returns their names. The shapes are [point, neighbour] and [point, neighbour, 1].
     """
-    (batch, _, *sizes), op = rewriter.shape(node.input[0]), rewriter.add_op
+    (batch, _, *sizes) = rewriter.shape(node.input[0])
+    op = rewriter.add_op
     points = reshape(rewriter, node.input[1], [-1, 1, len(sizes)])
     count = rewriter.shape(points)[0]
     places = rewriter.const(
@@ -96,20 +97,23 @@ def _computed_taps(node: Node, rewriter: Rewriter, size: int, along: str) -> tup
             name, *(x if isinstance(x, str) else add_float(rewriter, x) for x in operands)
         )
 
-    aligned, mode = given.get("align_corners", 0), given.get("mode", "linear")
+    aligned = given.get("align_corners", 0)
+    mode = given.get("mode", "linear")
     if aligned:
         x = op("Mul", op("Add", along, 1), (size - 1) / 2)
     else:
         x = op("Mul", op("Sub", op("Mul", op("Add", along, 1), size), 1), 0.5)
     if mode == "nearest":
-        taps, weights = op("Round", x), rewriter.const(np.ones(rewriter.shape(x), FLOAT))
+        taps = op("Round", x)
+        weights = rewriter.const(np.ones(rewriter.shape(x), FLOAT))
     else:
         cubic = mode.endswith("cubic")
         offsets = np.array([-1, 0, 1, 2] if cubic else [0, 1], FLOAT)
         taps = op("Add", op("Floor", x), rewriter.const(offsets))
         distance = op("Abs", op("Sub", x, taps))
         # Each tap has its own polynomial in its distance; these are the rows of coefficients.
-        near, far = [_CUBIC + 2, -_CUBIC - 3, 0, 1], _CUBIC * np.array([1, -5, 8, -4])
+        near = [_CUBIC + 2, -_CUBIC - 3, 0, 1]
+        far = _CUBIC * np.array([1, -5, 8, -4])
         rows = np.array([far, near, near, far] if cubic else [[-1, 1]], FLOAT).T
         weights, *others = (rewriter.const(np.ascontiguousarray(row)) for row in rows)
         for coefficients in others:
@@ -154,11 +158,16 @@ def _grid_sample_taps(
 
 def deform_conv(node: Node, rewriter: Rewriter) -> None:
     """Rewrite DeformConv with constant offsets as a GridSample and a pointwise convolution."""
-    x, kernel, attrs = node.input[0], node.input[1], attributes(node)
+    x = node.input[0]
+    kernel = node.input[1]
+    attrs = attributes(node)
     if (offsets := rewriter.constant(node.input[2])) is None:
         return
-    (batch, channels, *sizes), (count, _, *extent) = rewriter.shape(x), rewriter.shape(kernel)
-    rank, groups, shape = len(sizes), batch * attrs.get("offset_group", 1), offsets.shape[2:]
+    (batch, channels, *sizes) = rewriter.shape(x)
+    (count, _, *extent) = rewriter.shape(kernel)
+    rank = len(sizes)
+    groups = batch * attrs.get("offset_group", 1)
+    shape = offsets.shape[2:]
     strides, dilations = (attrs.get(key, [1] * rank) for key in ("strides", "dilations"))
     taps, starts = (np.indices(each).reshape(rank, -1).T for each in (extent, shape))
     undeformed = (
@@ -172,5 +181,6 @@ def deform_conv(node: Node, rewriter: Rewriter) -> None:
             "Mul", taken, reshape(rewriter, node.input[4], [groups, 1, len(taps), -1])
         )
     columns = reshape(rewriter, taken, [batch, channels * len(taps), *shape])
-    flat, bias = reshape(rewriter, kernel, [count, -1, *[1] * rank]), filter(None, node.input[3:4])
+    flat = reshape(rewriter, kernel, [count, -1, *[1] * rank])
+    bias = filter(None, node.input[3:4])
     rewriter.add_op("Conv", columns, flat, *bias, outputs=node.output, group=attrs.get("group", 1))

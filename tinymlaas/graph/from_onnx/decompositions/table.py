@@ -39,7 +39,8 @@ from tinymlaas.models.onnx import suppression
 from tinymlaas.models.onnx.graph_walk import Rewrite, Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at, operator_name
 
-QLINEAR, TREES = tuple(qlinear.REWRITES), tuple(trees.REWRITES)
+QLINEAR = tuple(qlinear.REWRITES)
+TREES = tuple(trees.REWRITES)
 _BY_DEFINITION = ("CenterCropPad", "RMSNormalization", "RotaryEmbedding", "Swish")
 
 DECOMPOSITIONS: dict[str, Rewrite] = {
@@ -134,7 +135,8 @@ def _is_float(node: Node, rewriter: Rewriter) -> bool:
 
 
 def _is_dense_with_computed_bias(node: Node, rewriter: Rewriter) -> bool:
-    weights, bias = node.input[1], input_at(node, 2)
+    weights = node.input[1]
+    bias = input_at(node, 2)
     return bool(bias) and rewriter.constant(weights) is not None and rewriter.constant(bias) is None
 
 
@@ -205,7 +207,8 @@ def for_missing_kernels(
     """
 
     def decompose(node: Node, rewriter: Rewriter) -> None:
-        name, count = operator_name(node), len(rewriter.nodes)
+        name = operator_name(node)
+        count = len(rewriter.nodes)
         if name in readable and (rewriter.index, name) not in refused:
             return
         try:

@@ -108,12 +108,14 @@ def _add_scores(rewriter: Rewriter, x: str, ensemble: Ensemble) -> tuple[str, st
     Both have a row for each sample and a column for each class or target. The first holds the
     scores. The second is for choosing the label: a class that must not be chosen has −∞ there.
     """
-    table, neutral = _TreeTable(ensemble), {"min": inf, "max": -inf}.get(ensemble.aggregate, 0.0)
+    table = _TreeTable(ensemble)
+    neutral = {"min": inf, "max": -inf}.get(ensemble.aggregate, 0.0)
     weights = np.full((len(table.leaves), ensemble.columns), neutral, np.float32)
     voted = np.zeros_like(weights)
     for at, leaf in enumerate(table.leaves):
         for column, weight in leaf.votes:
-            weights[at, column], voted[at, column] = weight, 1
+            weights[at, column] = weight
+            voted[at, column] = 1
     reached = _reached_leaves(rewriter, x, table)
 
     def summed(values: Array) -> str:
@@ -138,7 +140,8 @@ def _add_scores(rewriter: Rewriter, x: str, ensemble: Ensemble) -> tuple[str, st
 
 
 def _rewrite_level_by_level(node: Node, rewriter: Rewriter) -> None:
-    x, shape = node.input[0], rewriter.shape(node.input[0])
+    x = node.input[0]
+    shape = rewriter.shape(node.input[0])
     ensemble = read_ensemble(node)
     x = reshape(rewriter, rewriter.cast(x, np.float32), (prod(shape[:-1]), shape[-1]))
     scores, ranked = _add_scores(rewriter, x, ensemble)

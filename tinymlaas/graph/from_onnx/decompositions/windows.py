@@ -31,22 +31,28 @@ def explicit_pool_pads(node: Node, rewriter: Rewriter) -> None:
     """
     if count_used_outputs(node) > 1:
         raise UnsupportedModel("MaxPool: its second output (Indices) is not supported")
-    x, given = node.input[0], attributes(node)
-    scheme, ceiling = given.pop("auto_pad", "NOTSET"), given.pop("ceil_mode", 0)
+    x = node.input[0]
+    given = attributes(node)
+    scheme = given.pop("auto_pad", "NOTSET")
+    ceiling = given.pop("ceil_mode", 0)
     if not (ceiling or scheme.startswith("SAME")):
         return
-    sizes, counts = np.array(rewriter.shape(x)[2:]), np.array(rewriter.infer_shape(node)[2:])
+    sizes = np.array(rewriter.shape(x)[2:])
+    counts = np.array(rewriter.infer_shape(node)[2:])
     reach = (np.array(given["kernel_shape"]) - 1) * given.get("dilations", 1) + 1
     needed = np.maximum((counts - 1) * given.get("strides", 1) + reach - sizes, 0)
     before, declared = np.reshape(given.pop("pads", [0] * 2 * len(sizes)), (2, -1))
     if scheme.startswith("SAME"):
-        before, declared = (needed + (scheme == "SAME_LOWER")) // 2, needed
+        before = (needed + (scheme == "SAME_LOWER")) // 2
+        declared = needed
     after = np.maximum(needed - before, 0)
     if given.get("count_include_pad") and (after > declared).any():
         # A mean counts the declared padding, but not what its last window has beyond it.
         counted = np.minimum(after, declared)
         x = rewriter.add_op("Pad", x, add_ints(rewriter, 0, 0, *before, 0, 0, *counted))
-        before, after, given["count_include_pad"] = 0 * before, after - counted, 0
+        before = 0 * before
+        after = after - counted
+        given["count_include_pad"] = 0
     pads = [*before.tolist(), *after.tolist()]
     rewriter.keep_node(
         rewriter.make_node(node.op_type, x, outputs=node.output[:1], pads=pads, **given)
@@ -66,7 +72,8 @@ def explicit_transposed_pads(node: Node, rewriter: Rewriter) -> None:
     dilations = attrs.get("dilations") or [1] * rank
     extra = list(attrs.get("output_padding") or [0] * rank)
     upper = attrs.pop("auto_pad", "NOTSET") == "SAME_UPPER"
-    begins, ends = [], []
+    begins = []
+    ends = []
     for i, size in enumerate(wanted[-rank:]):
         full = strides[i] * (sizes[i] - 1) + extra[i] + (kernel[i] - 1) * dilations[i] + 1
         total = full - size
@@ -86,7 +93,9 @@ def col2im(node: Node, rewriter: Rewriter) -> None:
     image, block = map(rewriter.constant, node.input[1:])
     if image is None or block is None:
         return
-    given, rank, size = attributes(node), len(block), int(block.prod())
+    given = attributes(node)
+    rank = len(block)
+    size = int(block.prod())
     strides, dilations = (np.array(given.get(key, [1] * rank)) for key in ("strides", "dilations"))
     pads = np.reshape(given.get("pads", [0] * 2 * rank), (2, rank))
     last, rest = np.divmod(image + pads.sum(axis=0) - dilations * (block - 1) - 1, strides)
@@ -177,9 +186,12 @@ def transposed_convolution(node: Node, rewriter: Rewriter) -> None:
 
 def _convolution_as_matmul(node: Node, rewriter: Rewriter) -> str:
     """Add nodes that compute a convolution, without bias, by im2col; return the result's name."""
-    (x, weights), groups = node.input[:2], attributes(node).get("group", 1)
-    shape, kernel = rewriter.infer_shape(node), rewriter.shape(weights)[2:]
-    rank, filters = len(kernel), shape[1] // groups
+    (x, weights) = node.input[:2]
+    groups = attributes(node).get("group", 1)
+    shape = rewriter.infer_shape(node)
+    kernel = rewriter.shape(weights)[2:]
+    rank = len(kernel)
+    filters = shape[1] // groups
     for axis, taps in reversed(list(enumerate(_window_taps(node, rewriter, kernel), start=2))):
         x = _gather_or_zero(rewriter, x, axis, taps)
     order = [0, 1, *range(2, 2 + 2 * rank, 2), *range(3, 2 + 2 * rank, 2)]  # taps before positions
@@ -197,8 +209,11 @@ def _window_taps(node: Node, rewriter: Rewriter, kernel: Sequence[int]) -> list[
 
     Those outside the input are padding.
     """
-    given, rank, transposed = attributes(node), len(kernel), node.op_type == "ConvTranspose"
-    sizes, counts = rewriter.shape(node.input[0])[2:], rewriter.infer_shape(node)[2:]
+    given = attributes(node)
+    rank = len(kernel)
+    transposed = node.op_type == "ConvTranspose"
+    sizes = rewriter.shape(node.input[0])[2:]
+    counts = rewriter.infer_shape(node)[2:]
     found = []
     for axis, (size, count, length) in enumerate(zip(sizes, counts, kernel, strict=True)):
         stride, dilation = (given.get(key, [1] * rank)[axis] for key in ("strides", "dilations"))
@@ -261,7 +276,8 @@ def max_pool(node: Node, rewriter: Rewriter) -> None:
 
 def average_pool(node: Node, rewriter: Rewriter) -> None:
     """Rewrite AveragePool as a Gather, a ReduceSum and a Div for each spatial axis."""
-    x, given = node.input[0], attributes(node)
+    x = node.input[0]
+    given = attributes(node)
     rank = len(given["kernel_shape"])
     for axis, taps in enumerate(_window_taps(node, rewriter, given["kernel_shape"]), 2):
         size = rewriter.shape(x)[axis]
@@ -279,7 +295,8 @@ def average_pool(node: Node, rewriter: Rewriter) -> None:
 
 def lp_pool(node: Node, rewriter: Rewriter) -> None:
     """Rewrite LpPool or GlobalLpPool as the root of each window's sum of powers."""
-    x, given = node.input[0], attributes(node)
+    x = node.input[0]
+    given = attributes(node)
     power = given.pop("p", 2)
     sums = rewriter.add_op("Pow", rewriter.add_op("Abs", x), add_float(rewriter, power))
     kernel = given.setdefault("kernel_shape", rewriter.shape(x)[2:])
@@ -294,7 +311,9 @@ def lp_pool(node: Node, rewriter: Rewriter) -> None:
 
 def lrn(node: Node, rewriter: Rewriter) -> None:
     """Rewrite LRN, which divides by a power of the sum of squares of neighbouring channels."""
-    x, op, given = node.input[0], rewriter.add_op, attributes(node)
+    x = node.input[0]
+    op = rewriter.add_op
+    given = attributes(node)
     size = given["size"]
     taps = np.arange(rewriter.shape(x)[1]) + np.arange(size)[:, None] - (size - 1) // 2
     sums = _sum_windows(rewriter, op("Mul", x, x), 1, taps)

@@ -24,10 +24,14 @@ from tinymlaas.system.inputs import read_input
 
 MAX_BOXES = 1000
 """The limit for one picture."""
-_MAX_TEXT_BYTES, _MAX_MASK_BYTES, _MAX_JSON_BYTES = 1 << 20, 16 << 20, 256 << 20
+_MAX_TEXT_BYTES = 1 << 20
+_MAX_MASK_BYTES = 16 << 20
+_MAX_JSON_BYTES = 256 << 20
 _COCO_KEYS = ("images", "annotations", "categories")
 _COCO_NAME = re.compile(r"coco|^instances", re.IGNORECASE)
-_IMAGES, _LABELS, _MASKS = "images", "labels", "masks"
+_IMAGES = "images"
+_LABELS = "labels"
+_MASKS = "masks"
 
 
 @dataclass(frozen=True)
@@ -213,7 +217,8 @@ def _read_edge_impulse(
 
     Without the model's `classes` the names are numbered alphabetically, as Edge Impulse does.
     """
-    entries, path = edge_impulse.read_entries(home), edge_impulse.find_list(home)
+    entries = edge_impulse.read_entries(home)
+    path = edge_impulse.find_list(home)
     names = sorted({name for each in entries.values() for name, _ in each.boxes})
     if path is None or not names:
         return None

@@ -19,7 +19,8 @@ from tinymlaas.samples.readers.formats import edge_impulse
 _NOISES = "_background_noise_"
 _LOGS = file_types.list_suffixes(file_types.TABLE, file_types.CBOR)
 _NO_LOG = re.compile(r"readme|licen[cs]e|notes|classes|(.*\.)?labels", re.IGNORECASE)
-_TRAINING, _TESTING = ("train", "training"), ("test", "testing", "val", "valid", "validation")
+_TRAINING = ("train", "training")
+_TESTING = ("test", "testing", "val", "valid", "validation")
 _SPLIT_IN_NAME = re.compile(
     r"[ _.-]*(train(?:ing)?|test(?:ing)?|(?<![a-z])val(?:id|idation)?)\d*$"
     r"|^(train(?:ing)?|test(?:ing)?|val(?:id|idation)?)[ _-]+(?=[a-z])",

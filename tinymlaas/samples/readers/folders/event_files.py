@@ -90,12 +90,15 @@ def read_events(data: bytes, name: str, notes: FileNotes | None = None) -> list[
         return []
     above = list(takewhile(lambda row: not any(map(_is_time, row[1])), rows))
     named = [(at, each) for at, row in enumerate(above) if (each := _named_layout(row[1], name))]
-    layout, headings = None, list[str]()
+    layout = None
+    headings = list[str]()
     if named:  # a title may happen to name one column
         at, layout = max(named, key=lambda each: len(each[1].columns))
-        headings, rows = rows[at][1], rows[at + 1 :]
+        headings = rows[at][1]
+        rows = rows[at + 1 :]
         if rows and (measured := _with_row_of_units(layout, rows[0][1])):
-            layout, rows = measured, rows[1:]
+            layout = measured
+            rows = rows[1:]
     elif len(above) == len(rows):
         raise NotEventFile(f"{name}: has no times: give a line 'start, end, label' for each event")
     elif above:
@@ -214,7 +217,8 @@ def _named_layout(cells: Sequence[str], name: str) -> _Layout | None:
     """Return the layout that the headings describe, or None if none names the start of an event."""
     plain = [re.sub("[^a-z]", "", cell.lower()) for cell in cells]
     unit = "|".join([*_UNITS, *_SAMPLES])
-    columns, units = dict[str, int](), dict[str, str]()
+    columns = dict[str, int]()
+    units = dict[str, str]()
     for role, words in _ROLES.items():
         timed = role not in ("label", "file")
         for word in words.split("|"):  # an earlier word is the clearer one
@@ -249,9 +253,11 @@ def _with_row_of_units(layout: _Layout, cells: Sequence[str]) -> _Layout | None:
 def _infer_layout(cells: Sequence[str]) -> _Layout:
     """Return the layout of a line without headings: one or two times, and texts around them."""
     start = next((at for at, cell in enumerate(cells) if _is_time(cell)), 0)
-    columns, after = {"start": start}, start + 1
+    columns = {"start": start}
+    after = start + 1
     if after < len(cells) and _is_time(cells[after]):
-        columns["end"], after = after, after + 1
+        columns["end"] = after
+        after = after + 1
     if start and (after < len(cells) or cells[0].lower().endswith(_RECORDINGS)):
         columns["file"] = 0
     return _Layout(
@@ -285,5 +291,6 @@ def _parse_event(
             f"{name}, line {line:,}: the event ends at {end:g}, before it or the recording starts; "
             "if the second number is a duration, add the headings start, duration, label"
         )
-    label, file = texts.get("label", ""), texts.get("file", "")
+    label = texts.get("label", "")
+    file = texts.get("file", "")
     return MarkedEvent(max(start, 0.0), end, label, file, line, layout.in_samples)

@@ -131,14 +131,17 @@ def reconsider_folders(
     the classes, and a note says how to use the file names instead.
     """
     first = {file: find_subfolder(folder, file) or "" for file in found.files}
-    folders, spellings = {*first.values()}, {_to_words(name): name for name in classes or ()}
+    folders = {*first.values()}
+    spellings = {_to_words(name): name for name in classes or ()}
     if "" in folders or first != found.labels or spellings.keys() & map(_to_words, folders):
         return found
     names = {file: _label_by_name(file.stem, spellings) for file in found.files}
-    kinds, pairs = {*names.values()}, {(first[file], name) for file, name in names.items()}
+    kinds = {*names.values()}
+    pairs = {(first[file], name) for file, name in names.items()}
     if "" in kinds or len(pairs) == len(folders):
         return found
-    file, shown = found.files[0], found.files[0].relative_to(folder).as_posix()
+    file = found.files[0]
+    shown = found.files[0].relative_to(folder).as_posix()
     # Numbered folders are valid classes, so the names do not overrule them.
     if len(kinds.intersection(classes or ())) > 1 and not all(map(str.isdecimal, folders)):
         note = f"the files' names are their classes, and the folders the groups: {shown} is "

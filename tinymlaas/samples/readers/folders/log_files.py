@@ -50,9 +50,11 @@ from tinymlaas.samples.readers.tables.column_roles import (
 from tinymlaas.samples.readers.tables.headings import find_window_axes
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, UnfitLog
 
-SIZES, NAMES = "log_sizes", "log_names"
+SIZES = "log_sizes"
+NAMES = "log_names"
 """The arrays with the bytes and the name of each file in `LOGS`."""
-_PERIODS, _PERIOD_LABELS = "log_periods", "log_period_labels"
+_PERIODS = "log_periods"
+_PERIOD_LABELS = "log_period_labels"
 MAX_FILES = 1 << 20
 _MAX_VALUES = 1 << 26  # of all logs together, after resampling and padding
 _MAX_NAME_BYTES = 1 << 28
@@ -82,8 +84,13 @@ def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name
             f"{name}: has logs for one input, but the model has {len(tensors.inputs)}: "
             f"{naming.savez_hint(tensors.inputs)} makes samples for all"
         )
-    spec, notes, stream = tensors.inputs[0], FileNotes(), cut.stream or cut.window is not None
-    logs, counts, held, steps = list[Log](), list[int](), 0, 0
+    spec = tensors.inputs[0]
+    notes = FileNotes()
+    stream = cut.stream or cut.window is not None
+    logs = list[Log]()
+    counts = list[int]()
+    held = 0
+    steps = 0
     pads_takes = tensors.min_take_share < 1 and not stream
     # This parses every log again, so it waits until one has several takes.
     has_buffers = cache(
@@ -98,7 +105,9 @@ def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name
         else:
             samples, last_rows = _cut_log(log, spec, cut.window, notes)
         logs.append(log.select(samples, last_rows))
-        counts[-1], held, steps = len(samples), held + samples.size, spec.size // log.rows.shape[1]
+        counts[-1] = len(samples)
+        held = held + samples.size
+        steps = spec.size // log.rows.shape[1]
         if held > _MAX_VALUES:
             raise UsageError(f"{name}: its logs have more than {_MAX_VALUES:,} values: give fewer")
     if not held:
@@ -112,7 +121,8 @@ def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name
     arrays |= {ANONYMOUS: np.concatenate([log.rows for log in logs])}
     arrays |= {naming.GROUPS: groups.numbers} if len(groups.names) > 1 else {}
     result = LogFiles(arrays, tuple(remarks), unlabelled)
-    result.starts, result.by_rows = np.cumsum([0, *counts[:-1]]), by_rows
+    result.starts = np.cumsum([0, *counts[:-1]])
+    result.by_rows = by_rows
     result.group_names = groups.names if len(groups.names) > 1 else ()
     return result
 
@@ -125,7 +135,8 @@ def _iter_logs(
     A log is left out, with a note, if it is empty, damaged or not of the model's classes. The
     first usable log sets the number of values in a time step.
     """
-    files, spec = list(_iter_files(packed, name)), tensors.inputs[0]
+    files = list(_iter_files(packed, name))
+    spec = tensors.inputs[0]
     labels, groups = (packed.get(each) for each in (LABELS, naming.GROUPS))
     periods = _read_periods(packed, len(files), name)
     signal = replace(
@@ -135,7 +146,8 @@ def _iter_logs(
     )
     bad_files = BadFiles([None] * len(files) if labels is None else labels)
     known = () if tensors.any_labels else list_known_classes(tensors.classes, tensors.outputs)
-    foreign, is_first = find_foreign_labels(labels, known), True
+    foreign = find_foreign_labels(labels, known)
+    is_first = True
     for at, (path, content) in enumerate(files):
         label, group = (None if each is None else each[at] for each in (labels, groups))
         file = LogFile(path, content.tobytes(), label, group, periods[at])
@@ -151,7 +163,8 @@ def _iter_logs(
             notes.add(path, f"was left out: the model has no class {str(label)[:40]!r}")
             log = None
         if log is not None:
-            signal, is_first = own, False
+            signal = own
+            is_first = False
         yield log
 
 
@@ -177,7 +190,8 @@ def _read_periods(packed: Arrays, count: int, name: str) -> list[tuple[Array, Ar
     alike = heads[0].dtype.kind == "f" and heads[0].shape == heads[1].shape
     if not alike or len(heads[0].shape) != 1 or max(x.bytes for x in heads) > _MAX_NAME_BYTES:
         raise UsageError(f"{name}: '{_PERIODS}' must have an end for each of '{_PERIOD_LABELS}'")
-    ends, labels = np.asarray(packed.get(_PERIODS)), np.asarray(packed.get(_PERIOD_LABELS))
+    ends = np.asarray(packed.get(_PERIODS))
+    labels = np.asarray(packed.get(_PERIOD_LABELS))
     edges = enumerate(pairwise(np.searchsorted(ends, np.arange(count + 1), "right")))
     return [(ends[a:b] - at, labels[a:b]) if b > a else None for at, (a, b) in edges]
 
@@ -309,7 +323,8 @@ def _join_groups(logs: Sequence[Log], name: str) -> Groups:
     """
     files = [log.name.removeprefix(f"{name}/") for log in logs]
     kinds = [() if x.labels is None else to_names(np.unique(x.labels)).tolist() for x in logs]
-    known, parts = dict[str, int](), []
+    known = dict[str, int]()
+    parts = []
     for log, group in zip(logs, choose_file_groups(files, kinds), strict=True):
         by_file = Groups(np.zeros(len(log.rows), np.int64), (f"{name}/{group}",))
         own = by_file if log.groups is None else number_groups(log.groups)

@@ -96,7 +96,8 @@ def read_log_file(
     Raises:
         UsageError: it cannot be read, or does not have the `signal`.
     """
-    name, reader = file.name, ExcerptReader(Excerpt.whole(file.data))
+    name = file.name
+    reader = ExcerptReader(Excerpt.whole(file.data))
     try:
         arrays = open_arrays(reader, name, None, signal.width or size, gaps=gaps, signal=signal)
     except EmptyTable as error:

@@ -63,7 +63,9 @@ class Clips(ABC):
 
     def __init__(self, name: str, rates: Sequence[int], count: int, length: int) -> None:
         """Store the audio file's `name` for messages, and the sample `rates` that occur in it."""
-        self._name, self._count, self._length = name, count, length
+        self._name = name
+        self._count = count
+        self._length = length
         self._resamplers = {rate: Resampler(rate, rate, name) for rate in rates}
         self._steps = False
 
@@ -86,7 +88,8 @@ class Clips(ABC):
                 f"{self._name}: is audio, but the model does not take one channel of audio; if its "
                 "input is features, compile it with --features FILE.toml"
             )
-        rates, cut = list(self._resamplers), cut or CutSettings()
+        rates = list(self._resamplers)
+        cut = cut or CutSettings()
         if (wanted := cut.rate or wanted) is None:
             check_one_rate(self._name, rates)
             said = [f"is recorded at {rates[0]:,} Hz; the model does not say its own rate"]
@@ -127,16 +130,20 @@ class CutRecording(Clips):
         """Cut a WAV file into clips of `length` samples; without `length` it is one clip."""
         length = length or wav.frames
         super().__init__(wav.name, [wav.rate], -(-wav.frames // length), length)
-        self._wav, self._first, self._silence = wav, 0, 0
+        self._wav = wav
+        self._first = 0
+        self._silence = 0
 
     def _plan_cuts(self, cut: CutSettings) -> Iterator[str]:
-        wav, length = self._wav, self._length
+        wav = self._wav
+        length = self._length
         samples = self._resamplers[wav.rate].out_length(wav.frames)
         count, left = divmod(samples, length)
         if wav.channels > 1:
             yield f"its {wav.channels} channels were averaged"
         if cut.aligned:
-            count, self._silence = count + bool(left), -samples % length
+            count = count + bool(left)
+            self._silence = -samples % length
         elif cut.window is None or cut.padded:
             count += bool(left)
             if count > 1 and length > 1:
@@ -147,16 +154,20 @@ class CutRecording(Clips):
             raise UsageError(f"{wav.name}: has {left:,} steps of time, and a hop takes {length:,}")
         elif left and count <= (cut.limit or count):
             yield f"its last {left:,} steps of time do not fill a hop"
-        self.total, self._first = min(count, cut.limit or count), cut.first
+        self.total = min(count, cut.limit or count)
+        self._first = cut.first
         self._count = self.total - cut.first
         if cut.at_once is not None:
             part = cut.at_once * count // max(wav.frames * wav.channels, samples)
             self._count = min(self._count, max(part, 1))
 
     def _read_clips(self, count: int) -> Array:
-        wav, resampler = self._wav, self._resamplers[self._wav.rate]
-        first, wanted = self._first * self._length, count * self._length
-        before, first = max(self._silence - first, 0), max(first - self._silence, 0)
+        wav = self._wav
+        resampler = self._resamplers[self._wav.rate]
+        first = self._first * self._length
+        wanted = count * self._length
+        before = max(self._silence - first, 0)
+        first = max(first - self._silence, 0)
         there = min(wanted - before, resampler.out_length(wav.frames) - first)
         samples = resampler.resample_range(wav.read_mono, wav.frames, first, there)
         return np.pad(samples, (before, wanted - before - there)).reshape(count, -1)
@@ -171,9 +182,11 @@ class Recordings(Clips):
 
     def __init__(self, file: Npz, name: str, remarks: tuple[str, ...] = ()) -> None:
         """Open a packed folder of WAV recordings; raise `UsageError` if it is malformed."""
-        self._file, self.remarks = file, remarks
+        self._file = file
+        self.remarks = remarks
         self._rates, self._lengths, self._offsets = _read_recording_index(file, name)
-        rates, count = np.unique(self._rates).tolist(), len(self._lengths)
+        rates = np.unique(self._rates).tolist()
+        count = len(self._lengths)
         super().__init__(name, rates, count, int(self._lengths.mean()))
         self._hops: Array | None = None  # of each recording, for a stream
         self.names = tuple(each for each in file.names if each not in (RATE, LENGTHS))
@@ -199,7 +212,8 @@ class Recordings(Clips):
         return array[: len(self._hops)].repeat(self._hops, axis=0)[:rows]
 
     def _plan_cuts(self, cut: CutSettings) -> Iterator[str]:
-        length, pairs = self._length, zip(self._rates.tolist(), self._lengths.tolist(), strict=True)
+        length = self._length
+        pairs = zip(self._rates.tolist(), self._lengths.tolist(), strict=True)
         lengths = np.array([self._resamplers[rate].out_length(n) for rate, n in pairs])[: cut.limit]
         if cut.window is None and not cut.stream:
             self.starts = np.arange(len(lengths))
@@ -258,7 +272,8 @@ def _read_recording_index(file: Npz, name: str) -> tuple[Array, Array, Array]:
     head = file.head(ANONYMOUS) if ANONYMOUS in file.names else None
     if head is None or head.dtype != np.int16 or not head.bytes:
         raise wrong
-    rates, lengths = integers(RATE), integers(LENGTHS) if LENGTHS in file.names else None
+    rates = integers(RATE)
+    lengths = integers(LENGTHS) if LENGTHS in file.names else None
     if len(head.shape) == 2 and head.shape[0] <= _MAX_FILES:
         count, width = head.shape
         lengths = np.full(count, width) if lengths is None else lengths

@@ -20,7 +20,8 @@ from tinymlaas.samples.user_files.excerpts import ExcerptReader
 from tinymlaas.system.extras import install_command
 from tinymlaas.system.inputs import read_input
 
-LABEL_FILE, BOX_FILE = "info.labels", "bounding_boxes.labels"
+LABEL_FILE = "info.labels"
+BOX_FILE = "bounding_boxes.labels"
 MAX_FILE_BYTES = 64 << 20
 START_BYTES = 512
 """So much of a file's beginning shows whether it is a sample."""

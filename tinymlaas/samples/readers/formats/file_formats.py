@@ -61,7 +61,8 @@ _LIMITS = ZipLimits(unpacked_bytes=2 * MAX_SAMPLES_BYTES)
 READ_WHOLE = 32 << 20
 """Up to this size it costs less to read all of an array or a file than to ask for its parts."""
 _MAX_SCANNED = 256 << 20  # of what can only be read from its beginning
-_MAX_NOTES, _MAX_NOTE_BYTES = 8, 1 << 16
+_MAX_NOTES = 8
+_MAX_NOTE_BYTES = 1 << 16
 _ANY = ColumnSelection()
 
 
@@ -157,7 +158,8 @@ class _NpyArray:
     unlabelled = ""
 
     def __init__(self, file: ExcerptReader, name: str) -> None:
-        self._file, self._name = file, name
+        self._file = file
+        self._name = name
         with self._errors_with_file_name():
             self._head = read_npy_header(file, file.size)
         self._start = file.tell()
@@ -445,7 +447,9 @@ def _read_each_group(
     """Apply `logs.order_and_resample` to each group and take, as its clock may start anew."""
     if (recordings := number_recordings(table.groups, table.takes)) is None:
         return logs.order_and_resample(table, found, rate, name, whole=whole)
-    values, rows, remarks = [], [], dict[str, None]()
+    values = []
+    rows = []
+    remarks = dict[str, None]()
     parts = list_rows_by_group(recordings)
     if table.groups is None:  # the newest take may be the first
         parts.sort(key=lambda own: recordings[own[0]])

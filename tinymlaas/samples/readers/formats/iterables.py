@@ -72,7 +72,8 @@ def collect_samples(
     if callable(source) and not isinstance(source, Iterable) and not _is_indexed(source):
         source = _call_for_iterable(source, name)
     batched = _yields_batches(source)
-    is_loader, at_random = batched is not None, _is_indexed(source) and not in_order
+    is_loader = batched is not None
+    at_random = _is_indexed(source) and not in_order
     parts: dict[str, list[Array]] = {}
     count = size = 0
     is_cut = False
@@ -175,7 +176,8 @@ def _read_item(given: Any, name: str, count: int, *, from_loader: bool) -> _Item
     """
     if isinstance(given, tuple | list | Mapping) and not given:
         raise UsageError(f"{name}: yields an empty item: give samples, or pairs (x, y)")
-    is_batch, truth = False, None
+    is_batch = False
+    truth = None
     if isinstance(given, tuple) and len(given) == 2 and isinstance(given[0], str):
         given = given[1]  # TFLite's (signature, inputs)
     if isinstance(given, tuple | list) and not all(map(np.isscalar, given)):

@@ -82,7 +82,8 @@ class FrameConverter:
         if picture.size == (keys.width, keys.height):
             return encode_camera_frame(keys, np.asarray(picture))
         down, along = keys.spans
-        size, how = (along.read, down.read), f"pictures were scaled to {along.read}×{down.read}"
+        size = (along.read, down.read)
+        how = f"pictures were scaled to {along.read}×{down.read}"
         scale = max(picture.width / along.read, picture.height / down.read)
         alike = ceil(scale) > max(
             abs(scale * along.read - picture.width), abs(scale * down.read - picture.height)

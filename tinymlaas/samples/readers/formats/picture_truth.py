@@ -32,7 +32,8 @@ def place_boxes(
         size = opened.size[::-1] if turned else opened.size
     scale = _scale_in_input(size, keys)
     boxes = boxes / (1, *size, *size) if in_pixels else boxes
-    centres, halves = (boxes[:, 1:3] - 0.5) * scale + 0.5, boxes[:, 3:] * scale / 2
+    centres = (boxes[:, 1:3] - 0.5) * scale + 0.5
+    halves = boxes[:, 3:] * scale / 2
     low, high = np.clip(centres - halves, 0, 1), np.clip(centres + halves, 0, 1)
     seen = ((centres >= 0) & (centres <= 1)).all(axis=1)
     return np.column_stack([np.where(seen, boxes[:, 0], NO_BOX), (low + high) / 2, high - low])
@@ -41,7 +42,8 @@ def place_boxes(
 def place_mask(mask: bytes, name: str, keys: ImageFeatures) -> Array:
     """Decode a PNG `mask` to the size of the network's input; borders are -1."""
     with _open(mask, name) as opened:
-        scale, pixels = _scale_in_input(opened.size, keys), np.asarray(opened)
+        scale = _scale_in_input(opened.size, keys)
+        pixels = np.asarray(opened)
     if pixels.ndim == 3 and (pixels[..., :3] != pixels[..., :1]).any() and pixels.shape[2] > 2:
         raise UsageError(f"{name}: has colours: save the classes' numbers as grey, or as a palette")
     plane = pixels.reshape(*pixels.shape[:2], -1)[..., 0].astype(np.int16)

@@ -25,7 +25,8 @@ from tinymlaas.samples.user_files.npz import ArrayHeader
 if TYPE_CHECKING:
     from tinymlaas.samples.readers.formats.picture_files import FrameConverter
 
-SIZES, NAMES = "picture_sizes", "picture_names"
+SIZES = "picture_sizes"
+NAMES = "picture_names"
 """The arrays with the bytes and the name of each file in `PICTURES`, unless it is only one."""
 LEFT_OUT = "pictures_left_out"
 """The array that counts a folder's pictures that had no room, and those of other formats."""
@@ -50,8 +51,12 @@ class Pictures:
         self, arrays: Arrays, array: str, count: int, camera: ImageFrontEnd, name: str
     ) -> None:
         """Wrap the `arrays` of the samples file called `name`, converting pictures for `camera`."""
-        self._arrays, self._array, self._count, self._name = arrays, array, count, name
-        self._camera, self._direct = camera, False
+        self._arrays = arrays
+        self._array = array
+        self._count = count
+        self._name = name
+        self._camera = camera
+        self._direct = False
         self.names = arrays.names
 
     @cached_property
@@ -143,8 +148,11 @@ class PictureFiles(Pictures):
     def _place_truth(self, name: str, rows: Array) -> Array:
         from tinymlaas.samples.readers.formats.picture_truth import place_boxes, place_mask
 
-        keys, given, names = self._camera.features, self._arrays.get(name), self._arrays.get(NAMES)
-        are_boxes, in_pixels = name == naming.BOXES, naming.IN_PIXELS in self._arrays.names
+        keys = self._camera.features
+        given = self._arrays.get(name)
+        names = self._arrays.get(NAMES)
+        are_boxes = name == naming.BOXES
+        in_pixels = naming.IN_PIXELS in self._arrays.names
         array, sizes = (PICTURES, SIZES) if are_boxes else (name, naming.MASK_SIZES)
         ends = _file_offsets(self._arrays, self._name, array, sizes)
         fits = not are_boxes or self._arrays.head(name).shape[::2] == (self._count, 5)
@@ -155,7 +163,8 @@ class PictureFiles(Pictures):
             or not fits
         ):
             raise UsageError(f"{self._name}: '{name}' does not match its pictures")
-        content, placed = np.asarray(self._arrays.get(array)), []
+        content = np.asarray(self._arrays.get(array))
+        placed = []
         for row in rows.tolist():
             file = self._name if names is None else f"{self._name}/{names[row]}"
             data = content[ends[row] : ends[row + 1]].tobytes()
@@ -177,7 +186,8 @@ class PictureFiles(Pictures):
     def _convert_into(self, result: Array, rows: Array) -> None:
         from tinymlaas.samples.features.image import ImagePlan
 
-        content, names = np.asarray(self._arrays.get(PICTURES)), self._arrays.get(NAMES)
+        content = np.asarray(self._arrays.get(PICTURES))
+        names = self._arrays.get(NAMES)
         plan = ImagePlan(self._camera.features)
         for at, row in enumerate(rows.tolist()):
             name = self._name if names is None else f"{self._name}/{names[row]}"
@@ -206,7 +216,8 @@ def find_pictures(
             head = arrays.head(array)
         except UsageError:
             return False
-        shape, frame = head.shape, inputs[0].size
+        shape = head.shape
+        frame = inputs[0].size
         coloured = len(shape) == 4 and shape[3] in (1, 3)
         grey = len(shape) == 3 and shape[2] > 4
         frames = frame in (prod(shape), prod(shape[1:]))
@@ -258,12 +269,11 @@ def _infer_image_front_end(spec: TensorSpec, name: str) -> tuple[ImageFrontEnd, 
             f"{name}: has pictures, but the model's input '{spec.name[:80]}' does not have a "
             f"picture's shape; if it takes pictures, {_ADVICE}"
         )
-    mean, deviation = 0.0, 1.0
+    mean = 0.0
+    deviation = 1.0
     if (steps := spec.quantization) is not None:
-        mean, deviation = (
-            steps.zero_point + (128 if spec.dtype is DType.INT8 else 0),
-            1 / steps.scale,
-        )
+        mean = steps.zero_point + (128 if spec.dtype is DType.INT8 else 0)
+        deviation = 1 / steps.scale
     ends = np.array([-mean, 255 - mean]) / deviation
     usual = [each for each in _USUAL_RANGES if abs(ends - each).max() <= _NEARLY * np.ptp(each)]
     if not usual or not (spec.dtype is DType.UINT8 or (spec.dtype is DType.INT8 and steps)):
@@ -271,7 +281,8 @@ def _infer_image_front_end(spec: TensorSpec, name: str) -> tuple[ImageFrontEnd, 
             f"{name}: has pictures, but the model does not show how their pixels must be scaled: "
             f"{_ADVICE}"
         )
-    ((height, width, depth),), (low, high) = images, usual[0]
+    ((height, width, depth),) = images
+    (low, high) = usual[0]
     keys = {"kind": "image", "format": "rgb888", "width": width, "height": height, "resize": "fit"}
     features = ImageFeatures.model_validate(keys | {"mean": mean, "deviation": deviation})
     remark = (

@@ -32,7 +32,8 @@ def stratified_rows(count: int, most: int, labels: Array | None = None) -> Array
     others = sizes - least
     shares = np.diff(np.cumsum(others) * (most - least.sum()) // others.sum(), prepend=0)
     members = np.split(np.argsort(classes, kind="stable"), np.cumsum(sizes)[:-1])
-    generator, picked = np.random.Generator(np.random.Philox(0)), []
+    generator = np.random.Generator(np.random.Philox(0))
+    picked = []
     for rows, quota in zip(members, least + shares, strict=True):
         # One random row of each stretch: a fixed step could coincide with a period of the data.
         edges = np.arange(quota + 1) * len(rows) // quota
@@ -68,8 +69,11 @@ class SubsampledArrays:
         count: int,
         most: int,
     ) -> None:
-        self.whole, self._file, self._count = arrays, file, count
-        self.names, self.unlabelled = arrays.names, arrays.unlabelled
+        self.whole = arrays
+        self._file = file
+        self._count = count
+        self.names = arrays.names
+        self.unlabelled = arrays.unlabelled
         self.remarks = arrays.remarks
         self.reach = max(min(available_rows(arrays, each, file, count) for each in inputs), most)
         self.rows = stratified_rows(self.reach, most, self._all_labels(labels))

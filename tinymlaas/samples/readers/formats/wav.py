@@ -20,7 +20,9 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.resampling import Resampler
 
-_PCM, _FLOAT, _EXTENSIBLE = 1, 3, 0xFFFE
+_PCM = 1
+_FLOAT = 3
+_EXTENSIBLE = 0xFFFE
 _WIDTHS = {_PCM: (1, 2, 3, 4), _FLOAT: (4, 8)}
 _CODECS = {2: "ADPCM", 6: "A-law", 7: "µ-law", 0x11: "ADPCM", 0x55: "MP3"}
 _SEE_DS64 = 0xFFFFFFFF
@@ -82,7 +84,9 @@ class Wav:
         file.seek(0)
         if not is_wav(file.read(12)):
             raise UsageError(f"{name}: is not a WAV file")
-        at, form, long = 12, b"", 0
+        at = 12
+        form = b""
+        long = 0
         for _ in range(_MAX_CHUNKS):
             if at + 8 > size:
                 break
@@ -90,7 +94,8 @@ class Wav:
             kind, length = struct.unpack("<4sI", file.read(8))
             at += 8
             if kind == b"fmt ":
-                earlier, form = form, file.read(min(length, 40))
+                earlier = form
+                form = file.read(min(length, 40))
                 if earlier and earlier != form:
                     raise _header_error(name, "it describes two formats")
             elif kind == b"ds64":  # RF64's sizes: of the file, then of the samples

@@ -79,7 +79,8 @@ def read_class_labels(
     """
     if chosen.labels is None:
         return None, arrays.unlabelled or chosen.unlabelled
-    outputs, first = tensors.outputs, 0
+    outputs = tensors.outputs
+    first = 0
     whole = arrays.whole if isinstance(arrays, SubsampledArrays) else arrays
     named = chosen.labels.startswith(naming.OF_OUTPUT)
     if named and outputs:
@@ -156,7 +157,8 @@ def _output_named_by_labels(array: str, outputs: Sequence[TensorSpec], name: str
     Raises:
         UsageError: the model has no output of that name.
     """
-    names, wanted = [spec.name for spec in outputs], array.removeprefix(naming.OF_OUTPUT)
+    names = [spec.name for spec in outputs]
+    wanted = array.removeprefix(naming.OF_OUTPUT)
     if wanted not in names:
         raise UsageError(
             f"{name}: '{array}' matches no output of the model, which has {naming.name_list(names)}"

@@ -78,7 +78,8 @@ def read_labels(array: Array, outputs: Sequence[TensorSpec], names: Sequence[str
         for candidates in (first, second):
             with contextlib.suppress(NotClassLabels, UnknownClasses):
                 return read_labels(array, outputs, candidates)
-    fitting, problems = [], []
+    fitting = []
+    problems = []
     # Two names are those of a single score only if no output has a score for each.
     is_binary = len(names) == 2 and not any(x.size == 2 or x.name.endswith(PLACE) for x in outputs)
     for number, output in enumerate(outputs):
@@ -109,7 +110,8 @@ def read_indexed_labels(
         NotClassLabels: see `read_labels`.
         UnknownClasses: also if the model has only some of the names, and in other places.
     """
-    numbers, given = _to_class_numbers(array)[0], [str(name) for name in _flatten_labels(theirs)]
+    numbers = _to_class_numbers(array)[0]
+    given = [str(name) for name in _flatten_labels(theirs)]
     used = np.unique(numbers).tolist()
     if not outputs or not used or used[0] < 0 or used[-1] >= len(given):
         return read_labels(array, outputs, names)

@@ -58,7 +58,8 @@ def find_foreign_labels(labels: Array | None, known: Sequence[str]) -> ForeignLa
     kinds, places = np.unique(to_names(labels), return_inverse=True)
     keys = set(map(_to_key, known))
     is_foreign = np.array([_to_key(each) not in keys for each in kinds.tolist()], bool)
-    names, mask = tuple(kinds[is_foreign].tolist()), is_foreign[places]
+    names = tuple(kinds[is_foreign].tolist())
+    mask = is_foreign[places]
     if not 0 < 2 * len(names) < len(kinds) or 2 * mask.sum() > len(mask):
         return None
     return None if any(map(str.isdecimal, names)) else ForeignLabels(mask, names)

@@ -97,7 +97,8 @@ def _are_classes(values: Array, outputs: Sequence[TensorSpec], array: str) -> bo
 
 
 def _truth_for(values: Array, output: TensorSpec) -> Truth | None:
-    shape, given = _squeeze(output.shape), values.shape[1:]
+    shape = _squeeze(output.shape)
+    given = values.shape[1:]
     if given == shape or (shape and given == (output.size,)):
         values = values.reshape(len(values), *shape)
         if _is_real(output):
@@ -121,7 +122,8 @@ def _truth_for_each_element(values: Array) -> Truth | None:
 def _fit_mask_pictures(masks: Array, outputs: Sequence[TensorSpec], file: str) -> tuple[Truth, int]:
     """Scale masks from the size of the network's input to that of its largest output."""
     at = max(range(len(outputs)), key=lambda each: outputs[each].size)
-    shape, (height, width) = _squeeze(outputs[at].shape), masks.shape[1:]
+    shape = _squeeze(outputs[at].shape)
+    (height, width) = masks.shape[1:]
     grids = dict.fromkeys((shape[:2], shape[-2:])) if len(shape) in (2, 3) else {}
     if np.isin(masks, (-1, 0, 255)).all() or (len(shape) == 2 and _is_real(outputs[at])):
         masks = np.minimum(masks, 1)  # white, and not a pixel to leave out

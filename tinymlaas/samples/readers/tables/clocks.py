@@ -53,7 +53,8 @@ def read_clock(heading: str, cells: Sequence[str]) -> Clock:
     unreadable = wrong[0] if len(wrong) > known.sum() else ""
     first = cells[int(known.argmax())] if known.any() else ""
     short = re.fullmatch(r"\d+:\d+([.,]\d+)?", first)
-    steps, turns = np.diff(seconds[known]), np.zeros(known.sum())
+    steps = np.diff(seconds[known])
+    turns = np.zeros(known.sum())
     for period in (3600.0, DAY_SECONDS / 60) if short else (DAY_SECONDS,):
         if known.any() and seconds[known].max() < period:
             passed = abs(abs(steps) - period) < _NEAR_A_TURN * period

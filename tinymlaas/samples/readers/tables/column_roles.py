@@ -275,7 +275,8 @@ def assign_column_roles(
     Raises:
         UnfitLog: the columns are not there, or their headings leave the choice open.
     """
-    names, everything = table.columns, range(table.values.shape[1])
+    names = table.columns
+    everything = range(table.values.shape[1])
     if signal.columns:
         if signal.layout not in (None, (names, len(everything))):
             raise UnfitLog(
@@ -330,7 +331,8 @@ def check_known_places(taken: Sequence[str], known: Sequence[str], name: str) ->
         UnfitLog: a known column is in the wrong position.
     """
     keys = [*map(to_key, taken)]
-    present, all_known = set(keys), set(map(to_key, known))
+    present = set(keys)
+    all_known = set(map(to_key, known))
     expected = [
         x for x in known if to_key(x) in present or not (is_label(x) or headings.is_time(x))
     ]
@@ -349,7 +351,8 @@ def _guess_roles(table: Table, size: int | None, signal: ColumnSelection, name: 
 
     `size` is the number of values in the model's input. Raises UnfitLog if a log does not fit it.
     """
-    names, everything = table.columns, range(table.values.shape[1])
+    names = table.columns
+    everything = range(table.values.shape[1])
     wanted = signal.width or size
     times = _find_time_columns(table) if wanted else []
     likely = [0] if headings.begins_like_time(names[0]) else _find_by_time_unit(table, everything)

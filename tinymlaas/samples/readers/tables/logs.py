@@ -187,7 +187,8 @@ def order_and_resample(
     Raises:
         UnfitLog: the log runs backwards and was not read whole, or it cannot be resampled.
     """
-    values, rows = table.values[:, found.data], np.arange(len(table.values))
+    values = table.values[:, found.data]
+    rows = np.arange(len(table.values))
     heading, seen = _best_time_column(table, found, rate, first_row)
     remarks = [about_file(name, remark) for remark in seen.remarks]
     if seen.reversed:
@@ -195,7 +196,8 @@ def order_and_resample(
             raise UnfitLog(
                 f"{name}: has its newest row first, and is too large to reverse: sort it by time"
             )
-        values, rows = values[::-1], rows[::-1]
+        values = values[::-1]
+        rows = rows[::-1]
     if seen.rate is None or rate is None:
         return values, rows, remarks
     if abs(rate / seen.rate - 1) * len(rows) < _MIN_DRIFT_READINGS:

@@ -65,7 +65,8 @@ def _decimal_mark_of(cell: str) -> str:
     """Return the decimal mark of the number in a CSV cell, or "" if it is ambiguous."""
     digits = re.sub(r"[eE].*", "", cell.lstrip("+-"))
     last = max(digits.rfind("."), digits.rfind(","))
-    mark, other = digits[last], "," if digits[last] == "." else "."
+    mark = digits[last]
+    other = "," if digits[last] == "." else "."
     if other in digits:
         return mark if digits.count(mark) == 1 else other
     if digits.count(mark) > 1:

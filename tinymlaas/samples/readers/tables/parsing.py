@@ -108,10 +108,12 @@ def read_table(
     body = lines[form.begin :]
     if total := _find_total_line(body, form):
         remark = f"its last line, {form.begin + total + 1}, is a total and was not read"
-        body, form = [*body[:total], ""], replace(form, remarks=(*form.remarks, remark))
+        body = [*body[:total], ""]
+        form = replace(form, remarks=(*form.remarks, remark))
     if log and (cut := _find_truncated_line(body, form)):
         remark = f"its last line, {form.begin + cut + 1}, is cut off and was not read"
-        body, form = body[:cut], replace(form, remarks=(*form.remarks, remark))
+        body = body[:cut]
+        form = replace(form, remarks=(*form.remarks, remark))
     # Leaving out a row that is a sample of its own would shift the answers after it.
     is_capture = log and not _has_row_windows(form)
     damage = Damage()
@@ -260,7 +262,8 @@ def _divide_by_named_takes(table: Table, body: Sequence[str], form: Dialect) -> 
 
 def _with_text_roles(table: Table, body: Sequence[str], form: Dialect) -> Table:
     """Read the label and group columns from the lines `body`; return `table` with them added."""
-    roles, rows = form.roles, len(table.values)
+    roles = form.roles
+    rows = len(table.values)
     words, groups = (_read_cells_at(body, form, rows, at) for at in (roles.label, roles.group))
     has_subjects = any(map(is_subject, form.columns))
     table = replace(

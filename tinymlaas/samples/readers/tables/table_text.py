@@ -54,7 +54,9 @@ def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> s
         NotATable: the file is binary or too large.
     """
     parts: list[bytes] = []
-    held, ends, at_end = 0, 0, False
+    held = 0
+    ends = 0
+    at_end = False
     while not at_end and (lines is None or ends < lines):
         if held >= MAX_TEXT_BYTES or (lines is None and file.size > MAX_TEXT_BYTES):
             raise NotATable(

@@ -104,7 +104,8 @@ class _Coder:
     """Converts one column's text categories, such as "red", to the numbers that the model takes."""
 
     def __init__(self, column: InputColumn, *, gaps: bool) -> None:
-        self._column, self._gaps = column, gaps
+        self._column = column
+        self._gaps = gaps
         texts = [_normalise(each) for each in column.categories]
         self._alike = {text for text, count in Counter(texts).items() if count > 1}
         self._codes = {text: str(code) for code, text in enumerate(texts)}

@@ -48,7 +48,8 @@ def check_timing(
     their file.
     """
     column = f"'{heading[:40]}'"
-    known, remarks = np.flatnonzero(np.isfinite(stamps)), []
+    known = np.flatnonzero(np.isfinite(stamps))
+    remarks = []
     if len(known) < len(stamps):
         if len(known) < max(len(stamps) / 2, 2):
             return LogTiming(remarks=(f"{column} has missing values, so the time was not checked",))
@@ -59,7 +60,8 @@ def check_timing(
     # A clock that was set while it logged leaves single steps in the other direction.
     backwards = runs_backwards(stamps)
     if backwards:
-        stamps, steps = stamps[::-1], -steps[::-1]
+        stamps = stamps[::-1]
+        steps = -steps[::-1]
         remarks.append(f"{column} runs backwards, so the rows were read from the last to the first")
     if not (steps > 0).any():
         return LogTiming(remarks=(f"{column} never changes, so the time was not checked",))
@@ -75,7 +77,8 @@ def check_timing(
         )
     # Not the median: readings that arrive in packets have many short steps and a few long ones.
     usual = float(np.quantile(steps[steps > 0], 0.9, method="lower"))
-    ticks, repeats = np.flatnonzero(steps), bool((steps == 0).any())
+    ticks = np.flatnonzero(steps)
+    repeats = bool((steps == 0).any())
     period, counted = _mean_period(steps, usual)
     if (gaps := np.flatnonzero(steps > _GAP * usual)).size:
         missing = float(steps[gaps].sum()) / period - len(gaps)
@@ -89,7 +92,8 @@ def check_timing(
         why = f"{column} changes only once" if wanted else "the model does not state one"
         remarks.append(note_unchecked_rate(wanted, why))
         return LogTiming(backwards, None, tuple(remarks))
-    stated, unit = unit, unit or _guess_time_unit(stamps, period, wanted)
+    stated = unit
+    unit = unit or _guess_time_unit(stamps, period, wanted)
     guessed = "" if stated else f"{column} was taken to be in {unit}"
     if unit is None:
         why = f"the unit of {column} is not known: write it in the heading, as in 'time (ms)'"
@@ -120,7 +124,8 @@ def measure_rate(stamps: Array, unit: str | None) -> tuple[float, str] | None:
     if (steps > 0).sum() < 2:
         return None
     period = _mean_period(steps, float(np.quantile(steps[steps > 0], 0.9, method="lower")))[0]
-    units, (first, last) = ("s", "ms", "us", "ns"), _SINCE_1970
+    units = ("s", "ms", "us", "ns")
+    (first, last) = _SINCE_1970
     # A counter of nanoseconds or microseconds since the start reaches such numbers too.
     dated = [x for x in units if first < stamps[0] * SECONDS_IN[x] < last]
     dated = [x for x in dated if period * SECONDS_IN[x] <= _MAX_PERIOD_SECONDS]

@@ -23,7 +23,8 @@ from tinymlaas.samples.readers.training_sets.recording_reader import (
 )
 from tinymlaas.samples.user_files.excerpts import ExcerptReader, UserFile
 
-_RATES, _TEST = ("rate", "sample_rate", "fs", "sr"), "test"
+_RATES = ("rate", "sample_rate", "fs", "sr")
+_TEST = "test"
 _ANY_INPUT = TensorSpec(name=naming.ANONYMOUS, shape=(1,), dtype=DType.FLOAT32)
 
 
@@ -48,7 +49,8 @@ def read_array_recordings(file: UserFile, options: ReadOptions, most: int) -> Ar
     Raises:
         UsageError: it cannot be read, or holds something else.
     """
-    name, arrays = file.name, open_arrays(ExcerptReader(file.whole()), file.name)
+    name = file.name
+    arrays = open_arrays(ExcerptReader(file.whole()), file.name)
     names = [each for each in arrays.names if each not in (*_RATES, naming.RESOLUTION, _TEST)]
     names = [x for x in names if x != options.regression or naming.is_label(x)]
     chosen = naming.assign_roles(names, [_ANY_INPUT], lambda x: len(arrays.head(x).shape) > 1, name)

@@ -192,7 +192,8 @@ def to_steps(recording: Any, axes: int, name: str) -> Array:
         UsageError: it has no such shape.
     """
     x = _to_numbers(recording, name)
-    shape, x = x.shape, x.squeeze() if x.ndim > 2 else x
+    shape = x.shape
+    x = x.squeeze() if x.ndim > 2 else x
     x = x.reshape(-1, 1) if x.ndim < 2 else x
     if x.ndim != 2 or axes not in x.shape or x.dtype.kind not in "biuf" or not x.size:
         raise UsageError(f"{name} is {x.dtype} of shape {shape}: give numbers as (steps, {axes})")

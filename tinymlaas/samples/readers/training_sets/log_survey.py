@@ -307,10 +307,8 @@ def _count_interleaved_axes(windows: Array) -> int:
     Values of the same axis are similar. So the result is the smallest stride at which the mean
     difference between values is near its minimum.
     """
-    rows, width = (
-        np.nan_to_num(windows[:200].astype(np.float64), posinf=0, neginf=0),
-        windows.shape[1],
-    )
+    rows = np.nan_to_num(windows[:200].astype(np.float64), posinf=0, neginf=0)
+    width = windows.shape[1]
     counts = [each for each in range(1, _MAX_AXES + 1) if not width % each and width > 4 * each]
     steps = {each: np.abs(rows[:, each:] - rows[:, :-each]).mean() for each in counts}
     least = min(steps.values())

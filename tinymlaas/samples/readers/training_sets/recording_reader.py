@@ -121,14 +121,17 @@ class RecordingReader:
         self, root: Path, splits: Sequence[tuple[Split, Folder | LogFolder]], options: ReadOptions
     ) -> None:
         """Survey the files, to find the axes and the rate; raise `UsageError` if in doubt."""
-        self._root, self._splits, self._file_notes = root, splits, FileNotes()
+        self._root = root
+        self._splits = splits
+        self._file_notes = FileNotes()
         self._options = options
         self._original_room = _MAX_ORIGINAL_SAMPLES
         self._notes = [note for _, folder in splits for note in folder.notes]
         self._void_notes = {
             note for _, x in splits if isinstance(x, LogFolder) for note in x.name_notes
         }
-        self.rate, self.axes = options.rate, tuple[str, ...]()
+        self.rate = options.rate
+        self.axes = tuple[str, ...]()
         self.files = [path for _, folder in splits for path in folder.paths]
         self.columns = tuple[ColumnUse, ...]()
         self.group_column = ""
@@ -206,7 +209,9 @@ class RecordingReader:
             has_samples=options.table,
             kept=options.kept_columns,
         )
-        self._signal, self.rate, self.axes = found.signal, found.signal.rate, found.axes
+        self._signal = found.signal
+        self.rate = found.signal.rate
+        self.axes = found.axes
         self._notes += found.notes
         self.is_audio = found.is_sound
         self.columns = found.columns

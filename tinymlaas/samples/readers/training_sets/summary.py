@@ -23,7 +23,8 @@ class Share(NamedTuple):
 
 def summarise_recordings(found: DataSet) -> DataSetSummary:
     """Return the classes, takes, rate, columns and notes of a data set."""
-    shares, recordings = list(_iter_shares(found)), found.recordings
+    shares = list(_iter_shares(found))
+    recordings = found.recordings
     lengths = sorted(len(each.readings) for each in recordings)
     return DataSetSummary(
         kind="audio" if found.is_audio else "sensor",

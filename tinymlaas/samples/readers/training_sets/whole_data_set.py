@@ -133,7 +133,8 @@ class DataSet:
         Raises:
             UsageError: there would be no window, or too many.
         """
-        step, width = length if step is None else step, self.recordings[0].readings.shape[1]
+        step = length if step is None else step
+        width = self.recordings[0].readings.shape[1]
         if length < 1 or step < 1:
             raise UsageError("a window and its step have at least one reading each")
         sizes = np.array([len(each.readings) for each in self.recordings])
@@ -151,7 +152,8 @@ class DataSet:
         if not len(owners):
             raise UsageError(f"no recording has the {length:,} labelled readings of a window")
         x = np.zeros((len(owners), length, width), np.float32)
-        labels, is_mixed = np.full(len(x), UNLABELLED), np.zeros(len(x), bool)
+        labels = np.full(len(x), UNLABELLED)
+        is_mixed = np.zeros(len(x), bool)
         values = np.zeros(len(x), np.float32) if self.has_values else None
         edges = np.searchsorted(owners, range(len(starts) + 1))
         for at, (recording, own) in enumerate(zip(self.recordings, starts, strict=True)):
@@ -334,7 +336,9 @@ def read_arrays(
     Raises:
         UsageError: see `read_array_recordings`.
     """
-    recordings, rate, resolution = list[Recording](), None, None
+    recordings = list[Recording]()
+    rate = None
+    resolution = None
     has_groups = False
     for split, file in files:
         read = read_array_recordings(file, options, MAX_VALUES // len(files))
@@ -344,7 +348,8 @@ def read_arrays(
             group = f"{own}/{file.name}" if own and each.group is None else each.group
             name = f"{split}/{file.name}" if split else file.name
             recordings.append(replace(each, file=name, split=own, group=group))
-        rate, notes = rate or read.rate, notes + read.notes
+        rate = rate or read.rate
+        notes = notes + read.notes
         resolution = resolution or read.resolution
     if len({each.readings.shape[1] for each in recordings}) > 1:
         raise UsageError(f"{files[0][1].name}: its splits have different numbers of axes")
@@ -353,7 +358,8 @@ def read_arrays(
 
 
 def _collect(recordings: Iterable[Recording], path: Path) -> list[Recording]:
-    found, held = [], 0
+    found = []
+    held = 0
     for each in recordings:
         found.append(replace(each, readings=each.readings.astype(np.float32, copy=False)))
         if (held := held + each.readings.size) > MAX_VALUES:
@@ -376,7 +382,8 @@ def number_classes_and_groups(recordings: Sequence[Recording]) -> DataSet:
     recordings = [x if names & {*x.classes} else replace(x, labels=None) for x in recordings]
     are_numbers = all(name.removeprefix("-").isdecimal() and len(name) < 19 for name in names)
     classes = tuple(sorted(names, key=int) if are_numbers else sorted(names))
-    numbers, result = {name: at for at, name in enumerate(classes)}, []
+    numbers = {name: at for at, name in enumerate(classes)}
+    result = []
     for each, group in zip(recordings, _choose_groups(recordings), strict=True):
         labels = each.labels
         if labels is not None:

@@ -52,7 +52,8 @@ class _Node:
     """One ONNX node, run alone. Its onnxruntime session opens once input types are known."""
 
     def __init__(self, node: Any, model: Any) -> None:
-        self._node, self._model = node, model
+        self._node = node
+        self._model = model
         self._given = {each.name: helper.get_attribute_value(each) for each in node.attribute}
         self.reads = frozenset(_input_tensor_names(node))
         self.outputs = [name for name in node.output if name]
@@ -63,7 +64,8 @@ class _Node:
 
     def run(self, values: dict[str, Array]) -> list[Array]:
         """Compute the ONNX node's outputs from `values`, the tensors computed so far."""
-        node, given = self._node, self._given
+        node = self._node
+        given = self._given
         written_out = given.get("auto_pad", b"NOTSET") in (b"NOTSET", b"VALID")
         if node.op_type in _IN_NUMPY and written_out and not given.get("ceil_mode"):
             operands = (values[name] for name in node.input if name)
@@ -73,7 +75,8 @@ class _Node:
             try:
                 return self._run_in_onnxruntime(feeds)
             except UnsupportedModel:
-                self._session, self._in_float32 = None, True
+                self._session = None
+                self._in_float32 = True
         return self._run_in_onnxruntime({name: _narrow_to_float32(x) for name, x in feeds.items()})
 
     def _run_in_onnxruntime(self, feeds: dict[str, Array]) -> list[Array]:
@@ -105,7 +108,8 @@ def _input_tensor_names(node: Any) -> Iterator[str]:
 
 
 def _window_from_attributes(size: Sequence[int], given: _Attributes) -> windows.Window:
-    ones, pads = [1] * len(size), given.get("pads") or [0] * 2 * len(size)
+    ones = [1] * len(size)
+    pads = given.get("pads") or [0] * 2 * len(size)
     sides = list(zip(pads[: len(size)], pads[len(size) :], strict=True))
     return windows.Window(size, given.get("strides") or ones, given.get("dilations") or ones, sides)
 

@@ -130,7 +130,8 @@ def _gelu(node: _Node, x: Array) -> Any:
 
 
 def _strided_slice(node: _Node, x: Array, begin: Array, end: Array, strides: Array) -> Any:
-    options, parts = node.options, list[Any]()
+    options = node.options
+    parts = list[Any]()
     if options.ellipsisMask or options.newAxisMask or options.offset:
         raise UnsupportedModel(
             "the float64 reference does not implement these STRIDED_SLICE options"

@@ -13,7 +13,8 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.workers.compilers.source_trees.arm_buffers import size_function_suffix
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 
-IN_S16, OUT_S16 = "(const int16_t *)in", "(int16_t *)out"
+IN_S16 = "(const int16_t *)in"
+OUT_S16 = "(int16_t *)out"
 _ALIGNMENT = 16
 
 
@@ -80,13 +81,17 @@ class Call:
 
     def to_kernel_code(self, site: CallSite, sizes: Sequence[int]) -> KernelCode:
         """Return the C code of this CMSIS-NN layer, given the `sizes` of its scratch buffers."""
-        arrays, contexts, end = dict(self.arrays), list[str](), 0
+        arrays = dict(self.arrays)
+        contexts = list[str]()
+        end = 0
         for name, size in zip(self.buffers, sizes, strict=True):
             if size and self.sums is not None and not contexts:
-                arrays["sums"], place = self.sums, f"(void *){site.function}_sums"
+                arrays["sums"] = self.sums
+                place = f"(void *){site.function}_sums"
             else:
                 start = -(-end // _ALIGNMENT) * _ALIGNMENT if size else 0
-                place, end = f"scratch + {start}" if start else "scratch", max(end, start + size)
+                place = f"scratch + {start}" if start else "scratch"
+                end = max(end, start + size)
             contexts.append(f"const cmsis_nn_context {name} = {braces(place, size)};")
         body = body_of([*contexts, *self.structs, *self.statements], self.inputs, self.outputs)
         text = "".join([body.statements, *(each.text for each in self.snippets)])

@@ -41,7 +41,8 @@ def depthwise(layer: layers.DepthwiseLayer, site: CallSite) -> Call:
     if _wrapper_handles_padding(layer, site):
         call = depthwise_s8(layer, site.function)
         return Call.of(call, site.buffer_size(call.kernel))
-    kernel, times = "arm_depthwise_conv_s8", layer.output_shape[3] // layer.input_shape[3]
+    kernel = "arm_depthwise_conv_s8"
+    times = layer.output_shape[3] // layer.input_shape[3]
     return Call.of(conv_call(layer, site.function, site.require(kernel), "dw_conv", times), "0")
 
 
@@ -94,12 +95,14 @@ def row_sums(weights: Array, zero_point: int, bias: Array | int, site: CallSite)
 
 def transpose_conv(layer: layers.TransposeConvLayer, site: CallSite) -> Call:
     """Generate the CMSIS-NN call for an int8 transposed convolution, which release 7 changed."""
-    kernel, quant = site.require("arm_transpose_conv_s8"), layer.quant
+    kernel = site.require("arm_transpose_conv_s8")
+    quant = layer.quant
     axes = zip(layer.input_shape[1:3], layer.weights.shape[1:3], layer.stride, strict=True)
     whole = [(size - 1) * stride + window for size, window, stride in axes]
     cut = [whole[axis] - layer.output_shape[1 + axis] - layer.padding[axis] for axis in (0, 1)]
     if site.tree.defines("arm_transpose_conv_wrapper_s8"):
-        kernel, buffers = "arm_transpose_conv_wrapper_s8", _rolling_buffer_sizes(layer, cut, site)
+        kernel = "arm_transpose_conv_wrapper_s8"
+        buffers = _rolling_buffer_sizes(layer, cut, site)
     else:
         size = f"{kernel}_get_buffer_size(&input, &filter, &output)"
         buffers = {"ctx": size, "ctx2": "4 * output.h * output.w * output.c"}
@@ -126,7 +129,8 @@ def _rolling_buffer_sizes(
             "ctx": pad_for_helium(f"{name}_get_buffer_size(&params, &input, &filter, &output)"),
             "ctx2": f"{name}_get_reverse_conv_buffer_size(&params, &input, &filter)",
         }
-    (height, width), (down, across) = layer.weights.shape[1:3], layer.stride
+    (height, width) = layer.weights.shape[1:3]
+    (down, across) = layer.stride
     if cut[0] > height - down or cut[0] < min(0, height - down) or cut[1] < min(0, width - across):
         raise NoKernel(f"{name} writes another number of rows or columns than this output has")
     if layer.padding[0] % down and not site.tree.source_contains(name, "rows_to_flush"):

@@ -29,7 +29,8 @@ def widen_multiplier(multiplier: int, right_shift: int) -> tuple[int, int]:
 
 def conv(layer: layers.ConvS16Layer, site: CallSite) -> Call:
     """Generate the CMSIS-NN call for an int16 convolution, or for an equivalent dense layer."""
-    scaling, (channels, height, width, depth) = layer.scaling, layer.weights.shape
+    scaling = layer.scaling
+    (channels, height, width, depth) = layer.weights.shape
     if depth != layer.input_shape[3]:
         raise NoKernel("CMSIS-NN has no int16 convolution in groups")
     rows = layer.input_shape[1]
@@ -71,7 +72,8 @@ def _conv_call(
     `more` are extra fields of its parameter struct. `biases` initialises a bias struct, if the
     kernel takes one.
     """
-    scaling, prefix = layer.scaling, site.function
+    scaling = layer.scaling
+    prefix = site.function
     if scaling.short and not biases:
         raise NoKernel(f"{kernel} of {site.tree.release} takes no bias of int32")
     steps = map(tile_of, (layer.stride, layer.padding, layer.dilation))
@@ -98,8 +100,10 @@ def _conv_call(
 
 
 def _dense(layer: layers.ConvS16Layer, site: CallSite) -> Call:
-    kernel, prefix = site.require("arm_fully_connected_s16"), site.function
-    (_, rows, _, depth), channels = layer.input_shape, len(layer.weights)
+    kernel = site.require("arm_fully_connected_s16")
+    prefix = site.function
+    (_, rows, _, depth) = layer.input_shape
+    channels = len(layer.weights)
     factor = braces(*_requant_factors(layer.scaling)[0])
     structs = [
         params_struct("fc", layer.scaling, 0, 0, 0),

@@ -38,7 +38,8 @@ def pad_concat_or_transpose(layer: layers.MoveLayer, site: CallSite) -> Call:
 def _concatenation_call(region: layers.Region, site: CallSite) -> str:
     counts, (strides,) = merge(region.counts, region.target_strides)
     if not strides or strides[-1] != 1:
-        counts, strides = (*counts, 1), (*strides, 1)
+        counts = (*counts, 1)
+        strides = (*strides, 1)
     if len(counts) > 2:
         raise NoKernel
     rows, run = (1, *counts)[-2:]
@@ -51,7 +52,8 @@ def _concatenation_call(region: layers.Region, site: CallSite) -> str:
 
 
 def _pad(layer: layers.MoveLayer, site: CallSite) -> Call:
-    kernel, (region,) = site.require("arm_pad_s8"), layer.regions
+    kernel = site.require("arm_pad_s8")
+    (region,) = layer.regions
     strides = region.target_strides
     outer = tuple(a // b for a, b in zip((layer.size, *strides), strides, strict=False))
     if len(outer) > _RANK or contiguous(outer) != strides or prod(outer) != layer.size:
@@ -72,19 +74,23 @@ def _pad_left(numbers: Shape, filler: int) -> Shape:
 def _transpose(region: layers.Region, site: CallSite) -> Call:
     counts, (strides, written) = merge(region.counts, region.source_strides, region.target_strides)
     stored = tuple(sorted(range(len(counts)), key=lambda axis: -strides[axis]))
-    shape, order = permute_axes(counts, stored), tuple(map(stored.index, range(len(counts))))
+    shape = permute_axes(counts, stored)
+    order = tuple(map(stored.index, range(len(counts))))
     if contiguous(shape) != permute_axes(strides, stored) or contiguous(counts) != written:
         raise NoKernel
-    kernel, spare = site.require("arm_transpose_s8"), _RANK - len(counts)
+    kernel = site.require("arm_transpose_s8")
+    spare = _RANK - len(counts)
     if spare < 0:
         raise NoKernel(f"{kernel} takes at most {_RANK} dimensions")
     # Its quick loops are for a matrix, and on Helium for the last two of four axes.
     quick = max(counts) <= _MAX_GATHER_SIZE
     rank = 2 if quick and len(counts) == 2 else _RANK
     if quick and rank == _RANK:
-        shape, order = _pad_left(shape, 1), (*range(spare), *(axis + spare for axis in order))
+        shape = _pad_left(shape, 1)
+        order = (*range(spare), *(axis + spare for axis in order))
     else:
-        shape, order = shape + (1,) * spare, (*order, *range(len(counts), _RANK))
+        shape = shape + (1,) * spare
+        order = (*order, *range(len(counts), _RANK))
     structs = [
         f"static const uint32_t order[] = {braces(*order)};",
         f"static const cmsis_nn_transpose_params params = {braces(rank, 'order')};",

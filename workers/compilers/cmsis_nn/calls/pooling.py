@@ -23,15 +23,22 @@ from tinymlaas.workers.compilers.cmsis_nn.calls.call import (
 def pool(layer: layers.PoolLayer | layers.PoolS16Layer, site: CallSite) -> Call:
     """Generate a CMSIS-NN pooling call for each image, since older releases take no batch."""
     if isinstance(layer, layers.PoolS16Layer):
-        layer, bits, source, target = layer.pool, 16, IN_S16, OUT_S16
+        layer = layer.pool
+        bits = 16
+        source = IN_S16
+        target = OUT_S16
     else:
-        bits, source, target = 8, "in", "out"
+        bits = 8
+        source = "in"
+        target = "out"
     kernel = site.require(f"arm_{'avgpool' if layer.kind == 'average' else 'max_pool'}_s{bits}")
-    (batch, *image), result = layer.input_shape, layer.output_shape[1:]
+    (batch, *image) = layer.input_shape
+    result = layer.output_shape[1:]
     one = replace(layer, input_shape=(1, *layer.input_shape[1:]), output_shape=(1, *result))
     loops = (batch,) if batch > 1 else ()
     if loops:
-        source, target = pointer_at(source, (prod(image),)), pointer_at(target, (prod(result),))
+        source = pointer_at(source, (prod(image),))
+        target = pointer_at(target, (prod(result),))
     statement = f"{kernel}(&ctx, &params, &input, {source}, &filter, &output, {target});"
     size = site.buffer_size(kernel, "output.w, output.c") if layer.kind == "average" else "0"
     return replace(

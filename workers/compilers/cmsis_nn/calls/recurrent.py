@@ -52,12 +52,16 @@ static void nn_lstm_step_s{bits}(const int{bits}_t *input, const int{bits}_t *hi
 
 def svdf(layer: layers.SvdfLayer, site: CallSite) -> Call:
     """Generate the CMSIS-NN call for an SVDF layer whose state is int8 or int16."""
-    bits, prefix, (filters, depth) = 8 * layer.times.itemsize, site.function, layer.features.shape
+    bits = 8 * layer.times.itemsize
+    prefix = site.function
+    (filters, depth) = layer.features.shape
     kernel = site.require("arm_svdf_s8" if bits == 8 else "arm_svdf_state_s16_s8")
     source, state, target = layer.zero_points
     if state:
         raise NoKernel(f"{kernel} needs a state with the zero point 0")
-    units, memory, limit = len(layer.bias), layer.times.shape[1], 1 << bits - 1
+    units = len(layer.bias)
+    memory = layer.times.shape[1]
+    limit = 1 << bits - 1
     buffers = {"ctx2": str(4 * layer.batch * filters), "ctx3": str(4 * layer.batch * units)}
     sums = None
     if site.tree.has_parameter(kernel, "ctx"):
@@ -93,15 +97,19 @@ def lstm(layer: layers.LstmLayer, site: CallSite) -> Call:
     called one by one. Where those could saturate differently from TFLM, a step is assembled from
     smaller CMSIS-NN kernels.
     """
-    bits, (size, depth) = 8 * layer.dtype.itemsize, layer.gates[0].input_weights.shape
-    whole, step = site.require(f"arm_lstm_unidirectional_s{bits}"), f"arm_nn_lstm_step_s{bits}"
+    bits = 8 * layer.dtype.itemsize
+    (size, depth) = layer.gates[0].input_weights.shape
+    whole = site.require(f"arm_lstm_unidirectional_s{bits}")
+    step = f"arm_nn_lstm_step_s{bits}"
     if layer.dtype is DType.INT16 and not all(map(_sums_fit_int32, layer.gates)):
         raise NoKernel(f"the 32-bit sums of {whole} could overflow")
     if layer.cell_power < -15:  # then the product of two gates may exceed int16
         raise NoKernel(
             f"{whole} does not saturate additions to an LSTM cell state with so small a scale"
         )
-    kind, cells, exact = f"int{bits}_t", layer.batch * size, _saturates_like_tflm(layer)
+    kind = f"int{bits}_t"
+    cells = layer.batch * size
+    exact = _saturates_like_tflm(layer)
     parts = dict.fromkeys(("one", "two") if exact else ("one", "two", "three"), str(2 * cells))
     statements = [
         *_lstm_params(layer, site.function),
@@ -115,7 +123,8 @@ def lstm(layer: layers.LstmLayer, site: CallSite) -> Call:
         ]
     else:
         if not exact:
-            step, snippets = f"nn_lstm_step_s{bits}", (_saturating_step(bits),)
+            step = f"nn_lstm_step_s{bits}"
+            snippets = (_saturating_step(bits),)
         statements += [
             f"const {kind} *hidden = (const {kind} *)out2;",
             f"for (int32_t t = 0; t < {layer.steps}; t++) {{",

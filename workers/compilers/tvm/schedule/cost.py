@@ -96,10 +96,12 @@ def _count_pointers(access: Access, spans: tuple[int, ...], machine: CpuModel) -
     if access.coefs is None:
         return 1
     reach = (machine.float_reach if access.on_fpu else machine.int_reach) // access.itemsize
-    count, end = 0, None
+    count = 0
+    end = None
     for value in _tile_access_offsets(access.coefs, spans):
         if end is None or value >= end:
-            count, end = count + 1, value + reach
+            count = count + 1
+            end = value + reach
     return count
 
 

@@ -73,7 +73,8 @@ def profile_nest(nest: LoopNest, guards: GuardMap, machine: CpuModel) -> NestPro
     is_float = str(nest.acc.ty.dtype).startswith("float")
     on_fpu = is_float and machine.float_registers > 0
     axes = (*nest.spatial, *nest.reduce)
-    unit, soft = machine.float_cost if is_float else 1, is_float and not on_fpu
+    unit = machine.float_cost if is_float else 1
+    soft = is_float and not on_fpu
     return NestProfile(
         nest,
         guards,

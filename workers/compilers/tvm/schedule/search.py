@@ -46,7 +46,8 @@ def _sort_by_cost(known: NestProfile, tilings: Iterable[Tiling], machine: CpuMod
 
 
 def _candidate_tilings(known: NestProfile, limit: int) -> Iterator[Tiling]:
-    nest, guards = known.nest, known.guards
+    nest = known.nest
+    guards = known.guards
     for unrolled in _candidate_unrolled_axes(nest):
         for tile in _candidate_tile_shapes(guards, limit):
             for fixed in _border_code_options(nest, Tiling(tile, unrolled), guards):
@@ -108,7 +109,8 @@ def _border_code_options(nest: LoopNest, tiling: Tiling, guards: GuardMap) -> It
     if not guarded:
         yield False
         return
-    (axis, size), unrolled = guarded[0], {a.var for a in tiling.unrolled}
+    (axis, size) = guarded[0]
+    unrolled = {a.var for a in tiling.unrolled}
     on_axis = guards.by_axis[axis]
     if all(guard.variables - {axis.var} <= unrolled for guard in on_axis):
         fixed = Tiling(tiling.tile, tiling.unrolled, fixed_borders=True)

@@ -32,7 +32,8 @@ def safe_range(var: Any, extent: int, guards: Sequence[Guard], extents: dict[Any
     low, high = 0, extent
     for guard in guards:
         form = guard.affine_form
-        slope, least = form.coefs[var], form.without(var).min_value(extents)
+        slope = form.coefs[var]
+        least = form.without(var).min_value(extents)
         if slope > 0:
             low = max(low, -(least // slope))
         else:

@@ -102,7 +102,8 @@ def _is_simple_store(realize: Any, loop_vars: set[Any]) -> bool:
 
 def _is_reduction_block(block: Any) -> bool:
     """Return whether a TIR block is a reduction that initialises and updates one element."""
-    init, body = block.init, block.body
+    init = block.init
+    body = block.body
     same = tvm_ffi.structural_equal
     if not init.buffer.same_as(body.buffer) or not same(init.indices, body.indices):
         return False

@@ -80,7 +80,8 @@ def make_analyzer(axes: Iterable[Axis]) -> Analyzer:
     """Return TVM's analyzer with the ranges of `axes`."""
     result = Analyzer()
     for axis in axes:
-        zero, extent = const(0, axis.var), const(axis.extent, axis.var)
+        zero = const(0, axis.var)
+        extent = const(axis.extent, axis.var)
         result.bind(axis.var, Range.from_min_extent(zero, extent))
     return result
 
@@ -116,7 +117,8 @@ def to_affine_form(expr: Expr) -> AffineForm | None:
     if isinstance(expr, tirx.Var):
         return AffineForm({expr: 1}, 0)
     if isinstance(expr, tirx.Add | tirx.Sub | tirx.Mul):
-        a, b = to_affine_form(expr.a), to_affine_form(expr.b)
+        a = to_affine_form(expr.a)
+        b = to_affine_form(expr.b)
         if a is None or b is None:
             return None
         if isinstance(expr, tirx.Mul):
@@ -152,7 +154,8 @@ def to_affine_inequality(condition: Expr) -> AffineForm | None:
     """Return the form f with `condition` ⇔ f ≥ 0, or None if it is no affine inequality."""
     if not isinstance(condition, tirx.LT | tirx.LE | tirx.GT | tirx.GE):
         return None
-    a, b = to_affine_form(condition.a), to_affine_form(condition.b)
+    a = to_affine_form(condition.a)
+    b = to_affine_form(condition.b)
     if a is None or b is None:
         return None
     if isinstance(condition, tirx.LT | tirx.LE):

@@ -49,7 +49,8 @@ def _tile_loops(
     axis, size = tiling.tile[len(chosen)]
     result: Statements = []
     for segment in split_axis(axis, size, tiling, guards):
-        start, count = const(segment.start, axis.var), const(segment.count, axis.var)
+        start = const(segment.start, axis.var)
+        count = const(segment.count, axis.var)
         if segment.count == 1:
             here = {**place, axis.var: start}
             result += _tile_loops(nest, tiling, guards, here, (*chosen, segment))
@@ -136,7 +137,8 @@ class _TileEmitter:
         low, high = self._loop_bounds_from_guards(axis, bounding)
         # Each loop has its own variable, since TVM's analyser knows only one range for a variable.
         fresh = Axis.like(axis.var.name, axis.extent, axis.var)
-        whole, count = fresh.var, high - low
+        whole = fresh.var
+        count = high - low
         if step > 1:
             whole = fresh.var * const(step, axis.var)
             count = const(axis.extent // step, axis.var)
@@ -158,7 +160,8 @@ class _TileEmitter:
         tested: list[Guard],
     ) -> list[tuple[list[Expr], Any]]:
         """Return each unrolled accumulator update of a tile, with the conditions that guard it."""
-        nest, unrolled = self.nest, self.tiling.unrolled
+        nest = self.nest
+        unrolled = self.tiling.unrolled
         result: list[tuple[list[Expr], Any]] = []
         for values in product(*(range(axis.extent) for axis in unrolled)):
             at = {a.var: const(v, a.var) for a, v in zip(unrolled, values, strict=True)}
@@ -177,7 +180,8 @@ class _TileEmitter:
         """Return the range of `axis` in which `guards`, all of slope ±1, hold for this tile."""
         low, high = const(0, axis.var), const(axis.extent, axis.var)
         for guard in guards:
-            slope, rest = guard.affine_form.coefs[axis.var], guard.affine_form.without(axis.var)
+            slope = guard.affine_form.coefs[axis.var]
+            rest = guard.affine_form.without(axis.var)
             value = const(0, axis.var)  # of the rest if the slope is -1, less the rest if it is 1
             for var, coef in rest.coefs.items():
                 value = value + self.place[var] * const(-slope * coef, axis.var)

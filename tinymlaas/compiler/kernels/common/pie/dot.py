@@ -32,11 +32,13 @@ def write_dot_products(column: int, *, bits: int) -> str:
     It multiplies ``pixels`` ``columns`` with ``count`` rows of ``weights``. Each pixel has room for
     eight ``sums``.
     """
-    vectors, mac = column // VECTOR_BYTES, f"ee.vmulas.s{bits}.accx.ld.ip"
+    vectors = column // VECTOR_BYTES
+    mac = f"ee.vmulas.s{bits}.accx.ld.ip"
     registers = {"a2": "columns", "a3": "weights", "a4": "sums", "a5": "pixels", "a6": "count"}
     temporary = {"a8": 0, "a9": 0, "a10": 0}  # the shift, the next weights, and a sum
     if vectors <= _MAX_UNROLLED_CHANNELS:
-        pixel, more = _unrolled_channels(vectors, mac), dict[str, object]()
+        pixel = _unrolled_channels(vectors, mac)
+        more = dict[str, object]()
     elif vectors <= _MAX_UNROLLED_TAPS:
         pixel, streamed = _unrolled_taps(vectors, mac)
         more = {"a11": VECTOR_BYTES * streamed, "a12": "32 - 4 * count"}

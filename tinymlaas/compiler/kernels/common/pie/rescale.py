@@ -57,7 +57,9 @@ def _rescale_pixel(*, signed: bool) -> list[str]:
     It expects the multiplier's digits in q5 to q7, −2^15 in q4, and the biases in q2 and q3.
     `signed` adds the rounding of negative sums, which a ReLU does not need.
     """
-    mac, load, down = "ee.vmulas.s16.qacc", "ee.vmulas.s16.qacc.ld.ip", "ee.srcmb.s16.qacc"
+    mac = "ee.vmulas.s16.qacc"
+    load = "ee.vmulas.s16.qacc.ld.ip"
+    down = "ee.srcmb.s16.qacc"
     sign = [  # turns the 1 in q2 into −1 for sums below 1
         "ee.vcmp.lt.s16 q3, q0, q2",
         "ee.vadds.s16 q3, q3, q1",
@@ -97,7 +99,9 @@ def _rescale_pixel(*, signed: bool) -> list[str]:
 @cache
 def int16_rescale_snippet() -> Snippet:
     """Return the C of ``tk_pie_rescale16``, whose constants are those of `packers.pie_int16`."""
-    mac, load, down = "ee.vmulas.s16.qacc", "ee.vmulas.s16.qacc.ld.ip", "ee.srcmb.s16.qacc"
+    mac = "ee.vmulas.s16.qacc"
+    load = "ee.vmulas.s16.qacc.ld.ip"
+    down = "ee.srcmb.s16.qacc"
     pixel = [
         "ee.vld.128.ip q2, a2, 16",
         "ee.vld.128.ip q1, a2, 16",
