@@ -14,7 +14,7 @@ from tinymlaas.signing.provenance import (
 )
 from tinymlaas.storage.keys import LOCAL_POOL
 from tinymlaas.storage.port import ObjectStore
-from tinymlaas.workers.build.evaluation.sample_answers import SampleAnswers
+from tinymlaas.workers.build.sample_answers import SampleAnswers
 from tinymlaas.workers.build.side_work import RunIfIdle
 from tinymlaas.workers.compilers.registry import Registry
 
