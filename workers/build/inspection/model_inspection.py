@@ -9,7 +9,7 @@ from functools import partial
 from tinymlaas import sandbox
 from tinymlaas.contract.codes import with_default_code
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel
+from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.job.task_kinds import hash_inspection_options
@@ -25,7 +25,6 @@ from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.models.summary import (
     READER_MODULES,
     InspectedModel,
-    check_within_limits,
 )
 from tinymlaas.models.tflite.schema import IDENTIFIER
 from tinymlaas.module.graph_scales import is_unscaled_integer
@@ -35,6 +34,7 @@ from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
 from tinymlaas.workers.build.inspection.sum_overflows import inspect_with_sums
+from tinymlaas.workers.build.size_limits import check_size_limits
 
 _MAX_NOTES = 16
 _MAX_NOTE_CHARS = 1000
@@ -183,23 +183,6 @@ def read_graph_scales(summary: ModelSummary, model: bytes) -> dict[str, Quantiza
 
     step = sandbox.WorkKind.INSPECT
     return sandbox.call(io_quantizations, model, step=step, what="reading the scales")
-
-
-def check_size_limits(summary: ModelSummary) -> None:
-    """Reject a model summary that exceeds the size limits, before memory is allocated for it.
-
-    An inspection refuses such a model itself, so a summary like this was forged inside the sandbox.
-
-    Raises:
-        CompilerCrashed: its inputs, outputs or costs are beyond the limits.
-    """
-    try:
-        check_within_limits(summary)
-        check_within_limits(summary.unstreamed())
-    except UnsupportedModel as error:
-        raise CompilerCrashed(
-            f"inspecting the model returned an impossible summary: {error}"
-        ) from error
 
 
 def _validate_inspection(found: InspectedModel) -> None:

@@ -38,7 +38,7 @@ from tinymlaas.verify.reference.jobs import Effort, GoldenVectors
 from tinymlaas.verify.reference.rounding_tolerance import measure_summation_error
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.reference.singularities import find_singularities
-from tinymlaas.workers.build.inspection.model_inspection import check_size_limits
+from tinymlaas.workers.build.size_limits import check_size_limits
 
 _FACTS = "facts"
 _OVERHEAD_BYTES = (
