@@ -274,6 +274,8 @@ def _close_on_cancel(connection: socket.socket) -> Iterator[None]:
             connection.shutdown(socket.SHUT_RDWR)
 
     with guardian.on_task_killed(hang_up):
+        if guardian.was_killed():  # before this job had begun
+            hang_up()
         yield
 
 

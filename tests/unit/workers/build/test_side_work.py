@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from tinymlaas.contract.errors import MachineFault
+from tinymlaas.sandbox.calls import _close_on_cancel
 from tinymlaas.system import guardian
 from tinymlaas.system.sandbox_choice import get_choice, use_sandbox
 from tinymlaas.workers.build.side_work import run_beside
@@ -40,3 +42,12 @@ def test_the_steps_job_is_killed(ends_by: str) -> None:
         assert killed.is_set()
     assert (choices, runs[0].exception()) == ([False], None)
     assert task.killed == (ends_by == "a kill of the task")
+
+
+def test_a_sandbox_job_that_begins_after_the_only_kill_is_ended_at_once() -> None:
+    scope = guardian.TaskProcessScope()
+    scope.kill_all()
+    caller, job = socket.socketpair()
+    job.setblocking(False)
+    with caller, job, scope.track_children(), _close_on_cancel(caller):
+        assert job.recv(1) == b""
