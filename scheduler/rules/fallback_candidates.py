@@ -132,9 +132,10 @@ def activate_reserve_compilers(plan: Plan) -> bool:
     left_out = plan.left_out
     if not left_out.reserve or plan.pending_builds():
         return False
-    sized = [report for report in plan.reports() if _has_size(report)]
+    sized = [(row, row.report) for row in plan.table if row.report and _has_size(row.report)]
     own = left_out.own_compiler
-    if own and any(report.compiler == own.name and _is_usable(report, plan) for report in sized):
+    usable = (report for row, report in sized if not plan.broken_limits_of(row))
+    if own and any(report.compiler == own.name and _fits(report) for report in usable):
         return False
     rows = left_out.outpaced if sized or left_out.outpaced else left_out.reserve
     plan.table += rows
@@ -144,6 +145,5 @@ def activate_reserve_compilers(plan: Plan) -> bool:
     return bool(rows)
 
 
-def _is_usable(report: CandidateReport, plan: Plan) -> bool:
-    fits = report.status is not CandidateStatus.REJECTED
-    return fits and not broken_limits(report, plan.order.race.limits)
+def _fits(report: CandidateReport) -> bool:
+    return report.status is not CandidateStatus.REJECTED

@@ -31,7 +31,11 @@ def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
         (row, report.cycles)
         for row in rows
         if (report := row.report) and report.checked and report.cycles
-        if not broken_limits(report.model_copy(update={"real_time": None}), untimed)
+        if not broken_limits(
+            report.model_copy(update={"real_time": None}),
+            untimed,
+            unsampled=row.unsampled is not None,
+        )
     ]
     winner = None if result.chosen is None else rows[result.chosen]
     usable.sort(key=lambda each: (each[0] is not winner, each[1]))

@@ -61,9 +61,9 @@ def smaller_module_notes(
 
 def _can_replace(report: CandidateReport, chosen: CandidateReport, limits: Limits) -> bool:
     is_as_exact = report.equal or not chosen.equal
-    return bool(report.checked and report.cycles and is_as_exact) and not broken_limits(
-        report, limits
-    )
+    # A candidate that has lost was not run on the samples. The suggested limit would run it.
+    broken = broken_limits(report, limits, unsampled=report.accuracy is None)
+    return bool(report.checked and report.cycles and is_as_exact) and not broken
 
 
 def estimate_report(first: CandidateReport, variant: VariantEstimate) -> CandidateReport | None:

@@ -37,6 +37,10 @@ def test_a_winner_that_fills_the_board_names_the_fastest_much_smaller_module():
     assert note.endswith(" c takes 400 B, in 1.30 times the cycles: add --max-flash 400")
 
 
+def test_a_smaller_module_is_named_although_it_was_not_run_on_the_samples():
+    assert notes_for(1000, Limits(accuracy=0.9)) == notes_for(1000) != []
+
+
 def test_no_smaller_module_is_named_on_a_roomy_board_or_beyond_the_limits():
     assert notes_for(2000) == notes_for(1000, Limits(instructions=120)) == []
 

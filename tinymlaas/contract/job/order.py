@@ -201,7 +201,7 @@ class CompileOrder(OrderOptions):
     - `race` sets limits and weights, if `objective` alone is not enough.
     - `first` ends the job with the first verified candidate within the limits.
     - `budget` ends the job that many seconds after its first build has begun.
-    - `data` are labelled samples (.npz) to measure the accuracy of verified candidates. A limit on
+    - `data` are labelled samples (.npz) to measure the accuracy of the best candidate. A limit on
       the accuracy needs them.
     - `priority` 9 goes first among the tenant's own jobs.
     - `reply` is a queue that gets the result, in addition to the topic exchange.

@@ -107,7 +107,8 @@ class CandidateReport(CodedModel):
     Where the code gives a bound for the stack, the run only checks it.
     The errors are against the model that was compiled. If the job quantised it (`quantised`),
     `quantisation_error` is its largest difference from the original, as a share of the output's
-    range. `accuracy` is measured on labelled samples, as `level` says; None without labels.
+    range. `accuracy` is measured on labelled samples, as `level` says; None without labels,
+    and for a candidate that has lost before it was run on them.
     `estimated_flash_bytes` and `estimated_ram_bytes` were predicted before compiling. `sandbox` is
     what the compiler ran in: ``bubblewrap``, or ``none`` if a user asked for that.
 
