@@ -14,7 +14,6 @@ from tinymlaas.contract.compiler_names import RAM_LIMIT
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
-from tinymlaas.scheduler.rules.race_rules import broken_limits
 from tinymlaas.scheduler.work_items import candidate_of
 
 

@@ -21,7 +21,7 @@ from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.results.quantisation import QuantisationOutcome
 from tinymlaas.contract.results.report import CandidateStatus, CompileResult, name_of
 from tinymlaas.contract.tensors import DType
-from tinymlaas.scheduler.jobs import plan
+from tinymlaas.scheduler.rules import plan
 
 INT8_MODEL = sha256(b"int8")
 MACS = 100_000  # of 8 cycles or more in float, as the board has no FPU
