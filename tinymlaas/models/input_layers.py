@@ -99,6 +99,9 @@ def _shift_onnx(data: bytes, shift: Shift) -> bytes:
     wiring = _Wiring(inputs, [(each.op_type, each.input, each.output) for each in nodes])
     indices = {tuple(node.output): index for index, node in enumerate(nodes)}
     stored = {each.name: each for each in model.graph.initializer}
+    for node in nodes:
+        if node.op_type == "Constant" and [each.name for each in node.attribute] == ["value"]:
+            stored[node.output[0]] = node.attribute[0].t
     is_changed = False
     for node, position, weights in list(find_weights(model.graph, {}, model.opset_import)):
         axis = find_input_axis(node, weights.shape)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.fuzz.graphs.cases import RIGHT, Case, verdict
+from tests.fuzz.graphs.cases import RIGHT, WARNED, Case, drawn, verdict
 from tests.fuzz.graphs.onnx_graph import OnnxGrower
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
 
@@ -154,3 +154,10 @@ def test_pytorch_half_pixel_resize_to_length_one_takes_the_first_element():
     n.graph.outputs = [x]
     n.graph.arbiter = n.graph.reference()  # ONNX's own code departs from the specification
     assert_right(n, x)
+
+
+def test_int8_weights_find_the_inputs_offsets_in_a_bias_that_is_a_constant_node():
+    case = drawn(-649)  # a Gemm whose inputs' means are hundreds of deviations
+    assert case.int8_weights
+    assert case.graph.as_nodes
+    assert verdict(case).kind in (RIGHT, WARNED)
