@@ -115,17 +115,24 @@ class RabbitMQ(PrivateServer):
 
     def _rabbitmqctl(self, command: str, *arguments: str) -> str:
         """Run a command of rabbitmqctl, and return what it prints. Raises Failure."""
+        result = self._run_rabbitmqctl(command, *arguments)
+        # RabbitMQ accepts connections a moment before rabbitmqctl takes it for started.
+        if result.returncode and "rabbitmqctl start_app" in result.stderr:
+            self._run_rabbitmqctl("await_startup")
+            result = self._run_rabbitmqctl(command, *arguments)
+        if result.returncode:
+            raise Failure(f"rabbitmqctl {command} failed: {result.stderr[-300:]}")
+        return result.stdout
+
+    def _run_rabbitmqctl(self, *words: str) -> subprocess.CompletedProcess[str]:
         amqp, distribution, mapper = self._started_state.ports
-        result = subprocess.run(
-            [str(_find_server_program().with_name("rabbitmqctl")), command, *arguments],
+        return subprocess.run(
+            [str(_find_server_program().with_name("rabbitmqctl")), *words],
             env=_environment(self._folder, amqp, distribution, mapper),
             capture_output=True,
             text=True,
             check=False,
         )
-        if result.returncode:
-            raise Failure(f"rabbitmqctl {command} failed: {result.stderr[-300:]}")
-        return result.stdout
 
     def _write_users(self, state: State) -> Path:
         """Write the users' definitions to the file that RabbitMQ loads at start; return
