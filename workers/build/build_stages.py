@@ -92,7 +92,6 @@ from tinymlaas.workers.build.compiling.wrapped_network import (
     decline_lost_state,
     network_only_task,
 )
-from tinymlaas.workers.build.evaluation.anomaly_threshold import compute_threshold
 from tinymlaas.workers.build.inspection.model_inspection import read_graph_scales
 from tinymlaas.workers.build.side_work import RunIfIdle, run_beside
 from tinymlaas.workers.build.verification.verification_stages import (
@@ -276,6 +275,8 @@ class Stages:
         library: Library,
         proof: Evidence,
     ) -> AnomalyThreshold:
+        from tinymlaas.workers.build.evaluation.anomaly_threshold import compute_threshold
+
 
         task = self._task
         found = proof.verification
