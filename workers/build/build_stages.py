@@ -277,7 +277,6 @@ class Stages:
     ) -> AnomalyThreshold:
         from tinymlaas.workers.build.evaluation.anomaly_threshold import compute_threshold
 
-
         task = self._task
         found = proof.verification
         runner = self._compiler
