@@ -145,9 +145,10 @@ def _must_stay_on_cpu(operator: Operator, *, u85: bool) -> bool:
         return narrow_sums or grouped or depth > _MAX_DEPTH
     if name == "PRELU":  # wrong where the input is broadcast
         return inputs[0].shape != operator.outputs[0].shape
-    if name == "BATCH_MATMUL":  # wrong where three batch axes are broadcast
+    if name == "BATCH_MATMUL":
+        # With three batch axes, it is wrong where they are broadcast or the first is longer than 1.
         one, other = (tensor.shape[:-2] for tensor in inputs)
-        return one != other and max(len(one), len(other)) > 2
+        return max(len(one), len(other)) > 2 and (one != other or one[0] > 1)
     # How a U55 divides at the edge is not documented.
     return name == "AVERAGE_POOL_2D" and not u85 and _is_padded(operator)
 

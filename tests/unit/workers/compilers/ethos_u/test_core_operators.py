@@ -117,3 +117,19 @@ def test_ethos_u_operators_are_natives_except_some_that_tvm_has() -> None:
 def test_float_model_is_refused_with_advice_to_quantise() -> None:
     (reason,) = reasons(looping().to_bytes())
     assert "--calibration makes an int8 model" in reason
+
+
+@pytest.mark.parametrize("batches", [(3, 3), (3, 3, 1), (2, 3, 2), (1, 2, 3)], ids=str)
+def test_batch_matmul_is_right_in_every_batch(batches: tuple[int, ...], tmp_path: Path) -> None:
+    model = Model()
+    left = model.input(T((*batches, 4, 5), "int8", 0.05, 3))
+    right = model.input(T((*batches, 5, 2), "int8", 0.05, -2))
+    result = T((*batches, 4, 2), "int8", 0.7, 1)
+    product = model.op("BATCH_MATMUL", [left, right], result, options.BatchMatMulOptions(0, 0))
+    model.outputs += [product, layer(model)]
+    data = model.to_bytes()
+    found = inspect(data, "m.tflite")
+    module = Module(found.model, "ethos-u55-128", tmp_path)
+    for inputs in golden_inputs(found.summary, 4):
+        # LiteRT rounds a product once, and TFLM twice.
+        np.testing.assert_allclose(module.run(inputs)[0], litert(data, inputs)[0], atol=1)
