@@ -2,6 +2,9 @@
 
 The split is made before any window is cut, and no window reaches from one recording into another.
 So windows that overlap are always on the same side.
+
+A *group* is the person, machine or file that a recording is from. The recordings of a group are
+alike, so a test is fair only if it holds out whole groups.
 """
 
 from __future__ import annotations
@@ -35,20 +38,22 @@ from tinymlaas.training.request import Request
 MIN_READINGS = 4
 MAX_AXES = 64
 MAX_CLASSES = 256
-_FEW = 5  # recordings of a class
+_NORMAL = 0  # the class that an anomaly detector learns
+_MIN_RECORDINGS = 5  # of a class; fewer get a warning
 _PIECES = 4
 _MIN_PIECE_READINGS = 64
 _MIN_PIECE_SECONDS = 1.0
 _TEST_SHARE = 0.25
-_MOSTLY = 0.8
+_MIN_UNCUT_SHARE = 0.8  # of the recordings, for a data set to count as clips
+_MAX_PIECE_SHARE = 0.8  # of a class's readings; a longer recording is cut
 _MANY_GROUPS = 40  # of a class; a quarter of fewer is too small a test
 _MANY_ROWS = 1000  # the same for a table
 _MIN_DISTINCT_ROWS = 100  # with fewer, rows are equal by chance
 _MIN_DISTINCT_SHARE = 0.9
 _TABLE_PIECES = 16
 _TEST_FOLDS = 4
-_WEIGHT = 64  # samples that stand for each class when groups are drawn
-_LOOKED_AT = 1000  # windows, to see whether neighbours are alike
+_SAMPLES_PER_CLASS = 64  # that stand for a class's recordings when groups are drawn
+_MAX_COMPARED_WINDOWS = 1000  # to see whether neighbours are alike
 
 
 @dataclass(frozen=True)
@@ -62,12 +67,15 @@ class Parts:
             class 1 has all others.
         are_clips: Whether nearly all training recordings are whole, and not cut from longer ones.
         notes: Remarks for the user.
-        pooled: All recordings, if there are too few groups to spare some for a test; see
-            `split_into_folds`. Empty otherwise, and always if the user gave a test split.
-            For a stream the number of groups does not matter, since it has a rule of its own.
-        hides_lengths: Whether windows are shortened until all classes have the same padding.
-            Otherwise short takes get simulated rest.
-        event_length: The window that holds the longest class of events, if that sets it.
+        pooled: The recordings of `training` and `test` together, without a detector's anomalies.
+            They are set if `test` is so small that cross-validation should replace it; see
+            `split_into_folds`. For ``--stream`` they are set at any size, and the caller decides.
+            They are never set if the user gave a test split.
+        hides_lengths: How recordings shorter than the window are padded. If true, all classes get
+            equally much padding, so that it does not reveal the class. If false, each recording
+            stays whole, within a simulated idle signal. `windows.choose_padding` sets it.
+        event_length: The window's length in readings, if it must hold whole events such as
+            gestures. `windows.choose_padding` sets it.
         by_time: Whether successive recordings are held out together, as no groups are named.
     """
 
@@ -80,6 +88,20 @@ class Parts:
     hides_lengths: bool = True
     event_length: int | None = None
     by_time: bool = False
+
+
+@dataclass(frozen=True)
+class _UserSplit:
+    """The cleaned recordings, as the user has split them; `test` is empty without such a split.
+
+    A detector's `anomalies` are in neither `training` nor `test`.
+    """
+
+    training: list[Recording]
+    test: list[Recording]
+    anomalies: list[Recording]
+    classes: tuple[str, ...]
+    is_detector: bool
 
 
 def split_recordings(request: Request, *, has_groups: bool = True) -> Parts:
@@ -96,64 +118,118 @@ def split_recordings(request: Request, *, has_groups: bool = True) -> Parts:
     data = request.data
     notes = list[str]()
     _check_task(request)
+    given = _clean_recordings(request, notes)
+    has_groups = has_groups and has_named_groups(replace(data, recordings=given.training))
+    # The rows of a table, and a regression's files, are often sorted by their values.
+    by_time = not (data.is_table or data.has_values or has_groups)
+
+    pooled = list[Recording]()
+    if given.test:
+        training = given.training
+        test = given.test
+        notes += _describe_shared_groups(training, test)
+    else:
+        regrouped, correlated_classes = _divide_single_groups(given.training, data)
+        notes += _describe_correlated_classes(correlated_classes, given.classes, regrouped)
+        training, test = _hold_out(regrouped, request.seed, by_time=by_time)
+        if request.stream or _has_few_groups(regrouped, data):
+            pooled = regrouped
+    notes += _describe_untested_classes(given, test, pooled)
+
+    # The search cross-validates within the training set, so a class needs several groups there too.
+    regrouped_training, _ = _divide_single_groups(training, data)
+    learnt_from = pooled or regrouped_training
+    notes += describe_telling_levels(learnt_from, np.array([*map(class_of, learnt_from)]), data)
+    relabelled = replace(data, classes=given.classes)
+    return Parts(
+        training=_with_groups(relabelled, regrouped_training),
+        test=_with_groups(relabelled, test + given.anomalies),
+        is_detector=given.is_detector,
+        are_clips=_are_mostly_uncut(regrouped_training, data.recordings),
+        notes=tuple(notes),
+        pooled=pooled,
+        by_time=by_time,
+    )
+
+
+def _clean_recordings(request: Request, notes: list[str]) -> _UserSplit:
+    """Cut recordings by label, drop duplicates and number the classes. Appends to `notes`."""
+    data = request.data
     stretches = [part for each in data.recordings for part in _split_by_label(each, data)]
     if not data.is_table or _are_repeats_rare(stretches):
         stretches = _drop_duplicates(stretches, notes)
-    training, test = ([x for x in stretches if is_for_testing(x.split) == t] for t in (False, True))
-    if not training:
+    for_training = [each for each in stretches if not is_for_testing(each.split)]
+    for_test = [each for each in stretches if is_for_testing(each.split)]
+    if not for_training:
         raise UsageError(
             f"there is nothing to train on: give recordings with {MIN_READINGS} or more "
             "successive readings of one class, outside the test split; if each row is a sample, "
             "give --table"
         )
-    numbers, classes, is_detector = _choose_classes(request, training, notes)
-    training, test = (
-        [_with_class(x, numbers[class_of(x)]) for x in side if class_of(x) in numbers]
-        for side in (training, test)
-    )
-    _check_shapes(request, training[0].readings.shape[1], 1 if is_detector else len(classes))
-    if is_detector:
-        anomalies = [x for x in test if class_of(x)] or [x for x in training if class_of(x)]
-        training, test = ([x for x in side if not class_of(x)] for side in (training, test))
-    counts = Counter(map(class_of, (*training, *test)))
-    if few := [classes[at] for at in sorted(counts) if counts[at] < _FEW]:
-        notes.append(Code.FEW_RECORDINGS(classes=name_list(few), wanted=_FEW))
-    has_groups = has_groups and has_named_groups(replace(data, recordings=training))
-    # The rows of a table, and a regression's files, are often sorted by their values.
-    by_time = not (data.is_table or data.has_values or has_groups)
-    pooled = list[Recording]()
-    if not test:
-        training, divided = _divide_single_groups(training, data)
-        if divided:
-            notes.append(
-                Code.CLASS_FROM_ONE_GROUP(classes=name_list([classes[x] for x in divided]))
-            )
-        if len(divided) > 1 and _has_file_per_class(training):
-            notes.append(Code.CLASS_PER_FILE())
-        many = _MANY_ROWS if data.is_table else _MANY_GROUPS
-        if request.stream or np.median([*_count_groups(training).values()]) < many:
-            pooled = training
-        training, test = _hold_out(training, request.seed, by_time=by_time)
-    elif shared := sorted({str(x.group) for x in training} & {str(x.group) for x in test}):
-        notes.append(Code.GROUPS_ACROSS_SPLITS(groups=name_list(shared)))
-    tested = {at for at, count in _count_groups(pooled).items() if count > 1}
-    if untested := sorted(set(counts) - tested - set(map(class_of, test))):
-        notes.append(Code.CLASS_NOT_TESTED(classes=name_list([classes[x] for x in untested])))
-    training = _divide_single_groups(training, data)[0]  # for cross-validation
-    known = pooled or training
-    notes += describe_telling_levels(known, np.array([*map(class_of, known)]), data)
-    test += anomalies if is_detector else []
-    data = replace(data, classes=classes)
-    given = {id(each.readings) for each in data.recordings}
-    return Parts(
-        training=_with_groups(data, training),
-        test=_with_groups(data, test),
-        is_detector=is_detector,
-        are_clips=bool(np.mean([id(each.readings) in given for each in training]) > _MOSTLY),
-        notes=tuple(notes),
-        pooled=pooled,
-        by_time=by_time,
-    )
+    new_numbers, classes, is_detector = _choose_classes(request, for_training, notes)
+    training = _renumber_classes(for_training, new_numbers)
+    test = _renumber_classes(for_test, new_numbers)
+    axes = training[0].readings.shape[1]
+    _check_shapes(request, axes, outputs=1 if is_detector else len(classes))
+
+    anomalies = list[Recording]()
+    if is_detector:  # it learns only from normal recordings, so any anomaly can test it
+        training, training_anomalies = _separate_anomalies(training)
+        test, test_anomalies = _separate_anomalies(test)
+        anomalies = test_anomalies or training_anomalies
+    counts = Counter(map(class_of, training + test))
+    if few := [classes[at] for at in sorted(counts) if counts[at] < _MIN_RECORDINGS]:
+        notes.append(Code.FEW_RECORDINGS(classes=name_list(few), wanted=_MIN_RECORDINGS))
+    return _UserSplit(training, test, anomalies, classes, is_detector)
+
+
+def _renumber_classes(recordings: list[Recording], new_numbers: dict[int, int]) -> list[Recording]:
+    """Give each recording its class's new number; drop those whose class has none."""
+    kept = (each for each in recordings if class_of(each) in new_numbers)
+    return [_with_class(each, new_numbers[class_of(each)]) for each in kept]
+
+
+def _separate_anomalies(recordings: list[Recording]) -> tuple[list[Recording], list[Recording]]:
+    """Return a detector's normal recordings, and its anomalies."""
+    normal = [each for each in recordings if class_of(each) == _NORMAL]
+    anomalies = [each for each in recordings if class_of(each) != _NORMAL]
+    return normal, anomalies
+
+
+def _has_few_groups(recordings: Sequence[Recording], data: DataSet) -> bool:
+    groups_per_class = np.median([*_count_groups(recordings).values()])
+    return bool(groups_per_class < (_MANY_ROWS if data.is_table else _MANY_GROUPS))
+
+
+def _are_mostly_uncut(recordings: Sequence[Recording], originals: Sequence[Recording]) -> bool:
+    # Relabelling copies a `Recording` but keeps its array of readings. Only a cut makes a new one.
+    original_arrays = {id(each.readings) for each in originals}
+    uncut_share = np.mean([id(each.readings) in original_arrays for each in recordings])
+    return bool(uncut_share > _MIN_UNCUT_SHARE)
+
+
+def _describe_shared_groups(training: list[Recording], test: list[Recording]) -> Iterator[str]:
+    if shared := {str(x.group) for x in training} & {str(x.group) for x in test}:
+        yield Code.GROUPS_ACROSS_SPLITS(groups=name_list(sorted(shared)))
+
+
+def _describe_correlated_classes(
+    numbers: Sequence[int], classes: Sequence[str], recordings: Sequence[Recording]
+) -> Iterator[str]:
+    if numbers:
+        yield Code.CLASS_FROM_ONE_GROUP(classes=name_list([classes[at] for at in numbers]))
+    if len(numbers) > 1 and _has_file_per_class(recordings):
+        yield Code.CLASS_PER_FILE()
+
+
+def _describe_untested_classes(
+    given: _UserSplit, test: Sequence[Recording], pooled: Sequence[Recording]
+) -> Iterator[str]:
+    # A fold can test a class only if another group of that class is left to train on.
+    tested_in_folds = {at for at, count in _count_groups(pooled).items() if count > 1}
+    tested = tested_in_folds | set(map(class_of, test))
+    if untested := sorted(set(map(class_of, given.training)) - tested):
+        yield Code.CLASS_NOT_TESTED(classes=name_list([given.classes[at] for at in untested]))
 
 
 def _check_task(request: Request) -> None:
@@ -178,21 +254,22 @@ def split_into_folds(parts: Parts, seed: int) -> tuple[Parts, list[Parts]]:
     Group numbers are the same in all folds' tests.
     """
     pooled = parts.pooled
-    anomalies = [each for each in parts.test.recordings if parts.is_detector and class_of(each)]
+    anomalies = [each for each in parts.test.recordings if _is_anomaly(each, parts)]
     everything = _with_groups(parts.test, [*pooled, *anomalies])
 
     def make_parts(training: Sequence[Recording], test: Sequence[Recording]) -> Parts:
-        divided = _divide_single_groups(training, everything)[0]
+        divided, _ = _divide_single_groups(training, everything)
         tested = replace(everything, recordings=test)
         return replace(parts, training=_with_groups(everything, divided), test=tested, pooled=())
 
     classes = np.array([class_of(each) for each in pooled])
-    groups = _number(each.group for each in pooled)
+    groups = _number_groups(each.group for each in pooled)
     folds = make_folds(classes, groups, _TEST_FOLDS, seed, by_time=parts.by_time)
     result = []
     for number, (fit, held) in enumerate(folds):
         tested = held[np.isin(classes[held], classes[fit])]  # the model must know every class
         training = [pooled[at] for at in np.setdiff1d(range(len(pooled)), tested)]
+        # Only a classifier's fold can be empty, so no anomalies are lost with it.
         if test := [pooled[at] for at in tested]:
             result.append(make_parts(training, test + anomalies[number :: len(folds)]))
     return make_parts(pooled, anomalies), result
@@ -200,9 +277,13 @@ def split_into_folds(parts: Parts, seed: int) -> tuple[Parts, list[Parts]]:
 
 def add_test_to_training(parts: Parts) -> Parts:
     """Return a split that also trains on the held-out recordings, except a detector's anomalies."""
-    held = [each for each in parts.test.recordings if not (parts.is_detector and class_of(each))]
+    held = [each for each in parts.test.recordings if not _is_anomaly(each, parts)]
     recordings = [*parts.training.recordings, *held]
     return replace(parts, training=_with_groups(parts.training, recordings))
+
+
+def _is_anomaly(recording: Recording, parts: Parts) -> bool:
+    return parts.is_detector and class_of(recording) != _NORMAL
 
 
 def _count_groups(recordings: Iterable[Recording]) -> Counter[int]:
@@ -268,15 +349,15 @@ def _drop_duplicates(recordings: Sequence[Recording], notes: list[str]) -> list[
     digests = [hash_samples([each.readings[None]])[0] for each in recordings]
     tested = {d for d, x in zip(digests, recordings, strict=True) if is_for_testing(x.split)}
     kept = dict[str, Recording]()
-    across = 0
+    copies_of_test = 0
     for digest, each in zip(digests, recordings, strict=True):
         if digest in tested and not is_for_testing(each.split):
-            across += 1
+            copies_of_test += 1
         else:
             kept.setdefault(digest, each)
-    if across:
-        notes.append(Code.DUPLICATES_ACROSS_SPLITS(count=across))
-    if repeats := len(recordings) - len(kept) - across:
+    if copies_of_test:
+        notes.append(Code.DUPLICATES_ACROSS_SPLITS(count=copies_of_test))
+    if repeats := len(recordings) - len(kept) - copies_of_test:
         notes.append(Code.DUPLICATES_LEFT_OUT(count=repeats))
     return list(kept.values())
 
@@ -335,34 +416,47 @@ def _divide_single_groups(
     by_class = defaultdict[int, list[Recording]](list)
     for each in recordings:
         by_class[class_of(each)].append(each)
-    single = [at for at, own in sorted(by_class.items()) if len({x.group for x in own}) == 1]
-    result = [each for each in recordings if class_of(each) not in single]
-    # One group for all windows of a file only says that the user has named none.
-    unnamed = len({x.group for x in recordings}) == 1 and recordings[0].is_window
-    joins_equal_rows = data.is_table and _count_distinct(recordings) >= _MIN_DISTINCT_ROWS
-    alike = []
-    for at in single:
-        own = by_class[at]
-        overlap = count_dependent_windows(own)
-        is_divisible = len(own) > 1 or len(_cut_into_pieces(own[0], data)) > 1
-        alike += [at] if is_divisible and (overlap or not unnamed) else []
-        if joins_equal_rows and not overlap:  # a copy of a training row must not test the model
-            digests = hash_samples([np.stack([each.readings for each in own])])
-            result += (replace(x, group=str(key)) for x, key in zip(own, digests, strict=True))
-            continue
-        if overlap:
-            pieces = _group_neighbours(own, overlap, _TABLE_PIECES if data.is_table else _PIECES)
-        elif len(own) == 1:
-            pieces = _cut_into_pieces(own[0], data)
+    of_one_group = sorted(at for at, count in _count_groups(recordings).items() if count == 1)
+    result = [each for each in recordings if class_of(each) not in of_one_group]
+    # If pre-cut windows all have one group, that is only their file: they may be of many people.
+    are_groups_unknown = len({x.group for x in recordings}) == 1 and recordings[0].is_window
+    are_equal_rows_copies = data.is_table and _count_distinct(recordings) >= _MIN_DISTINCT_ROWS
+    correlated_classes = []
+    for at in of_one_group:
+        of_class = by_class[at]
+        dependent_windows = count_dependent_windows(of_class)
+        is_divisible = len(of_class) > 1 or len(_cut_into_pieces(of_class[0], data)) > 1
+        is_correlated = dependent_windows > 0 or not are_groups_unknown
+        if is_divisible and is_correlated:
+            correlated_classes.append(at)
+        if are_equal_rows_copies and not dependent_windows:
+            result += _group_equal_rows(of_class)
         else:
-            # One pause near the end of a long log must not leave a scrap as the only other piece.
-            most = _MOSTLY * sum(len(each.readings) for each in own)
-            pieces = []
-            for each in own:
-                pieces += _cut_into_pieces(each, data) if len(each.readings) > most else [[each]]
-        for number, piece in enumerate(pieces):
-            result += (replace(x, group=f"{x.group}/{at}/{number}") for x in piece)
-    return result, alike
+            for number, piece in enumerate(_divide_class(of_class, dependent_windows, data)):
+                result += (replace(x, group=f"{x.group}/{at}/{number}") for x in piece)
+    return result, correlated_classes
+
+
+def _group_equal_rows(rows: Sequence[Recording]) -> list[Recording]:
+    """Give each distinct row a group, so that no copy of a training row tests the model."""
+    digests = hash_samples([np.stack([each.readings for each in rows])])
+    return [replace(row, group=str(digest)) for row, digest in zip(rows, digests, strict=True)]
+
+
+def _divide_class(
+    recordings: Sequence[Recording], dependent_windows: int, data: DataSet
+) -> list[Sequence[Recording]]:
+    """Divide one class's recordings into pieces that share no readings, each a new group."""
+    if dependent_windows:
+        count = _TABLE_PIECES if data.is_table else _PIECES
+        return _group_neighbours(recordings, dependent_windows, count)
+    # Each recording is a piece, unless it is nearly all of the class. Otherwise one pause near the
+    # end of a long log would leave a scrap as the only other piece.
+    max_readings = _MAX_PIECE_SHARE * sum(len(each.readings) for each in recordings)
+    pieces = list[Sequence[Recording]]()
+    for each in recordings:
+        pieces += _cut_into_pieces(each, data) if len(each.readings) > max_readings else [[each]]
+    return pieces
 
 
 def count_dependent_windows(windows: Sequence[Recording]) -> int:
@@ -370,7 +464,7 @@ def count_dependent_windows(windows: Sequence[Recording]) -> int:
 
     Without overlap, the result is 1 if neighbouring windows are correlated, and otherwise 0.
     """
-    first = windows[:_LOOKED_AT]
+    first = windows[:_MAX_COMPARED_WINDOWS]
     if not first[0].is_window or len({x.readings.shape for x in first}) > 1:
         return 0
     x = np.stack([each.readings for each in first])
@@ -404,7 +498,7 @@ def _draw_test_groups(classes: Array, groups: Array, seed: int) -> Array:
     # A recording stands for many windows, so it is repeated: then rare classes get to both sides.
     # A class's only recording stays in training, so it must not use up the test's share.
     counts = np.bincount(classes)[classes]
-    repeats = np.where(counts > 1, -(-_WEIGHT // counts), 1)
+    repeats = np.where(counts > 1, -(-_SAMPLES_PER_CLASS // counts), 1)
     rank = np.random.default_rng(seed).permutation(groups.max() + 1)[groups]
     order = np.argsort(rank, kind="stable")
     order = order.repeat(repeats[order])
@@ -417,22 +511,22 @@ def _hold_out(
     recordings: list[Recording], seed: int, *, by_time: bool
 ) -> tuple[list[Recording], list[Recording]]:
     classes = np.array([class_of(each) for each in recordings])
-    groups = _number(each.group for each in recordings)
+    groups = _number_groups(each.group for each in recordings)
     if by_time:
-        held = make_folds(classes, groups, _TEST_FOLDS, seed, by_time=True)[-1][1]
+        _, held = make_folds(classes, groups, _TEST_FOLDS, seed, by_time=True)[-1]  # the latest
     else:
         held = _draw_test_groups(classes, groups, seed)
     is_test = np.isin(np.arange(len(recordings)), held)
-    is_test &= np.isin(classes, classes[~is_test])
+    is_test &= np.isin(classes, classes[~is_test])  # the model must know every class
     if not is_test.any():
         raise UsageError(
             "there are too few different recordings to keep some apart for a test: give at "
-            f"least {_FEW} of each class, or longer ones"
+            f"least {_MIN_RECORDINGS} of each class, or longer ones"
         )
     training, test = (np.flatnonzero(side).tolist() for side in (~is_test, is_test))
     return [recordings[at] for at in training], [recordings[at] for at in test]
 
 
-def _number(names: Iterable[str | None]) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
+def _number_groups(names: Iterable[str | None]) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
     numbers = dict[str | None, int]()
     return np.array([numbers.setdefault(name, len(numbers)) for name in names])

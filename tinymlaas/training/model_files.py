@@ -194,7 +194,7 @@ def list_excesses(needs: Needs, request: Request) -> list[tuple[float, str]]:
     return found
 
 
-def is_only_too_slow(needs: Needs, request: Request) -> bool:
+def fits_in_memory(needs: Needs, request: Request) -> bool:
     """Return whether `needs` are within the request's flash and RAM limits, ignoring cycles."""
     return not list_excesses(replace(needs, cycles=0), request)
 

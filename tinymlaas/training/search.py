@@ -41,8 +41,8 @@ from tinymlaas.training.model_files import (
     ModelFile,
     Needs,
     estimate_needs,
+    fits_in_memory,
     has_fpu,
-    is_only_too_slow,
     list_excesses,
 )
 from tinymlaas.training.previews import find_wrong_answers
@@ -471,7 +471,7 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
             window=each.design.window,
             score=round(each.score, 4) if each.fits else None,
             chosen=each is chosen,
-            too_slow=not each.fits and is_only_too_slow(each.needs or _UNBUILDABLE, request),
+            too_slow=not each.fits and fits_in_memory(each.needs or _UNBUILDABLE, request),
             **(each.needs or _UNBUILDABLE).to_report_fields(),
         )
         for each in sorted(search.trials, key=lambda each: each.cycles)

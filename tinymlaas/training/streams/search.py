@@ -29,8 +29,8 @@ from tinymlaas.training.model_files import (
     Needs,
     complete_graph,
     estimate_needs,
+    fits_in_memory,
     has_fpu,
-    is_only_too_slow,
     list_excesses,
     run_graph,
     write_graph,
@@ -143,7 +143,7 @@ class _Search:
             model = self._initialise(design)
             needs = estimate_needs(self.quantise(model), design, self._request)
             excesses = self._list_excesses(design, needs)
-            too_slow = bool(excesses) and is_only_too_slow(needs, self._request)
+            too_slow = bool(excesses) and fits_in_memory(needs, self._request)
             if excesses and not trials:
                 raise DoesNotFit(
                     f"no detector meets the limits: the smallest, {design.name}, needs "
