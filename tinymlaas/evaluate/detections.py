@@ -9,7 +9,7 @@ import numpy as np
 
 from tinymlaas.contract.models.evaluation import MetricName
 from tinymlaas.evaluate import objects
-from tinymlaas.evaluate.jackknife import FoldFigures, fold_masks
+from tinymlaas.evaluate.jackknife import Replicates, replicate_masks
 from tinymlaas.evaluate.objects import Coordinates, Objects
 from tinymlaas.evaluate.overlaps import count_per_class, overlap_share
 from tinymlaas.evaluate.truth import Array, Truth
@@ -20,7 +20,7 @@ _RECALLS = np.linspace(0, 1, 101)
 
 def box_figures(
     truth: Truth | None, original: Array | None, module: Array, names: Sequence[str], folds: Array
-) -> FoldFigures | None:
+) -> Replicates | None:
     """Return the AP of each class, from outputs of (samples, candidates, channels)."""
     known = module if original is None else original
     layout = objects.ScoreLayout.of(known, names)
@@ -45,12 +45,12 @@ def box_figures(
 
     before = None if truth is None or original is None else precisions(original)
     counts = (wanted > 0).sum(axis=0)
-    return FoldFigures(MetricName.MAP, before, precisions(module), counts, original is not None)
+    return Replicates(MetricName.MAP, before, precisions(module), counts, original is not None)
 
 
 def peak_figures(
     truth: Truth | None, original: Array | None, module: Array, least: float, folds: Array
-) -> FoldFigures | None:
+) -> Replicates | None:
     """Return the F1 of each class, from maps of (samples, classes, height, width)."""
     if truth is not None:
         expected = objects.true_peaks(truth, *module.shape[2:])
@@ -71,24 +71,24 @@ def peak_figures(
 
     before = None if truth is None or original is None else share(original)
     counts = (wanted > 0).sum(axis=0)
-    return FoldFigures(MetricName.F1, before, share(module), counts, original is not None)
+    return Replicates(MetricName.F1, before, share(module), counts, original is not None)
 
 
 def average_precisions(found: Objects, expected: Objects, wanted: Array, folds: Array) -> Array:
-    """Return the AP of each fold and class: the mean precision over 101 recalls and ten IoUs.
+    """Return the AP by replicate and class: the mean precision over 101 recalls and ten IoUs.
 
     `wanted` counts the true objects of each sample and class.
     """
     matched = _match(found, expected, _IOUS)
-    masks = fold_masks(folds)
+    masks = replicate_masks(folds)
     result = np.full((len(masks), wanted.shape[1]), np.nan)
     for kind in np.flatnonzero(wanted.any(axis=0)).tolist():
         samples, places = np.nonzero((found.scores > 0) & (found.classes == kind))
         order = np.argsort(-found.scores[samples, places], kind="stable")
         samples, hits = samples[order], matched[samples[order], places[order]]
-        for at, fold in enumerate(masks):
-            if total := int(wanted[fold, kind].sum()):
-                result[at, kind] = _mean_precision(hits[fold[samples]].T, total)
+        for at, mask in enumerate(masks):
+            if total := int(wanted[mask, kind].sum()):
+                result[at, kind] = _mean_precision(hits[mask[samples]].T, total)
     return result
 
 

@@ -30,7 +30,7 @@ from tinymlaas.evaluate.classes import (
     is_marked,
     predicted_classes,
 )
-from tinymlaas.evaluate.jackknife import FoldFigures
+from tinymlaas.evaluate.jackknife import Replicates
 from tinymlaas.evaluate.meanings import (
     Array,
     Context,
@@ -136,7 +136,7 @@ class _Case:
         return truth.values if truth and truth.kind in kinds else None
 
     def metrics(
-        self, figures: FoldFigures | None, names: Sequence[str] | None = None
+        self, figures: Replicates | None, names: Sequence[str] | None = None
     ) -> Iterator[Metric]:
         """Yield the metrics of `figures`, whose parts have `names` or else those of the classes."""
         if figures is not None:

@@ -1,9 +1,10 @@
-"""Gives confidence intervals to metrics of whole data sets, by leaving out parts of them.
+"""Gives confidence intervals to F1, IoU, mAP, R², MAE and cosine, by the jackknife.
 
-A metric is computed for each *fold*: first on all samples, then without each part in turn.
-A part is made of whole groups or of successive samples, so errors that go together leave together.
-
-F1, IoU, mAP, R², MAE and cosine are treated so, with up to 16 parts.
+- The samples are divided into up to 16 *folds*, by `Dependence.assign_folds`. A fold has whole
+  groups or successive samples, so errors that go together are left out together.
+- A *replicate* is one computation of a metric. Replicate 0 uses all samples, and gives the value.
+  Replicate n + 1 leaves out fold n. The spread of these gives the interval.
+- A *part* is a class or a predicted value that has a figure of its own, as in `Metric.part`.
 """
 
 from __future__ import annotations
@@ -19,20 +20,27 @@ from tinymlaas.evaluate.dependence import student_t
 from tinymlaas.evaluate.intervals import clamped_interval
 from tinymlaas.evaluate.truth import Array
 
-_UNBOUNDED = (MetricName.R2, MetricName.MAE, MetricName.COSINE)
+# All other metrics are shares, from 0 to 1.
+_RANGES = {
+    MetricName.R2: (-inf, 1.0),
+    MetricName.COSINE: (-inf, 1.0),
+    MetricName.MAE: (0.0, inf),
+}
 _MAX_FIGURE = 1e12  # stands for an infinite error, which JSON cannot hold
 
 
-def fold_masks(folds: Array) -> Array:
-    """Return for each fold which samples it has; `folds` are those of `Dependence.assign_folds`."""
-    return np.asarray(folds != np.arange(-1, folds.max() + 1)[:, None])
+def replicate_masks(fold_of_sample: Array) -> Array:
+    """Return for each replicate which samples it uses."""
+    left_out_fold = np.arange(-1, fold_of_sample.max() + 1)  # no sample is in fold -1
+    return np.asarray(fold_of_sample != left_out_fold[:, None])
 
 
-def fold_sums(per_sample: Array, folds: Array) -> Array:
-    """Return for each fold the sum of its samples' rows."""
-    parts = (per_sample[folds == at] for at in range(folds.max() + 1))
-    sums = np.stack([each.sum(axis=0, dtype=np.float64) for each in parts])
-    return np.concatenate([sums.sum(axis=0)[None], sums.sum(axis=0) - sums])
+def replicate_sums(per_sample: Array, fold_of_sample: Array) -> Array:
+    """Return for each replicate the sum of its samples' rows."""
+    folds = (per_sample[fold_of_sample == at] for at in range(fold_of_sample.max() + 1))
+    fold_sums = np.stack([each.sum(axis=0, dtype=np.float64) for each in folds])
+    total = fold_sums.sum(axis=0)
+    return np.concatenate([total[None], total - fold_sums])
 
 
 def ratio(above: Array, below: Array) -> Array:
@@ -41,11 +49,15 @@ def ratio(above: Array, below: Array) -> Array:
 
 
 @dataclass(frozen=True)
-class FoldFigures:
-    """A metric's figures as arrays of (folds, parts); NaN where a fold cannot measure a part.
+class Replicates:
+    """A metric's figures as arrays of (replicates, parts); NaN where a part cannot be measured.
 
-    `original` is None if there is no original, or if it is the truth itself; only in the second
-    case is the module `compared` with it. `counts` are the samples that have each part.
+    Attributes:
+        original: The original model's figures. None if there is no original, or if its answers
+            stand in for the truth.
+        module: The compiled module's figures.
+        counts: For each part, the number of samples that have it.
+        compared: Whether there is an original, so that the module has a loss against it.
     """
 
     name: MetricName
@@ -57,7 +69,10 @@ class FoldFigures:
     def metrics(
         self, output: str, samples: int, overlap: float, names: Sequence[str] = ()
     ) -> Iterator[Metric]:
-        """Yield the mean over the parts that were measured, and then each part if there are two."""
+        """Yield the mean over the measured parts, and then each part if there are several.
+
+        `overlap` says in how many samples each reading is, if they are sliding windows.
+        """
         if not (measured := np.flatnonzero(~np.isnan(self.module[0])).tolist()):
             return
         count = samples if len(measured) > 1 else int(self.counts[measured[0]])
@@ -72,29 +87,41 @@ class FoldFigures:
             chosen = np.clip(figures[:, parts], -_MAX_FIGURE, _MAX_FIGURE)
             return ratio(np.nansum(chosen, axis=1), (~np.isnan(chosen)).sum(axis=1))
 
-        def interval(figures: Array, least: float, most: float) -> Interval:
-            value = float(figures[0])
-            others = figures[1:][~np.isnan(figures[1:])]
-            # A share of a few samples is uncertain even if all of them agree.
-            half = 0.0 if self.name in _UNBOUNDED else 2 / (count / overlap + 1)
-            if len(others) > 1:
-                variance = float(others.var()) * (len(others) - 1)
-                half = max(half, student_t(len(others)) * sqrt(variance))
-            return clamped_interval(value, value - half, value + half, least, most)
+        def interval(replicates: Array, lowest: float, highest: float) -> Interval:
+            value = float(replicates[0])
+            margin = _jackknife_margin(replicates[1:])
+            is_share = self.name not in _RANGES
+            if is_share:
+                # If all n samples agree, the jackknife sees no spread, but a share is uncertain
+                # still. Wilson's 95% interval then has a half-width of about 2 / n.
+                independent_samples = count / overlap
+                margin = max(margin, 2 / (independent_samples + 1))
+            return clamped_interval(value, value - margin, value + margin, lowest, highest)
 
-        is_error = self.name is MetricName.MAE
-        after = mean(self.module)
-        ends = (0.0, inf) if is_error else (-inf if self.name in _UNBOUNDED else 0.0, 1.0)
-        before = None if self.original is None else mean(self.original)
-        loss = None
-        if self.compared and not is_error:  # a loss is a share, and an MAE has the user's unit
-            drop = (1 if before is None else before) - after
-            loss = interval(drop, 0.0 if before is None else ends[0] - 1, 1 - ends[0])
+        low, high = _RANGES.get(self.name, (0.0, 1.0))
+        module = mean(self.module)
+        original = None if self.original is None else mean(self.original)
+        if not self.compared or self.name is MetricName.MAE:
+            loss = None  # a loss is a share, and an MAE has the user's unit
+        elif original is None:  # as the truth it has a perfect score, which no module can beat
+            loss = interval(high - module, 0.0, high - low)
+        else:  # negative if the module is better
+            loss = interval(original - module, low - high, high - low)
         return Metric(
             name=self.name,
             output=output,
             samples=count,
-            original=None if before is None else interval(before, *ends),
-            module=interval(after, *ends),
+            original=None if original is None else interval(original, low, high),
+            module=interval(module, low, high),
             loss=loss,
         )
+
+
+def _jackknife_margin(replicates: Array) -> float:
+    """Return half the width of a 95% interval, from the `replicates` that each lack one fold."""
+    measured = replicates[~np.isnan(replicates)]
+    if len(measured) < 2:
+        return 0.0
+    # Replicates share most of their samples, so the jackknife scales their variance up.
+    variance = float(measured.var()) * (len(measured) - 1)
+    return student_t(len(measured)) * sqrt(variance)

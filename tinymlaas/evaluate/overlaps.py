@@ -7,7 +7,7 @@ from collections.abc import Callable
 import numpy as np
 
 from tinymlaas.contract.models.evaluation import MetricName
-from tinymlaas.evaluate.jackknife import FoldFigures, fold_sums, ratio
+from tinymlaas.evaluate.jackknife import Replicates, ratio, replicate_sums
 from tinymlaas.evaluate.truth import Array
 
 
@@ -21,15 +21,15 @@ def count_per_class(classes: Array, chosen: Array, width: int) -> Array:
 def overlap_share(
     name: MetricName, hits: Array, given: Array, wanted: Array, folds: Array
 ) -> Array:
-    """Return the IoU or F1 of each fold and class, from counts for each sample and class."""
-    hits, given, wanted = (fold_sums(each, folds) for each in (hits, given, wanted))
+    """Return the IoU or F1 of each replicate and class, from counts for each sample and class."""
+    hits, given, wanted = (replicate_sums(each, folds) for each in (hits, given, wanted))
     union = given + wanted - hits if name is MetricName.IOU else (given + wanted) / 2
     return ratio(hits, np.where(wanted > 0, union, 0))
 
 
 def mask_figures(
     truth: Array | None, original: Array | None, module: Array, width: int, folds: Array
-) -> FoldFigures | None:
+) -> Replicates | None:
     """Return the IoU of each of `width` classes; the arrays have a class for each position."""
     if (expected := original if truth is None else truth) is None:
         return None
@@ -46,7 +46,7 @@ def mask_figures(
 
 def mark_figures(
     name: MetricName, truth: Array | None, original: Array | None, module: Array, folds: Array
-) -> FoldFigures | None:
+) -> Replicates | None:
     """Return the IoU or F1 of each label; the arrays are bools of (samples, labels, positions)."""
     if (expected := original if truth is None else truth) is None:
         return None
@@ -65,6 +65,6 @@ def _figures(
     truth: Array | None,
     original: Array | None,
     module: Array,
-) -> FoldFigures:
+) -> Replicates:
     before = None if truth is None or original is None else share(original)
-    return FoldFigures(name, before, share(module), (wanted > 0).sum(axis=0), original is not None)
+    return Replicates(name, before, share(module), (wanted > 0).sum(axis=0), original is not None)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import numpy as np
 
 from tinymlaas.contract.models.evaluation import MetricName
-from tinymlaas.evaluate.jackknife import FoldFigures, fold_sums, ratio
+from tinymlaas.evaluate.jackknife import Replicates, ratio, replicate_sums
 from tinymlaas.evaluate.truth import Array
 
 _MAX_COLUMNS = 256  # a larger output is a picture or a signal, whose values share a unit
@@ -17,39 +17,39 @@ _MIN_VARIATION = 1e-9  # of all samples' variation; less is what rounding leaves
 
 def regression_figures(
     truth: Array, original: Array | None, module: Array, folds: Array
-) -> Iterator[FoldFigures]:
+) -> Iterator[Replicates]:
     """Yield R² and the mean absolute error of each predicted value."""
     columns = truth[0].size if truth[0].size <= _MAX_COLUMNS else 1
     expected = _finite(truth).reshape(len(truth), -1, columns)
     centred = expected - expected.mean(axis=(0, 1))
-    sizes = fold_sums(np.full((len(expected), 1), expected.shape[1]), folds)
-    squares = fold_sums((centred**2).sum(axis=1), folds)
-    variation = squares - ratio(fold_sums(centred.sum(axis=1), folds) ** 2, sizes)
+    sizes = replicate_sums(np.full((len(expected), 1), expected.shape[1]), folds)
+    squares = replicate_sums((centred**2).sum(axis=1), folds)
+    variation = squares - ratio(replicate_sums(centred.sum(axis=1), folds) ** 2, sizes)
     varies = (variation > _MIN_VARIATION * squares[0]) & (np.ptp(expected, axis=(0, 1)) > 0)
 
     def figures(values: Array) -> tuple[Array, Array]:
         apart = np.abs(_finite(values).reshape(expected.shape) - expected)
         unexplained = ratio(
-            fold_sums((apart**2).sum(axis=1), folds), np.where(varies, variation, 0)
+            replicate_sums((apart**2).sum(axis=1), folds), np.where(varies, variation, 0)
         )
-        return 1 - unexplained, ratio(fold_sums(apart.sum(axis=1), folds), sizes)
+        return 1 - unexplained, ratio(replicate_sums(apart.sum(axis=1), folds), sizes)
 
     before = (None, None) if original is None else figures(original)
     counts = np.full(columns, len(expected))
     for name, old, new in zip(
         (MetricName.R2, MetricName.MAE), before, figures(module), strict=True
     ):
-        yield FoldFigures(name, old, new, counts, original is not None)
+        yield Replicates(name, old, new, counts, original is not None)
 
 
-def cosine_figures(original: Array, module: Array, folds: Array) -> FoldFigures:
+def cosine_figures(original: Array, module: Array, folds: Array) -> Replicates:
     """Return the mean cosine of the angle between each sample's two embeddings."""
     want, got = (_finite(each).reshape(len(original), -1) for each in (original, module))
     lengths = np.linalg.norm(want, axis=1) * np.linalg.norm(got, axis=1)
     cosines = np.nan_to_num(ratio((want * got).sum(axis=1), lengths))
     cosines = np.where((want == got).all(axis=1), 1.0, cosines)[:, None]
-    means = ratio(fold_sums(cosines, folds), fold_sums(np.ones_like(cosines), folds))
-    return FoldFigures(MetricName.COSINE, None, means, np.array([len(want)]), compared=True)
+    means = ratio(replicate_sums(cosines, folds), replicate_sums(np.ones_like(cosines), folds))
+    return Replicates(MetricName.COSINE, None, means, np.array([len(want)]), compared=True)
 
 
 def _finite(values: Array) -> Array:
