@@ -4,6 +4,9 @@ One broken worker must not use up a task's retries. So its repeated failures cou
 as another worker has not tried the task. This ends at `_MAX_FAILED_WORKERS`, at `_MAX_REPEATS`, or
 when the tries together exceed a task's time limit. A task that needs a tool which its worker never
 had is offered to other workers in the same way.
+
+An *action* is a piece of work, and a *task* is one sending of it to a pool. Each sending adds one
+to `Action.tries`. Where a try should not count against the limit, that one is taken off again.
 """
 
 from __future__ import annotations
@@ -25,7 +28,8 @@ _MAX_RETRY_SECONDS = 30.0
 _MAX_OUTAGE_SECONDS = 10.0  # between two tries while a service is away
 _MAX_FAILED_WORKERS = 3  # if so many fail at a task, their machines are hardly the cause
 _MAX_REPEATS = 100  # tries that reach a worker which has failed at the task before
-_MISDELIVERIES = 20  # and one for each worker; about as many seconds
+# How often a task may reach a worker of the wrong version, plus once for each worker of its pool.
+_MAX_MISDELIVERIES = 20
 
 
 class Retries:
@@ -48,15 +52,16 @@ class Retries:
     def schedule(self, action: Action, end: TaskEnd, now: float) -> bool:
         """Have `action` sent again if its task's `end` calls for that; return whether it does."""
         status = end.status
-        again = status is TaskStatus.RETRY and action.tries <= self._policy.retries
+        may_retry = status is TaskStatus.RETRY and action.tries <= self._policy.retries
+        waits_out_outages = self._policy.patient  # a farm does, and a job on a laptop does not
         if self.is_misdelivered(action, end):
             self._resend_to_another_worker(action, end.worker, now)
-        elif status is TaskStatus.RETRY and end.waits_for and self._policy.patient:
+        elif status is TaskStatus.RETRY and end.waits_for and waits_out_outages:
             self._retry_after_outage(action, end.waits_for, now)
         elif self._may_succeed_elsewhere(action, end):
             action.failed_seconds += end.seconds
             self._retry_for_another_worker(action, end.worker, now)
-        elif again or status is TaskStatus.KILLED:
+        elif may_retry or status is TaskStatus.KILLED:
             self._schedule_retry(action, status, now)
         else:
             return False
@@ -84,8 +89,8 @@ class Retries:
         if end.status is not TaskStatus.STALE:
             return False
         workers = self._pools[action.item.pool].workers
-        patient = action.misdelivered < _MISDELIVERIES + workers.count()
-        return patient and bool(self._other_capable_workers(action, end.worker))
+        may_resend = action.misdelivered < _MAX_MISDELIVERIES + workers.count()
+        return may_resend and bool(self._other_capable_workers(action, end.worker))
 
     def _other_capable_workers(self, action: Action, *excluded: str) -> list[LiveWorker]:
         """Return the workers besides `excluded` that can do `action`, and may soon be free."""
@@ -94,8 +99,7 @@ class Retries:
         return [each for each, running in tasks if running is None or not running.item.is_long]
 
     def _resend_to_another_worker(self, action: Action, worker: str, now: float) -> None:
-        """Resend a task that `worker` cannot do because its pool runs two versions during an
-        update.
+        """Resend a task that `worker` cannot do, as its pool runs two versions during an update.
 
         RabbitMQ serves idle workers in turn. A job that was planned again for the version of
         `worker` would therefore reach the other version next, time after time.
@@ -148,9 +152,7 @@ class Retries:
         self._pause(action, now + _backoff_seconds(action.tries - 1, _MAX_RETRY_SECONDS))
 
     def _retry_after_outage(self, action: Action, service: str, now: float) -> None:
-        """Schedule a retry of a task that failed because `service` was down, without
-        counting it.
-        """
+        """Retry a task that failed because `service` was down, and do not count that try."""
         self._pause(action, now + _backoff_seconds(action.outages, _MAX_OUTAGE_SECONDS), service)
         action.tries -= 1
         action.outages += 1

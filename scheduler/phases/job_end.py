@@ -36,9 +36,9 @@ from tinymlaas.scheduler.phases.skipped_compilers import skipped_compilers_note
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes
 from tinymlaas.scheduler.rules.nearest_miss import (
+    report_loss_or_nearest_miss,
     suggest_int8_weights,
     suggest_max_loss,
-    with_loss_or_nearest_miss,
 )
 from tinymlaas.scheduler.rules.plan import Phase, Plan
 from tinymlaas.scheduler.rules.race_rules import make_compile_result
@@ -73,7 +73,7 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
     result = result.model_copy(update={"quantisation": of_winner or plan.model.quantisation})
     result = result.with_compared_samples(plan.model.compared_samples)
     if plan.has_loss_limit:
-        result = with_loss_or_nearest_miss(plan, result)
+        result = report_loss_or_nearest_miss(plan, result)
     elif result.chosen is None and not plan.model.trained:  # a training has no such limit
         plan.notes += suggest_int8_weights(plan, result) + suggest_max_loss(plan, result)
     if result.chosen is not None:

@@ -105,18 +105,18 @@ class BuildSettings:
     shapes: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     race: bool = False
     module: ModuleSettings = _NO_SETTINGS
-    flash_counts: bool = False  # so that packed weights may be worth their cycles
-    ram_counts: bool = False  # so that the schedule for the least RAM may be worth a build
+    flash_matters: bool = False  # so that packed weights may be worth their cycles
+    ram_matters: bool = False  # so that the schedule for the least RAM may be worth a build
     ram: int | None = None
-    able: tuple[str, ...] = ()  # the compilers that can build its features, stream and state
-    of_board: Mapping[str, str] = field(default_factory=dict)  # see `board_options`
+    capable_compilers: tuple[str, ...] = ()  # named in the rejections of those that are not
+    board_options: Mapping[str, str] = field(default_factory=dict)  # that the board implies
     calibration: str | None = None  # the digest of the order's samples
 
 
 def make_candidate_jobs(
     inspection: Inspection,
     descriptions: Sequence[CompilerDescription],
-    making: BuildSettings,
+    settings: BuildSettings,
     service_of: Callable[[str], str],
 ) -> list[CandidateJob | CandidateReport]:
     """Return for each candidate the job that builds it, or its rejection.
@@ -126,36 +126,38 @@ def make_candidate_jobs(
     Raises:
         UsageError: see `list_candidates`.
     """
-    is_updatable = making.options.get(WEIGHTS_BLOCK) == "on"
+    is_updatable = settings.options.get(WEIGHTS_BLOCK) == "on"
     listed = list_candidates(
         descriptions,
-        making.objective,
-        making.options,
-        race=making.race,
-        suits=lambda variant: variant.suits(inspection.summary, making.target),
-        packs=making.flash_counts and bool(inspection.packable) and not is_updatable,
-        saves_ram=making.ram_counts,
+        settings.objective,
+        settings.options,
+        race=settings.race,
+        suits=lambda variant: variant.suits(inspection.summary, settings.target),
+        packs=settings.flash_matters and bool(inspection.packable) and not is_updatable,
+        saves_ram=settings.ram_matters,
     )
-    listed = [_with_supported_options(each, making.of_board) for each in listed]
-    if making.ram is not None and RAM_LIMIT not in making.options:
+    listed = [_with_supported_options(each, settings.board_options) for each in listed]
+    if settings.ram is not None and RAM_LIMIT not in settings.options:
         shrinkable = (
             each for each in listed if each.options.get(OBJECTIVE_OPTION) != Objective.RAM
         )
-        listed += with_ram_limit(shrinkable, str(making.ram))
+        listed += with_ram_limit(shrinkable, str(settings.ram))
     return [
         step
         if isinstance(step, CandidateReport)
         else make_job(
             step,
             inspection,
-            name=making.name,
-            target=making.target,
-            shapes=dict(making.shapes),
+            name=settings.name,
+            target=settings.target,
+            shapes=dict(settings.shapes),
             service=service_of(step.compiler.name),
-            settings=making.module,
-            calibration=making.calibration,
+            settings=settings.module,
+            calibration=settings.calibration,
         )
-        for step in reject_impossible(listed, inspection.summary, making.target, making.able)
+        for step in reject_impossible(
+            listed, inspection.summary, settings.target, settings.capable_compilers
+        )
     ]
 
 

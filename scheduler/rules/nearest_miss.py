@@ -1,9 +1,13 @@
-"""Reports the candidate that came closest to a job's limits when none meets them."""
+"""Reports the candidate that came closest to a job's limits when none meets them.
+
+For a ``--max-loss`` job that has a winner, it reports that module's loss of accuracy instead.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from math import ceil, inf
+from typing import NamedTuple
 
 from tinymlaas.contract.codes import Code, with_text
 from tinymlaas.contract.device import MemoryKind
@@ -24,14 +28,14 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler.rules.plan import COMPRESS, CandidateRow, Plan
 from tinymlaas.scheduler.rules.race_rules import broken_limits
 
-_SIZES = {
+_FLAG_OF_SIZE = {
     "flash_bytes": "--max-flash",
     "ram_bytes": "--max-ram",
     "instructions": "--max-instructions",
 }
 _TIME = "milliseconds"
-_FIRST = "of the compressed forms that fit, it has the least expected loss"
-_FASTEST = "the fastest compressed form whose expected and measured loss are within the limit"
+_WON_BY_LOSS = "of the compressed forms that fit, it has the least expected loss"
+_WON_BY_SPEED = "the fastest compressed form whose expected and measured loss are within the limit"
 _USABLE = (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
 
 
@@ -43,10 +47,8 @@ def fails_only_on_limits(report: CandidateReport, limits: Limits) -> bool:
 
 
 def _excess_ratios(report: CandidateReport, limits: Limits) -> dict[str, float]:
-    """Return, for each size or time limit that a candidate exceeds, its use divided by
-    the limit.
-    """
-    pairs = {name: (getattr(report, name), getattr(limits, name)) for name in _SIZES}
+    """Return use divided by limit, for each limit on size or time that a candidate exceeds."""
+    pairs = {name: (getattr(report, name), getattr(limits, name)) for name in _FLAG_OF_SIZE}
     found = {
         name: number / max(limit, 1)
         for name, (number, limit) in pairs.items()
@@ -57,40 +59,70 @@ def _excess_ratios(report: CandidateReport, limits: Limits) -> dict[str, float]:
     return found
 
 
-def _nearest_miss_sort_key(row: CandidateRow, limits: Limits) -> tuple[bool, float, float, float]:
-    """Return a key that sorts candidates by fitting the board, excess over the limits,
-    then loss.
+def _is_evaluated_compression(report: CandidateReport) -> bool:
+    """Return whether a candidate is compressed, and was itself run on the user's samples.
+
+    Only such a report lists the compressed layers: `CandidateRow.record` removes them, and they are
+    put back with the measured loss. A `loss` does not show it, since bit-exact candidates share it.
     """
+    return bool(report.compression and report.compression.layers)
+
+
+class _Distance(NamedTuple):
+    """How far a candidate is from being usable. Fields are compared in order; less is nearer.
+
+    Attributes:
+        overflows_board: Whether it was rejected for the board's memory.
+        excess: Its largest ratio of use to limit; or, if it overflows, a measure of its size.
+        loss: Its loss of accuracy; infinite if that is not known.
+        lacks_details: Breaks a tie in favour of the report that lists the compressed layers.
+    """
+
+    overflows_board: bool
+    excess: float
+    loss: float
+    lacks_details: bool = False
+
+
+def _measure_distance(row: CandidateRow, limits: Limits) -> _Distance:
     report = row.report
     assert report is not None  # noqa: S101 - for the type checker
-    flash = report.flash_bytes or report.estimated_flash_bytes or inf
-    ram = report.ram_bytes or report.estimated_ram_bytes or inf
     loss = report.loss.value if report.loss else inf
-    layers = report.compression and report.compression.layers  # of the one that was run
     if report.status not in _USABLE:
-        return True, report.own_memory.needed_bytes if report.own_memory else flash * ram, loss, 0
-    load = report.real_time and report.real_time.load
-    return False, max(1.0, load or 0.0, *_excess_ratios(report, limits).values()), loss, not layers
+        flash = report.flash_bytes or report.estimated_flash_bytes or inf
+        ram = report.ram_bytes or report.estimated_ram_bytes or inf
+        size = report.own_memory.needed_bytes if report.own_memory else flash * ram
+        return _Distance(overflows_board=True, excess=size, loss=loss)
+    cpu_load = report.real_time and report.real_time.load  # above 1, a stream falls behind
+    # All candidates within these limits tie at 1, so that their loss decides.
+    excess = max(1.0, cpu_load or 0.0, *_excess_ratios(report, limits).values())
+    lacks_details = not _is_evaluated_compression(report)
+    return _Distance(overflows_board=False, excess=excess, loss=loss, lacks_details=lacks_details)
 
 
 def find_nearest_miss(plan: Plan) -> CandidateRow | None:
     """Return the candidate that misses the job's limits by the smallest margin, or None."""
     limits = plan.order.race.limits
     rows = [row for row in plan.table if row.report and fails_only_on_limits(row.report, limits)]
-    return min(rows, key=lambda row: _nearest_miss_sort_key(row, limits), default=None)
+    return min(rows, key=lambda row: _measure_distance(row, limits), default=None)
 
 
-def with_loss_or_nearest_miss(plan: Plan, result: CompileResult) -> CompileResult:
-    """Add to a ``--max-loss`` result the winner's loss, or else the candidate that came closest."""
+def report_loss_or_nearest_miss(plan: Plan, result: CompileResult) -> CompileResult:
+    """Report the loss of a ``--max-loss`` job's winner, or else the candidate that came closest.
+
+    This appends to `plan.notes`, and returns `result` with the reasons why it won or missed.
+    """
     if result.chosen is not None:
-        return _with_winner_loss(plan, result, result.chosen)
-    near = find_nearest_miss(plan)
-    if near is None or near.report is None:
+        return _report_winner_loss(plan, result, result.chosen)
+    nearest = find_nearest_miss(plan)
+    if nearest is None or nearest.report is None:
         return result
-    plan.notes += near.remarks
-    if near.compression is not None:
-        plan.notes += (*describe_student(near.compression.student, near.compression.feature_share),)
-    trouble = (
+    plan.notes += nearest.remarks
+    if nearest.compression is not None:
+        plan.notes += (
+            *describe_student(nearest.compression.student, nearest.compression.feature_share),
+        )
+    failures = (
         with_text(reason, f"{name_of(each)}: {reason}")
         for each in result.candidates
         if each.status in (CandidateStatus.FAILED, CandidateStatus.SKIPPED)
@@ -98,29 +130,32 @@ def with_loss_or_nearest_miss(plan: Plan, result: CompileResult) -> CompileResul
         for reason in each.reasons
     )
     reasons = (
-        *_describe_miss(near.report, plan.order.race.limits),
-        *_baseline_lines(plan, near),
-        *trouble,
+        *_describe_miss(nearest.report, plan.order.race.limits),
+        *_baseline_lines(plan, nearest),
+        *failures,
     )
     return result.model_copy(update={"reasons": tuple(dict.fromkeys(reasons))})
 
 
-def _with_winner_loss(plan: Plan, result: CompileResult, chosen: int) -> CompileResult:
+def _report_winner_loss(plan: Plan, result: CompileResult, chosen: int) -> CompileResult:
+    """Append the winner's loss to `plan.notes`; return `result` with the reason why it won."""
+    # The result's candidates are the reports of these rows, so `chosen` is an index into both.
     rows = [row for row in plan.table if row.report is not None]
     reports = [*result.candidates]
     winner = reports[chosen]
-    judged = (each for each in reports if each.compression and each.compression.layers)
-    lossy = next((each for each in judged if each is not winner), None)
+    # A candidate is evaluated when it is about to win. If it has not won, it has lost too much.
+    evaluated = filter(_is_evaluated_compression, reports)
+    too_lossy = next((each for each in evaluated if each is not winner), None)
     if winner.compression is None and plan.order.always_compresses:
-        plan.notes += (Code.NOT_COMPRESSED(why=_explain_no_gain(plan, lossy)),)
+        plan.notes += (Code.NOT_COMPRESSED(why=_explain_no_gain(plan, too_lossy)),)
     if winner.compression is not None and winner.loss is not None:  # older clients show only this
         plan.notes += (Code.COMPRESSED(loss=loss_text(winner.loss)),)
         plan.notes += (
             *describe_student(winner.compression.student, winner.compression.feature_share),
         )
-        if lossy is not None and lossy.compression != winner.compression:
-            plan.notes += (Code.CHOSEN_BY_DATA(rejected=name_of(lossy)),)
-        won = _FASTEST if plan.order.wants_fastest else _FIRST
+        if too_lossy is not None and too_lossy.compression != winner.compression:
+            plan.notes += (Code.CHOSEN_BY_DATA(rejected=name_of(too_lossy)),)
+        won = _WON_BY_SPEED if plan.order.wants_fastest else _WON_BY_LOSS
         reports[chosen] = winner.model_copy(update={"won": won})
         # The plain int8 model's errors and warnings are not those of this module.
         result = result.model_copy(update={"candidates": tuple(reports), "quantisation": None})
@@ -128,10 +163,10 @@ def _with_winner_loss(plan: Plan, result: CompileResult, chosen: int) -> Compile
     return result
 
 
-def _explain_no_gain(plan: Plan, lossy: CandidateReport | None) -> str:
+def _explain_no_gain(plan: Plan, too_lossy: CandidateReport | None) -> str:
     """Say why a job that compresses in any case ends with the uncompressed model."""
-    if lossy is not None and lossy.loss is not None:
-        return f"{name_of(lossy)} loses too much: {loss_text(lossy.loss)}"
+    if too_lossy is not None and too_lossy.loss is not None:
+        return f"{name_of(too_lossy)} loses too much: {loss_text(too_lossy.loss)}"
     failures = [reason for r in plan.reports() if r.compiler == COMPRESS for reason in r.reasons]
     return "; ".join(failures) or "no compressed form is better within the limits"
 
@@ -144,12 +179,16 @@ def _describe_miss(report: CandidateReport, limits: Limits) -> Iterator[str]:
     lost = f"; its loss: {loss_text(report.loss)}" if report.loss else ""
     yield f"it takes {_format_sizes(report)}{lost}"
     excess = _excess_ratios(report, limits)
-    flags = [f"{flag} {getattr(report, name)}" for name, flag in _SIZES.items() if name in excess]
+    flags = [
+        f"{flag} {getattr(report, name)}" for name, flag in _FLAG_OF_SIZE.items() if name in excess
+    ]
     if _TIME in excess:
         flags.append(f"--max-time {ceil(1e3 * (report.worst_milliseconds or 0.0))}us")
     if report.loss is not None and report.loss.value > (limits.loss or 0.0):
         flags.append(f"--max-loss {ceil(1e4 * report.loss.value) / 100:g}%")
-    if report.loss is not None and len(flags) == len(broken):
+    # Each flag lifts one of the `broken` limits. Others, such as a class's recall, have none here.
+    lifts_all_limits = len(flags) == len(broken)
+    if report.loss is not None and lifts_all_limits:
         yield f"it would meet {' '.join(flags)}"
 
 
@@ -163,7 +202,7 @@ def _baseline_lines(plan: Plan, near: CandidateRow) -> Iterator[str]:
 
 def _format_sizes(report: CandidateReport) -> str:
     units = ("B of flash", "B of RAM", "instructions")
-    numbers = (getattr(report, name) for name in _SIZES)
+    numbers = (getattr(report, name) for name in _FLAG_OF_SIZE)
     return ", ".join(f"{n:,} {unit}" for n, unit in zip(numbers, units, strict=True) if n)
 
 
@@ -185,7 +224,8 @@ def suggest_int8_weights(plan: Plan, result: CompileResult) -> tuple[str, ...]:
             memory = row.board.capability_class().memory
             regions = [each.length for each in memory if each.kind is MemoryKind.FLASH]
             flash = plan.order.race.limits.flash_bytes or max(regions, default=0)
-            if model.weight_bytes / 4 < flash < model.weight_bytes:
+            int8_weight_bytes = model.weight_bytes / 4
+            if int8_weight_bytes < flash < model.weight_bytes:
                 return (Code.INT8_WEIGHTS_MAY_FIT(),)
     return ()
 

@@ -52,59 +52,79 @@ def make_build_work_items(
         Rejection: the compiler, kernels or options are not valid.
     """
     chosen = chosen_compilers(order.compiler, described)
-    options = order.options
-    if updatable := order.build_options().get("updatable") or options.get(WEIGHTS_BLOCK) == "on":
-        chosen, options = choose_for_updatable(order, chosen, device)
-    if means_native(order.compiler, described):
+    compiler_options = order.options
+    is_updatable = (
+        order.build_options().get("updatable") or order.options.get(WEIGHTS_BLOCK) == "on"
+    )
+    if is_updatable:
+        chosen, compiler_options = choose_for_updatable(order, chosen, device)
+    if means_native(order.compiler, described):  # the order has a former name of our own compiler
         chosen = without_slower(chosen, inspection.summary, device.core, first=order.first)
-    absent: list[WorkItem | CandidateReport] = []
+
+    candidates: list[WorkItem | CandidateReport] = []
+    # A compiler that the user has named is not filtered out: its rejection says what it lacks.
     if order.compiler in RACES:
-        chosen = keep_compilers_for_board(
-            keep_capable_compilers(order, chosen, inspection.summary), inspection.summary, device
-        )
-        if device.accelerator and not (updatable or any(each.accelerators for each in chosen)):
-            absent.append(missing_compiler_report(device.accelerator))
-    if order.float_races and inspection.source_digest != order.model.digest:
-        # A compiler that quantises for itself has the original, and needs no form made of that.
+        capable = keep_capable_compilers(order, chosen, inspection.summary)
+        chosen = keep_compilers_for_board(capable, inspection.summary, device)
+        has_accelerator_compiler = any(each.accelerators for each in chosen)
+        # An updatable job has dropped that compiler above, even if it is installed.
+        if device.accelerator and not has_accelerator_compiler and not is_updatable:
+            candidates.append(missing_compiler_report(device.accelerator))
+
+    # A compiler that quantises for itself gets the original model, and none that we derive from it.
+    # This filter comes last, so that such a compiler is not reported as missing.
+    is_derived_model = inspection.source_digest != order.model.digest
+    if is_derived_model and order.float_races:
         chosen = [each for each in chosen if not each.can.calibration_samples]
         if not chosen:
-            return absent
-    class_count = len(order.classes or ()) or (2 if inspection.binary else 0)
-    making = BuildSettings(
-        device.capability_class() if device.chip else _cached_capability_class(device),
-        symbol_prefix(order.name),
-        order.objective,
-        options,
-        order.shapes,
+            return candidates
+
+    settings = BuildSettings(
+        target=device.capability_class() if device.chip else _cached_capability_class(device),
+        name=symbol_prefix(order.name),
+        objective=order.objective,
+        options=compiler_options,  # the user's, and the one that --updatable implies
+        shapes=order.shapes,
         race=order.compiler in RACES or not _picks_a_variant(order, chosen),
-        module=ModuleSettings(
-            classes=order.classes or (),
-            anomaly=_anomaly_score(order, inspection.summary),
-            detector=_header_detector_settings(order, inspection.summary),
-            sensor=order.sensor,
-            logit=ends_in_one_logit(inspection.summary, class_count, order.meanings or {}),
-            **board_build_options(device) | order.build_options(),
-        ),
-        flash_counts=_flash_size_matters(order, inspection.summary, device),
-        ram_counts=_ram_size_matters(order, inspection.summary, device),
+        module=_make_module_settings(order, inspection, device),
+        flash_matters=_flash_size_matters(order, inspection.summary, device),
+        ram_matters=_ram_size_matters(order, inspection.summary, device),
         ram=order.race.limits.ram_bytes,
-        of_board=board_options(device, order.options),
+        board_options=board_options(device, asked=order.options),
         calibration=order.calibration.samples.digest if order.calibration else None,
-        able=tuple(
-            each.name
-            for each in sorted(described, key=lambda each: each.name)
-            if suits_accelerator(each, device.accelerator)
-            and not each.can.lacking(inspection.summary)
-        ),
+        capable_compilers=_name_capable_compilers(described, inspection.summary, device),
     )
-    check_classes(making.module.classes, inspection.summary)
+    check_classes(settings.module.classes, inspection.summary)
     compilers = {each.name: each for each in chosen}
-    return absent + [
-        step
-        if isinstance(step, CandidateReport)
-        else _wrap_as_work_item(step, compilers[step.compiler], service_of(step.compiler))
-        for step in make_candidate_jobs(inspection, chosen, making, service_of)
-    ]
+    for job in make_candidate_jobs(inspection, chosen, settings, service_of):
+        if isinstance(job, CandidateReport):  # rejected without a build
+            candidates.append(job)
+        else:
+            service = service_of(job.compiler)
+            candidates.append(_wrap_as_work_item(job, compilers[job.compiler], service))
+    return candidates
+
+
+def _make_module_settings(
+    order: CompileOrder, inspection: Inspection, device: DeviceProfile
+) -> ModuleSettings:
+    class_count = len(order.classes or ()) or (2 if inspection.binary else 0)
+    return ModuleSettings(
+        classes=order.classes or (),
+        anomaly=_anomaly_score(order, inspection.summary),
+        detector=_header_detector_settings(order, inspection.summary),
+        sensor=order.sensor,
+        logit=ends_in_one_logit(inspection.summary, class_count, order.meanings or {}),
+        **board_build_options(device) | order.build_options(),
+    )
+
+
+def _name_capable_compilers(
+    described: Sequence[CompilerDescription], summary: ModelSummary, device: DeviceProfile
+) -> tuple[str, ...]:
+    """Return the compilers that can build the model's features, stream and state for the board."""
+    for_board = (each for each in described if suits_accelerator(each, device.accelerator))
+    return tuple(sorted(each.name for each in for_board if not each.can.lacking(summary)))
 
 
 def _anomaly_score(order: CompileOrder, summary: ModelSummary) -> AnomalyScore | None:
@@ -115,14 +135,13 @@ def _anomaly_score(order: CompileOrder, summary: ModelSummary) -> AnomalyScore |
 
 
 def _header_detector_settings(order: CompileOrder, summary: ModelSummary) -> HeaderDetector | None:
-    """Return the event detector's settings for the C header, after checking that the
-    model suits.
-    """
+    """Return the event detector's settings for the C header; refuse them if they do not suit."""
     if order.detector is None:
         return None
     number = scores_index(summary.outputs)
     if number is None or not is_continuous(summary.stream, summary.front_end):
         raise UsageError("--detector needs a model with class scores, and --stream or --state")
+    # Called only for its check of the classes to ignore.
     order.detector.mask(summary.outputs[number].size, order.classes or (), "--detector")
     return order.detector
 
@@ -147,8 +166,10 @@ def _cached_capability_class(device: DeviceProfile) -> CapabilityClass:
 
 def _flash_size_matters(order: CompileOrder, summary: ModelSummary, device: DeviceProfile) -> bool:
     """Return whether flash size matters: it is an objective, or the model may barely fit."""
-    rooms = order.race.limits.flash_bytes, device.capability_class().capacity(MemoryKind.FLASH)
-    tight = any(room is not None and room < summary.weight_bytes + _CODE_BYTES for room in rooms)
+    capacities = order.race.limits.flash_bytes, device.capability_class().capacity(MemoryKind.FLASH)
+    tight = any(
+        size is not None and size < summary.weight_bytes + _CODE_BYTES for size in capacities
+    )
     return tight or Objective.FLASH in order.race.of(order.objective)
 
 
@@ -159,7 +180,9 @@ def _ram_size_matters(order: CompileOrder, summary: ModelSummary, device: Device
     """
     if Objective.RAM in order.race.of(order.objective):
         return True
-    if order.first or order.race.limits.ram_bytes is not None:
+    if order.first:  # --first asks for any usable module soon, not for the best one
+        return False
+    if order.race.limits.ram_bytes is not None:  # `make_candidate_jobs` adds builds for that limit
         return False
     return needs_much_ram(summary, device.capability_class())
 
