@@ -32,19 +32,21 @@ class Rights:
 
 def operator_rights() -> Rights:
     """Return all rights, including those on the bucket itself, to create it and clean it up."""
-    return Rights(("*",), ("*",), ("*",), ("*",), all=True)
+    return Rights(read=("*",), write=("*",), list=("*",), delete=("*",), all=True)
 
 
 def scheduler_rights() -> Rights:
     """Return the rights to read everything, and to write uploads, modules for tenants, records and
     facts about pools, and the devices, rollouts and webhooks that arrive over HTTP.
     """
-    places = ("blobs/*", "jobs/*", "pools/*", "races/*", "tenants/*", "fleets/*", _PROBE)
-    written_anew = ("jobs/*", "pools/*", "races/*", "fleets/*", _PROBE)
+    written = ("blobs/*", "jobs/*", "pools/*", "races/*", "tenants/*", "fleets/*", _PROBE)
     listed = ("modules/*", "races/*", "fleets/*", "jobs/*", "tenants/*")
-    deleted = written_anew
+    # Only records that change as the farm runs. Uploads and tenants' modules are written once.
+    deleted = ("jobs/*", "pools/*", "races/*", "fleets/*", _PROBE)
     hooks = ("webhooks/*",)
-    return Rights(("*",), places + hooks, listed + hooks, deleted + hooks, own=("*",))
+    return Rights(
+        read=("*",), write=written + hooks, list=listed + hooks, delete=deleted + hooks, own=("*",)
+    )
 
 
 def worker_rights(pool: str) -> Rights:
@@ -54,20 +56,20 @@ def worker_rights(pool: str) -> Rights:
     """
     own = tuple(f"{kind}/{pool}/*" for kind in ("actions", "references", "accuracies"))
     write = (*own, "modules/*", "blobs/*", _PROBE)
-    return Rights((*write, "models/*"), write, (), (*own, _PROBE), own=(*own, _PROBE))
+    return Rights(read=(*write, "models/*"), write=write, delete=(*own, _PROBE), own=(*own, _PROBE))
 
 
 def for_board_pool(pool: str) -> Rights:
     """Return the rights of a pool with real boards: to read modules and write its measurements."""
     own = (f"accuracies/{pool}/*", _PROBE)
-    return Rights((*own, "modules/*"), own, (), own, own=own)
+    return Rights(read=(*own, "modules/*"), write=own, delete=own, own=own)
 
 
 def for_prepare_pool() -> Rights:
     """Return the rights of the pool that inspects and quantises: to read and write models."""
     places = ("blobs/*", "models/*", "quantisations/*", _PROBE)
     own = ("models/*", "quantisations/*", _PROBE)
-    return Rights(places, places, (), own, own=own)
+    return Rights(read=places, write=places, delete=own, own=own)
 
 
 def tenant_rights(name: str) -> Rights:
@@ -77,7 +79,8 @@ def tenant_rights(name: str) -> Rights:
     fleet = f"fleets/{name}/*"
     own = (f"tenants/{name}/*", f"jobs/{name}/*", fleet)
     listed = (fleet, f"tenants/{name}/history/*", f"tenants/{name}/usage/*")
-    return Rights(own, (f"tenants/{name}/blobs/*", fleet), listed, (fleet,), own=own)
+    written = (f"tenants/{name}/blobs/*", fleet)
+    return Rights(read=own, write=written, list=listed, delete=(fleet,), own=own)
 
 
 def aws_policy(rights: Rights, bucket: str) -> dict[str, Any]:

@@ -90,7 +90,12 @@ def check_record_passes(client: Any, bucket: str, prefix: str) -> None:
 
 
 def send_probes_whole(client: Any) -> None:
-    """Have `client` send the body of `check_record_passes`, which the server would decline."""
+    """Make `client` send the body of each write of `check_record_passes`.
+
+    botocore adds ``Expect: 100-continue`` to a PUT, and holds the body back until the server
+    agrees. Once the object exists, the server refuses the conditional write by its headers alone.
+    No large packet would then be sent, so that header is removed.
+    """
 
     def remove_expect_header(request: Any, **_: object) -> None:
         if request.url.endswith(_RECORD_PATH):
@@ -101,6 +106,8 @@ def send_probes_whole(client: Any) -> None:
 
 def write_probe(client: Any, bucket: str, prefix: str, folder: str, size: int) -> None:
     """Replace the probe of `folder` by `size` bytes, random so that no server compresses them.
+
+    `AccessProbe` downloads this object. In a folder that it checks, write 0 bytes afterwards.
 
     Raises:
         StoreFull: the server has no room for them.
@@ -114,22 +121,22 @@ def write_probe(client: Any, bucket: str, prefix: str, folder: str, size: int) -
 def _run_put_round(client: Any, bucket: str, prefix: str, pool: ThreadPoolExecutor) -> bool:
     """Let writers race for one key; return False if that has shown nothing."""
     key = f"{prefix}{_FOLDER}/{secrets.token_hex(16)}"
-    line = threading.Barrier(_WRITERS)
+    start_together = threading.Barrier(_WRITERS)
 
     def write(number: int) -> bool:
-        line.wait()
+        start_together.wait()
         return _put(client, bucket, key, b"%d" % number)
 
     with translate_errors("probe", f"the bucket {bucket}"):
         try:
             won = [number for number, first in enumerate(pool.map(write, range(_WRITERS))) if first]
-            held = client.get_object(Bucket=bucket, Key=key)["Body"].read()
+            stored = client.get_object(Bucket=bucket, Key=key)["Body"].read()
             late = _put(client, bucket, key, b"late")
         finally:
             client.delete_object(Bucket=bucket, Key=key)
     if not won and not late:  # the winner's answer was lost, and its retry met its own object
         return False
-    if len(won) != 1 or late or held != b"%d" % won[0]:
+    if len(won) != 1 or late or stored != b"%d" % won[0]:
         raise StoreError(
             f"the S3 server does not honour conditional writes (If-None-Match): of {_WRITERS} "
             f"writers at once {len(won)} won, {'and' if late else 'but not'} one that came later; "

@@ -143,6 +143,7 @@ def private_keys(folder: Path) -> list[LocalSigner]:
 
 
 def _load_private_keys(paths: Iterable[Path]) -> list[LocalSigner]:
+    """Load existing keys for `image_keys`. As with `load_signer_file`, any file mode is taken."""
     found = []
     for path in sorted(paths):
         with _as_store_errors(path):

@@ -56,8 +56,10 @@ def read(path: Path, given: Overrides) -> Derived:
     core = _detect_core(config, known)
     if core is None:
         raise InvalidBoard(f"{path}: the core of {soc[:60]} is not one that tinymlaas builds for")
+    # A chip may have two different cores, and the table describes only one. On RISC-V a difference
+    # does not show that: there the core's name follows from the extensions that the build enables.
     if known is not None and known.profile.core is not core and not config.is_on("RISCV"):
-        known = None  # another core of that chip
+        known = None
     assumed = dict(known.assumed) if known else {}
     assumed.pop("part", None)  # about cores and reserved memory, which the build has settled
     # Elsewhere this symbol is the rate of a timer, such as the 32,768 Hz of an nRF.
@@ -181,5 +183,6 @@ def _with_extensions(
             "the FPU is not used, because this build leaves it off; float models are far faster "
             "with CONFIG_FPU=y in prj.conf"
         )
-    dsp = record.dsp[-1] if config.is_on("ARMV8_M_DSP") else record.dsp[0]
+    # `record.dsp` lists what the core can have: (False, True) if DSP is optional, else one value.
+    dsp = config.is_on("ARMV8_M_DSP") if len(record.dsp) > 1 else record.dsp[0]
     return profile.model_copy(update={"fpu": fpu, "float_abi": abi, "mve": mve, "dsp": dsp})

@@ -12,8 +12,8 @@ from tinymlaas.broker.topology import Argument, Binding, Names, Queue, Topology,
 from tinymlaas.contract.job.client_messages import JobState
 
 PAUSES = (5, 5, 60, 60, 600, 600, *[3600] * 5, *[21_600] * 11)  # seconds; three days in all
-_DELIVERIES = 1000  # each restart of a scheduler is one
-_ATTEMPTS = 1_000_000
+_MAX_DELIVERIES = 1000  # of one message by RabbitMQ; each restart of a scheduler uses one
+_MAX_QUEUED_REQUESTS = 1_000_000  # in each queue of webhooks to send or to retry
 
 
 def events(names: Names) -> str:
@@ -38,31 +38,36 @@ def delayed(names: Names, seconds: float) -> str:
 
 def with_webhook_queues(farm: Topology, names: Names) -> Topology:
     """Return the topology `farm` with the queues of webhooks."""
-    # A full queue that refused ends would keep jobs from ending, as once webhooks are switched off.
-    of_events: dict[str, Argument] = {
+    # A job ends only when all bound queues have accepted its event. So a full queue must drop its
+    # oldest event, and not refuse the new one. It fills up if webhooks are switched off later.
+    event_arguments: dict[str, Argument] = {
         "x-queue-type": "quorum",
-        "x-delivery-limit": _DELIVERIES,
+        "x-delivery-limit": _MAX_DELIVERIES,
         "x-max-length-bytes": 1 << 30,
         "x-overflow": "drop-head",
     }
-    many: dict[str, Argument] = {"x-max-length": _ATTEMPTS}
-    waiting = task_arguments(due(names), _DELIVERIES) | many
+    length_limit: dict[str, Argument] = {"x-max-length": _MAX_QUEUED_REQUESTS}
+    # A message that expires in a delay queue is dead-lettered to the queue of due webhooks.
+    delay_arguments = task_arguments(due(names), _MAX_DELIVERIES) | length_limit
     queues = (
-        Queue(events(names), "ends of jobs and rollouts, for webhooks", of_events),
+        Queue(events(names), "ends of jobs and rollouts, for webhooks", event_arguments),
         Queue(
-            due(names), "webhooks to send", task_arguments(names.dead_letters, _DELIVERIES) | many
+            due(names),
+            "webhooks to send",
+            task_arguments(names.dead_letters, _MAX_DELIVERIES) | length_limit,
         ),
         *(
             Queue(
-                delayed(names, each), "webhooks to retry", waiting | {"x-message-ttl": each * 1000}
+                delayed(names, each),
+                "webhooks to retry",
+                delay_arguments | {"x-message-ttl": each * 1000},
             )
             for each in sorted(set(PAUSES))
         ),
     )
     bindings = (
         *(Binding(names.results, events(names), f"*.*.{each}") for each in JobState if each.final),
-        Binding(
-            names.rollout_events, events(names), "#"
-        ),  # a halted or overdue rollout has ended too
+        # Every event of a rollout counts as an end, also that it is halted or overdue.
+        Binding(names.rollout_events, events(names), "#"),
     )
     return Topology(farm.exchanges, farm.queues + queues, farm.bindings + bindings)

@@ -52,10 +52,8 @@ def define_large(array: Constant) -> str:
     data = np.ascontiguousarray(array.data, array.data.dtype.newbyteorder("<")).reshape(-1)
     content = data.view(np.uint8)
     *starts, last = range(0, data.nbytes, _ROW_BYTES)
-    alignment = max(array.alignment, 8 * array.paired)
-    aligned = f"_Alignas({alignment}) " if data.itemsize < alignment else ""
     lines = (
-        f"static const {'NN_LINED ' if array.lined else aligned}union {{",
+        f"static const {_alignment_specifier(array)}union {{",
         f"  struct {{ unsigned char rows[{len(starts)}][{_ROW_BYTES}], "
         f"last[{data.nbytes - last}]; }} bytes;",
         f"  {array.ctype} values[{data.size}];",
@@ -66,6 +64,16 @@ def define_large(array: Constant) -> str:
         f"#define {array.name} ({array.name}.values)\n",
     )
     return "\n".join(lines)
+
+
+def _alignment_specifier(array: Constant) -> str:
+    """Return the C that aligns `array`; nothing if its elements' own alignment is enough."""
+    if array.lined:  # it begins at a cache line, whose size the kernel's header puts in this macro
+        return "NN_LINED "
+    alignment = array.alignment
+    if array.paired:  # its kernel loads two words at once, which should lie in one line of flash
+        alignment = max(alignment, 8)
+    return f"_Alignas({alignment}) " if array.data.itemsize < alignment else ""
 
 
 def _escape_as_c_string(content: NDArray[np.uint8]) -> str:

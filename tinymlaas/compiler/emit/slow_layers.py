@@ -1,4 +1,8 @@
-"""Says why a layer that is large enough for a fast kernel has a slower or a scalar one."""
+"""Says why a layer that is large enough for a fast kernel has a slower or a scalar one.
+
+A module does not record why a kernel was declined. So the table of kernels is asked again, with a
+*probe*: a context that has unlimited RAM, and collects the reasons of the kernels that decline.
+"""
 
 from __future__ import annotations
 
@@ -61,18 +65,22 @@ def explain_slow_layers(
     no fast kernel for its kind, and no vector unit either.
     """
     context = KernelContext(target, switches)
-    if not KernelFamily.FAST.is_wanted(switches) or KernelFamily.SIMD.runs_on(context):
+    if not KernelFamily.FAST.is_wanted(switches):
+        return {}
+    if KernelFamily.SIMD.runs_on(context):  # AVX2, NEON and the like come before fast kernels
         return {}
     layers = [step.layer for step in module.program.steps]
-    times = small_layer_factor(layers, context, switches.turns)
+    # As in the build, a layer counts as larger if it runs often, or if small layers dominate.
+    size_factor = small_layer_factor(layers, context, switches.turns)
     isa = context.isa
     reasons: dict[str, str] = {}
     for kernel in _list_kernels(module):
         layer = kernel.step.layer
         reason = ""
-        large = is_worth_fast_kernel(layer, context, times)
-        if large and isinstance(layer, _WEIGHTED) and not (isa.pie and kernel.vector):
-            reason = _explain(kernel.part, context, fast=kernel.tier in _FAST)
+        large = is_worth_fast_kernel(layer, context, size_factor)
+        has_best_kernel = isa.pie and kernel.vector  # nothing beats Espressif's vector unit, PIE
+        if large and isinstance(layer, _WEIGHTED) and not has_best_kernel:
+            reason = _explain_weighted(kernel.part, context, fast=kernel.tier in _FAST)
         scalar = (isa.pie or isa.family is Family.MVE) and not kernel.vector
         if scalar and not reason and _computes_much(module, kernel.step):
             reason = f"no vector kernel: {_explain_scalar(kernel, context, large=large)}"
@@ -122,13 +130,19 @@ def _explain_scalar(kernel: _Kernel, context: KernelContext, *, large: bool) -> 
     return "there is none for this operator with this type and shape"
 
 
-def _explain(layer: Layer, context: KernelContext, *, fast: bool) -> str:
+def _explain_weighted(layer: Layer, context: KernelContext, *, fast: bool) -> str:
+    """Return why a convolution or dense layer lacks its fastest kernel; empty if it has that.
+
+    `fast` says whether it has got one of the fast kernels.
+    """
     if isinstance(layer, Transposed) or count_groups(layer) > 1:  # it is made of plain convolutions
         probe = context.with_no_reasons()
         code = fast_kernel(layer, "probe", probe)
         if probe.reasons:
             return f"no fast kernel for its parts: {probe.reasons[0]}"
         return f"no fast kernel: {_NO_RAM}" if code and not fast else ""
+    # With PIE, only layers without vector code get here, and even a `fast` one needs a reason.
+    # Other cores have no kernels of this family, and so give none.
     if why := _explain_absence(layer, context, KernelFamily.VECTOR_UNIT):
         return f"no vector kernel: {why}"
     if fast:

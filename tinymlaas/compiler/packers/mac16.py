@@ -9,7 +9,11 @@ from tinymlaas.compiler.packers.int8 import Arrays, int8_packer
 from tinymlaas.compiler.packers.layouts import pad_taps
 from tinymlaas.compiler.packers.scale import fit_scale, scale_numbers
 
-BITS = 2  # sums are rescaled as 4 × sum
+# The kernel shifts each sum left by so many bits. Two are the fewest with which TFLite's two
+# roundings merge into one multiplication and one shift; see `packers.scale`.
+BITS = 2
+_INPUT_OFFSET = 128
+_WORD_BYTES = 4
 
 
 @int8_packer("conv-mac16/1", any_scale=True)
@@ -18,10 +22,14 @@ def pack_mac16(folded: FoldedLayer) -> Arrays | None:
 
     The result is None if no such parameters give exact results.
     """
-    numbers = scale_numbers(folded, BITS, signed=folded.signed)
-    plain = None if numbers is None else (folded.bias, numbers)
-    if (fitted := plain or fit_scale(folded, BITS, signed=folded.signed)) is None:
-        return None
-    bias = fitted[0] - 128 * folded.weights.sum(axis=1, dtype=np.int64)
-    params = np.column_stack([bias << BITS, fitted[1]]).astype(np.int32)
-    return {"weights": pad_taps(folded.weights, 4), "params": params}
+    bias = folded.bias.astype(np.int64)
+    rescaling = scale_numbers(folded, BITS, signed=folded.signed)
+    if rescaling is None:  # an extreme scale, for which another bias may give the same outputs
+        fitted = fit_scale(folded, BITS, signed=folded.signed)
+        if fitted is None:
+            return None
+        bias, rescaling = fitted
+    # The offset of the inputs adds this to each channel's sum, so the bias takes it off again.
+    surplus = _INPUT_OFFSET * folded.weights.sum(axis=1, dtype=np.int64)
+    params = np.column_stack([(bias - surplus) << BITS, rescaling]).astype(np.int32)
+    return {"weights": pad_taps(folded.weights, _WORD_BYTES), "params": params}

@@ -54,6 +54,7 @@ from tinymlaas.models.summary import inspect
 from tinymlaas.samples.readers import ModelTensors
 
 _MAX_SAMPLES = 1000  # of each of the user's files
+_MAX_NAMED_LIBRARIES = 2  # `add_mark` keeps only 48 characters of their names and versions
 # in onnx.TensorProto
 _FLOAT = 1
 _INT64 = 7
@@ -90,8 +91,8 @@ def convert_model(model: Any, samples: UserSamples) -> Conversion:
         UnsupportedModel: it cannot be converted, or then predicts something else.
     """
     classical_libraries.require_libraries(())
-    plain = _unwrap_fitted(model)
-    title = _name_model(plain)
+    estimator = _unwrap_fitted(model)
+    title = _name_model(estimator)
     try:
         with warnings.catch_warnings(action="ignore"), np.errstate(all="ignore"):
             return _convert_and_compare(model, samples)
@@ -143,40 +144,53 @@ def _reject_unfitted(model: Any, title: str) -> None:
 
 
 def _convert_and_compare(model: Any, samples: UserSamples) -> Conversion:
-    plain = unwrap(model)
-    strict = tree_estimators.is_tree_estimator(plain.model) and not is_composite(plain)
-    columns = find_columns(plain.steps[0][1])
-    count = _count_columns(plain.steps[0][1])
-    numbered = number_categories(model, count)
+    """Export the user's `model`, and compare the result with its own predictions.
+
+    The model has two more forms here. `unwrapped` is a flat list of the steps that compute, which
+    shows what kind it is. `numbered` takes codes in place of text, as a module does.
+    """
+    unwrapped = unwrap(model)
+    _, first_step = unwrapped.steps[0]
+    columns = find_columns(first_step)
+    column_count = _count_columns(first_step)
+    numbered = number_categories(model, column_count)
     predictor = Predictor(model, columns, numbered.categorical, numbered.texts)
-    if strict:
-        export = _export_trees(plain.model, predictor)
+    is_only_trees = tree_estimators.is_tree_estimator(unwrapped.model) and not is_composite(
+        unwrapped
+    )
+    if is_only_trees:
+        export = _export_trees(unwrapped.model, predictor)
+    elif is_composite(unwrapped):
+        export = _export_composite(numbered.model, column_count, predictor)
     else:
-        export = (_export_composite if is_composite(plain) else _export_estimator)(
-            numbered.model, count, predictor
-        )
+        export = _export_estimator(numbered.model, column_count, predictor)
     for place, column in numbered.texts.items():
         export.features[place].categories = column.list_taken_codes()
-    special = numbered.describe_columns(columns)
-    export.marks += input_columns.encode_columns(special)
-    name = column_names.join_names(columns) or "input"
-    data = _serialise(export, export.outputs, name)
-    found = inspect(data, "converted")  # compilers get this form, so it is the one to compare
+    text_and_unused_columns = numbered.describe_columns(columns)
+    export.marks += input_columns.encode_columns(text_and_unused_columns)
+    input_name = column_names.join_names(columns) or "input"
+    data = _serialise(export, export.outputs, input_name)
+    inspected = inspect(data, "converted")  # compilers get this form, so it is the one to compare
     predictions = [prediction for _, prediction in export.outputs]
-    comparison = Comparison(OnnxReference(found.model), predictions, strict, export.features)
+    # Trees only compare their inputs, so rounding cannot excuse a different prediction.
+    comparison = Comparison(
+        OnnxReference(inspected.model), predictions, strict=is_only_trees, features=export.features
+    )
     labels = list_labels(model, export.classes) if predictions[0].exact else {}
-    verdict = comparison.judge(_read_rows(samples, found.summary.inputs, special), labels)
+    verdict = comparison.judge(
+        _read_rows(samples, inspected.summary.inputs, text_and_unused_columns), labels
+    )
     meanings = tuple(export.meanings.items())
     marked = add_mark(data, _name_libraries(model), verdict.inputs)
-    steps = step_names.name_layers(plain.model, found.model)
-    names = (("", type(plain.model).__name__), *steps)
+    steps = step_names.name_layers(unwrapped.model, inspected.model)
+    names = (("", type(unwrapped.model).__name__), *steps)
     return Conversion(marked, verdict.samples, meanings, names, notes=verdict.notes)
 
 
 def _name_libraries(model: Any) -> str:
     used = set(map(classical_libraries.library_of, sklearn_export.walk_estimators(model)))
     titles = classical_libraries.TITLES
-    names = [name for name in titles if name in used][:2]
+    names = [name for name in titles if name in used][:_MAX_NAMED_LIBRARIES]
     return " and ".join(f"{titles[n]} {sys.modules[n].__version__}" for n in names)
 
 
@@ -239,12 +253,12 @@ def _add_booster_output(
 
 def _export_composite(model: Any, count: int, predictor: Predictor) -> _Export:
     nodes = Builder(OPSETS[""], _PREFIX)
-    plain = unwrap(model).model
+    estimator = unwrap(model).model
     export = _Export(nodes, nodes.fresh_name(), [probes.Feature() for _ in range(count)])
-    probes.describe_estimator(plain, export.features)
+    probes.describe_estimator(estimator, export.features)
     composer = Composer(nodes)
     source = Source(export.x, count)
-    classes = getattr(plain, "classes_", None)
+    classes = getattr(estimator, "classes_", None)
     if classes is None:
         _add_output(export, predictor, composer.add_values(model, source), _VALUES, "predict")
     elif isinstance(classes, list):  # one list of classes for each output
@@ -255,12 +269,12 @@ def _export_composite(model: Any, count: int, predictor: Predictor) -> _Export:
             _add_scores(export, predictor, composer.add_probabilities(model, source))
         elif hasattr(model, "decision_function"):
             _add_scores(export, predictor, composer.add_decisions(model, source))
+    # With a threshold, the label need not be the class with the highest score. The file says so.
     if (threshold := unwrap(model).threshold) and threshold.method == "predict_proba":
-        export.marks += class_names.Decision(
-            threshold.positive, place_threshold(threshold)
-        ).encode()
-    elif composer.has_threshold:
-        export.marks += class_names.Decision().encode()
+        decision = class_names.Decision(threshold.positive, place_threshold(threshold))
+        export.marks += decision.encode()
+    elif composer.has_threshold:  # in a member, or not on a probability: only the label shows it
+        export.marks += class_names.Decision(threshold=None).encode()
     return export
 
 
@@ -309,8 +323,10 @@ def _add_scores(export: _Export, predictor: Predictor, value: str) -> None:
 
 
 def _add_label(export: _Export, predictor: Predictor, value: str, classes: Any) -> None:
-    by_place = classes is not None and class_numbers(classes) is None
-    name = _LABEL + class_names.PLACE * by_place
+    # A module cannot output text or a fraction as its label, so it gives the class's index. A
+    # suffix of the output's name says so.
+    is_index = classes is not None and class_numbers(classes) is None
+    name = _LABEL + class_names.PLACE if is_index else _LABEL
     compute = partial(predictor.predict_labels, classes)
     export.outputs.append((value, Prediction(name, "predict", compute, exact=True)))
     export.classes = classes
@@ -341,6 +357,8 @@ def _serialise(export: _Export, outputs: Sequence[tuple[str, Prediction]], name:
     listed = [helper.make_opsetid(*each) for each in sorted((opsets | OPSETS).items())]
     model = helper.make_model(graph, opset_imports=listed, ir_version=_IR_VERSION)
     model.functions.extend(getattr(export.base, "functions", ()))
+    # A module cannot raise an error for an unknown category. Nor may the run on zeros below.
+    allow_unknown_categories(model)
     _declare_output_shapes(model)
     if export.classes is not None:
         numbers = class_numbers(export.classes)
@@ -356,7 +374,6 @@ def _declare_output_shapes(model: Any) -> None:
     from onnx import helper
 
     size = model.graph.input[0].type.tensor_type.shape.dim[1].dim_value
-    allow_unknown_categories(model)
     results = OnnxReference(model.SerializeToString()).run([np.zeros((1, size), np.float32)])
     for value, result in zip(model.graph.output, results, strict=True):
         kind = value.type.tensor_type.elem_type

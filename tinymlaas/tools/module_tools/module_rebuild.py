@@ -212,8 +212,10 @@ def make_rebuild_job(
         ),
         calibration=own.calibration if own else None,
     )
-    if MODEL_PATH not in archive.members:
+    is_compressed = MODEL_PATH in archive.members  # only such a module includes its model there
+    if not is_compressed:
         return job
+    # Its manifest has a digest that also covers the original model, and the rebuild must match it.
     original = record.compressed_from or archive.manifest.model_digest  # older ones name none
     action = compressed_action_digest(job.action_digest, original)
     return job.model_copy(update={"action_digest": action, "compressed_from": original})

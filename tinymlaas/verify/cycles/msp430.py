@@ -1,6 +1,7 @@
 """Gives the cycles of MSP430 instructions, from TI's SLAU445, tables 4-9 and 4-10.
 
 The time of an instruction follows from its first word alone, even that of a jump.
+RETI is not priced, since a module has no interrupt handler.
 """
 
 from __future__ import annotations
