@@ -9,6 +9,7 @@ from onnx import TensorProto, helper
 from tests.fuzz.graphs import onnx_moves, tflite_moves
 from tests.unit.compiler.onnx_networks import NETWORKS, Net, samples
 from tests.unit.models.builders import onnx_model
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.summary import inspect
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 
@@ -38,6 +39,20 @@ def test_float64_random_graphs_match_the_reference(moves):
     for seed in range(30):
         graph = moves.grown(np.random.default_rng(seed), quantised=False, mixed=False)
         assert_alike(runners_of(graph.file()), graph.samples()[0])
+
+
+def test_a_spent_budget_is_a_refusal_at_whichever_call_it_ends(monkeypatch):
+    n = Net(1, 4)
+    runners = runners_of(n.model(n("Relu", "x")))
+    sample = [np.ones((1, 4), np.float32)]
+    runners.open_float64_runtime().run(sample)  # so that no import is interrupted below
+    for budget in range(300):
+        monkeypatch.setattr("tinymlaas.verify.reference.runners._MAX_FLOAT64_CALLS", budget)
+        runtime = runners.open_float64_runtime()
+        with pytest.raises(UnsupportedModel):
+            list(map(runtime.run, [sample] * (budget + 1)))
+        with pytest.raises(UnsupportedModel):
+            runtime.run(sample)
 
 
 def test_nothing_is_rounded_between_the_operators():

@@ -257,17 +257,22 @@ class _NumPyReference:
         if self._calls_left < 0:
             raise _BudgetExceeded
 
+    def _compute_within_budget(self, inputs: Sequence[Array]) -> list[Array]:
+        # Any call or return may exceed the budget, even the call that ends the counting. So all of
+        # this must run inside `_call_wrapping_errors`. Python removes a hook that has raised.
+        sys.setprofile(self._charge_call_budget)
+        try:
+            return self._compute(inputs)
+        finally:
+            sys.setprofile(None)
+
     def reset(self) -> None:
         """Do nothing, since the NumPy reference keeps no state between inferences."""
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:
         """Run one inference in the NumPy reference, within its budget of Python calls."""
         copies = [each.copy() for each in inputs]  # some operators write into their inputs
-        sys.setprofile(self._charge_call_budget)
-        try:
-            outputs = self._call_wrapping_errors(self._compute, copies)
-        finally:
-            sys.setprofile(None)
+        outputs = self._call_wrapping_errors(self._compute_within_budget, copies)
         specs = self._summary.outputs
         if [np.shape(each) for each in outputs] != [spec.shape for spec in specs]:
             raise InvalidModel(f"{self.name} computes outputs of different shapes")
