@@ -19,7 +19,7 @@ from tinymlaas.scheduler.jobs.admission import Admission, Policy, Quota
 from tinymlaas.scheduler.runtime.finisher import StoreWriter
 from tinymlaas.scheduler.runtime.finisher_work import Receipt, Work
 from tinymlaas.scheduler.runtime.store import FarmStore
-from tinymlaas.storage import job_history, keys, retention
+from tinymlaas.storage import damage, job_history, keys, retention
 from tinymlaas.storage.ledger import read_ledger
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.port import StoreUnavailable
@@ -84,6 +84,24 @@ def test_job_is_recorded_once_whichever_store_request_fails(fails: int) -> None:
     settled(HistoryWriter(store))
     assert listed(store) == ["b done", "a done", "earlier done"]
     assert counted(store) == Amounts(jobs=3, build_seconds=4.5, bytes=15)
+
+
+def test_damaged_ledger_is_reported_and_keeps_earlier_usage(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    reports: list[str] = []
+    monkeypatch.setattr(damage, "_listener", [lambda _, message: reports.append(message)])
+    store = Flaky()
+    limits = MonthlyLimits(jobs=2)
+    FarmStore(store).save_final(record("a"))
+    settled(HistoryWriter(store, lambda _: limits))
+    damaged = keys.usage_ledger_key("acme", read_ledger(store, "acme").number + 1)
+    store.put_if_absent(damaged, b'{"numb')
+    assert read_ledger(store, "acme").limits == limits
+    assert damaged.path in reports[0]
+    FarmStore(store).save_final(record("b"))
+    settled(HistoryWriter(store))
+    assert counted(store).jobs == 2
 
 
 def test_next_scheduler_writes_history_left_by_its_predecessor() -> None:
