@@ -157,7 +157,7 @@ def _clean_recordings(request: Request, notes: list[str]) -> _UserSplit:
     data = request.data
     stretches = [part for each in data.recordings for part in _split_by_label(each, data)]
     if not data.is_table or _are_repeats_rare(stretches):
-        stretches = _drop_duplicates(stretches, notes)
+        stretches = _drop_duplicates(stretches, data.classes, notes)
     for_training = [each for each in stretches if not is_for_testing(each.split)]
     for_test = [each for each in stretches if is_for_testing(each.split)]
     if not for_training:
@@ -344,7 +344,9 @@ def _are_repeats_rare(rows: Sequence[Recording]) -> bool:
     return _count_distinct(training) >= max(_MIN_DISTINCT_ROWS, _MIN_DISTINCT_SHARE * len(training))
 
 
-def _drop_duplicates(recordings: Sequence[Recording], notes: list[str]) -> list[Recording]:
+def _drop_duplicates(
+    recordings: Sequence[Recording], classes: Sequence[str], notes: list[str]
+) -> list[Recording]:
     """Remove duplicate recordings. If one copy is in the test split, that copy is kept."""
     digests = [hash_samples([each.readings[None]])[0] for each in recordings]
     tested = {d for d, x in zip(digests, recordings, strict=True) if is_for_testing(x.split)}
@@ -359,6 +361,16 @@ def _drop_duplicates(recordings: Sequence[Recording], notes: list[str]) -> list[
         notes.append(Code.DUPLICATES_ACROSS_SPLITS(count=copies_of_test))
     if repeats := len(recordings) - len(kept) - copies_of_test:
         notes.append(Code.DUPLICATES_LEFT_OUT(count=repeats))
+    conflicting = set[int]()
+    for digest, each in zip(digests, recordings, strict=True):
+        if class_of(each) != class_of(kept[digest]):
+            conflicting |= {class_of(each), class_of(kept[digest])}
+    if conflicting:
+        names = name_list([classes[at] for at in sorted(conflicting)])
+        notes.append(
+            f"equal recordings or windows have different labels, among {names}: only one label "
+            "of each was kept, so correct the wrong ones"
+        )
     return list(kept.values())
 
 

@@ -80,6 +80,14 @@ def test_duplicates_across_splits_are_named_and_not_trained_on():
     assert (len(parts.training.recordings), len(parts.test.recordings)) == (45, 51)
 
 
+@pytest.mark.parametrize("split", ["train", "test"])
+def test_duplicates_with_conflicting_labels_are_named(split):
+    windows = make_windows(classes=3, split="train")
+    mislabelled = replace(windows[2], readings=windows[0].readings, split=split)
+    notes = split_recordings(make_request([*windows, mislabelled])).notes
+    assert any("different labels, among '0', '2':" in note for note in notes)
+
+
 def test_groups_and_classes_that_do_not_suit_the_users_split_are_named():
     recordings = make_windows(split="train") + make_windows(classes=3, seed=1, split="test")
     assert list_codes(recordings) == ["class-not-trained", "groups-across-splits"]
