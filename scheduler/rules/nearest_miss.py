@@ -6,6 +6,7 @@ For a ``--max-loss`` job that has a winner, it reports that module's loss of acc
 from __future__ import annotations
 
 from collections.abc import Iterator
+from enum import IntEnum, auto
 from math import ceil, inf
 from typing import NamedTuple
 
@@ -68,17 +69,25 @@ def _is_evaluated_compression(report: CandidateReport) -> bool:
     return bool(report.compression and report.compression.layers)
 
 
+class _Miss(IntEnum):
+    """The ways in which a candidate can be too large or too slow, the nearest first."""
+
+    JOB_LIMITS = auto()  # it fits the board, so the user need only raise a limit
+    ACCELERATOR_MEMORY = auto()  # if the board has such a memory, compression aims at that
+    BOARD_MEMORY = auto()
+
+
 class _Distance(NamedTuple):
     """How far a candidate is from being usable. Fields are compared in order; less is nearer.
 
     Attributes:
-        overflows_board: Whether it was rejected for the board's memory.
-        excess: Its largest ratio of use to limit; or, if it overflows, a measure of its size.
+        kind: What it exceeds.
+        excess: By how much. Each kind has its own measure, so kinds are compared first.
         loss: Its loss of accuracy; infinite if that is not known.
         lacks_details: Breaks a tie in favour of the report that lists the compressed layers.
     """
 
-    overflows_board: bool
+    kind: _Miss
     excess: float
     loss: float
     lacks_details: bool = False
@@ -89,15 +98,17 @@ def _measure_distance(row: CandidateRow, limits: Limits) -> _Distance:
     assert report is not None  # noqa: S101 - for the type checker
     loss = report.loss.value if report.loss else inf
     if report.status not in _USABLE:
+        if report.own_memory:
+            return _Distance(_Miss.ACCELERATOR_MEMORY, report.own_memory.needed_bytes, loss)
         flash = report.flash_bytes or report.estimated_flash_bytes or inf
         ram = report.ram_bytes or report.estimated_ram_bytes or inf
-        size = report.own_memory.needed_bytes if report.own_memory else flash * ram
-        return _Distance(overflows_board=True, excess=size, loss=loss)
+        # In a product, halving the RAM counts as much as halving the far larger flash.
+        return _Distance(_Miss.BOARD_MEMORY, flash * ram, loss)
     cpu_load = report.real_time and report.real_time.load  # above 1, a stream falls behind
     # All candidates within these limits tie at 1, so that their loss decides.
     excess = max(1.0, cpu_load or 0.0, *_excess_ratios(report, limits).values())
     lacks_details = not _is_evaluated_compression(report)
-    return _Distance(overflows_board=False, excess=excess, loss=loss, lacks_details=lacks_details)
+    return _Distance(_Miss.JOB_LIMITS, excess, loss, lacks_details)
 
 
 def find_nearest_miss(plan: Plan) -> CandidateRow | None:

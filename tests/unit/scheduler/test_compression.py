@@ -15,7 +15,7 @@ from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded, JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.order import Payload
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import (
     BuildTask,
     CompressedForm,
@@ -32,7 +32,9 @@ from tinymlaas.contract.module.compiler import OwnMemory
 from tinymlaas.contract.module.compressed_modules import suggest_compressing
 from tinymlaas.contract.module.compression import Form, LayerChange, Loss, Measure, Student
 from tinymlaas.contract.module.coverage import Coverage, SampleCheck
-from tinymlaas.contract.results.report import CandidateStatus
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.scheduler.rules.nearest_miss import find_nearest_miss
+from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.targets import catalog
 
 LAYER = LayerChange(layer="1", operator="Conv", channels_before=8, channels=4)
@@ -333,6 +335,22 @@ def test_accelerator_memory_becomes_the_compression_limit(monkeypatch: pytest.Mo
     first, *_ = (t.work.compressing.goal for _, _, t in farm.started if what(t) == "compress")
     assert (first.flash_bytes, first.own_memory.needed_bytes) == (1800, 4500)
     assert first.options == {"packing": "none"}
+
+
+@pytest.mark.parametrize("ram_bytes", [1, 1000])
+def test_accelerator_is_the_nearest_miss_if_no_module_fits(ram_bytes: int) -> None:
+    too_large = CandidateReport(
+        compiler="any",
+        kernels="",
+        status=CandidateStatus.REJECTED,
+        reason_code=ReasonCode.TOO_LARGE,
+    )
+    on_cpu = too_large.model_copy(update={"flash_bytes": 4000, "ram_bytes": ram_bytes})
+    memory = OwnMemory(needed_bytes=4500, available_bytes=1800)
+    on_chip = too_large.model_copy(update={"own_memory": memory})
+    order = CompileOrder(tenant="acme", model=Payload.of(b"model", "acme"), board="host")
+    plan = Plan(order, table=[CandidateRow(report=on_cpu), CandidateRow(report=on_chip)])
+    assert find_nearest_miss(plan).report is on_chip
 
 
 def test_max_loss_job_fails_on_workers_too_old_for_streams() -> None:
