@@ -126,7 +126,7 @@ class TimeOnBoard(JobPhase):
         if self.plan.core:  # it has waited its turn for builds, and must not wait again
             for item in signing:
                 self.shared.actions.send_next(self.job, item.digest)
-        time_if_signed()
+        time_if_signed()  # in case there was nothing to sign
 
     def _on_timed(self, attempt: _Attempt, _: WorkItem, end: TaskEnd) -> None:
         if end.board_times is None:
@@ -180,7 +180,7 @@ class TimeOnBoard(JobPhase):
         plan = self.plan
         if not found.timed:
             found = BoardTimes(skipped=found.skipped | found.broken)
-        winner = task.modules[0]
+        winner = task.modules[0]  # `_shortlist_modules` puts the best first
         comparable = winner in found.timed or winner in found.broken
         stored = []
         for row in plan.table:
@@ -272,8 +272,8 @@ def _shortlist_modules(plan: Plan) -> list[str]:
     if not best or best[0].on_board is not None or best[0].module_digest is None:
         return []
     modules = list(dict.fromkeys(each.module_digest for each in best if each.module_digest))
-    speed_counts = Objective.LATENCY in plan.order.race.of(plan.order.objective)
-    return modules[: MAX_TIMED_MODULES if speed_counts else 1]
+    speed_matters = Objective.LATENCY in plan.order.race.of(plan.order.objective)
+    return modules[: MAX_TIMED_MODULES if speed_matters else 1]
 
 
 def _too_slow_by_estimate(plan: Plan) -> Sequence[int]:
@@ -285,6 +285,6 @@ def _too_slow_by_estimate(plan: Plan) -> Sequence[int]:
     race = plan.order.race
     if any(each.on_board for each in reports):
         return ()
-    unhurried = [each.model_copy(update={"real_time": None}) for each in reports]
+    without_real_time = [each.model_copy(update={"real_time": None}) for each in reports]
     limits = race.limits.model_copy(update={"seconds": None})
-    return rank(unhurried, Objective.LATENCY, Race(limits=limits)).contenders
+    return rank(without_real_time, Objective.LATENCY, Race(limits=limits)).contenders

@@ -120,8 +120,9 @@ class BuildCandidates(BudgetedPhase):
         self.looked_up += tuple(actions)
         if self.job.repairs:  # only a worker reads the module that a stored result names
             actions = {}
-        ordered = pending and plan.early_end_rules.may_end_early
-        core = core_kind_digest(candidate_of(pending[0]).task.target) if ordered else None
+        # Past races order the builds, which matters only if the job may end early.
+        needs_history = pending and plan.early_end_rules.may_end_early
+        core = core_kind_digest(candidate_of(pending[0]).task.target) if needs_history else None
         outdated = partial(retries_failure, self.job)
         self.shared.turns.on_store_read_started(self.job.key)
         self.read_store(ReadOutcomes(self.job.key, actions, core, plan.order.has_samples, outdated))
@@ -142,30 +143,31 @@ class BuildCandidates(BudgetedPhase):
         if not self.announced:
             self.announced = True
             self.shared.observer.on_job_planned(self.job)
-        judges = self._apply_stored_outcomes(outcomes)
+        sample_tasks = self._apply_stored_outcomes(outcomes)
         items = plan.pending_builds()
-        if not judges and not self._has_looked_up(items):
-            self._read_stored_builds()  # with `judges` it needs workers in any case
-        elif not items and not judges:
+        if not sample_tasks and not self._has_looked_up(items):
+            self._read_stored_builds()  # with sample tasks it needs workers in any case
+        elif not items and not sample_tasks:
             self._on_all_built()
         elif _may_end_early(self):
             self.end_early()
         else:
-            self._request_builds(_order_builds(items, plan, races), judges)
+            self._request_builds(_order_builds(items, plan, races), sample_tasks)
 
     def _apply_stored_outcomes(self, outcomes: Mapping[str, Outcome]) -> list[AwaitedTask]:
         """Record the stored builds, and return the tasks that run them on samples."""
-        judges = []
+        sample_tasks = []
         rows = [*self.plan.rows_by_build.values()]
         for row in rows:
             if row.item is not None and (outcome := outcomes.get(row.item.digest)) is not None:
                 cached = outcome.report.model_copy(update={"cached": True})
                 row.variants = outcome.variants
                 self.shared.observer.on_stored_result_found(self.job, row.item, cached)
-                judges += self._record_report(row, cached)
+                sample_tasks += self._record_report(row, cached)
+                # The loop goes on to these new rows, whose builds may be stored too.
                 rows += [*activate_fallbacks(self.plan, row), *self._release_held_variants()]
                 self.shared.meter.count_cache_hit()
-        return judges
+        return sample_tasks
 
     def _record_report(self, row: CandidateRow, report: CandidateReport) -> list[AwaitedTask]:
         """Record a build's report, or return the task that must first run it on samples."""
@@ -196,10 +198,12 @@ class BuildCandidates(BudgetedPhase):
             return []
         return [*release_floats(plan), *release_variants(plan)]
 
-    def _request_builds(self, items: Sequence[WorkItem], judges: Sequence[AwaitedTask]) -> None:
+    def _request_builds(
+        self, items: Sequence[WorkItem], sample_tasks: Sequence[AwaitedTask]
+    ) -> None:
         if items:  # many jobs share this string
             self.plan.core = sys.intern(core_kind_digest(candidate_of(items[0]).task.target))
-        self.wait_for_all([*judges, *((item, self._on_built) for item in items)])
+        self.wait_for_all([*sample_tasks, *((item, self._on_built) for item in items)])
         for item in items:  # the description is large, so jobs share it
             if (wanted := self.shared.actions.get(item.digest)) is not None:
                 self.plan.rows_by_build[item.digest].item = wanted.item
@@ -209,8 +213,8 @@ class BuildCandidates(BudgetedPhase):
         self.record_task_end(end)
         row = self.plan.rows_by_build[end.action]
         row.variants = end.outcome.variants if end.outcome else ()
-        judges = self._record_report(row, candidate_report_of(item, end))
-        self._continue_race(judges, activate_fallbacks(self.plan, row))
+        sample_tasks = self._record_report(row, candidate_report_of(item, end))
+        self._continue_race(sample_tasks, activate_fallbacks(self.plan, row))
 
     def _on_judged(self, task: JudgeTask, _: WorkItem, end: TaskEnd) -> None:
         self.record_task_end(end)
@@ -220,9 +224,13 @@ class BuildCandidates(BudgetedPhase):
             _apply_sample_results(self.plan, task, end)
             self._continue_race([], [])
 
-    def _continue_race(self, judges: list[AwaitedTask], fallbacks: list[CandidateRow]) -> None:
+    def _continue_race(
+        self, sample_tasks: list[AwaitedTask], fallbacks: list[CandidateRow]
+    ) -> None:
         rows = fallbacks + self._release_held_variants()
-        self.wait_for_all([*judges, *((row.item, self._on_built) for row in rows if row.item)])
+        self.wait_for_all(
+            [*sample_tasks, *((row.item, self._on_built) for row in rows if row.item)]
+        )
         if not self.plan.wants:
             self._on_all_built()
         elif _may_end_early(self):
@@ -303,17 +311,17 @@ def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
     """
     comparing = work.comparing
     # Samples without labels give no accuracy, and neither does an autoencoder.
-    lacking = end.accuracy is None if comparing is None else end.check is None
+    lacks_result = end.accuracy is None if comparing is None else end.check is None
     failed = {
         "status": CandidateStatus.FAILED,
         "reasons": end.reasons or ("the worker returned no accuracy",),
     }
-    for place in plan.rows_by_judge.pop(end.action, []):
-        if (report := place.built) is not None:
-            place.evaluation = end.evaluation
+    for sampled in plan.rows_by_judge.pop(end.action, []):
+        if (report := sampled.built) is not None:
+            sampled.evaluation = end.evaluation
             report = report if end.check is None else report.with_samples(end.check)
-            place.record(
-                report.model_copy(update=failed if lacking else {"accuracy": end.accuracy})
+            sampled.record(
+                report.model_copy(update=failed if lacks_result else {"accuracy": end.accuracy})
             )
     if plan.needs_float_module:
         _compare_with_float(plan)

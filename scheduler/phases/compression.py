@@ -93,6 +93,7 @@ class Compress(BudgetedPhase):
         """
         plan = self.plan
         order = plan.order
+        # `rows` and `reports` are in the same order, so `chosen` is an index into both.
         rows = [row for row in plan.table if row.report is not None]
         reports = plan.reports()
         chosen = rank(reports, order.objective, order.race).chosen
@@ -101,8 +102,8 @@ class Compress(BudgetedPhase):
         won = chosen is not None and (reports[chosen].compression or not order.always_compresses)
         if won or not self._may_try_more_forms():
             return None
-        late = self.is_budget_spent
-        if late and (self.forms or not self.round_ended):
+        is_out_of_time = self.is_budget_spent
+        if is_out_of_time and (self.forms or not self.round_ended):
             self.round_ended = True
             self.forms = []
             why = f"not finished within the budget of {order.budget or 0.0:g} s"
@@ -112,7 +113,7 @@ class Compress(BudgetedPhase):
             self.last = self.forms.pop(0)
             self._record_variants(self.last.form)  # it may come from an earlier round
             return self._build_form(self.last)
-        ends = late or (chosen is not None and self.rounds > 0)
+        ends = is_out_of_time or (chosen is not None and self.rounds > 0)
         return None if ends else self._continue_without_forms()
 
     def _continue_without_forms(self) -> list[AwaitedTask] | None:
@@ -209,8 +210,8 @@ class Compress(BudgetedPhase):
         self.round_ended = True
         self.last = None
         if end.compression is None or not _was_understood(plan.order, end.compression):
-            broke = end.status is not TaskStatus.DONE or not end.refused
-            status = CandidateStatus.FAILED if broke else CandidateStatus.REJECTED
+            is_our_fault = end.status is not TaskStatus.DONE or not end.refused
+            status = CandidateStatus.FAILED if is_our_fault else CandidateStatus.REJECTED
             plan.table.append(_compression_failure_row(status, failure_reasons(end)))
             return
         self.forms = [*end.compression.forms]
@@ -258,9 +259,15 @@ class Compress(BudgetedPhase):
         students turned out too large, such a variant would fit and end the job. Another round with
         smaller students could still meet the limit.
         """
-        taught = (e.form.expected_loss for e in self.forms if e.form.student and e.form.fits)
-        most = _OUTCLASSED * max(max_loss, min(taught, default=float("inf")))
-        kept = [each for each in self.forms if each.form.student or each.form.expected_loss <= most]
+        student_losses = (
+            e.form.expected_loss for e in self.forms if e.form.student and e.form.fits
+        )
+        max_expected_loss = _OUTCLASSED * max(max_loss, min(student_losses, default=float("inf")))
+        kept = [
+            each
+            for each in self.forms
+            if each.form.student or each.form.expected_loss <= max_expected_loss
+        ]
         self.outclassed += [each for each in self.forms if each not in kept]
         self.forms = kept
 
@@ -271,26 +278,29 @@ class Compress(BudgetedPhase):
         less accuracy stay, such as a larger distilled model.
         """
         plan = self.plan
-        judged = {
+        measured = {
             e.compression.name: e.compression for e in plan.reports() if e.compression and e.loss
         }
-        if not judged:
+        if not measured:
             return True
-        failed = [each for each in self.variants if each.name in judged]
+        # A measured variant that met the limits would have won, and ended this phase.
+        failed = [each for each in self.variants if each.name in measured]
         slowest = max((each.cycles for each in failed), default=0)
         # Expected losses are too rough to show that a larger student is no better.
         larger = [
             e for e in self.forms if _is_generated(e.form.student) and e.form.cycles > slowest
         ]
-        if not plan.order.wants_fastest and all(_is_generated(e.student) for e in judged.values()):
+        if not plan.order.wants_fastest and all(
+            _is_generated(e.student) for e in measured.values()
+        ):
             # Pruning gets the chance that it would have had without students.
             pruned = [each for each in self.forms if not each.form.student]
             self.forms = larger + pruned + self.outclassed
             self.outclassed = []
             return True
-        least = min((each.expected_loss for each in failed), default=0.0)
-        has_tries = len(judged) < _MAX_JUDGED_FOR_FASTEST
-        better = [e for e in self.forms if has_tries and e.form.expected_loss < least]
+        lowest_failed_loss = min((each.expected_loss for each in failed), default=0.0)
+        has_tries = len(measured) < _MAX_JUDGED_FOR_FASTEST
+        better = [e for e in self.forms if has_tries and e.form.expected_loss < lowest_failed_loss]
         kept = [each for each in self.forms if each in larger or each in better]
         self.forms = sorted(kept, key=lambda each: each.form.cycles)
         return plan.order.wants_fastest and bool(self.forms)
@@ -307,8 +317,8 @@ def _is_generated(student: Student | None) -> bool:
 
 def _was_understood(order: CompileOrder, outcome: CompressionOutcome) -> bool:
     """Return whether the worker supported all of the order's options; old workers ignore some."""
-    taught = order.student is None or all(each.form.student for each in outcome.forms)
-    return taught and (outcome.played or not _has_front_end_or_state(order))
+    used_student = order.student is None or all(each.form.student for each in outcome.forms)
+    return used_student and (outcome.played or not _has_front_end_or_state(order))
 
 
 def _compression_failure_row(status: CandidateStatus, reasons: tuple[str, ...]) -> CandidateRow:
@@ -329,22 +339,23 @@ def _apply_measured_loss(plan: Plan, end: TaskEnd) -> None:
     """
     (row,) = plan.rows_by_judge.pop(end.action)
     report = row.report
-    found = end.loss
+    measured = end.loss
     assert report is not None  # noqa: S101 - for the type checker
-    checking = plan.model.original_outputs
+    original_outputs = plan.model.original_outputs
+    # Older workers ignore features and streams. `played` confirms that they were applied.
     understood = not _has_front_end_or_state(plan.order) or (
-        found and found.played and checking and checking.played
+        measured and measured.played and original_outputs and original_outputs.played
     )
-    if found is None or end.check is None or not understood:
+    if measured is None or end.check is None or not understood:
         failed = {"status": CandidateStatus.FAILED, "reasons": failure_reasons(end)}
         row.report = report.model_copy(update=failed)
         return
-    facts: dict[str, object] = {"loss": found.loss, "accuracy": found.loss.accuracy}
+    facts: dict[str, object] = {"loss": measured.loss, "accuracy": measured.loss.accuracy}
     if row.compression is not None:
-        facts["quantisation_error"] = found.max_error
+        facts["quantisation_error"] = measured.max_error
     report = row.add_samples(report, end.check)
     row.report = report.model_copy(update=facts | {"compression": row.compression})
-    row.remarks = found.remarks
+    row.remarks = measured.remarks
     order = plan.order
     if row.quantisation is not None and _evaluates_on_calibration_data(order):
         row.remarks += (_CALIBRATED,)

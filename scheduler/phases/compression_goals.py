@@ -83,6 +83,7 @@ def next_goal(
         return None
     digest = last.inspection.source_digest
     built = [r for r in reports if r.compression and r.compression.model_digest == digest]
+    # The built module was `excess` times its limit, so aim that far below its predicted size.
     lower = {
         name: int(getattr(last.form, name) / excess)
         for name, excess in _usage_to_limit_ratios(plan, board.capability_class(), built).items()
@@ -107,6 +108,7 @@ def _usage_to_limit_ratios(
         if limit is not None and least is not None:
             found[name] = least / max(limit, 1)
     if memories := [r.own_memory for r in built if r.own_memory]:
+        # As in `_goal`, "flash_bytes" then stands for the accelerator's memory.
         found["flash_bytes"] = min(m.needed_bytes / max(m.available_bytes, 1) for m in memories)
     if (load := _min_real_time_load(built, limits.seconds)) is not None:
         found["instructions"] = max(load, found.get("instructions", 0.0))
@@ -134,23 +136,29 @@ def _goal(plan: Plan, pools: KnownPools) -> Goal:
     """
     order = plan.order
     limits = plan.order.race.limits
-    sized = _sizing_compiler(pools)
-    options = {n: value for n, value in order.options.items() if sized and n in sized.options}
-    plain = [
+    sizing_compiler = _sizing_compiler(pools)
+    options = {
+        n: value
+        for n, value in order.options.items()
+        if sizing_compiler and n in sizing_compiler.options
+    }
+    uncompressed = [
         row.report
         for row in plan.table
         if row.report and row.summary and row.summary.quantised and row.compression is None
     ]
-    memories = (r.own_memory for r in plain if r.own_memory)
-    own = min(memories, key=lambda memory: memory.needed_bytes, default=None)
-    if own is not None or not (order.compiler in RACES or _is_named_compiler(order, sized)):
+    memories = (r.own_memory for r in uncompressed if r.own_memory)
+    chip_memory = min(memories, key=lambda memory: memory.needed_bytes, default=None)
+    if chip_memory is not None or not (
+        order.compiler in RACES or _is_named_compiler(order, sizing_compiler)
+    ):
         options |= dict.fromkeys(PACKED, "none")
     instructions = limits.instructions
     measured = None
-    if instructions is not None and sized is not None:
-        counted = (r.instructions for r in plain if r.compiler == sized.name)
+    if instructions is not None and sizing_compiler is not None:
+        counted = (r.instructions for r in uncompressed if r.compiler == sizing_compiler.name)
         measured = next(filter(None, counted), None)
-    if (load := _min_real_time_load(plain, limits.seconds)) is not None and (
+    if (load := _min_real_time_load(uncompressed, limits.seconds)) is not None and (
         measured or instructions is None
     ):
         # To keep up, the module may take 1 / load times as long as the plain one.
@@ -158,14 +166,14 @@ def _goal(plan: Plan, pools: KnownPools) -> Goal:
         in_time = int(measured / load)
         instructions = in_time if instructions is None else min(instructions, in_time)
     return Goal(
-        flash_bytes=limits.flash_bytes if own is None else own.available_bytes,
-        ram_bytes=limits.ram_bytes if own is None else None,
+        flash_bytes=limits.flash_bytes if chip_memory is None else chip_memory.available_bytes,
+        ram_bytes=limits.ram_bytes if chip_memory is None else None,
         instructions=instructions,
         max_loss=limits.loss,
         objective=order.objective.value,
         options=options,
         plain_instructions=measured,
-        own_memory=own,
+        own_memory=chip_memory,
         fastest=order.wants_fastest,
     )
 
@@ -192,19 +200,22 @@ def orders_for_variant(
     wanted = _is_named_compiler(order, ours) or (order.compiler in RACES and not device.accelerator)
     if ours is None or not wanted or not ours.can.packed_weights:
         return [order]
-    rooms = order.race.limits.flash_bytes, device.capability_class().capacity(MemoryKind.FLASH)
-    room = min((each for each in rooms if each is not None), default=None)
-    sized = form.form.options
-    variants = [sized]
-    if not PACKED.items() <= sized.items():
-        if form.inspection.packable and room is not None:
-            variants.append(sized | PACKED)
-    elif room is None or form.inspection.summary.weight_bytes < room:
-        variants.append(sized | dict.fromkeys(PACKED, "none"))
-    fixed = {name: value for name, value in order.options.items() if name in ours.options}
+    flash_limits = (
+        order.race.limits.flash_bytes,
+        device.capability_class().capacity(MemoryKind.FLASH),
+    )
+    max_flash = min((each for each in flash_limits if each is not None), default=None)
+    predicted_options = form.form.options
+    variants = [predicted_options]
+    if not PACKED.items() <= predicted_options.items():
+        if form.inspection.packable and max_flash is not None:
+            variants.append(predicted_options | PACKED)
+    elif max_flash is None or form.inspection.summary.weight_bytes < max_flash:
+        variants.append(predicted_options | dict.fromkeys(PACKED, "none"))
+    user_options = {name: value for name, value in order.options.items() if name in ours.options}
     kernels = next((each for each in ours.kernels if each not in ours.can.spare_kernels), None)
     compiler = ours.name if kernels is None else f"{ours.name}/{kernels}"
     return [
-        order.model_copy(update={"compiler": compiler, "options": each | fixed})
+        order.model_copy(update={"compiler": compiler, "options": each | user_options})
         for each in variants
     ]

@@ -72,6 +72,7 @@ class FinishWinner(JobPhase):
     def _record_race(self) -> None:
         plain = (row for row in self.plan.table if row.compression is None)
         raced = [(row.summary, row.report) for row in plain if row.summary and row.report]
+        # `core` is empty if no worker was asked for a build, so this race shows nothing new.
         if self.plan.core and (record := make_record(raced)) is not None:
             self.shared.effects.append(StoreRaceRecord(self.job.key, self.plan.core, record))
 
@@ -168,14 +169,14 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
     )
     outputs = row.summary.outputs if row.summary else ()
     is_updatable = winner.options.get(WEIGHTS_BLOCK) == "on"
-    mixed = row.quantisation.layers if row.quantisation and is_updatable else None
+    mixed_layers = row.quantisation.layers if row.quantisation and is_updatable else None
     keeps_limits = is_updatable or plan.model.trained
     return JobFacts(
         headings=prepared.headings,
         task=find_task(winner, meanings, outputs[0].name) if outputs else None,
         meanings=meanings,
         board=order.device,
-        precisions=tuple(each.dtype for each in mixed or ()),
+        precisions=tuple(each.dtype for each in mixed_layers or ()),
         origin=None if origin == Origin(model=order.model.digest) else origin,
         training=plan.model.trained.report if plan.model.trained else None,
         time_limit=_find_time_limit(plan, row, winner) if is_updatable else None,
@@ -221,6 +222,7 @@ def _find_time_limit(plan: Plan, row: CandidateRow, winner: CandidateReport) -> 
 
 
 def _find_pace(row: CandidateRow, winner: CandidateReport) -> TimeLimit | None:
+    """Return the time between a stream's hops as a limit; None without a stream or a time."""
     if not (winner.real_time and winner.milliseconds):
         return None
     most = 1e3 / winner.real_time.hops_per_second

@@ -82,9 +82,9 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
         candidates = _with_evaluation(plan, result.candidates, result.chosen)
         changes: dict[str, object] = {"module": path, "candidates": candidates}
         if trained := plan.model.trained:
-            least = plan.order.prepared.min_accuracy if plan.order.prepared else None
+            min_accuracy = plan.order.prepared.min_accuracy if plan.order.prepared else None
             changes["training"] = trained.report
-            changes["reasons"] = (*result.reasons, *list_shortfalls(trained.report, least))
+            changes["reasons"] = (*result.reasons, *list_shortfalls(trained.report, min_accuracy))
         return JobState.DONE, result.model_copy(update=changes)
     return JobState.QUARANTINED if plan.failures.quarantined else _STATES[result.status], result
 
@@ -235,19 +235,23 @@ class JobFinisher:
         job.plan.notes += skipped_compilers_note(job.plan, has_module=result.chosen is not None)
         return state, result
 
-    def _cached_final_result(self, mark: bytes, plan: Plan) -> tuple[JobState, CompileResult]:
+    def _cached_final_result(
+        self, order_digest: bytes, plan: Plan
+    ) -> tuple[JobState, CompileResult]:
         """Return a job's final state and result, cached for jobs with the same order
         and reports.
         """
-        if plan.has_loss_limit:  # it depends on more
+        if plan.has_loss_limit:  # the result then depends on more than `facts`, and adds notes
             return final_state_and_result(plan)
         facts = (plan.reports(), plan.model.quantisation)
-        known = self._results.get(mark)
-        if known is not None and known[0] == facts:
-            return JobState.DONE, known[1]
+        cached = self._results.get(order_digest)
+        if cached is not None and cached[0] == facts:
+            return JobState.DONE, cached[1]
         state, result = final_state_and_result(plan)
         if state is JobState.DONE and all(each.cached for each in facts[0] if each.module_digest):
-            self._results.put(mark, (facts, result), _PARSED * len(result.model_dump_json()))
+            self._results.put(
+                order_digest, (facts, result), _PARSED * len(result.model_dump_json())
+            )
         return state, result
 
     def end_with_state(

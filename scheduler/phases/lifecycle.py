@@ -125,8 +125,8 @@ class Lifecycle:
         order = read_order(job.order)
         job.plan = Plan(order, unpacks=job.has_packed_file or has_zipped_samples(order))
         shared.turns.mark_planned(job)
-        if (own := shared.observer.on_planning_started(job)) is not None:
-            job.traceparent = own
+        if (traceparent := shared.observer.on_planning_started(job)) is not None:
+            job.traceparent = traceparent
             job.tracestate = None
         self._enter(job, Phase.CHECKING_ORDER)
 

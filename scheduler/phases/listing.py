@@ -80,6 +80,7 @@ class ListCandidates(JobPhase):
         try:
             plan.table = hold_back_fallbacks(self._make_table(missing))
         except Rejection as error:
+            # With a pool absent, the order itself may be sound, and a failed job can be sent again.
             state = JobState.FAILED if missing or overdue else JobState.REJECTED
             named = required_pools(plan.order.compiler, pools.all_compilers())
             check_sleeping_pools(named, plan, self.shared)
@@ -131,6 +132,7 @@ class ListCandidates(JobPhase):
                 quantised=quantisation is not None,
             )
             make_row = partial(CandidateRow, inspection.summary, quantisation)
+            # That is the variant with int8 weights, which `PrepareModel` adds by itself.
             is_unasked = quantisation is not None and quantisation is not plan.model.quantisation
             list_form = self._list_builds if is_unasked else self._list_candidates
             for each in list_form(inspection, board):
@@ -188,14 +190,14 @@ class ListCandidates(JobPhase):
         pools = self.shared.pools
         compilers = pools.all_compilers()
         key = self.job.mark, inspection.source_digest
-        old = self.shared.listed.get(key)
+        cached = self.shared.listed.get(key)
         if (
-            old
-            and old.inspection is inspection
-            and old.board is board
-            and old.compilers is compilers
+            cached
+            and cached.inspection is inspection
+            and cached.board is board
+            and cached.compilers is compilers
         ):
-            return old.candidates
+            return cached.candidates
         order = self.plan.order
         found = make_build_work_items(order, inspection, compilers, board, pools.service_version)
         uses = inspection.summary.operators

@@ -99,9 +99,11 @@ class TrainModel(JobPhase):
         """Compile the trained model next, or reject the job if it misses ``--min-accuracy``."""
         plan = self.plan
         # Our client packs its recordings itself. It wants the module anyway, and judges it.
-        least = plan.order.prepared.min_accuracy if plan.unpacks and plan.order.prepared else None
-        shortfalls = list_shortfalls(trained.report, least)
-        if least is not None and not (trained.report.accuracy or trained.report.stream):
+        min_accuracy = (
+            plan.order.prepared.min_accuracy if plan.unpacks and plan.order.prepared else None
+        )
+        shortfalls = list_shortfalls(trained.report, min_accuracy)
+        if min_accuracy is not None and not (trained.report.accuracy or trained.report.stream):
             reason = "these recordings give no classifier, so there is no --min-accuracy to meet"
             self.end_job(JobState.REJECTED, (reason,))
         elif any(map(Code.BELOW_MIN_ACCURACY.matches, shortfalls)):
@@ -168,12 +170,14 @@ class PrepareModel(JobPhase):
         if end.inspection is None:
             self._continue_unquantised(end)
 
-    def _on_weights_rounded(self, integers: QuantisationReport, _: WorkItem, end: TaskEnd) -> None:
+    def _on_weights_rounded(
+        self, int8_report: QuantisationReport, _: WorkItem, end: TaskEnd
+    ) -> None:
         if end.quantisation is None:
             self._continue_without_int8_weights(end)
             return
         about = {"model": self.plan.order.model.filename, "cached": end.cached}
-        report = explain_int8_weights(end.quantisation.report.model_copy(update=about), integers)
+        report = explain_int8_weights(end.quantisation.report.model_copy(update=about), int8_report)
         task = make_inspect_task(self.plan.order, end.quantisation.model_digest)
         self.wait_for(
             self.shared.pools.work_item(task), partial(self._on_rounded_inspected, report)

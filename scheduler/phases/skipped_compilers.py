@@ -34,14 +34,16 @@ def drop_skipped_compilers(plan: Plan, pools: KnownPools) -> None:
     table = plan.table
     plan.table = []
     for row in table:
-        lack = _not_installed_reason(row, compilers)
-        absence = lack or _cannot_win_reason(row, compilers, plan)
-        if absence is not None and row.item is not None:
+        not_installed = _not_installed_reason(row, compilers)
+        name_and_reason = not_installed or _cannot_win_reason(row, compilers, plan)
+        if name_and_reason is not None and row.item is not None:
             plan.left_out.reserve.append(row)
-        if absence is None:
+        if name_and_reason is None:
             plan.table.append(row)
         else:
-            (plan.left_out.not_installed if lack else plan.left_out.cannot_win).setdefault(*absence)
+            (plan.left_out.not_installed if not_installed else plan.left_out.cannot_win).setdefault(
+                *name_and_reason
+            )
     if not plan.table and not plan.left_out.reserve:  # only they can say why there is no module
         plan.table = table
         plan.left_out.cannot_win = {}
@@ -111,6 +113,7 @@ def _hold_back_lacking_options(plan: Plan, compilers: dict[str, CompilerDescript
 
 def _hold_back_source_only(plan: Plan, compilers: dict[str, CompilerDescription]) -> None:
     """Keep candidates that emit only source code in reserve, since they cannot be measured."""
+    # `native` is recognised by its spare kernels, since rules do not know compilers by name.
     plan.left_out.own_compiler = next((c for c in compilers.values() if c.can.spare_kernels), None)
     table = plan.table
     plan.table = []
@@ -120,9 +123,11 @@ def _hold_back_source_only(plan: Plan, compilers: dict[str, CompilerDescription]
             continue
         plan.left_out.reserve.append(row)
         if plan.order.compiler in RACES:
-            about = compilers[candidate_of(row.item).compiler]
-            absent = plan.left_out.not_installed if about.unavailable else plan.left_out.cannot_win
-            absent[about.name] = next(iter(about.unavailable.values()), _ONLY_SOURCE)
+            compiler = compilers[candidate_of(row.item).compiler]
+            absent = (
+                plan.left_out.not_installed if compiler.unavailable else plan.left_out.cannot_win
+            )
+            absent[compiler.name] = next(iter(compiler.unavailable.values()), _ONLY_SOURCE)
 
 
 def _emits_only_source(item: WorkItem) -> bool:
@@ -133,11 +138,11 @@ def _not_installed_reason(
     row: CandidateRow, compilers: dict[str, CompilerDescription]
 ) -> tuple[str, str] | None:
     report = row.report
-    about = compilers.get(report.compiler) if report else None
-    if report is None or about is None:
+    compiler = compilers.get(report.compiler) if report else None
+    if report is None or compiler is None:
         return None
-    why = about.unavailable.get(report.kernels)
-    return None if why is None else (_compiler_display_name(about, report.kernels), why)
+    why = compiler.unavailable.get(report.kernels)
+    return None if why is None else (_compiler_display_name(compiler, report.kernels), why)
 
 
 def _cannot_win_reason(
@@ -149,16 +154,16 @@ def _cannot_win_reason(
     """
     order = plan.order
     made_by = candidate_of(row.item) if row.item else row.report
-    about = compilers.get(made_by.compiler) if made_by else None
-    if about is None or row.summary is None or order.compiler != AUTO:
+    compiler = compilers.get(made_by.compiler) if made_by else None
+    if compiler is None or row.summary is None or order.compiler != AUTO:
         return None
     objectives = [*order.race.of(order.objective)]
-    why = about.cannot_win(row.summary, objectives)
-    return None if why is None else (about.name, why)
+    why = compiler.cannot_win(row.summary, objectives)
+    return None if why is None else (compiler.name, why)
 
 
-def _compiler_display_name(about: CompilerDescription, kernels: str) -> str:
-    return candidate_name(about.name, kernels if len(about.kernels) > 1 else "", {})
+def _compiler_display_name(compiler: CompilerDescription, kernels: str) -> str:
+    return candidate_name(compiler.name, kernels if len(compiler.kernels) > 1 else "", {})
 
 
 def skipped_compilers_note(plan: Plan, *, has_module: bool) -> tuple[str, ...]:

@@ -71,18 +71,21 @@ def list_candidates(
             packs=packs,
             saves_ram=saves_ram,
         )
+        # A candidate whose compiler takes no such limit stays as it is.
         return [(with_ram_limit([each], limit) or [each])[0] for each in listed]
-    fast = fast_ram_options(wanted)
-    wanted = {name: value for name, value in wanted.items() if name not in fast}
+    fast_ram = fast_ram_options(wanted)
+    wanted = {name: value for name, value in wanted.items() if name not in fast_ram}
     unknown = sorted(set(wanted).difference(*(each.options for each in descriptions)))
     if unknown:
         known = ", ".join(sorted({name for each in descriptions for name in each.options}))
         raise UsageError(f"no compiler has an option {unknown[0]}; there are: {known or 'none'}")
-    needed = {name for name, value in INTERFACE_OPTIONS.items() if wanted.get(name) == value}
+    interface_options = {
+        name for name, value in INTERFACE_OPTIONS.items() if wanted.get(name) == value
+    }
     return [
-        Candidate(description, kernels, variant | fast)
+        Candidate(description, kernels, variant | fast_ram)
         for description in sorted(descriptions, key=lambda d: d.name)
-        if needed <= description.options.keys()
+        if interface_options <= description.options.keys()
         for kernels in description.kernels
         for variant in _variant_option_sets(
             _choose_options(description, objective, wanted),
@@ -101,6 +104,7 @@ def with_ram_limit(candidates: Iterable[Candidate], limit: str) -> list[Candidat
 def _choose_options(
     compiler: CompilerDescription, objective: Objective, wanted: Mapping[str, str]
 ) -> dict[str, str]:
+    # An option's first value is its default.
     chosen = {name: allowed[0] for name, allowed in sorted(compiler.options.items())}
     if objective in compiler.options.get(OBJECTIVE_OPTION, ()):
         chosen[OBJECTIVE_OPTION] = objective.value

@@ -37,20 +37,21 @@ def hold_back_fallbacks(table: list[CandidateRow]) -> list[CandidateRow]:
 
 def _hold_back_ram_limited(table: list[CandidateRow]) -> list[CandidateRow]:
     """Attach each RAM-limited candidate to its unlimited twin, and return the remaining rows."""
-    plain: dict[object, CandidateRow] = {}
-    left = []
+    unlimited: dict[object, CandidateRow] = {}
+    remaining = []
     for row in table:
         if row.item is not None:
             job = candidate_of(row.item)
             options = dict(job.task.options)
             limit = options.pop(RAM_LIMIT, None)
-            alike = (id(row.summary), job.compiler, job.task.kernels, *options.items())
-            first = plain.setdefault(alike, row)
+            # The rows of one form of the model, such as float or int8, share one summary object.
+            key = (id(row.summary), job.compiler, job.task.kernels, *options.items())
+            first = unlimited.setdefault(key, row)
             if limit is not None and first is not row:
                 first.limited = row
                 continue
-        left.append(row)
-    return left
+        remaining.append(row)
+    return remaining
 
 
 def _is_fallback_for(row: CandidateRow, first: CandidateRow) -> bool:
@@ -84,15 +85,15 @@ def _is_refusal(report: CandidateReport) -> bool:
     return report.status is CandidateStatus.REJECTED and not _has_size(report)
 
 
-def activate_fallbacks(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
+def activate_fallbacks(plan: Plan, finished: CandidateRow) -> list[CandidateRow]:
     """Add to the table, and return, the fallback candidates that a finished candidate calls for."""
-    return [*_activate_ram_limited(plan, place), *_replace_with_fallback(plan, place)]
+    return [*_activate_ram_limited(plan, finished), *_replace_with_fallback(plan, finished)]
 
 
-def _activate_ram_limited(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
-    row = place.limited
-    report = place.built or place.report
-    place.limited = None
+def _activate_ram_limited(plan: Plan, finished: CandidateRow) -> list[CandidateRow]:
+    row = finished.limited
+    report = finished.built or finished.report
+    finished.limited = None
     limit = plan.order.race.limits.ram_bytes
     if row is None or row.item is None or report is None or limit is None:
         return []
@@ -101,19 +102,19 @@ def _activate_ram_limited(plan: Plan, place: CandidateRow) -> list[CandidateRow]
     flash = plan.order.race.limits.flash_bytes
     if plan.has_loss_limit and flash is not None and (report.flash_bytes or 0) > flash:
         return []  # less RAM takes no less flash, and a smaller model follows
-    plan.table.insert(plan.table.index(place) + 1, row)
+    plan.table.insert(plan.table.index(finished) + 1, row)
     plan.rows_by_build[row.item.digest] = row
     return [row]
 
 
-def _replace_with_fallback(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
+def _replace_with_fallback(plan: Plan, finished: CandidateRow) -> list[CandidateRow]:
     """Replace a candidate that rejected the model by its fallback, and return that fallback."""
-    spare = place.spare
-    report = place.report
-    place.spare = None
+    spare = finished.spare
+    report = finished.report
+    finished.spare = None
     if spare is None or report is None or not _is_refusal(report):
         return []
-    at = plan.table.index(place)
+    at = plan.table.index(finished)
     if spare.item is None:  # it says that these kernels are not installed
         plan.table.insert(at + 1, spare)
         return []

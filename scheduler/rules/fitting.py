@@ -40,26 +40,26 @@ def fit(profile: DeviceProfile, found: Sequence[CandidateEstimate]) -> BoardFit:
     compiler accepts the model but gives no estimate, the verdict is uncertain. The exception is a
     model that is far too large even by the lowest estimate.
     """
-    room = _MemoryCapacity.from_profile(profile)
-    known = [(each, each.estimate) for each in found if each.estimate is not None]
-    silent = any(each.estimate is None and not each.reasons for each in found)
-    if not known:
+    capacity = _MemoryCapacity.from_profile(profile)
+    estimated = [(each, each.estimate) for each in found if each.estimate is not None]
+    lacks_estimate = any(each.estimate is None and not each.reasons for each in found)
+    if not estimated:
         reasons = tuple(
             f"{each.candidate.compiler.name}: {reason}" for each in found for reason in each.reasons
         )
-        verdict = Verdict.TIGHT if silent else Verdict.NO
+        verdict = Verdict.TIGHT if lacks_estimate else Verdict.NO
         return _bare_fit(profile, verdict, tuple(dict.fromkeys(reasons)))
-    verdict = min((room.verdict(size) for _, size in known), key=_ORDER.__getitem__)
+    verdict = min((capacity.verdict(size) for _, size in estimated), key=_ORDER.__getitem__)
     if verdict in _ABLE:
-        known = [(each, size) for each, size in known if room.verdict(size) is verdict]
-    best, estimate = min(known, key=lambda pair: room.used_fraction(pair[1]))
+        estimated = [(each, size) for each, size in estimated if capacity.verdict(size) is verdict]
+    best, estimate = min(estimated, key=lambda pair: capacity.used_fraction(pair[1]))
     if verdict not in _ABLE:
-        uncertain = silent or verdict is Verdict.UNLIKELY
-        far = room.min_used_fraction(estimate) > 1 + ESTIMATE_ERROR
-        verdict = Verdict.UNLIKELY if uncertain and not far else Verdict.NO
+        uncertain = lacks_estimate or verdict is Verdict.UNLIKELY
+        is_far_too_large = capacity.min_used_fraction(estimate) > 1 + ESTIMATE_ERROR
+        verdict = Verdict.UNLIKELY if uncertain and not is_far_too_large else Verdict.NO
     else:
-        best, estimate = next(pair for pair in known if _differ_only_in_options(pair[0], best))
-    return _bare_fit(profile, verdict, room.shortage_reasons(estimate)).model_copy(
+        best, estimate = next(pair for pair in estimated if _differ_only_in_options(pair[0], best))
+    return _bare_fit(profile, verdict, capacity.shortage_reasons(estimate)).model_copy(
         update={
             "level": Level.ESTIMATED,
             "compiler": best.candidate.compiler.name,
@@ -92,19 +92,22 @@ def apply_time_limit(
     if priced is None or priced.milliseconds is None:
         unknown = {"verdict": Verdict.UNLIKELY, "reasons": ("its time is not known",)}
         return board.model_copy(update=unknown)
-    took = worst_factor * priced.milliseconds
-    most = 1e3 * seconds
-    found: dict[str, object] = {"milliseconds": priced.milliseconds, "time_level": Level.ESTIMATED}
+    worst_ms = worst_factor * priced.milliseconds
+    max_ms = 1e3 * seconds
+    changes: dict[str, object] = {
+        "milliseconds": priced.milliseconds,
+        "time_level": Level.ESTIMATED,
+    }
     if (error := priced.time_error) is not None:
-        notes = narrow_margin_notes(took, most, error, board.board)
-        found |= {"time_error": error, "reasons": (*board.reasons, *notes)}
-    if took > most * (1 + ESTIMATE_ERROR):
+        notes = narrow_margin_notes(worst_ms, max_ms, error, board.board)
+        changes |= {"time_error": error, "reasons": (*board.reasons, *notes)}
+    if worst_ms > max_ms * (1 + ESTIMATE_ERROR):
         case = " in the worst case" if worst_factor > 1 else ""
-        reason = f"takes {took:.4g} ms of {most:g} ms{case} (estimated)"
-        found |= {"verdict": Verdict.UNLIKELY, "reasons": (reason,)}
-    elif took > most * (1 - ESTIMATE_ERROR):
-        found["verdict"] = Verdict.TIGHT
-    return board.model_copy(update=found)
+        reason = f"takes {worst_ms:.4g} ms of {max_ms:g} ms{case} (estimated)"
+        changes |= {"verdict": Verdict.UNLIKELY, "reasons": (reason,)}
+    elif worst_ms > max_ms * (1 - ESTIMATE_ERROR):
+        changes["verdict"] = Verdict.TIGHT
+    return board.model_copy(update=changes)
 
 
 def _differ_only_in_options(one: CandidateEstimate, other: CandidateEstimate) -> bool:

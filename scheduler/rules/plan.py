@@ -132,8 +132,10 @@ class CandidateRow:
             self.movable_weights = report.movable_weights
             report = report.model_copy(update={"movable_weights": None})
         if self.compression is not None:
-            named = self.compression.model_copy(update={"layers": (), "variants": ()})
-            report = report.model_copy(update={"quantised": True, "compression": named})
+            # The details are put back if this candidate's loss is measured; `nearest_miss` relies
+            # on that.
+            without_details = self.compression.model_copy(update={"layers": (), "variants": ()})
+            report = report.model_copy(update={"quantised": True, "compression": without_details})
         if self.board is not None:
             self._traced = {"work": report.work, "long_steps": report.long_steps}
             report = self._add_time(report, self.board)

@@ -64,9 +64,10 @@ class QualityChecks:
     ) -> CandidateReport:
         """Recheck a quantised module's quality against the float module's on the same samples."""
         compared = _compare(original, own)
-        again = replace(self, compared=compared).apply_to_report(report, own)
-        if again.shortfalls or self.limits.accept_loss:
-            return report if report.shortfalls or not again.shortfalls else again
+        rechecked = replace(self, compared=compared).apply_to_report(report, own)
+        if rechecked.shortfalls or self.limits.accept_loss:
+            # The recheck may reject a module, but neither clears nor rewords a rejection.
+            return report if report.shortfalls or not rechecked.shortfalls else rechecked
         if suspicion := describe_unproven_damage(compared):
             doubts = tuple(dict.fromkeys((*(report.doubts or ()), suspicion)))
             return report.model_copy(update={"doubts": doubts})
@@ -76,24 +77,27 @@ class QualityChecks:
         self, own: Evaluation | None, threshold: AnomalyThreshold | None
     ) -> Findings:
         """Check a module by its `own` evaluation, and by the `threshold` in its header."""
-        named = self.limits.metrics or ()
+        user_limits = self.limits.metrics or ()
         compared = self.compared
-        other = compared
+        of_quantiser = compared
         if not self.quantised:
             # The model as given is the original, from which a verified module does not differ.
-            named = tuple(each for each in named if each.name not in AGAINST_ORIGINAL)
-            compared, other = None, compared and _original_metrics(compared)
-        untested = False
+            user_limits = tuple(each for each in user_limits if each.name not in AGAINST_ORIGINAL)
+            compared, of_quantiser = None, compared and _original_metrics(compared)
+        is_threshold_untested = False
         if threshold is not None:
-            other = other and other.with_metrics(
-                [m for m in other.all_metrics if not _is_of_alarms(m, other)]
+            # The quantiser's alarms are at another threshold than the one that the device will use.
+            of_quantiser = of_quantiser and of_quantiser.with_metrics(
+                [m for m in of_quantiser.all_metrics if not _is_of_alarms(m, of_quantiser)]
             )
-            if untested := own is None:
-                own = _evaluation_of_threshold(threshold, other)
+            if is_threshold_untested := own is None:
+                own = _evaluation_of_threshold(threshold, of_quantiser)
         found = check_by_default(
-            compared, _merge(own, other), named, accept_loss=self.limits.accept_loss
+            compared, _merge(own, of_quantiser), user_limits, accept_loss=self.limits.accept_loss
         )
-        if untested and any(each.name is MetricName.FALSE_ALARMS for each in named):
+        if is_threshold_untested and any(
+            each.name is MetricName.FALSE_ALARMS for each in user_limits
+        ):
             return replace(found, doubts=(*found.doubts, Code.THRESHOLD_NOT_TESTED()))
         return found
 
@@ -172,10 +176,10 @@ def _compare(original: Evaluation, own: Evaluation) -> Evaluation:
 
 def _original_metrics(compared: Evaluation) -> Evaluation:
     """Return the original model's metrics from a comparison; without labels they count as 100%."""
-    right = Interval(value=1.0, low=1.0, high=1.0)
+    perfect = Interval(value=1.0, low=1.0, high=1.0)
 
     def turned(metric: Metric) -> Metric:
-        return metric.model_copy(update={"module": metric.original or right, "original": None})
+        return metric.model_copy(update={"module": metric.original or perfect, "original": None})
 
     kept = (each for each in compared.all_metrics if each.name not in AGAINST_ORIGINAL)
     return compared.with_metrics([*map(turned, kept)])

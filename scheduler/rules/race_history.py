@@ -42,9 +42,9 @@ def make_record(results: Sequence[tuple[ModelSummary, CandidateReport]]) -> Race
         return None
     forms: dict[str, tuple[ModelSummary, list[CandidateReport]]] = {}
     for summary, report in results:
-        known = report.action_digest is not None  # otherwise it was rejected without a build
-        known &= RAM_LIMIT not in report.options  # each limit would add an entry
-        if known and report.status is not CandidateStatus.FAILED:
+        is_recorded = report.action_digest is not None  # otherwise it was rejected without a build
+        is_recorded &= RAM_LIMIT not in report.options  # each limit would add an entry
+        if is_recorded and report.status is not CandidateStatus.FAILED:
             forms.setdefault(summary.digest, (summary, []))[1].append(report)
     if sum(len(reports) for _, reports in forms.values()) < 2:
         return None
@@ -116,11 +116,11 @@ def _score_from_history(
     total = weight = 0.0
     for record in records:
         for form, costs in _relative_costs(record, weights):
-            like = model_similarity(job.task.summary, form)
+            similarity = model_similarity(job.task.summary, form)
             for entry, cost in zip(form.entries, costs, strict=True):
                 if _is_same_candidate(entry, job):
-                    total += like * cost
-                    weight += like
+                    total += similarity * cost
+                    weight += similarity
     return total / weight if weight else _UNKNOWN
 
 
@@ -156,9 +156,15 @@ def _cost(entry: PastCandidateResult, weights: Mapping[Objective, float]) -> flo
 
 def model_similarity(summary: ModelSummary, form: PastVariantResults) -> float:
     """Return the similarity of two models from 0 to 1, by operators, MACs and element type."""
-    same = 1.0 if (summary.format, summary.dtype) == (form.format, form.dtype) else _OTHER_DTYPE
-    ratio = abs(log(max(summary.macs, 1) / max(form.macs, 1)))
-    return same * _cosine_similarity(_count_operators(summary), form.operators) / (1 + ratio)
+    type_factor = (
+        1.0 if (summary.format, summary.dtype) == (form.format, form.dtype) else _OTHER_DTYPE
+    )
+    log_mac_ratio = abs(log(max(summary.macs, 1) / max(form.macs, 1)))
+    return (
+        type_factor
+        * _cosine_similarity(_count_operators(summary), form.operators)
+        / (1 + log_mac_ratio)
+    )
 
 
 def _count_operators(summary: ModelSummary) -> dict[str, int]:

@@ -53,15 +53,15 @@ def _upper_limit_violations(report: CandidateReport, limits: Limits) -> Iterator
         elif number > limit:
             yield f"{number:,} {what}, more than the {limit:,} allowed"
     if limits.seconds is not None:
-        most = 1e3 * limits.seconds
+        max_ms = 1e3 * limits.seconds
         if (took := report.worst_milliseconds) is None:
             yield (
-                f"its time is not known on this board, so the limit of {most:g} ms cannot be "
+                f"its time is not known on this board, so the limit of {max_ms:g} ms cannot be "
                 "checked"
             )
-        elif took > most + _ROUNDING:
+        elif took > max_ms + _ROUNDING:
             case = "" if took == report.milliseconds else " in the worst case"
-            yield f"{took:.6g} ms{case} ({report.cycle_level}), more than the {most:g} ms allowed"
+            yield f"{took:.6g} ms{case} ({report.cycle_level}), more than the {max_ms:g} ms allowed"
 
 
 def _quality_violations(report: CandidateReport, limits: Limits) -> Iterator[str]:
@@ -79,6 +79,7 @@ def _quality_violations(report: CandidateReport, limits: Limits) -> Iterator[str
             ]
         elif limits.metrics:
             yield "the workers are too old to measure what --limit names: upgrade them"
+    # The remaining limits also apply without --max-loss.
     error = error_against_original(report)
     own = report.own_arithmetic
     if own is not None and own.calibration_samples and own.loss is None:
@@ -265,39 +266,50 @@ def rank(
         for index in usable
     }
     lost = {index: text and Message(text, "over-limit") for index, text in broken.items()}
-    left = [index for index in usable if not broken[index]]
-    if any(candidates[index].checked for index in left):
-        unrun = [index for index in left if not candidates[index].checked]
+    remaining = [index for index in usable if not broken[index]]
+    # Each rule below removes candidates only if a better kind remains.
+    if any(candidates[index].checked for index in remaining):
+        unrun = [index for index in remaining if not candidates[index].checked]
         lost |= dict.fromkeys(unrun, _NOT_RUN)
-        left = [index for index in left if candidates[index].checked]
-    undecided = [index for index in left if candidates[index].verdict == UNDECIDED]
-    if race.limits.loss is None and undecided != left:  # with that limit, the winner is measured
+        remaining = [index for index in remaining if candidates[index].checked]
+    # With --max-loss these stay, since the winner's loss is then measured.
+    undecided = [index for index in remaining if candidates[index].verdict == UNDECIDED]
+    if race.limits.loss is None and undecided != remaining:
         lost |= dict.fromkeys(undecided, _UNDECIDED)
-        left = [index for index in left if index not in undecided]
-    if not all(candidates[index].emulated for index in left):
-        lost |= {index: _EMULATED for index in left if candidates[index].emulated}
-        left = [index for index in left if not candidates[index].emulated]
+        remaining = [index for index in remaining if index not in undecided]
+    if not all(candidates[index].emulated for index in remaining):
+        lost |= {index: _EMULATED for index in remaining if candidates[index].emulated}
+        remaining = [index for index in remaining if not candidates[index].emulated]
     forms = [(each.quantised, each.int8_weights) for each in candidates]
-    exact = {forms[index] for index in left if candidates[index].equal}
-    off = [i for i in left if forms[i] in exact and not candidates[i].equal]
-    off = [index for index in off if candidates[index].own_arithmetic is None]
-    lost |= {index: Message(_describe_output_error(candidates[index]), "inexact") for index in off}
-    left = [index for index in left if index not in off]
-    if not left:
+    forms_with_exact = {forms[index] for index in remaining if candidates[index].equal}
+    inexact = [i for i in remaining if forms[i] in forms_with_exact and not candidates[i].equal]
+    inexact = [index for index in inexact if candidates[index].own_arithmetic is None]
+    lost |= {
+        index: Message(_describe_output_error(candidates[index]), "inexact") for index in inexact
+    }
+    remaining = [index for index in remaining if index not in inexact]
+    if not remaining:
         return Ranking(None, lost)
     weights = race.of(objective)
-    by = _RankingMetrics.of(candidates[index] for index in left)
-    costs = _log_costs({index: candidates[index] for index in left}, weights, by)
-    least = min(costs.values())
-    near = [index for index in left if costs[index] <= least + log(1 + NEAR)]
-    chosen = min(near, key=lambda index: (*_sort_key(candidates[index], costs[index], by), index))
+    metrics = _RankingMetrics.of(candidates[index] for index in remaining)
+    # Costs are logarithms, so adding log(x) allows x times the cost.
+    costs = _log_costs({index: candidates[index] for index in remaining}, weights, metrics)
+    lowest_cost = min(costs.values())
+    near = [index for index in remaining if costs[index] <= lowest_cost + log(1 + NEAR)]
+    chosen = min(
+        near, key=lambda index: (*_sort_key(candidates[index], costs[index], metrics), index)
+    )
     given_weights = race.weights or weights  # as the user gave them, not scaled
-    for index in left:
-        above = 0.0 if index in near else costs[index] - costs[chosen]
-        why = _explain_loss(candidates[index], candidates[chosen], given_weights, above, by)
+    for index in remaining:
+        log_cost_ratio = 0.0 if index in near else costs[index] - costs[chosen]
+        why = _explain_loss(
+            candidates[index], candidates[chosen], given_weights, log_cost_ratio, metrics
+        )
         lost[index] = Message(why, "outranked")
-    won = Message(_explain_why_won(candidates, chosen, left, near, given_weights, by), "chosen")
-    close = (index for index in left if costs[index] <= least + log(_OUT_OF_REACH))
+    won = Message(
+        _explain_why_won(candidates, chosen, remaining, near, given_weights, metrics), "chosen"
+    )
+    close = (index for index in remaining if costs[index] <= lowest_cost + log(_OUT_OF_REACH))
     contenders = sorted(close, key=lambda index: (index != chosen, costs[index]))
     return Ranking(chosen, lost | {chosen: ""}, won, contenders)
 
@@ -433,6 +445,7 @@ def pareto_front(candidates: Sequence[CandidateReport]) -> set[int]:
     if not on_board:
         dominators = _dominators(dict(enumerate(candidates)))
         return {index for index, others in dominators.items() if not others}
+    # Compare all by their modelled cycles, and then correct the pairs that were both measured.
     dominators = _dominators({index: _as_modelled(each) for index, each in enumerate(candidates)})
     for index, others in _dominators(on_board).items():
         dominators[index] = (dominators.get(index, set()) - on_board.keys()) | others
@@ -511,12 +524,12 @@ def _explain_no_winner(candidates: Sequence[CandidateReport], failed: bool) -> t
     Compilers that do not read the model's format are left out, unless none reads it.
     """
     relevant = sorted((r for r in candidates if _is_cause(r, failed)), key=_closest_to_working_key)
-    reading = [r for r in relevant if r.applicable]
-    several = len({report.compiler for report in reading or relevant}) > 1
+    applicable = [r for r in relevant if r.applicable]
+    several = len({report.compiler for report in applicable or relevant}) > 1
     # The variants of a compiler have many reasons in common. Of its estimates for one memory,
     # keep the smallest.
     reasons: dict[object, tuple[int, str]] = {}
-    for report in reading or relevant:
+    for report in applicable or relevant:
         for reason in _reasons_against_candidate(report):
             text = with_text(reason, f"{report.compiler}: {reason}") if several else reason
             fields = fields_of(reason) if Code.ESTIMATED_TOO_LARGE.matches(reason) else {}

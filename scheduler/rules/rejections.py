@@ -38,16 +38,18 @@ def reject_impossible(
     The variants of a compiler share one rejection. Fallback kernels share the rejection of the
     kernels that they stand in for.
     """
-    admitted: dict[tuple[str, str | None, object], Candidate | CandidateReport] = {}
+    # The key is the compiler, the kernels and the candidate's number. A rejection has None for the
+    # number, so only the first one of those kernels is kept.
+    results: dict[tuple[str, str | None, object], Candidate | CandidateReport] = {}
     for number, candidate in enumerate(candidates):
         rejected = find_rejection(candidate, summary, target, able)
         compiler = candidate.compiler
         kernels = candidate.kernels
-        first = compiler.can.spare_kernels.get(kernels)
-        if rejected is None or (compiler.name, first, None) not in admitted:
-            place = (compiler.name, kernels, None if rejected else number)
-            admitted.setdefault(place, rejected or candidate)
-    return list(admitted.values())
+        usual_kernels = compiler.can.spare_kernels.get(kernels)
+        if rejected is None or (compiler.name, usual_kernels, None) not in results:
+            key = (compiler.name, kernels, None if rejected else number)
+            results.setdefault(key, rejected or candidate)
+    return list(results.values())
 
 
 def find_rejection(
@@ -128,6 +130,7 @@ def _can_read_format(compiler: CompilerDescription, format: ModelFormat) -> bool
 def _needs_quantised_onnx(compiler: CompilerDescription, summary: ModelSummary) -> bool:
     """Return whether the compiler needs quantised ONNX and the model has no 8-bit operator."""
     has = partial(compiler.has_operator, summary.format)
+    # These two operators stand for the compiler's support of quantised and of float ONNX.
     integer = has(DType.INT8, "QLinearConv") and not has(DType.FLOAT32, "Conv")
     return integer and all(use.dtype not in (DType.INT8, DType.UINT8) for use in summary.operators)
 

@@ -38,9 +38,11 @@ def hold_back_floats(plan: Plan) -> None:
     integers = [row for row in rows if row.quantisation and row.after is None]
     # A compiler that compares its variants lists the most promising one first.
     integers.sort(key=lambda row: not (row.item and row.item.abilities.compares_variants))
+    # Floats wait only for the job's int8 model, and not for an extra one with int8 weights.
     if not integers or plan.model.quantisation is not integers[0].quantisation:
         return
     floats = [row for row in rows if row.quantisation is None]
+    # If int8's loss is measured against a float module, the first float is built at once.
     for row in floats[1:] if plan.needs_float_module else floats:
         row.int8_rival = integers[0]
 
@@ -159,6 +161,7 @@ def min_float_mac_cycles(target: CapabilityClass) -> float:
     """
     core = record_of(target.core)
     if target.fpu is Fpu.NONE:
+        # By instruction set: Thumb-1, Thumb-2, and all others.
         return {1: 15, 2: 8}.get(core.thumb, 6)
     if target.mve is Mve.FLOAT:
         return 0.5  # four lanes in two cycles

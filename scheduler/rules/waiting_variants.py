@@ -49,15 +49,16 @@ def hold_back_variants(plan: Plan, described: Sequence[CompilerDescription]) -> 
         if row.item is None or not row.item.abilities.compares_variants:
             continue
         job = candidate_of(row.item)
+        # The rows of one form of the model, such as float or int8, share one summary object.
         family = (id(row.summary), job.compiler, job.task.kernels)
         if family not in firsts:
             firsts[family] = row, variants_to_estimate(compilers[job.compiler], job.task)
-        first, waiting = firsts[family]
+        first, estimated_options = firsts[family]
         if not plan.order.first:
-            waits = job.task.options in waiting
+            is_held_back = job.task.options in estimated_options
         else:
-            waits = row is not first and is_fallback(job.task.options, plan)
-        if waits:
+            is_held_back = row is not first and is_fallback(job.task.options, plan)
+        if is_held_back:
             row.after = first
 
 
@@ -86,11 +87,15 @@ def release_variants(plan: Plan, *, has_winner: bool = False) -> list[CandidateR
         task = candidate_of(row.item).task
         options = task.options
         estimate = _estimate_for(options, first.variants)
-        waits = None
+        avoidable_wait_cycles = None
         if estimate and first.work and first.board:
-            waits = count_avoidable_waits(estimate, first.report, first.work, first.board)
+            avoidable_wait_cycles = count_avoidable_waits(
+                estimate, first.report, first.work, first.board
+            )
         within_limits = not plan.broken_limits_of(first)
-        why = _skip_reason(plan, task, first.report, estimate, waits, within_limits=within_limits)
+        why = _skip_reason(
+            plan, task, first.report, estimate, avoidable_wait_cycles, within_limits=within_limits
+        )
         if why is not None and first.unsampled is not None and not has_winner:
             continue
         row.after = None

@@ -66,29 +66,35 @@ def alarm_metrics(
     is the one that firmware would keep.
     """
     normal = np.ones(len(module), bool) if context.labels is None else context.labels == 0
-    shipped = context.header_threshold
+    in_header = context.header_threshold
     dependence = context.dependence
 
-    def alarms(name: MetricName, rows: Array, old: float | None, new: float) -> Metric:
-        before = None if original is None or old is None else original[rows] > old
+    def alarms(
+        name: MetricName, rows: Array, of_original: float | None, of_module: float
+    ) -> Metric:
+        before = None if original is None or of_original is None else original[rows] > of_original
         own = dependence.select(np.flatnonzero(rows), len(rows))
-        return paired_metric(name, output, before, module[rows] > new, own)
+        return paired_metric(name, output, before, module[rows] > of_module, own)
 
-    old, new = context.original_threshold, shipped
+    # The thresholds that the two models are held to.
+    of_original, of_module = context.original_threshold, in_header
     if normal.any():
         known = (module if original is None else original)[normal]
-        old = threshold_for_false_alarms(known) if old is None else old
-        if shipped is not None:
-            found = alarms(MetricName.FALSE_ALARMS, normal, None, shipped)
-            yield found.model_copy(update={"threshold": shipped})
+        of_original = threshold_for_false_alarms(known) if of_original is None else of_original
+        if in_header is not None:
+            found = alarms(MetricName.FALSE_ALARMS, normal, None, in_header)
+            yield found.model_copy(update={"threshold": in_header})
         # Without anomalies, only the original's threshold shows that the scores have risen.
-        if shipped is None or (original is not None and normal.all()):
-            kept = alarms(MetricName.FALSE_ALARMS, normal, old, old)
-            yield kept.model_copy(update={"threshold": old})
+        if in_header is None or (original is not None and normal.all()):
+            kept = alarms(MetricName.FALSE_ALARMS, normal, of_original, of_original)
+            yield kept.model_copy(update={"threshold": of_original})
         else:
-            old = threshold_for_false_alarms(known, found.module.value)
-    if not normal.all() and (new := old if new is None else new) is not None:
-        recall = alarms(MetricName.RECALL, ~normal, old, new)
+            of_original = threshold_for_false_alarms(known, found.module.value)
+    if (
+        not normal.all()
+        and (of_module := of_original if of_module is None else of_module) is not None
+    ):
+        recall = alarms(MetricName.RECALL, ~normal, of_original, of_module)
         yield recall.model_copy(update={"part": ANOMALY, "number": 1})
         if normal.any():
             yield auc_metric(output, original, module, ~normal, dependence)

@@ -31,7 +31,7 @@ def predicted_classes(values: Array, meaning: Meaning, axis: int = -1) -> Array:
     if values.dtype.kind != "f":
         classes = values.astype(np.int64)
     elif meaning is Meaning.CLASS or values.ndim == 1:
-        finite = np.abs(values) < 2.0**62
+        finite = np.abs(values) < 2.0**62  # false for NaN; the rest fits int64
         numbers = np.where(finite, values, 0)
         whole = np.rint(numbers) if meaning is Meaning.CLASS else is_marked(numbers, meaning)
         classes = np.where(finite, whole.astype(np.int64), NO_CLASS)
@@ -62,16 +62,19 @@ def class_metrics(
     if not answers.labelled and answers.truth.shape[1] == 1:
         dependence = Dependence.of(dependence.groups, dependence.overlap, answers.truth[:, 0])
     yield _overall_accuracy(output, answers, dependence)
-    kinds = np.union1d(answers.truth, np.arange(answers.count))
-    if len(kinds) > _MAX_CLASSES:
+    class_numbers = np.union1d(answers.truth, np.arange(answers.count))
+    if len(class_numbers) > _MAX_CLASSES:
         return
-    parts = [names[kind] if 0 <= kind < len(names) else str(kind) for kind in kinds.tolist()]
-    tally = _PerClassCounts(answers.truth, kinds, dependence)
+    parts = [
+        names[class_number] if 0 <= class_number < len(names) else str(class_number)
+        for class_number in class_numbers.tolist()
+    ]
+    tally = _PerClassCounts(answers.truth, class_numbers, dependence)
     before = answers.original if answers.labelled else answers.truth
     right = answers.module == answers.truth
     recalls = tally.recalls(right)
     precisions = tally.precisions(answers.module)
-    blank: list[Interval | None] = [None] * len(kinds)
+    blank: list[Interval | None] = [None] * len(class_numbers)
     old_recalls = list(blank)
     old_precisions = list(blank)
     recall_losses = list(blank)
@@ -81,9 +84,9 @@ def class_metrics(
         if answers.labelled:
             old_recalls = [*tally.recalls(was_right)]
             old_precisions = [*tally.precisions(before)]
-    given = tally.count_samples_per_class(answers.module)
-    for at, (part, kind) in enumerate(zip(parts, kinds.tolist(), strict=True)):
-        number = None if part == str(kind) else kind
+    predicted_counts = tally.count_samples_per_class(answers.module)
+    for at, (part, class_number) in enumerate(zip(parts, class_numbers.tolist(), strict=True)):
+        number = None if part == str(class_number) else class_number
         yield Metric(
             name=MetricName.RECALL,
             output=output,
@@ -94,15 +97,16 @@ def class_metrics(
             module=recalls[at],
             loss=recall_losses[at],
         )
-        if not given[at]:  # a class that is never given has no precision
+        if not predicted_counts[at]:  # a class that is never given has no precision
             continue
+        # Without labels the original is the truth, so its precision is 1.
         old = old_precisions[at] or Interval(value=1.0, low=1.0, high=1.0)
         yield Metric(
             name=MetricName.PRECISION,
             output=output,
             part=part,
             number=number,
-            samples=int(given[at]),
+            samples=int(predicted_counts[at]),
             original=old_precisions[at],
             module=precisions[at],
             loss=None if before is None else intervals.newcombe_difference(old, precisions[at]),

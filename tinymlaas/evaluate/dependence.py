@@ -66,6 +66,7 @@ class Dependence:
             return Dependence(groups, overlap)
         runs = _number_runs(labels[1:] != labels[:-1])
         shares = np.unique(labels, return_counts=True)[1] / len(labels)
+        # With one run for each class, the file is sorted by class.
         if (count := int(runs[-1]) + 1) == len(shares):
             return Dependence(groups, overlap, strata=runs)
         is_episodic = 2 * count < len(labels) * (1 - shares @ shares)  # half the runs of chance
@@ -154,8 +155,12 @@ def _variance_ratio(sums: Array, residuals: Array, clusters: float) -> float:
     `clusters` the number of clusters.
     """
     clusters = max(clusters, 2.0)
-    alone = float(residuals @ residuals)
-    return float(sums @ sums) / alone * clusters / (clusters - 1) if alone > 1e-12 else 1.0
+    sum_of_squares = float(residuals @ residuals)
+    return (
+        float(sums @ sums) / sum_of_squares * clusters / (clusters - 1)
+        if sum_of_squares > 1e-12
+        else 1.0
+    )
 
 
 def _allow_for_few(clusters: float) -> float:
@@ -173,15 +178,15 @@ def _effect_of_order(residuals: Array) -> float:
     """
     count = len(residuals)
     totals = np.concatenate([[0.0], np.cumsum(residuals)])
-    clear = list[float]()
-    long = list[float]()
+    significant_ratios = list[float]()
+    long_block_ratios = list[float]()
     blocks = _MIN_BLOCKS
     while 2 * blocks <= count:
         sums = np.diff(totals[np.arange(blocks + 1) * count // blocks])
         ratio = _variance_ratio(sums, residuals, blocks)
         if ratio > 1 + _SIGNIFICANT * sqrt(2 / (blocks - 1)):
-            clear.append(ratio)
+            significant_ratios.append(ratio)
         if blocks <= _MAX_LONG_BLOCKS:
-            long.append(ratio * _allow_for_few(blocks))
+            long_block_ratios.append(ratio * _allow_for_few(blocks))
         blocks *= 2
-    return max(*clear, *long) if clear else 1.0
+    return max(*significant_ratios, *long_block_ratios) if significant_ratios else 1.0

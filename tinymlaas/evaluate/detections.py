@@ -28,6 +28,7 @@ def box_figures(
     decode = partial(objects.decode_boxes, layout=layout)
     if truth is not None:
         expected = objects.true_boxes(truth, known)
+        # Take the order of coordinates that matches most true boxes. The guess wins a tie.
         order = max(
             [order, *(each for each in Coordinates if each is not order)],
             key=lambda each: int(_match(decode(known, each), expected, _IOUS[:1]).sum()),

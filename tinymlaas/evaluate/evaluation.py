@@ -74,21 +74,28 @@ def evaluate(
     """
     if not meanings or any(each.task is None for each in meanings):  # or from an older worker
         meanings = infer_meanings(module if original is None else original, context)
-    limited = any(limit.name is MetricName.DISAGREEMENT for limit in limits)
+    limits_disagreement = any(limit.name is MetricName.DISAGREEMENT for limit in limits)
     metrics: list[Metric] = []
     for position, meaning in enumerate(meanings):
         got = squeeze_inner(module[position])
         want = None if original is None else squeeze_inner(original[position])
         if got.size and meaning.task is not None:
             got = got if want is None else got.reshape(want.shape)
-            own = replace(
+            output_context = replace(
                 context, labels=context.labels_of(position), truth=context.truth_of(position)
             )
-            case = _Case(meaning, want, got, own, _scores_beside(position, original, module))
+            case = _Case(
+                meaning, want, got, output_context, _scores_beside(position, original, module)
+            )
             found = [*_MEASURES[meaning.task](case)]
-            if limited and want is not None and found and found[0].name is MetricName.ACCURACY:
+            if (
+                limits_disagreement
+                and want is not None
+                and found
+                and found[0].name is MetricName.ACCURACY
+            ):
                 # With labels the loss is that of the accuracy, so this one counts for no loss.
-                unlabelled = replace(case, context=replace(own, labels=None))
+                unlabelled = replace(case, context=replace(output_context, labels=None))
                 found.insert(1, next(_class_metrics(unlabelled)).model_copy(update={"loss": None}))
             metrics += found
     kept = _keep_worst_metrics(metrics, {limit.part for limit in limits if limit.part})
@@ -271,8 +278,8 @@ def _join_boxes(boxes: Array, scores: Array) -> Array:
     scores = np.atleast_3d(squeeze_inner(scores))
     if boxes.shape[2] != COORDINATES:
         boxes = boxes.swapaxes(1, 2)
-    turned = scores.shape[1] != boxes.shape[1]
-    return np.concatenate([boxes, scores.swapaxes(1, 2) if turned else scores], axis=2)
+    is_transposed = scores.shape[1] != boxes.shape[1]
+    return np.concatenate([boxes, scores.swapaxes(1, 2) if is_transposed else scores], axis=2)
 
 
 def _measure_peaks(case: _Case) -> Iterator[Metric]:
@@ -350,6 +357,7 @@ def _keep_worst_metrics(metrics: list[Metric], named: set[str]) -> list[Metric]:
     for metric in metrics:
         if metric.part is not None:
             groups.setdefault((metric.output, metric.name), []).append(metric)
+    # The worst by each of these measures are kept, since different limits look at different ones.
     badness: list[Callable[[Metric], float]] = [
         lambda each: each.loss.low if each.loss else 0.0,
         lambda each: each.loss.value if each.loss else 0.0,

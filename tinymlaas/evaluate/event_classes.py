@@ -59,10 +59,11 @@ class DetectorClasses:
 
     def _lookup(self, label: str) -> int | None:
         """Return the class that `label` names; -1 for the negative class of a single score."""
+        # A single score is class 0 here, but the user's second name, or the label 1.
         shift = int(self.count == 1 and len(self.names) == 2)
-        for spelt in (str, _normalise):
-            if spelt(label) and spelt(label) in (names := list(map(spelt, self.names))):
-                return names.index(spelt(label)) - shift
+        for spell in (str, _normalise):
+            if spell(label) and spell(label) in (names := list(map(spell, self.names))):
+                return names.index(spell(label)) - shift
         if not re.fullmatch("[0-9]{1,4}", label):
             return None
         number = int(label) - int(self.count == 1)
@@ -76,9 +77,9 @@ class DetectorClasses:
         numbers = {each: int(each) for each in rows if _NUMBER.fullmatch(each)}
         shift = int(self.count == 1)
         names = list(self.names)
-        places = all(0 <= number < self.count + shift for number in numbers.values())
-        numbered = len(names) == self.count + shift and all(map(_NUMBER.fullmatch, names))
-        if numbered and (numbers.keys() <= set(names) or not places):
+        fit_as_indices = all(0 <= number < self.count + shift for number in numbers.values())
+        names_are_numbers = len(names) == self.count + shift and all(map(_NUMBER.fullmatch, names))
+        if names_are_numbers and (numbers.keys() <= set(names) or not fit_as_indices):
             return {each: names.index(each) - shift if each in names else -1 for each in numbers}
         return {
             each: n - shift if 0 <= n - shift < self.count else -1 for each, n in numbers.items()

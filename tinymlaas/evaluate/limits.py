@@ -40,7 +40,7 @@ _ALARM_FACTORS = {
     MetricName.FALSE_ALARMS: 2,
 }
 _PART_FACTOR = 5
-"""Those metrics, and each class or value, may lose a multiple of `--max-loss`: none is even."""
+"""Those metrics, and each class or value, may lose this multiple of `--max-loss`."""
 _RARE = 5  # a class has so many times fewer samples than the others
 _EVENTS_NEED = {
     MetricName.MISSES: "recordings with events",
@@ -51,11 +51,11 @@ _MIN_LIMIT = 0.01  # a smaller limit on the mean does not tighten those on the p
 _WITH_DATA = " with --data"
 _UNSEEN = 0.15  # so much more than is allowed must not hide in the interval of a class's loss
 _ROUNDING = 1e-9  # a loss of 10 in 1,000 samples is 1%
-# samples; fewer raise no suspicion
+# Fewer lost samples raise no suspicion: in all, of one class, and of one among many classes.
 _MIN_LOST = 2
 _MIN_LOST_OF_CLASS = 3
 _MIN_LOST_OF_MANY = 8
-# times the loss allowed, and the samples that it amounts to
+# A loss is gross if it is so many times what is allowed, and amounts to so many samples.
 _GROSS = 2
 _MIN_GROSS_SAMPLES = 30
 _NOTHING = Evaluation(samples=0, labelled=False, outputs=(), metrics=())
@@ -82,13 +82,14 @@ def overall_loss(evaluation: Evaluation) -> Metric | None:
     the errors of all their values. An output whose task is unclear counts with all of these.
     """
     compared = [each for each in evaluation.all_metrics if each.loss is not None]
-    own = [each for each in main_metrics(evaluation) if each.loss is not None]
-    found = [each for each in own if each.original is not None]
+    main = [each for each in main_metrics(evaluation) if each.loss is not None]
+    # The original has a figure of its own only if the samples have a truth.
+    found = [each for each in main if each.original is not None]
     if not found:
         clear = {each.output for each in evaluation.outputs if not each.unclear}
-        settled = clear & {each.output for each in own}
+        settled = clear & {each.output for each in main}
         general = (MetricName.DISAGREEMENT, MetricName.ERROR)
-        found = own + [m for m in compared if m.name in general and m.output not in settled]
+        found = main + [m for m in compared if m.name in general and m.output not in settled]
     return max(found, key=lambda each: _loss_or_zero(each).value, default=None)
 
 
@@ -143,16 +144,17 @@ def _is_suspect(metric: Metric, evaluation: Evaluation) -> bool:
     if metric.noise is not None:
         return relative_damage(metric) > 1
     loss = _loss_or_zero(metric)
-    most = damage_threshold(metric)
+    threshold = damage_threshold(metric)
     if metric.part is not None:
         # One of many small classes always loses a sample or two, and gains some from the others.
-        is_easy = evaluation.omitted or metric.name is MetricName.PRECISION
-        least = _MIN_LOST_OF_MANY if is_easy else _MIN_LOST_OF_CLASS
-        return loss.value > most and loss.value * metric.samples > least - _ROUNDING
-    if loss.value > most + _ROUNDING:
+        # Metrics are `omitted` only if there are many classes.
+        is_noisy = evaluation.omitted or metric.name is MetricName.PRECISION
+        min_lost = _MIN_LOST_OF_MANY if is_noisy else _MIN_LOST_OF_CLASS
+        return loss.value > threshold and loss.value * metric.samples > min_lost - _ROUNDING
+    if loss.value > threshold + _ROUNDING:
         return loss.value * metric.samples > _MIN_LOST - _ROUNDING
     # Without truth the threshold is generous, so a loss that would be damage with it is enough.
-    return loss.high > most and loss.low > damage_threshold(metric, with_truth=True)
+    return loss.high > threshold and loss.low > damage_threshold(metric, with_truth=True)
 
 
 def rules_out_damage(evaluation: Evaluation) -> bool:
@@ -192,12 +194,12 @@ def check_user_limits(evaluation: Evaluation, limits: Sequence[MetricLimit]) -> 
             unmeasured = True
             same = [each for each in evaluation.all_metrics if each.name is limit.name]
             broken.append(_not_measured_message(limit, same))
-        least = limit.name.higher_is_better
-        need = f"{'at least' if least else 'at most'} {format_value(limit.name, limit.bound)}"
+        is_minimum = limit.name.higher_is_better
+        need = f"{'at least' if is_minimum else 'at most'} {format_value(limit.name, limit.bound)}"
         for metric in matching:
             what = describe_metric(metric, evaluation)
             figure = metric.module
-            sign, worst = (-1, figure.low) if least else (1, figure.high)
+            sign, worst = (-1, figure.low) if is_minimum else (1, figure.high)
             value = format_value(limit.name, figure.value)
             if sign * (figure.value - limit.bound) > _ROUNDING:
                 broken.append(f"{what} is {value}, and must be {need}")
@@ -240,16 +242,18 @@ def check_by_default(
         limits: The user's limits on single metrics.
         accept_loss: Whether the user accepts damage.
     """
-    named = check_user_limits(figures or _NOTHING, limits)
+    of_user_limits = check_user_limits(figures or _NOTHING, limits)
     if compared is None or accept_loss:
-        return named
+        return of_user_limits
     found = check_default_limits(compared)
-    broken = list(named.broken)
+    broken = list(of_user_limits.broken)
     if found.broken:
         broken.append(
             f"quantising has damaged the model: {headline(found.broken)}; --accept-loss allows that"
         )
-    return Findings(tuple(broken), (*named.doubts, *found.doubts), named.unmeasured)
+    return Findings(
+        tuple(broken), (*of_user_limits.doubts, *found.doubts), of_user_limits.unmeasured
+    )
 
 
 def _metrics_for_part(part: str | None, metrics: Sequence[Metric]) -> Sequence[Metric]:

@@ -205,13 +205,17 @@ def _are_normalised_boxes(rows: Array) -> bool:
     """Return whether rows begin with a box inside the frame, followed by a score that is rare."""
     if rows.shape[-1] <= _COORDINATES or not in_unit_range(rows[..., _COORDINATES:]):
         return False
-    places = rows[..., :2].reshape(-1, 2)
+    positions = rows[..., :2].reshape(-1, 2)
     sizes = rows[..., 2:_COORDINATES]
-    inside = places.min() > -0.5 and places.max() < 1.5 and sizes.min() >= 0 and sizes.max() < 2
-    all_over = (np.abs(np.median(places, axis=0) - 0.5) < 0.25).all() and places.std() > 0.15
+    inside = (
+        positions.min() > -0.5 and positions.max() < 1.5 and sizes.min() >= 0 and sizes.max() < 2
+    )
+    cover_frame = (
+        np.abs(np.median(positions, axis=0) - 0.5) < 0.25
+    ).all() and positions.std() > 0.15
     # Each candidate keeps near its own cell, which the scores of a sequence do not.
     anchored = rows[..., :2].mean(axis=0).std(axis=0).min() > rows[..., :2].std(axis=0).mean()
-    return bool(inside and all_over and anchored and np.median(rows[..., _COORDINATES]) < 0.25)
+    return bool(inside and cover_frame and anchored and np.median(rows[..., _COORDINATES]) < 0.25)
 
 
 def in_unit_range(values: Array) -> bool:
@@ -220,8 +224,13 @@ def in_unit_range(values: Array) -> bool:
 
 
 def _why_impossible(meaning: Meaning, values: Array, context: Context) -> str | None:
-    several = (Meaning.PROBABILITIES, Meaning.MULTI_LABEL, Meaning.HEATMAP, Meaning.EMBEDDING)
-    if meaning in several and values.ndim == 1:
+    need_several_values = (
+        Meaning.PROBABILITIES,
+        Meaning.MULTI_LABEL,
+        Meaning.HEATMAP,
+        Meaning.EMBEDDING,
+    )
+    if meaning in need_several_values and values.ndim == 1:
         return "it is a single number; say score, logits, class or values"
     if meaning is Meaning.HEATMAP and values.ndim > 4:
         return "it has more axes than classes, height and width"
@@ -254,13 +263,13 @@ def _infer_meaning(output: _Output) -> tuple[Meaning, bool]:
     if values.ndim == 1:
         meaning = _infer_scalar_meaning(values, output.labels, output.context)
         return meaning, meaning is Meaning.VALUES
-    some = _some_samples(values)
-    if known := _meaning_by_truth(output, some) or _meaning_by_form(output, some):
+    subset = _some_samples(values)
+    if known := _meaning_by_truth(output, subset) or _meaning_by_form(output, subset):
         return known, False
-    named = len(output.context.classes) in some.shape[1:]
-    if in_unit_range(some):  # a sigmoid also bounds pixels and normalised values
+    named = len(output.context.classes) in subset.shape[1:]
+    if in_unit_range(subset):  # a sigmoid also bounds pixels and normalised values
         return Meaning.SCORE, not (named and output.context.head is Head.SIGMOID)
-    is_logits = named or _look_like_logits(output, some)
+    is_logits = named or _look_like_logits(output, subset)
     return Meaning.LOGITS if is_logits else Meaning.VALUES, not named
 
 
@@ -273,46 +282,46 @@ def _is_own_target(context: Context) -> bool:
     return bool(np.allclose(truth.values.ravel(), signal.ravel()))
 
 
-def _meaning_by_truth(output: _Output, some: Array) -> Meaning | None:
+def _meaning_by_truth(output: _Output, subset: Array) -> Meaning | None:
     if output.truth is TruthKind.MARKS:
         return Meaning.MULTI_LABEL
     if output.truth is TruthKind.BOXES:
-        return Meaning.BOXES if some.ndim == 2 or output.rank < 4 else Meaning.HEATMAP
+        return Meaning.BOXES if subset.ndim == 2 or output.rank < 4 else Meaning.HEATMAP
     if output.truth is TruthKind.MASKS:
-        return Meaning.LOGITS if class_axis(some) is None else Meaning.PROBABILITIES
+        return Meaning.LOGITS if class_axis(subset) is None else Meaning.PROBABILITIES
     return None
 
 
-def _meaning_by_form(output: _Output, some: Array) -> Meaning | None:
+def _meaning_by_form(output: _Output, subset: Array) -> Meaning | None:
     """Return the meaning that labels, class names or an exact property of the values show."""
     values = output.values
     labels = output.labels
     context = output.context
-    if class_axis(some) is not None:
+    if class_axis(subset) is not None:
         return Meaning.PROBABILITIES
     if labels is None or not _argmax_matches_labels(values, labels):
-        if _is_reconstruction(some, labels, context):
+        if _is_reconstruction(subset, labels, context):
             return Meaning.RECONSTRUCTION
-        if _has_unit_length(some):
+        if _has_unit_length(subset):
             return Meaning.EMBEDDING
     # One label for each sample says nothing about an image, or any other output with positions.
     labelled = labels is not None and labels.size * values.shape[-1] == values.size
-    named = some.shape[1:] == (len(context.classes),) and context.head is not Head.SIGMOID
-    if labelled or named or (some.max() <= 0 and class_axis(np.exp(some))):  # a log-softmax
+    named = subset.shape[1:] == (len(context.classes),) and context.head is not Head.SIGMOID
+    if labelled or named or (subset.max() <= 0 and class_axis(np.exp(subset))):  # a log-softmax
         return Meaning.LOGITS
-    return None if score_channels(some) is None else Meaning.BOXES
+    return None if score_channels(subset) is None else Meaning.BOXES
 
 
-def _is_reconstruction(some: Array, labels: Array | None, context: Context) -> bool:
-    if context.signal is None or context.signal[0].size != some[0].size:
+def _is_reconstruction(subset: Array, labels: Array | None, context: Context) -> bool:
+    if context.signal is None or context.signal[0].size != subset[0].size:
         return False
-    signal = _some_samples(context.signal).reshape(some.shape)
-    if np.mean((some - signal) ** 2) < _MAX_UNEXPLAINED * signal.var():
+    signal = _some_samples(context.signal).reshape(subset.shape)
+    if np.mean((subset - signal) ** 2) < _MAX_UNEXPLAINED * signal.var():
         return True
     # Labels of only 0 and 1 are no classes of an output that is hardly ever largest at these.
-    if labels is None or labels.max() > 1 or some.ndim != 2:
+    if labels is None or labels.max() > 1 or subset.ndim != 2:
         return False
-    return bool(np.mean(some.argmax(axis=1) > 1) > 0.5)
+    return bool(np.mean(subset.argmax(axis=1) > 1) > 0.5)
 
 
 def _has_unit_length(values: Array) -> bool:
@@ -346,26 +355,27 @@ def _infer_scalar_meaning(values: Array, labels: Array | None, context: Context)
     return Meaning.SCORE if labels is not None or in_unit_range(values) else Meaning.VALUES
 
 
-def _look_like_logits(output: _Output, some: Array) -> bool:
+def _look_like_logits(output: _Output, subset: Array) -> bool:
     """Return whether it would be careless not to check which of these values is the largest.
 
     Logits are on one scale and compete, and the best has a lead. Values with their own units are
     not on one scale, and the steps of a forecast rise and fall together.
     """
-    is_map = some.ndim > 2
+    is_map = subset.ndim > 2
     axis = _channel_axis(output, competing=True) if is_map else 1
-    if axis is None or (is_map and (some.shape[axis] > _MAX_MAP_CLASSES or some.min() >= 0)):
+    if axis is None or (is_map and (subset.shape[axis] > _MAX_MAP_CLASSES or subset.min() >= 0)):
         return False
-    rows = np.moveaxis(some, axis, -1).reshape(-1, some.shape[axis])
+    rows = np.moveaxis(subset, axis, -1).reshape(-1, subset.shape[axis])
     spreads = rows.std(axis=0)
     winners = np.unique(rows.argmax(axis=1))
+    # Over half of the classes must win somewhere; with few rows, one for every 16 rows.
     competing = len(winners) > 1 and 2 * len(winners) > min(rows.shape[1], len(rows) / 8)
     if not competing or spreads.max() > _LOGIT_SPREADS * spreads.min() or not spreads.all():
         return False
     standard = (rows - rows.mean(axis=0)) / spreads
-    likeness = np.median((standard[:, 1:] * standard[:, :-1]).mean(axis=0))
-    least = (_MIN_LEAD_IN_MAP if is_map else _MIN_LEAD) * spreads.mean()
-    return bool(likeness < _MAX_LIKENESS and _usual_lead(some, axis) >= least)
+    neighbour_correlation = np.median((standard[:, 1:] * standard[:, :-1]).mean(axis=0))
+    min_lead = (_MIN_LEAD_IN_MAP if is_map else _MIN_LEAD) * spreads.mean()
+    return bool(neighbour_correlation < _MAX_LIKENESS and _usual_lead(subset, axis) >= min_lead)
 
 
 def _usual_lead(values: Array, axis: int) -> float:
@@ -377,23 +387,25 @@ def _usual_lead(values: Array, axis: int) -> float:
 def _channel_axis(output: _Output, *, competing: bool) -> int | None:
     """Return the axis of a map's classes, which is its first or last; None if it has only one."""
     values = output.values
-    names = len(output.context.classes)
+    class_count = len(output.context.classes)
     shape = values.shape
     last = values.ndim - 1
     if values.ndim == 2:  # one value for each step of time, or one for each class
-        return None if output.rank > 2 and shape[1] > _MAX_LABELS and shape[1] != names else 1
+        return None if output.rank > 2 and shape[1] > _MAX_LABELS and shape[1] != class_count else 1
     truth = output.context.truth_of(output.position)
     masks = truth.values.shape[1:] if truth and truth.kind is TruthKind.MASKS else None
     axes = [at for at in (last, 1) if masks == shape[1:at] + shape[at + 1 :]]
-    axes = axes or [at for at in (last, 1) if shape[at] == names]
+    axes = axes or [at for at in (last, 1) if shape[at] == class_count]
+    # An image with one channel, whose axis `squeeze_inner` has removed.
     if not axes and values.ndim == 3 and output.rank > 3 and min(shape[1:]) >= _MIN_SIDE:
         return None
     axes = axes or [last, 1]
+    # Two neighbouring axes of equal length are taken for the sides of a square image.
     if len(axes) > 1 and values.ndim == 4 and (shape[1] == shape[2]) != (shape[2] == shape[3]):
         return last if shape[1] == shape[2] else 1
     if competing and len(axes) > 1:  # neighbouring positions are alike, and classes are not
-        some = _some_samples(values)
-        return max(axes, key=lambda at: _usual_lead(some, at))
+        subset = _some_samples(values)
+        return max(axes, key=lambda at: _usual_lead(subset, at))
     return min(axes, key=lambda at: shape[at])
 
 
@@ -436,5 +448,6 @@ def _is_anomaly_score(scores: Array, labels: Array | None) -> bool:
     if normal.all() or not normal.any():
         return False
     low, high = scores.min(), scores.max()
-    unrelated = high < 0.5 or low >= 0.5 or (low >= 0 and not in_unit_range(scores))
-    return bool(unrelated and scores[~normal].mean() > scores[normal].mean())
+    # The probability of a class would lie on both sides of 0.5, and not above 1.
+    is_no_probability = high < 0.5 or low >= 0.5 or (low >= 0 and not in_unit_range(scores))
+    return bool(is_no_probability and scores[~normal].mean() > scores[normal].mean())

@@ -90,6 +90,7 @@ class ScoreLayout(NamedTuple):
             if np.abs(numbers - np.rint(numbers)).max() < 0.01 and numbers.mean() > CONFIDENT:
                 return ScoreLayout(max(round(float(numbers.max())) + 1, len(names)), numbered=True)
         bounded = (rest.min(axis=(0, 1)) >= -0.05) & (rest.max(axis=(0, 1)) <= 1.05)
+        # The scores are the channels before the first one that leaves the range from 0 to 1.
         count = max(int(np.cumprod(bounded).sum()), 1)
         if names and len(names) in (count, count - 1):
             return ScoreLayout(len(names), len(names) < count)
@@ -143,6 +144,7 @@ def true_boxes(truth: Truth, rows: Array) -> Objects:
     """Return the true boxes in the unit of a detector's `rows`: pixels, or shares of the frame."""
     in_pixels = truth.frame and np.nanmax(rows[..., :COORDINATES]) > _MAX_SHARE
     boxes = _corners(truth.values[..., 1:].astype(np.float64))
+    # `frame` is a tuple, so twice it is (width, height, width, height).
     return _as_objects(truth, boxes * (truth.frame * 2 if in_pixels else 1))
 
 

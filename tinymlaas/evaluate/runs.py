@@ -119,6 +119,8 @@ def _similarity_thresholds(rows: Array, classes: Array) -> Array:
 
     It is zero for all, unless neighbours are similar clearly more often than chance has it.
     """
+    # Pair each sample with a random other one of its class, to see how near such samples usually
+    # are.
     known = np.random.default_rng(0).permutation(np.flatnonzero(classes != UNKNOWN))
     known = known[np.argsort(classes[known], kind="stable")]
     same = classes[known[1:]] == classes[known[:-1]]
@@ -126,19 +128,20 @@ def _similarity_thresholds(rows: Array, classes: Array) -> Array:
     other = known[:-1][same]
     if len(one) < _MIN_PAIRS:
         return np.zeros(len(rows))
-    usual = _squared_distance(rows[one], rows[other])
+    pair_distances = _squared_distance(rows[one], rows[other])
     # The upper quartile is one between recordings, even if a class has only two of them.
-    by_class = np.full(classes.max() + 1, np.quantile(usual, 0.75))
+    by_class = np.full(classes.max() + 1, np.quantile(pair_distances, 0.75))
     kinds, starts = np.unique(classes[one], return_index=True)
-    for kind, distances in zip(kinds, np.split(usual, starts[1:]), strict=True):
+    for kind, distances in zip(kinds, np.split(pair_distances, starts[1:]), strict=True):
         if len(distances) >= _MIN_PAIRS:
             by_class[kind] = np.quantile(distances, 0.75)
+    # A sample of unknown class takes that of the latest known one.
     latest = np.maximum.accumulate(np.where(classes != UNKNOWN, np.arange(len(rows)), known.min()))
     near = _NEAR * by_class[classes[latest]]
-    chance = float(np.mean(usual < near[one]))
-    found = float(np.mean(_squared_distance(rows[1:], rows[:-1]) < near[:-1]))
-    doubt = 3 * (chance * (1 - chance) / len(one)) ** 0.5
-    return near if found - chance > (1 - chance) / 3 + doubt else np.zeros(len(rows))
+    chance = float(np.mean(pair_distances < near[one]))
+    of_neighbours = float(np.mean(_squared_distance(rows[1:], rows[:-1]) < near[:-1]))
+    three_sigma = 3 * (chance * (1 - chance) / len(one)) ** 0.5
+    return near if of_neighbours - chance > (1 - chance) / 3 + three_sigma else np.zeros(len(rows))
 
 
 def _detect_overlapping_windows(x: Array) -> tuple[list[bool], int]:

@@ -53,9 +53,9 @@ def candidate_thresholds(scores: StreamScores) -> list[float]:
     low, high = ((float(end) - scores.zero_point) * scores.scale for end in ends)
     if low >= 0 and high <= 1 + 1e-6:
         return [*(step / _STEPS for step in range(1, _STEPS)), 0.995, 0.998, 0.999]
-    least = (high - low or abs(high)) / _STEPS
-    unit = 10.0 ** np.floor(np.log10(least))
-    step = next(unit * factor for factor in (1, 2, 5, 10) if unit * factor >= least)
+    min_step = (high - low or abs(high)) / _STEPS
+    unit = 10.0 ** np.floor(np.log10(min_step))
+    step = next(unit * factor for factor in (1, 2, 5, 10) if unit * factor >= min_step)
     multiples = range(int(np.ceil(low / step)), int(np.floor(high / step)) + 2)
     return [float(f"{multiple * step:.7g}") for multiple in multiples]
 
@@ -95,9 +95,9 @@ def choose_detector_settings(
         smoothed = SmoothedScores(timeline.scores, smooth, ignored)
         for pause in pauses:
             tried = _sweep_thresholds(timeline, smoothed, thresholds, pause, limits)
-            for faults, equal in groupby(tried, lambda each: each[0]):
+            for cost, equal in groupby(tried, lambda each: each[0]):
                 same = [threshold for _, threshold in equal]
-                options.append((faults, -len(same), smooth, pause, same[len(same) // 2]))
+                options.append((cost, -len(same), smooth, pause, same[len(same) // 2]))
     *_, smooth, pause, threshold = min(options)
     return DetectorTuning(threshold, smooth, pause)
 

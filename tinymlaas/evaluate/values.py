@@ -47,10 +47,12 @@ def error_metrics(
         yield _rms_error(output.output, "boxes", next(boxes), next(boxes), dependence)
         scores = (np.compress(is_score, each, axis) for each in (original, module))
         yield from _score_error(output.output, next(scores), next(scores), dependence)
-    elif output.meaning in (Meaning.VALUES, Meaning.BOXES) and (units := mixed_unit_axis(original)):
-        for channel in range(original.shape[units]):
-            want = original.take(channel, units)
-            got = module.take(channel, units)
+    elif output.meaning in (Meaning.VALUES, Meaning.BOXES) and (
+        unit_axis := mixed_unit_axis(original)
+    ):
+        for channel in range(original.shape[unit_axis]):
+            want = original.take(channel, unit_axis)
+            got = module.take(channel, unit_axis)
             if _has_variation(want):
                 yield _rms_error(output.output, str(channel), want, got, dependence)
 
@@ -71,7 +73,7 @@ def _score_error(output: str, want: Array, got: Array, dependence: Dependence) -
     are lost.
     """
     floor = _ACTIVE * max(float(np.nanmax(want, initial=0)), _ACTIVE)
-    active = (want >= floor) | ~(got < floor)
+    active = (want >= floor) | ~(got < floor)  # negated, so that a module's NaN counts
     if active.any():
         yield _rms_error(output, "scores", want, got, dependence, active)
 
@@ -139,7 +141,7 @@ def _rms_error(
     """
     want = original.reshape(len(original), -1)
     got = module.reshape(len(original), -1)
-    spread, deviation = _range_and_std(want) if unit is None else (unit, unit)
+    value_range, deviation = _range_and_std(want) if unit is None else (unit, unit)
     squares = np.empty(len(want))
     peaks = np.empty((2, len(want)))
     elements = 0
@@ -150,15 +152,15 @@ def _rms_error(
         if counted is not None:
             mask &= counted[rows].reshape(block.shape)
         with np.errstate(invalid="ignore"):
-            apart = np.where(mask, np.fmin(np.abs(got[rows] - block), _WORST * spread), 0.0)
-        squares[rows] = (apart**2).sum(axis=1)
+            errors = np.where(mask, np.fmin(np.abs(got[rows] - block), _WORST * value_range), 0.0)
+        squares[rows] = (errors**2).sum(axis=1)
         peaks[:, rows] = [np.where(mask, side, -np.inf).max(axis=1) for side in (block, -block)]
         elements = elements + int(mask.sum())
-        largest = max(largest, float(apart.max()))
+        largest = max(largest, float(errors.max()))
     per_sample = max(elements / len(want), 1e-9)
     squares /= per_sample
     unseen = sum(map(_expected_clipping_error, peaks)) / per_sample if largest else 0.0
-    error = intervals.rms_interval(squares, dependence, spread, unseen)
+    error = intervals.rms_interval(squares, dependence, value_range, unseen)
     return Metric(
         name=MetricName.ERROR,
         output=output,
@@ -166,10 +168,10 @@ def _rms_error(
         samples=len(want),
         module=error,
         loss=error,
-        range=spread,
-        largest=largest / spread,
+        range=value_range,
+        largest=largest / value_range,
         # Sparse scores hardly vary, so their standard deviation is no yardstick.
         noise=intervals.rms_interval(
-            squares, dependence, deviation if counted is None else spread / 2, unseen
+            squares, dependence, deviation if counted is None else value_range / 2, unseen
         ),
     )

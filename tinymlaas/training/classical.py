@@ -96,12 +96,12 @@ def fit_forest(design: Design, pool: Pool, rows: Array, request: Request) -> Fit
     capacity, they are trained again with fewer leaves.
     """
     x = pool.inputs(design).reshape(len(pool.x), -1)
-    share = min(0.3, 3 / x.shape[1] ** 0.5)
+    feature_share = min(0.3, 3 / x.shape[1] ** 0.5)
     if design.features is None or pool.values is not None:
-        share = min(max(share, _FEW_COLUMNS / x.shape[1]), 1.0)
+        feature_share = min(max(feature_share, _FEW_COLUMNS / x.shape[1]), 1.0)
     settings = {
         "max_leaf_nodes": max(_LEAVES_PER_TREE * design.size, 2 * design.outputs),
-        "max_features": share,
+        "max_features": feature_share,
         "random_state": pool.seed,
     }
     if pool.values is not None:
@@ -110,8 +110,9 @@ def fit_forest(design: Design, pool: Pool, rows: Array, request: Request) -> Fit
         return Fitted(lambda held: model.predict(x[held])[:, None], write)
     model = ExtraTreesClassifier(design.size, class_weight="balanced", **settings)
     write = _fit_within_capacity(model, x[rows], pool.labels[rows], request)
-    places = np.eye(design.outputs)[model.classes_]
-    return Fitted(lambda held: model.predict_proba(x[held]) @ places, write)
+    # A fold may lack a class, for which the model then has no column.
+    to_all_classes = np.eye(design.outputs)[model.classes_]
+    return Fitted(lambda held: model.predict_proba(x[held]) @ to_all_classes, write)
 
 
 def _fit_within_capacity(

@@ -96,6 +96,7 @@ class Detector:
         The limit is one of the model's constants, so an update of the weights updates it too.
         """
         graph = self._build()
+        # The score is distance / (distance + limit).
         total = graph.add("ADD", graph.outputs[0], constant([max(limit, 1e-12)]))
         graph.outputs = [graph.add("DIV", graph.outputs[0], total)]
         return write_graph(graph, self.scaler, output="anomaly")
@@ -109,10 +110,11 @@ def fit_detector(design: Design, pool: Pool, rows: Array) -> Detector:
     count = min(design.size, max(len(x) // _SAMPLES_PER_PROTOTYPE, 1))
     with warnings.catch_warnings(action="ignore", category=ConvergenceWarning):
         clusters = KMeans(count, n_init=1, max_iter=30, random_state=pool.seed).fit(x)
-    rest = x - clusters.cluster_centers_[clusters.labels_]
-    variances, axes = np.linalg.eigh(rest.T @ rest / len(x))
+    residuals = x - clusters.cluster_centers_[clusters.labels_]
+    variances, axes = np.linalg.eigh(residuals.T @ residuals / len(x))
     variances = variances + _SHRINKAGE * variances.mean() + 1e-9
     rank = min(_RANK, x.shape[1] // 2)
+    # `eigh` sorts upwards. The widest directions are shrunk to the mean variance of the others.
     directions = axes[:, -rank:].T
     shrinking = 1 - np.sqrt(variances[:-rank].mean() / variances[-rank:])
     # With few samples the prototypes repeat, so that the design keeps its shapes.
@@ -147,22 +149,24 @@ def distort(x: Array, seed: int) -> Array:
     time = np.arange(steps)[:, None]
     result = np.empty(x.shape, FLOAT)
     for at in range(count):
-        own = x[at] - mean[at]
+        centred = x[at] - mean[at]
         sign = random.choice([-1, 1])
         kind = at % 6
         if kind == 0:
-            own *= 1.5**sign
+            centred *= 1.5**sign
         elif kind == 1:
-            own += 0.4 * spread[at] * random.standard_normal(own.shape)
+            centred += 0.4 * spread[at] * random.standard_normal(centred.shape)
         elif kind == 2:
-            own += 0.6 * spread[at] * np.sin(time * np.pi * steps ** -random.uniform(0.05, 0.7))
+            centred += 0.6 * spread[at] * np.sin(time * np.pi * steps ** -random.uniform(0.05, 0.7))
         elif kind == 3:
             distance = (time - random.integers(steps)) / (steps / 16)
-            own += 2 * sign * spread[at] * np.exp(-(distance**2))
+            centred += 2 * sign * spread[at] * np.exp(-(distance**2))
         elif kind == 4:
             half = slice(start := random.integers(steps // 2 + 1), start + steps // 2)
-            own[half] = own[half][::-1].copy()
+            centred[half] = centred[half][::-1].copy()
         else:
-            own = np.stack([np.interp(0.75 * time[:, 0], time[:, 0], axis) for axis in own.T], 1)
-        result[at] = x[at] + random.uniform(_FAINTEST, 1) * (own + mean[at] - x[at])
+            centred = np.stack(
+                [np.interp(0.75 * time[:, 0], time[:, 0], axis) for axis in centred.T], 1
+            )
+        result[at] = x[at] + random.uniform(_FAINTEST, 1) * (centred + mean[at] - x[at])
     return result

@@ -36,17 +36,16 @@ from tinymlaas.training.windows import Pool, balance_weights
 MAX_FILTERS = 3072
 _SCALES = 8
 _PARTS = 4
-# at which a filter is applied
-_FEW_FILTERS = 64
+_FEW_FILTERS = 64  # a model with no more is a small one
+# The positions in a window at which a filter is applied, in a small model and in others.
 _FEW_POSITIONS = 128
 _MAX_POSITIONS = 768
 _PATCHES = 3  # one filter in so many is a patch of the data
 _MIN_DILATION = 4  # on a shortened signal
 _MAX_MIXED = 9  # channels that a filter reads
-# of RELU6; its rise over a filter's usual distance from its threshold
-_CEILING = 6.0
-_SLOPE = 32.0
-# windows and their patches, for filters and thresholds
+_CEILING = 6.0  # of RELU6
+_SLOPE = 32.0  # the rise over a filter's usual distance from its threshold: nearly a step
+# Filters and thresholds are drawn from so many windows, and so many patches of them.
 _LOOKED_AT = 48
 _MAX_PATCHES = 2000
 _PART_WEIGHTS = (0.15, 0.7)  # of the counts in the parts of a window, beside that of the whole
@@ -148,6 +147,7 @@ def _draw_banks(x: Array, few: bool, random: np.random.Generator) -> list[_Bank]
         distances = np.median(np.abs(results - thresholds), axis=0)
         slopes = _SLOPE / np.maximum(distances, 0.02 * results.std(axis=0) + 1)
         weights = weights[:, :, None] * slopes[:, None, None, None]
+        # At its threshold, a filter's output is in the middle of RELU6's range.
         banks.append(replace(bank, weights=weights, bias=_CEILING / 2 - thresholds * slopes))
     return banks
 
@@ -159,17 +159,21 @@ def _draw_weights(patches: Array, count: int, random: np.random.Generator) -> Ar
     """
     _, taps, channels = patches.shape
     rows = patches.reshape(len(patches), -1).astype(np.float64)
-    half = count // _PATCHES
+    from_data = count // _PATCHES
     variances, axes = np.linalg.eigh(rows.T @ rows / len(rows))
     whitening = axes / np.sqrt(np.maximum(variances, 0) + 1e-3 * variances.mean() + 1e-12) @ axes.T
-    drawn = (rows[random.integers(len(rows), size=half)] @ whitening).reshape(half, taps, channels)
-    patterns = np.where(random.random((count - half, taps, 1)).argsort(axis=1) < taps // 3, 1.0, 0)
-    patterns = patterns * random.choice([-1, 1], (count - half, 1, channels))
+    drawn = (rows[random.integers(len(rows), size=from_data)] @ whitening).reshape(
+        from_data, taps, channels
+    )
+    patterns = np.where(
+        random.random((count - from_data, taps, 1)).argsort(axis=1) < taps // 3, 1.0, 0
+    )
+    patterns = patterns * random.choice([-1, 1], (count - from_data, 1, channels))
     weights = np.concatenate([drawn + 1e-3 * random.standard_normal(drawn.shape), patterns])
     # Most filters ignore the signal's level; a few must see it, as it shows a sensor's attitude.
     weights -= weights.mean(axis=1, keepdims=True) * (random.random((count, 1, 1)) > 1 / 8)
-    mixed = 2 ** random.uniform(0, np.log2(min(channels, _MAX_MIXED) + 1), (count, 1, 1))
-    weights *= random.random((count, 1, channels)).argsort(axis=2) < mixed.astype(int)
+    channels_read = 2 ** random.uniform(0, np.log2(min(channels, _MAX_MIXED) + 1), (count, 1, 1))
+    weights *= random.random((count, 1, channels)).argsort(axis=2) < channels_read.astype(int)
     weights *= 127 / np.abs(weights).max(axis=(1, 2), keepdims=True)
     # Rounding the running sum keeps a sum of zero.
     return np.asarray(np.diff(np.floor(weights.cumsum(axis=1) + 0.501), axis=1, prepend=0), FLOAT)
@@ -232,6 +236,7 @@ def _solve_dual(gram: Array, labels: Array, classes: int, penalty: float) -> Arr
 def _fit_ridge(x: Array, labels: Array, classes: int, penalty: float) -> tuple[Array, Array]:
     """Fit a class-balanced ridge classifier; return its weights [classes, features] and bias."""
     unit = float(np.einsum("ij,ij->", x, x, dtype=np.float64)) / len(x) or 1.0
+    # Solve the smaller system: one equation for each sample, or one for each feature.
     if len(x) <= x.shape[1]:
         dual = _solve_dual(x @ x.T, labels, classes, penalty)
         return dual.T @ x, dual.sum(axis=0) * unit
@@ -274,11 +279,12 @@ def fit_filters(design: Design, pool: Pool, rows: Array, effort: float) -> Fitte
     few = design.size <= _FEW_FILTERS
     key = "filters", str(design.features), design.int8, few
     features = pool.compute_once(key, lambda: _Features(design, few, pool))
-    count = len(features.banks)
-    drawn = len(features.banks[0].bias)
-    wanted = min(max(design.size // count // 4 * 4, 4), drawn)
+    bank_count = len(features.banks)
+    bank_size = len(features.banks[0].bias)
+    wanted = min(max(design.size // bank_count // 4 * 4, 4), bank_size)
     labels = pool.labels[rows]
-    kept = np.arange(count * drawn).reshape(count, drawn)  # each scale keeps as many
+    # Each bank keeps equally many filters.
+    kept = np.arange(bank_count * bank_size).reshape(bank_count, bank_size)
 
     def fit() -> tuple[Array, Array, Array]:
         columns = np.flatnonzero(np.isin(features.owners, kept))
@@ -289,13 +295,17 @@ def fit_filters(design: Design, pool: Pool, rows: Array, effort: float) -> Fitte
         columns, weights, bias = pool.compute_once((key, rows.tobytes(), kept.shape), fit)
         if kept.shape[1] <= wanted or design.size >= MAX_FILTERS:
             break
-        use = np.bincount(features.owners[columns], (weights**2).sum(axis=0), count * drawn)
-        best = np.argsort(-use[kept], axis=1, kind="stable")[:, : max(kept.shape[1] // 2, wanted)]
+        importance = np.bincount(
+            features.owners[columns], (weights**2).sum(axis=0), bank_count * bank_size
+        )
+        best = np.argsort(-importance[kept], axis=1, kind="stable")[
+            :, : max(kept.shape[1] // 2, wanted)
+        ]
         kept = np.sort(np.take_along_axis(kept, best, axis=1), axis=1)
 
     def write() -> ModelFile:
         inputs = pool.inputs(design)
-        banks = [bank.keep(own % drawn) for bank, own in zip(features.banks, kept, strict=True)]
+        banks = [bank.keep(own % bank_size) for bank, own in zip(features.banks, kept, strict=True)]
         graph, owners = _build_counts(banks, inputs.shape[1:])
         dense = _mix_parts(weights.copy(), owners, features.part_weight)
         dense *= features.factor[columns]

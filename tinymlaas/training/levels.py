@@ -30,23 +30,24 @@ def describe_telling_levels(
     step = -(-len(recordings) // _MAX_RECORDINGS)
     signals = [each.readings for each in recordings[::step]]
     names, classes = np.unique(classes[::step], return_inverse=True)
-    spare = len(signals) - len(names)
-    if data.is_audio or data.is_table or len(names) < 2 or spare < _MIN_SPARE_RECORDINGS:
+    freedom = len(signals) - len(names)
+    if data.is_audio or data.is_table or len(names) < 2 or freedom < _MIN_SPARE_RECORDINGS:
         return []
     starts = _rank(np.array([each[:_EDGE_READINGS].mean(axis=0) for each in signals]))
     ends = _rank(np.array([each[-_EDGE_READINGS:].mean(axis=0) for each in signals]))
-    tells = (starts * ends).mean(axis=0) >= _MIN_CORRELATION
+    tells_class = (starts * ends).mean(axis=0) >= _MIN_CORRELATION
     for levels in (starts, ends):
         means = np.array([levels[classes == at].mean(axis=0) for at in range(len(names))])
-        tells &= 1 - ((levels - means[classes]) ** 2).sum(axis=0) / spare >= _MIN_EXPLAINED
-    if not tells.any():
+        # The share of the ranks' variance that the class explains, as an adjusted R².
+        tells_class &= 1 - ((levels - means[classes]) ** 2).sum(axis=0) / freedom >= _MIN_EXPLAINED
+    if not tells_class.any():
         return []
-    columns = np.array(data.axes or [f"axis {at + 1}" for at in range(len(tells))])
+    columns = np.array(data.axes or [f"axis {at + 1}" for at in range(len(tells_class))])
     how = ""
-    if not tells.all():
-        others = quote_argument(",".join(columns[~tells]))
+    if not tells_class.all():
+        others = quote_argument(",".join(columns[~tells_class]))
         how = ", or train on the other columns" + (f": --columns {others}" if data.axes else "")
-    return [Code.LEVEL_TELLS_CLASS(columns=name_list(columns[tells].tolist()), how=how)]
+    return [Code.LEVEL_TELLS_CLASS(columns=name_list(columns[tells_class].tolist()), how=how)]
 
 
 def _rank(levels: Array) -> Array:

@@ -41,6 +41,7 @@ def pack_data_set(data: DataSet) -> bytes:
     changing = [np.zeros(0, np.int32)]
     for each in data.recordings:
         label = _NO_LABEL if each.labels is None else int(each.labels[0])
+        # A stride of 0 means that one label was broadcast to all readings.
         if each.labels is not None and each.labels.strides[0] and (each.labels != label).any():
             label = _LABEL_PER_STEP
             changing.append(each.labels.astype(np.int32))
@@ -101,17 +102,17 @@ def _read(file: io.BytesIO) -> DataSet:
         name: tuple(x) if isinstance(x, list) else x for name, x in header.items()
     }
     recordings = []
-    first = 0
-    labelled = 0
+    next_reading = 0
+    next_label = 0
     for length, label, is_window, *texts in rows.tolist():
         labels: Array | None = np.broadcast_to(np.int32(label), length)
         if label == _LABEL_PER_STEP:
-            labels = changing[labelled : labelled + length]
-            labelled = labelled + length
+            labels = changing[next_label : next_label + length]
+            next_label = next_label + length
         name, group, split = (names[at] for at in texts)
-        truth = None if values is None else values[first : first + length]
-        own = readings[first : first + length]
-        first = first + length
+        truth = None if values is None else values[next_reading : next_reading + length]
+        own = readings[next_reading : next_reading + length]
+        next_reading = next_reading + length
         labels = None if label == _NO_LABEL else labels
         recordings.append(
             Recording(

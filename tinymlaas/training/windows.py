@@ -1,4 +1,7 @@
-"""Proposes window lengths, cuts recordings into windows, and caches the windows' features."""
+"""Proposes window lengths, cuts recordings into windows, and caches the windows' features.
+
+A *take* is one recording of one class, such as a single gesture. *Rest* is an idle sensor's signal.
+"""
 
 from __future__ import annotations
 
@@ -49,8 +52,8 @@ def choose_padding(parts: Parts, window: int | None) -> Parts:
     """
     data = parts.training
     lengths = _measure_lengths(data.recordings, _LONG_TAKE)
-    similar = _OTHER_LENGTH * min(lengths.values())
-    if max(lengths.values()) <= similar:
+    max_similar_length = _OTHER_LENGTH * min(lengths.values())
+    if max(lengths.values()) <= max_similar_length:
         return parts
     max_clip = np.inf if data.recordings[0].is_window else _CLIP * _list_usual_lengths(data)[-1]
     events = [
@@ -62,7 +65,7 @@ def choose_padding(parts: Parts, window: int | None) -> Parts:
         and are_events([x.readings for x in data.recordings if class_of(x) == number])
     ]
     longest = max((lengths[each] for each in events), default=0)
-    if min(longest, window or longest) > similar:
+    if min(longest, window or longest) > max_similar_length:
         parts = replace(parts, event_length=longest)
     elif not window or not _describe_unfilled_window(data, window, events=()):
         return parts
@@ -88,17 +91,19 @@ def propose_lengths(parts: Parts) -> list[int]:
     anomalies = [x for x in parts.test.recordings if parts.is_detector and class_of(x)]
     usual_take = min(_measure_lengths(data.recordings, 0.5).values())
     anomalies = [each for each in anomalies if 2 * len(each.readings) >= usual_take]
-    whole = min(_measure_lengths([*data.recordings, *anomalies], _LONG_TAKE).values())
+    take_length = min(_measure_lengths([*data.recordings, *anomalies], _LONG_TAKE).values())
     if all(each.is_window for each in data.recordings):
-        return [whole]
+        return [take_length]
     usual = _list_usual_lengths(data)
     # Padding would show where a stretch ends, which a device cannot know of a continuous signal.
-    if are_clips and whole <= _CLIP * usual[-1]:
+    if are_clips and take_length <= _CLIP * usual[-1]:
         # Without a rate, nothing shows whether a recording is one gesture or a minute's walk.
-        return [*(each for each in usual if not data.rate and 2 * each <= whole), whole]
-    most = min(_measure_lengths(data.recordings, _LONG_STRETCH).values())
-    lengths = [each for each in usual if each <= most] or [max(most, _MIN_WINDOW)]
-    return lengths + ([whole] if are_clips and whole <= min(_MAX_WHOLE, _CLIP * most) else [])
+        return [*(each for each in usual if not data.rate and 2 * each <= take_length), take_length]
+    max_length = min(_measure_lengths(data.recordings, _LONG_STRETCH).values())
+    lengths = [each for each in usual if each <= max_length] or [max(max_length, _MIN_WINDOW)]
+    return lengths + (
+        [take_length] if are_clips and take_length <= min(_MAX_WHOLE, _CLIP * max_length) else []
+    )
 
 
 def _measure_lengths(recordings: Sequence[Recording], quantile: float) -> dict[int, int]:
@@ -146,12 +151,14 @@ def cut_training_windows(
     starts with the window, as after a trigger, and the others lie anywhere in simulated rest.
     """
     # An aborted take would shorten some windows of every other class.
-    least = min(length, *_measure_lengths(data.recordings, 0.5).values()) // 2
-    usable = [each for each in data.recordings if len(each.readings) >= least]
+    min_readings = min(length, *_measure_lengths(data.recordings, 0.5).values()) // 2
+    usable = [each for each in data.recordings if len(each.readings) >= min_readings]
     usable = [each for each in usable for _ in range(copies)]
     cut, sizes = _cut_windows(replace(data, recordings=usable), length, pad=not hides_lengths)
     if not hides_lengths:
         return _add_rest(_pad_windows(cut, sizes, data), sizes, data, every=2)
+    # Rank each window by length within its class, with ties in random order. It is then cut to the
+    # shortest length that any class has at that quantile.
     order = np.random.default_rng(0).permutation(len(sizes))
     order = order[np.argsort(sizes[order], kind="stable")]
     by_class = [order[cut.labels[order] == each] for each in np.unique(cut.labels)]
@@ -216,16 +223,18 @@ def _cut_windows(data: DataSet, length: int, *, pad: bool) -> tuple[Windows, Arr
     The second result counts the real readings of each.
     Short recordings are padded with `pad` or if they are usual in some class, and else left out.
     """
-    most = max(min(MAX_WINDOWS, _MAX_VALUES // (length * data.recordings[0].readings.shape[1])), 1)
+    max_windows = max(
+        min(MAX_WINDOWS, _MAX_VALUES // (length * data.recordings[0].readings.shape[1])), 1
+    )
     classes = np.array([class_of(each) for each in data.recordings])
-    drawn = draw_balanced(classes, most, 0)
+    drawn = draw_balanced(classes, max_windows, 0)
     kept = [data.recordings[at] for at in drawn]
     sizes = np.array([len(x.readings) for x in kept])
     classes = np.array([*map(class_of, kept)])
     pad |= any(np.quantile(sizes[classes == each], 0.75) < length for each in np.unique(classes))
-    step = max(length // 2, int(sizes.sum()) // most, 1)
+    step = max(length // 2, int(sizes.sum()) // max_windows, 1)
     if all(each.is_window for each in kept) or sizes.max() < _CLIP * length:
-        step = int(sizes.max())
+        step = int(sizes.max())  # one window from each recording
         pad = pad or kept[0].is_window or np.median(sizes) <= length
     cut = replace(data, recordings=kept).cut_windows(length, step, pad=pad)
     return replace(cut, recordings=drawn[cut.recordings]), np.minimum(sizes[cut.recordings], length)
@@ -300,5 +309,6 @@ class Pool:
 
     def make_folds(self, count: int, repeat: int = 0) -> list[Fold]:
         """Return about `count` folds; each `repeat` divides the groups in another way."""
+        # Folds in time order ignore the seed, so a repeat has one fold fewer instead.
         count = max(count - repeat, 2) if self.by_time else count
         return make_folds(self.labels, self.groups, count, self.seed + repeat, by_time=self.by_time)

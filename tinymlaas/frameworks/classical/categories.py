@@ -134,6 +134,7 @@ def number_categories(model: Any, count: int) -> NumberedModel:
             for values, source in zip(step.categories_, sources, strict=False):
                 if source is not None and _has_text(values):
                     found.texts.setdefault(source, TextColumn()).add(values)
+    # A step may be used several times, but is prepared once.
     for step, sources in {id(step): (step, sources) for step, sources in uses}.values():
         texts = {at: found.texts[each] for at, each in enumerate(sources) if each in found.texts}
         prepare_step(step, texts)
@@ -191,30 +192,38 @@ def _number_imputer(imputer: Any, texts: Mapping[int, TextColumn]) -> None:
 
 
 def _tabulate_encoder(encoder: Any, texts: Mapping[int, TextColumn]) -> None:
-    lists = encoder.categories_
-    names = getattr(encoder, "feature_names_in_", range(len(lists)))
-    first = [values[0] for values in lists]
-    total = _encode(encoder, first, 0, first[:1]).shape[1]
-    widths = getattr(encoder, "_n_features_outs", [total // len(lists)] * len(lists))
+    """Set an encoder's `lookups_`, by running it on each category and on an unknown value."""
+    categories = encoder.categories_
+    names = getattr(encoder, "feature_names_in_", range(len(categories)))
+    valid_row = [values[0] for values in categories]
+    total = _encode(encoder, valid_row, 0, valid_row[:1]).shape[1]
+    widths = getattr(encoder, "_n_features_outs", [total // len(categories)] * len(categories))
     lookups = []
-    for at, (values, end) in enumerate(zip(lists, np.cumsum(widths), strict=True)):
+    for at, (values, end) in enumerate(zip(categories, np.cumsum(widths), strict=True)):
         column = texts.get(at)
         _check_categories(values, str(names[at]), is_numbered=column is not None)
         if column is not None:  # None and NaN are two categories, and a module has one NaN
             ignored = _is_nan if column.missing is None else lambda each: each is None
             values = [each for each in values if not ignored(each)]  # noqa: PLW2901
         keys = np.array(column.encode(values) if column else values, float)
-        part = slice(end - widths[at], end)
+        output_columns = slice(end - widths[at], end)
         unknown = _UNKNOWN_TEXT if column else 2 * np.abs(np.nan_to_num(keys)).max() + 1
         try:
-            other = _encode(encoder, first, at, [unknown])[:, part]
+            unknown_output = _encode(encoder, valid_row, at, [unknown])[:, output_columns]
         except ValueError:  # the model stops with an error here, and a module cannot
-            other = np.full((1, widths[at]), -1.0 if is_kind(encoder, "OrdinalEncoder") else 0.0)
+            unknown_output = np.full(
+                (1, widths[at]), -1.0 if is_kind(encoder, "OrdinalEncoder") else 0.0
+            )
             if column is not None:
                 column.takes_unknown = False
                 column.refused |= set(range(len(column.values))).difference(keys.tolist())
         lookups.append(
-            Lookup(keys, np.vstack([other, _encode(encoder, first, at, values)[:, part]]))
+            Lookup(
+                keys,
+                np.vstack(
+                    [unknown_output, _encode(encoder, valid_row, at, values)[:, output_columns]]
+                ),
+            )
         )
     encoder.lookups_ = lookups
     encoder.categories_ = [each.keys for each in lookups]

@@ -23,8 +23,8 @@ from tinymlaas.models.reference import OnnxReference
 _TOLERANCE = 2e-4  # of the range of an output
 _FLOAT32 = 1e-6  # of a value: what adding a large offset in float32 costs
 _TIE = 1e-5  # between two probabilities
-_SHAKES = 12
-_SHAKE = 4e-6
+_SHAKES = 12  # random directions in which a row is moved, to see whether rounding matters
+_SHAKE = 4e-6  # how far, relative to a value's size and its column's spread
 _MAX_INCONCLUSIVE = 0.1
 _MAX_NAMED_CLASSES = 5
 
@@ -129,6 +129,7 @@ class Comparison:
             differs = ~(np.abs(got - want) <= bound).all(axis=1)
             if differs.any() and (not self.strict or any(each.rounded for each in self.features)):
                 differs = _compare_origins(prediction, rows, got, bound, differs)
+            # After a label come the scores of its classes, which show a tie.
             if prediction.exact and len(wanted) > 1 and wanted[1].shape[1] > want.shape[1]:
                 best = np.sort(wanted[1], axis=1)
                 tied = differs & (best[:, -1] - best[:, -2] < _TIE)
@@ -191,8 +192,8 @@ def _compare_origins(
 def find_tolerance(want: Array) -> Array:
     """Return by how much each of the predictions `want` may differ in float32."""
     low, middle, high = np.percentile(want, (5, 50, 95), axis=0)
-    shares = want.shape[1] > 1 and want.min() >= 0 and want.max() <= 1
-    spread = 1.0 if shares else np.maximum(high - low, np.abs(want - middle))
+    are_probabilities = want.shape[1] > 1 and want.min() >= 0 and want.max() <= 1
+    spread = 1.0 if are_probabilities else np.maximum(high - low, np.abs(want - middle))
     return np.asarray(_TOLERANCE * spread + _FLOAT32 * np.abs(want) + 1e-12)
 
 

@@ -71,12 +71,12 @@ class Composer:
 
     def add_label(self, model: Any, source: Source) -> str:
         """Add nodes for `predict`. The label is the class if it is an integer, else its index."""
-        found, inner = _open(model, source)
-        last = found.last
+        unwrapped, inner = _open(model, source)
+        last = unwrapped.last
         nodes = self.nodes
-        if found.threshold is not None:
+        if unwrapped.threshold is not None:
             self.has_threshold = True
-            place = self._add_threshold(last, inner, found.threshold)
+            class_index = self._add_threshold(last, inner, unwrapped.threshold)
         elif not _is_ensemble(last):
             return self._export(last, inner)[0]
         elif is_kind(last, "MultiOutputClassifier"):
@@ -84,23 +84,23 @@ class Composer:
                 [self._add_member(each, inner, "predict") for each in last.estimators_]
             )
         elif is_kind(last, "StackingClassifier"):
-            place = self.add_label(last.final_estimator_, self._add_stack(last, inner))
+            class_index = self.add_label(last.final_estimator_, self._add_stack(last, inner))
         elif is_kind(last, "OneVsRestClassifier"):
-            place = self._add_best_of_rest(last, inner)
+            class_index = self._add_best_of_rest(last, inner)
         else:
             # In a tie the first class must win, even if float32 rounds the means differently.
             handicap = nodes.constant(_ROUNDING * np.arange(len(last.classes_)))
             ranks = nodes.add("Sub", self.add_probabilities(last, inner), handicap)
-            place = nodes.add("ArgMax", ranks, axis=1, keepdims=0)
+            class_index = nodes.add("ArgMax", ranks, axis=1, keepdims=0)
         numbers = class_numbers(last.classes_)
         if numbers is None or numbers == list(range(len(numbers))):
-            return place
-        return nodes.add("Gather", nodes.constant(numbers, np.int64), place)
+            return class_index
+        return nodes.add("Gather", nodes.constant(numbers, np.int64), class_index)
 
     def add_probabilities(self, model: Any, source: Source) -> str:
         """Add a classifier's `predict_proba`; for hard voting, the shares of the votes."""
-        found, inner = _open(model, source)
-        last = found.last
+        unwrapped, inner = _open(model, source)
+        last = unwrapped.last
         if not _is_ensemble(last):
             return self._export(last, inner)[1]
         if is_kind(last, "StackingClassifier"):
@@ -117,8 +117,8 @@ class Composer:
 
     def add_decisions(self, model: Any, source: Source) -> str:
         """Add ONNX nodes for a classifier's `decision_function`; two classes share one value."""
-        found, inner = _open(model, source)
-        last = found.last
+        unwrapped, inner = _open(model, source)
+        last = unwrapped.last
         if is_kind(last, "StackingClassifier"):
             return self.add_decisions(last.final_estimator_, self._add_stack(last, inner))
         if _is_ensemble(last):
@@ -134,8 +134,8 @@ class Composer:
 
     def add_values(self, model: Any, source: Source) -> str:
         """Add ONNX nodes for a regressor's `predict`, undoing any transformation of its target."""
-        found, inner = _open(model, source)
-        last = found.last
+        unwrapped, inner = _open(model, source)
+        last = unwrapped.last
         if not _is_ensemble(last):
             values = self._export(last, inner)[0]
             values = self.nodes.add("Reshape", values, self.nodes.constant([1, -1], np.int64))
@@ -147,7 +147,7 @@ class Composer:
                 values = self._concat(parts)
             else:
                 values = self._average(parts, getattr(last, "_weights_not_none", None))
-        for transformer in found.targets:
+        for transformer in unwrapped.targets:
             values = add_inverse(self.nodes, transformer, values)
         return values
 
@@ -217,6 +217,7 @@ class Composer:
 
     def _add_stack(self, model: Any, source: Source) -> Source:
         """Add nodes that compute the input of a stacking model's final estimator."""
+        # Of two classes, scikit-learn stacks only the probability of the second.
         column = 1 if len(getattr(model, "classes_", ())) == 2 else None
         members = zip(model.estimators_, model.stack_method_, strict=True)
         parts = [self._add_member(each, source, method, column) for each, method in members]
@@ -285,7 +286,8 @@ class Composer:
             step = _to_linear_regression(last) if form == "linear" else last
             model = Unwrapped((*source.steps, ("last", step))).model
             proto = sklearn_export.export_estimator(model, source.width, raw_scores=form == "raw")
-            self._exported[key] = whole, self._copy_graph(proto, source.x)  # `whole` keeps the ids
+            # `whole` keeps the steps alive, so that no other object gets an id that is in `key`.
+            self._exported[key] = whole, self._copy_graph(proto, source.x)
         return self._exported[key][1]
 
     def _copy_graph(self, proto: Any, x: str) -> list[str]:
@@ -305,7 +307,7 @@ class Composer:
         for node in (*constants, *graph.node):
             for each in node.attribute:
                 if each.HasField("t"):
-                    each.t.name = ""
+                    each.t.name = ""  # so that equal constants get equal keys
             inputs = [names[each] for each in node.input]
             attributes = (each.SerializeToString() for each in node.attribute)
             key = (node.domain, node.op_type, len(node.output), *inputs, *attributes)
@@ -337,10 +339,10 @@ def _open(model: Any, source: Source) -> tuple[Unwrapped, Source]:
     That input is `source` with the preprocessing steps appended. Raises UnsupportedModel if it
     predicts a constant, because its training rows lacked a class.
     """
-    found = unwrap(model)
-    if type(found.last).__name__ == "_ConstantPredictor":
+    unwrapped = unwrap(model)
+    if type(unwrapped.last).__name__ == "_ConstantPredictor":
         raise UnsupportedModel("a class is missing from its training rows: fit it with all classes")
-    return found, replace(source, steps=source.steps + found.steps[:-1])
+    return unwrapped, replace(source, steps=source.steps + unwrapped.steps[:-1])
 
 
 def _list_sources(ensemble: Any, source: Source) -> list[tuple[Any, Source]]:
@@ -370,6 +372,7 @@ def _to_linear_regression(classifier: Any) -> Any:
 
 
 def _add_calibrator(nodes: Builder, calibrator: Any, score: str) -> str:
+    # Platt's sigmoid has `a_` and `b_`. The other kind is isotonic, and becomes a sum of ramps.
     if hasattr(calibrator, "a_"):
         scaled = nodes.add("Mul", score, nodes.constant(-calibrator.a_))
         return nodes.add("Sigmoid", nodes.add("Sub", scaled, nodes.constant(calibrator.b_)))

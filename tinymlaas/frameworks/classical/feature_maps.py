@@ -62,6 +62,7 @@ def _add_box_cox(nodes: Builder, x: str, powers: Array) -> str:
     exponent = nodes.add("Mul", logarithm, nodes.constant(powers))
     rise = nodes.add("Sub", nodes.add("Exp", exponent), one)
     far = nodes.add("Div", rise, nodes.constant(np.where(powers == 0, 1, powers)))
+    # (exp(t) - 1) / t is about 1 + t/2 + t²/6 + t³/24.
     series = _add_polynomial(nodes, exponent, [nodes.constant(1 / n) for n in (24, 6, 2, 1)])
     is_near = nodes.add("Less", nodes.add("Abs", exponent), nodes.constant(_SERIES_LIMIT))
     return nodes.add("Where", is_near, nodes.add("Mul", series, logarithm), far)

@@ -85,6 +85,7 @@ def _load_xgboost(data: bytes) -> Any:
     """Load the file as the estimator that saved it, whose ``predict`` differs from a booster's."""
     import xgboost
 
+    # "{L" begins XGBoost's binary format, UBJSON.
     if data.startswith(b"{L") and not _UBJSON_END.search(data[-128:]):
         raise InvalidModel(_INCOMPLETE.format("XGBoost"))  # its reader may not end on such a file
     booster = xgboost.Booster({"nthread": 1}, model_file=bytearray(data))

@@ -54,6 +54,7 @@ def _find_products(steps: list[tuple[str, Any]]) -> Products | None:
     if powers is None or not (scale := _take_scalers(head := copy.deepcopy(steps[:-1]))):
         return None
     copied = _find_exact_columns([step for _, step in head], powers.shape[1])
+    # A term is exact if it is a single input, which earlier steps have only copied.
     return Products(powers, scale, (powers.sum(axis=1) == 1) & (powers @ copied == 1))
 
 
@@ -222,6 +223,7 @@ def _find_exact_columns(steps: Sequence[Any], count: int) -> Array:
                 found[places[name]] = _find_exact_columns([part], len(found[places[name]]))
         else:
             found = np.array([_only_copies(step)])
+        # Only the last step's columns are the outputs. An earlier step counts as a whole.
         exact &= found if step is steps[-1] and len(found) == count else found.all()
     return exact
 

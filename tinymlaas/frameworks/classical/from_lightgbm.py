@@ -46,6 +46,7 @@ def read_trees(model: Any) -> TreeModel:
     if dump["average_output"]:
         found.scale *= found.width / len(roots)
     _read_categories(booster, dump, found)
+    # Any one leaf of a tree shows whether its leaves are linear models.
     for root in roots:
         while "left_child" in root:
             root = root["left_child"]  # noqa: PLW2901

@@ -103,7 +103,7 @@ def _read_node(
     model: TreeModel, tree: Any, sets: dict[int, list[int]], column: int, weight: float, node: int
 ) -> Split | Leaf:
     left, right = tree["left_children"][node], tree["right_children"][node]
-    if left < 0:
+    if left < 0:  # a leaf, which keeps its value in the place of a threshold
         values = [tree["split_conditions"][node]]
         if (size := int(tree["tree_param"]["size_leaf_vector"])) > 1:
             # Since 3.2 such leaves have a list of their own, and `right` is the place in it.
@@ -115,5 +115,6 @@ def _read_node(
     if node in sets:  # its members go to the right
         members = [model.categories[feature][code] for code in sets[node]]
         return Split(feature, not missing_left, right, left, members=members)
+    # XGBoost tests x < threshold, and a `Split` tests x <= threshold.
     below = np.nextafter(np.float32(tree["split_conditions"][node]), np.float32(-np.inf))
     return Split(feature, missing_left, left, right, float(below))

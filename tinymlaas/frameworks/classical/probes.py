@@ -150,8 +150,8 @@ def _climb(
         sizes = 10 ** random.uniform(-2, 0.5, (_ROWS, 1))
         moved = parents + sizes * spreads * random.normal(size=parents.shape)
         fresh = _draw_rows(features, random, _draw_between_thresholds)
-        kinds = random.choice(4, parents.shape, p=(0.4, 0.2, 0.25, 0.15))
-        children = np.choose(kinds, (parents, mates, moved, fresh)).astype(np.float32)
+        sources = random.choice(4, parents.shape, p=(0.4, 0.2, 0.25, 0.15))
+        children = np.choose(sources, (parents, mates, moved, fresh)).astype(np.float32)
         pool.add(children)
         rows = np.concatenate([children, best])
 
@@ -164,6 +164,7 @@ def _approach_borders(
     random: np.random.Generator,
 ) -> Array:
     """Return rows on both sides of the decision boundary between each `start` and `end` row."""
+    # Categories have no values in between, so only numeric columns are bisected.
     end = np.where(_are_numeric(features), end, start)
     classes = predict(start.astype(float))
     steps = random.integers(2, _HALVINGS + 1, len(start))

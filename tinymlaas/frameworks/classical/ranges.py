@@ -78,9 +78,9 @@ def describe_trees(trees: TreeModel, features: Sequence[Feature]) -> None:
         feature = features[number]
         column = np.unique(values)[:, None]
         placed = place_thresholds(column, None, double=trees.double, data_side=trees.data_side)
-        plain = placed == round_down(column)
-        feature.edges += placed[plain].tolist()
-        feature.rounded |= not plain.all()
+        is_unmoved = placed == round_down(column)
+        feature.edges += placed[is_unmoved].tolist()
+        feature.rounded |= not is_unmoved.all()
         feature.thresholds += values
         feature.cover(feature.thresholds)
     for number, values in trees.categories.items():
@@ -127,15 +127,15 @@ def _describe_step(step: Any, features: Sequence[Feature], results: Sequence[Fea
     if tree_estimators.is_tree_estimator(step):
         with suppress(UnsupportedModel):  # its converter reports that, if it matters
             describe_trees(tree_estimators.read_trees(step), features)
-    elif hasattr(step, "transformers_"):
+    elif hasattr(step, "transformers_"):  # a ColumnTransformer
         for name, part, _ in step.transformers_:
             own = [features[n] for n in step._transformer_to_input_indices[name]]
             if own and part != "drop":
                 _describe_steps(part, own, results[step.output_indices_[name]])
-    elif hasattr(step, "categories_"):
+    elif hasattr(step, "categories_"):  # an encoder
         for feature, values in zip(features, step.categories_, strict=True):
             feature.categories = [float(each) for each in values if not np.isnan(each)]
-    elif hasattr(step, "n_categories_"):
+    elif hasattr(step, "n_categories_"):  # CategoricalNB
         for feature, count in zip(features, step.n_categories_, strict=True):
             feature.categories = range(count)
     else:
@@ -145,10 +145,10 @@ def _describe_step(step: Any, features: Sequence[Feature], results: Sequence[Fea
 def _describe_numeric_step(
     step: Any, features: Sequence[Feature], results: Sequence[Feature]
 ) -> None:
-    if hasattr(step, "transformer_list"):
+    if hasattr(step, "transformer_list"):  # a FeatureUnion
         for _, part in step.transformer_list:
             _describe_steps(part, features, ())
-    elif hasattr(step, "get_support"):
+    elif hasattr(step, "get_support"):  # a feature selector
         _merge_all([features[n] for n in step.get_support(indices=True)], results)
     elif hasattr(step, "statistics_"):
         _describe_imputer(step, features, results)
@@ -195,28 +195,28 @@ def _describe_members(model: Any, features: Sequence[Feature]) -> None:
 
 def _describe_training_data(model: Any, features: Sequence[Feature]) -> None:
     """Update `features` from the training ranges and rows that an estimator has stored."""
-    known = {
+    attributes = {
         name: each for name, each in getattr(model, "__dict__", {}).items() if each is not None
     }
-    rows = next((known[name] for name in _EXAMPLES if name in known), ())
+    rows = next((attributes[name] for name in _EXAMPLES if name in attributes), ())
     rows = np.atleast_2d(rows.toarray() if hasattr(rows, "toarray") else rows)
     if rows.shape[1:] == (len(features),):
         _add_examples(features, rows[:: 1 + len(rows) // _MAX_EXAMPLES])
-        spread = _find_deviations(known)
+        spread = _find_deviations(attributes)
         _cover_all(features, rows if spread is None else np.r_[rows - spread, rows + spread])
-    elif "data_min_" in known:
+    elif "data_min_" in attributes:  # MinMaxScaler
         _cover_all(features, model.data_min_ + np.outer((0.25, 0.75), model.data_range_))
-    elif "lambdas_" in known and model.standardize:
+    elif "lambdas_" in attributes and model.standardize:  # PowerTransformer
         _cover_all(features, model.inverse_transform(np.outer((-1, 0, 1), np.ones(len(features)))))
-    elif "bsplines_" in known:
+    elif "bsplines_" in attributes:
         for feature, spline in zip(features, model.bsplines_, strict=True):
             feature.cover(spline.t[spline.k : len(spline.t) - spline.k])
-    elif "bin_edges_" in known:
+    elif "bin_edges_" in attributes:  # KBinsDiscretizer
         for feature, edges in zip(features, model.bin_edges_, strict=True):
             feature.cover(edges)
-    elif (centre := known.get("mean_", known.get("center_"))) is not None:
-        spread = known.get("scale_", 1.0)
-        if "explained_variance_" in known:  # PCA
+    elif (centre := attributes.get("mean_", attributes.get("center_"))) is not None:
+        spread = attributes.get("scale_", 1.0)
+        if "explained_variance_" in attributes:  # PCA
             spread = np.sqrt(model.explained_variance_ @ model.components_**2)
         _cover_all(features, np.array([centre - spread, centre + spread]))
 

@@ -95,6 +95,7 @@ def _bisect(holds: Callable[[Array], Array], shape: tuple[int, ...]) -> Array:
     """
 
     def to_float(ranks: Array) -> Array:
+        # Floats of one sign are ordered as their bits are, so 32 halvings find any of them.
         return np.where(ranks < 0, _SIGN - ranks, ranks).astype(np.uint32).view(np.float32)
 
     low, high = np.full(shape, -_LARGEST_BITS), np.full(shape, _LARGEST_BITS + 1)

@@ -135,6 +135,7 @@ def _add_inverse_power(nodes: Builder, step: Any, row: str, at: int) -> str:
     power = step.lambdas_[at]
     if step.method == "box-cox":
         return add_box_cox(x, power)
+    # Yeo-Johnson is Box-Cox of 1 + |x|, with the power 2 - λ for a negative x.
     above = add_box_cox(nodes.add("Relu", x), power)
     below = add_box_cox(nodes.add("Relu", nodes.add("Neg", x)), 2 - power)
     return nodes.add("Sub", above, below)  # one of them is 1
@@ -155,6 +156,11 @@ def _add_quantile(nodes: Builder, step: Any, row: str, at: int) -> str:
 
 
 def _add_function(nodes: Builder, function: Any, width: int, x: str, whose: str) -> str:
+    """Add nodes for a user's `function`, if its values show it to be one of `_FUNCTIONS`.
+
+    Two rows give a slope and an offset, and all other rows must then agree. `whose` names the
+    function in the refusal.
+    """
     points = np.array([*_NEAR, *_FAR, *np.negative((*_NEAR, *_FAR))])
     rows = points[:, None] * np.linspace(1, 1.5, width)
     rows = np.vstack([rows, np.outer([*_CODES, *np.negative(_CODES)], np.ones(width))])

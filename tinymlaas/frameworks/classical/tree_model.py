@@ -126,8 +126,8 @@ class TreeModel:
         # Each pending node comes with the list, and the places in it, that get its number.
         pending: list[tuple[Any, str, Sequence[int]]] = [(root, "nodes_truenodeids", ())]
         while pending:
-            own, side, parents = pending.pop()
-            node = own if isinstance(own, Split | Leaf) else read(own)
+            library_node, side, parents = pending.pop()
+            node = library_node if isinstance(library_node, Split | Leaf) else read(library_node)
             first = len(lists["nodes_modes"])
             for place in parents:
                 lists[side][place] = first - start
@@ -135,10 +135,10 @@ class TreeModel:
                 self._add_leaf(node, start)
                 continue
             # A set is a chain of equalities with one left side; nothing equals NaN.
-            sets = node.members is not None
+            tests_membership = node.members is not None
             values = [node.threshold] if node.members is None else list(node.members) or [np.nan]
             for value in values:
-                mode = "BRANCH_EQ" if sets else "BRANCH_LEQ"
+                mode = "BRANCH_EQ" if tests_membership else "BRANCH_LEQ"
                 self._add_node(start, mode, node.feature, value, node.missing_left)
             chain = range(first, first + len(values))
             pending.append((node.left, "nodes_truenodeids", chain))
@@ -188,6 +188,7 @@ class TreeModel:
         parents = {}  # by place in `nodes`
         for place, (number, mode, _, _, left, right) in enumerate(nodes):
             if mode != "LEAF":
+                # Nodes are numbered within their tree, which begins at `place - number`.
                 parents[place - number + right] = place
                 parents[place - number + left] = place
         leaves = self._choose_leaves(limit)
@@ -220,18 +221,22 @@ class TreeModel:
     def _place_thresholds(self, inputs: TreeInputs) -> Array:
         """Return the float32 value of each node."""
         values = np.array(self._lists["nodes_values"])
-        ordered = np.array(self._lists["nodes_modes"]) == "BRANCH_LEQ"
-        features = np.array(self._lists["nodes_featureids"])[ordered]
-        how: dict[str, Any] = {"double": self.double, "data_side": self.data_side}
-        placed = move_thresholds(features, values[ordered], self.features, inputs.scale, **how)
+        has_threshold = np.array(self._lists["nodes_modes"]) == "BRANCH_LEQ"
+        features = np.array(self._lists["nodes_featureids"])[has_threshold]
+        comparison: dict[str, Any] = {"double": self.double, "data_side": self.data_side}
+        placed = move_thresholds(
+            features, values[has_threshold], self.features, inputs.scale, **comparison
+        )
         # Thresholds on which training values lie move away by more than a computed one's error.
         largest = np.zeros(self.features)
         np.maximum.at(largest, features, np.where(np.abs(placed) < LARGEST, np.abs(placed), 0))
         margins = np.where(inputs.exact, 0, _ROUNDING * largest)
         placed = placed - self.data_side * margins[features]
         if inputs.products:
-            placed = inputs.products.settle_ties(features, values[ordered], placed, **how)
-        values[ordered] = placed
+            placed = inputs.products.settle_ties(
+                features, values[has_threshold], placed, **comparison
+            )
+        values[has_threshold] = placed
         return np.asarray(round_down(values))
 
     def write(self, nodes: Builder, x: str, inputs: TreeInputs | None = None) -> str:
@@ -333,6 +338,7 @@ def add_classes(nodes: Builder, scores: str, width: int, classes: Any) -> tuple[
         above = nodes.add("Greater", scores, nodes.constant(0.5))
         return nodes.add("Cast", above, to=_INT64), scores
     if width == 1:
+        # p becomes (1 - p, p).
         signed = nodes.add("Mul", scores, nodes.constant([-1.0, 1.0]))
         scores = nodes.add("Add", signed, nodes.constant([1.0, 0.0]))
     label = nodes.add("ArgMax", scores, axis=1, keepdims=0)

@@ -160,8 +160,8 @@ def build_graph(design: Design, channels: int, random: np.random.Generator) -> G
         options |= {"dilation_h_factor": dilation, "dilation_w_factor": 1}
         return graph.add("CONV_2D", x, weights, bias, shape=(1, length, 1, design.size), **options)
 
-    longest = max(steps // _MIN_STEPS, 1)
-    stride = max(each for each in range(1, longest + 1) if (design.hop or 1) % each == 0)
+    max_stride = max(steps // _MIN_STEPS, 1)
+    stride = max(each for each in range(1, max_stride + 1) if (design.hop or 1) % each == 0)
     x = graph.reshape(graph.inputs[0], (1, steps, 1, channels))
     # With the remainder among the taps, the last result ends at the newest reading.
     x = add_convolution(x, max(2 * stride + steps % stride, 3), stride)

@@ -93,6 +93,7 @@ class Examples:
         self._steps = steps_per_window(design)
         self._values = np.concatenate([each.values for each in streams])
         labels = np.concatenate([label_windows(each, design) for each in streams])
+        # The labels of `label_windows`: the background, whole events, and partial events.
         counts = np.array([1, design.outputs - 1, design.outputs - 1])
         self._starts = [np.flatnonzero(labels == each) for each in range(counts.sum())]
         self._background = self._starts[BACKGROUND]
@@ -106,6 +107,7 @@ class Examples:
         self._answers += _LABEL_SMOOTHING / design.outputs
         noise = random.standard_normal((_NOISE_WINDOWS, design.window, design.axes), FLOAT)
         if self._is_sound:
+            # Undo the logarithm, since sounds and noise add up as energies.
             self._values = np.maximum(np.exp(self._values) - LOG_OFFSET, 0)
             noise = np.exp(compute_inputs(design.features, 0.1 * noise))
             self._noise = noise / noise.mean(axis=(0, 1))
@@ -190,6 +192,7 @@ class Examples:
         gains = np.exp(strength * self._uniform(-0.35, 0.35, count, 1, 1))
         leaks = strength * self._uniform(-0.4, 0.4, count, axes, axes) / axes**0.5
         spread = self._spread
+        # Axes may have different units, so a leak is scaled by the ratio of their spreads.
         units = spread / np.where(spread > 0, spread, np.inf)[:, None]
         mixing = gains * (np.eye(axes, dtype=FLOAT) + leaks * units)
         x -= mean
@@ -213,6 +216,7 @@ class Examples:
             shifts = shifts + np.log(self._draw_curves(count, bands, _MAX_BAND_SHIFT / 2))
             places = np.arange(bands, dtype=FLOAT)
             sources = (places + shifts).clip(0, bands - 1)
+            # Shift the pitch: each band interpolates between the two bands around its source.
             x = x @ np.maximum(1 - np.abs(places[:, None] - sources), 0)
             distances = np.abs(places - self._uniform(0, bands, count, 1, 1))
             is_masked = distances < self._uniform(-0.25, 0.5, count, 1, 1) * _MAX_MASKED_BANDS

@@ -71,6 +71,7 @@ def labels_of(recording: Recording) -> Array:
 def find_runs(recording: Recording) -> list[tuple[int, int, int]]:
     """Return the start, the end and the class of each stretch of one class."""
     labels = labels_of(recording)
+    # A stride of 0 means that one label was broadcast to all readings.
     is_uniform = recording.is_window or not labels.strides[0]
     changes = [] if is_uniform else (np.flatnonzero(np.diff(labels)) + 1).tolist()
     edges = pairwise([0, *changes, len(labels)])
@@ -155,7 +156,7 @@ def _merge_background(request: Request) -> tuple[DataSet, list[str]]:
     # Takes with the labels 0 and 1 may as well be two gestures.
     is_flag = set(data.classes) == {"0", "1"} and any(map(is_continuous, data.recordings))
     if not background and (is_flag or set(data.classes) == {"False", "True"}):
-        background = [min(data.classes)]
+        background = [min(data.classes)]  # "0" or "False"
     events = [name for name in data.classes if name not in background]
     if not events:
         raise UsageError(
@@ -193,18 +194,21 @@ def hold_out(request: Request, data: DataSet, *, may_fold: bool = False) -> Stre
     notes = []
     has_groups = has_named_groups(request.data)
     has_split = len({each.split for each in data.recordings}) > 1
-    if not has_split and (lone := _find_classes_of_one_group(data, logs)):
-        whole = [each for each in logs if lone.isdisjoint(list_classes([each]))]
-        divided = [each for each in logs if not lone.isdisjoint(list_classes([each]))]
+    if not has_split and (of_one_group := _find_classes_of_one_group(data, logs)):
+        whole = [each for each in logs if of_one_group.isdisjoint(list_classes([each]))]
+        divided = [each for each in logs if not of_one_group.isdisjoint(list_classes([each]))]
         logs = whole + [part for each in divided for part in _divide_log(each)]
-        names = name_list([data.classes[at] for at in sorted(lone)])
+        names = name_list([data.classes[at] for at in sorted(of_one_group)])
         notes.append(Code.CLASS_FROM_ONE_GROUP(classes=names))
     # The split returns stretches of one class. Their file's name leads back to their log.
     logs = [replace(each, file=f"{each.file}, part {at + 1}") for at, each in enumerate(logs)]
+    # The split numbers the classes that occur from 0. `restore` gives them their numbers back.
     present = sorted(list_classes(data.recordings))
-    places = np.searchsorted(present, range(len(data.classes))).tolist()
+    split_numbers = np.searchsorted(present, range(len(data.classes))).tolist()
     classes = tuple(data.classes[at] for at in present)
-    given = replace(data, recordings=[_renumber(x, places) for x in takes + logs], classes=classes)
+    given = replace(
+        data, recordings=[_renumber(x, split_numbers) for x in takes + logs], classes=classes
+    )
     parts = split_recordings(replace(request, data=given, design=None), has_groups=has_groups)
     if len(list_classes(parts.training.recordings)) < len(present):
         raise UsageError(
@@ -213,9 +217,14 @@ def hold_out(request: Request, data: DataSet, *, may_fold: bool = False) -> Stre
         )
 
     def restore(side: DataSet, other: Sequence[Recording]) -> DataSet:
+        """Return `side` with each log whole again, unless `other` has a part or a copy of it."""
         files = {x.file for x in side.recordings} - {x.file for x in other}
-        taken = _hash_events(_renumber(each, present) for each in other) if logs else set()
-        kept = {x.file: x for x in logs if x.file in files and taken.isdisjoint(_hash_events([x]))}
+        other_events = _hash_events(_renumber(each, present) for each in other) if logs else set()
+        kept = {
+            x.file: x
+            for x in logs
+            if x.file in files and other_events.isdisjoint(_hash_events([x]))
+        }
         rest = [_renumber(each, present) for each in side.recordings if each.file not in kept]
         return replace(side, recordings=[*kept.values(), *rest], classes=data.classes)
 

@@ -104,14 +104,14 @@ def make_streams(
             takes += [cut_recording(each, start, end) for start, end in pairwise(edges)]
     takes = [takes[at] for at in random.permutation(len(takes))]
     for first in range(0, len(takes), _TAKES_PER_STREAM):
-        some = takes[first : first + _TAKES_PER_STREAM]
-        chances = [
+        batch = takes[first : first + _TAKES_PER_STREAM]
+        gap_chances = [
             0.4 if for_training else 0.7 * (_is_event(before) and _is_event(after))
-            for before, after in pairwise(some)
+            for before, after in pairwise(batch)
         ]
-        has_gap = rests & (random.random(len(chances)) < chances)
-        gaps = has_gap * random.integers(window // 4, window * 5 // 4, len(chances))
-        yield _join(some, [0, *gaps.tolist()], window, is_audio=data.is_audio)
+        has_gap = rests & (random.random(len(gap_chances)) < gap_chances)
+        gaps = has_gap * random.integers(window // 4, window * 5 // 4, len(gap_chances))
+        yield _join(batch, [0, *gaps.tolist()], window, is_audio=data.is_audio)
 
 
 def _is_event(take: Recording) -> bool:
