@@ -22,7 +22,12 @@ from tinymlaas.client.orders import load_job_model
 from tinymlaas.models.tflite.schema import IDENTIFIER
 
 FOLDER = Path(__file__).parents[1] / "tests" / "integration" / "stored_modules"
-BOARDS = {"m4": "nucleo-l4r5zi", "s3": "esp32-s3-devkitc-1", "rv32": "xiao-esp32c3"}
+BOARDS = {
+    "m4": "nucleo-l4r5zi",
+    "m55": "mps3-an547",
+    "s3": "esp32-s3-devkitc-1",
+    "rv32": "xiao-esp32c3",
+}
 INT8: dict[str, Any] = {"int8": True, "accept_loss": True}
 IMAGE = (1, 8, 8)
 # The model, its input's shape, the options of a quantised module, and the boards.
@@ -38,6 +43,14 @@ KINDS: dict[str, tuple[Any, tuple[int, ...], dict[str, Any], tuple[str, ...]]] =
     "int16": (models.branched, IMAGE, INT8 | {"activations": "int16x8"}, ("m4",)),
     "stream": (models.filter_bank, (16, 8), INT8 | {"stream": 2}, ("m4",)),
     "features": (models.filter_bank, (models.CLIP,), INT8 | {"features": models.LOG_MEL}, ("m4",)),
+    "broadcasts": (models.with_broadcasts, (1, 8, 12), INT8, ("m55", "s3")),
+    "float_broadcasts": (models.with_broadcasts, (1, 8, 12), {}, ("m4",)),
+    "attention": (models.with_attention, (16, 32), INT8, ("m55",)),
+    "float_attention": (models.with_attention, (16, 32), {}, ("m4",)),
+    "gru": (models.with_gru, (12, 8), INT8, ("m4",)),
+    "float_gru": (models.with_gru, (12, 8), {}, ("m4",)),
+    "banded": (models.with_banded_matrix, (2, 128), INT8, ("m4",)),
+    "float_banded": (models.with_banded_matrix, (2, 128), {}, ("m4",)),
 }
 
 

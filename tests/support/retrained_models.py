@@ -50,6 +50,63 @@ def branched(seed: int) -> bytes:
     return net.model(net("Softmax", net("Gemm", x, 3 * net.weights(4, 48), transB=1)))
 
 
+def with_broadcasts(seed: int) -> bytes:
+    """Return a block of BC-ResNet, with a PReLU, a gate and transpositions that cancel."""
+    net = _start(seed, 1, 1, 8, 12)
+    x = net("PRelu", net.conv("x", 16, 1, 3, 3, pads=[1, 1, 1, 1]), net.weights(16, 1, 1))
+    y = net.conv(x, 16, 1, 3, 1, group=16, pads=[1, 0, 1, 0])
+    y = net("Reshape", net.normalised(net("Reshape", y, [1, 32, 4, 12]), 32), [1, 16, 8, 12])
+    row = net("ReduceMean", y, axes=[2])
+    row = net.conv(row, 16, 1, 1, 3, group=16, pads=[0, 2, 0, 2], dilations=[1, 2])
+    row = net.conv(net("Mul", row, net("Sigmoid", row)), 16, 16, 1, 1)
+    x = net("Relu", net("Add", net("Add", row, y), x))
+    x = net("Mul", x, net("Sigmoid", net("ReduceMean", x, axes=[3])))
+    x = net("Tanh", net("Transpose", x, perm=[0, 3, 1, 2]))
+    x = net.conv(net("Transpose", x, perm=[0, 2, 3, 1]), 8, 16, 1, 1)
+    x = net("Flatten", net("ReduceMean", x, axes=[3]))
+    return net.model(net("Softmax", net("Gemm", x, 4 * net.weights(4, 64), transB=1)))
+
+
+def with_attention(seed: int) -> bytes:
+    """Return a block of a transformer, with layer normalisations and two heads."""
+    net = _start(seed, 1, 16, 32)
+
+    def normalise(x: str) -> str:
+        return net("LayerNormalization", x, 1 + net.weights(32) / 2, net.weights(32))
+
+    def project(x: str) -> str:
+        return net("Add", net("MatMul", x, net.weights(32, 32)), net.weights(32))
+
+    def split(x: str, order: list[int]) -> str:
+        return net("Transpose", net("Reshape", project(x), [1, 16, 2, 16]), perm=order)
+
+    y = normalise("x")
+    scores = net("MatMul", net("Mul", split(y, [0, 2, 1, 3]), 0.25), split(y, [0, 2, 3, 1]))
+    y = net("MatMul", net("Softmax", scores, axis=-1), split(y, [0, 2, 1, 3]))
+    y = project(net("Reshape", net("Transpose", y, perm=[0, 2, 1, 3]), [1, 16, 32]))
+    x = net("ReduceMean", normalise(net("Add", "x", y)), axes=[1], keepdims=0)
+    return net.model(net("Softmax", net("Gemm", x, 2 * net.weights(4, 32), transB=1)))
+
+
+def with_gru(seed: int) -> bytes:
+    """Return a classifier of the last state of a GRU, which takes 12 steps of 8 features."""
+    net = _start(seed, 1, 12, 8)
+    arrays = net.weights(48, 8)[None], net.weights(48, 16)[None], net.weights(1, 96)
+    steps = net("Transpose", "x", perm=[1, 0, 2])
+    _, last = net("GRU", steps, *arrays, hidden_size=16, linear_before_reset=1, results=2)
+    x = net("Reshape", last, [1, 16])
+    return net.model(net("Softmax", net("Gemm", x, 4 * net.weights(4, 16), transB=1)))
+
+
+def with_banded_matrix(seed: int) -> bytes:
+    """Return a classifier behind a filter bank, whose bands are wider for a higher seed."""
+    net = _start(seed, 1, 2, 128)
+    distances = np.abs(np.arange(128)[:, None] - 4 * np.arange(32))
+    bank = np.maximum(1 - distances / (2 + 2 * seed), 0) * (0.2 + net.rng.random(32))
+    x = net("Flatten", net("Relu", net("MatMul", "x", bank)))
+    return net.model(net("Softmax", net("Gemm", x, net.weights(4, 64), transB=1)))
+
+
 def with_left_weights(seed: int) -> bytes:
     """Return a dense layer and a product ``W @ x``, both large enough for int8 weights."""
     net = _start(seed, 1, 32)

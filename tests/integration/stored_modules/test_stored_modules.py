@@ -35,6 +35,8 @@ QUICK = ("int8-m4",)
 def test_there_is_a_module_of_each_kind_for_each_core() -> None:
     kinds = {f"{kind}-{core}" for kind in ("int8", "float", "trees") for core in ("m4", "s3")}
     kinds |= {f"{kind}-m4" for kind in ("int16", "qdq", "stream", "features", "rounded")}
+    kinds |= {"broadcasts-m55", "broadcasts-s3", "attention-m55", "gru-m4", "banded-m4"}
+    kinds |= {f"float_{kind}-m4" for kind in ("broadcasts", "attention", "gru", "banded")}
     assert {each.stem for each in MODULES} >= {*kinds, "branched-rv32", "stretch-m4", "units-m4"}
 
 
@@ -68,7 +70,7 @@ def test_a_stored_module_computes_a_retrained_model(
         x = tinymlaas.compute_features(LOG_MEL, x).reshape(16, 16, 8)
     runtime = open_reference(model.read_bytes(), format)
     wanted = [runtime.run([row[None]])[-1] for row in x]
-    bound = 1e-5 if kind in ("float", "trees", "stretch") else 0.03
+    bound = 1e-5 if kind.startswith(("float", "trees", "stretch")) else 0.03
     assert np.abs(scores - np.concatenate(wanted)).mean() < bound
 
 
