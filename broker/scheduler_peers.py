@@ -41,6 +41,11 @@ class SchedulerPeers:
         reports = Subscription("peers", _PREFETCH, self._exchange, _KEY)
         self._consumer = Consumer(url, "scheduler peers", [reports])
 
+    @property
+    def link(self) -> Consumer:
+        """The connection on which the reports of other schedulers arrive."""
+        return self._consumer
+
     def start(self, on_report: Callable[[bool], None]) -> None:
         """Call `on_report` with whether a peer has the store, each time that one says so."""
 

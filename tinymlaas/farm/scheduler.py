@@ -360,8 +360,12 @@ class _Scheduler:
         return store_health.wrap_store(services.store, self._metrics.record_store_request)
 
     def _list_needed_links(self) -> list[Reconnector]:
-        is_active = self._source.lock_seconds > _TAKEOVER_SECONDS
-        return [self._publisher, *(self._source.links.values() if is_active else ())]
+        links: list[Reconnector] = [self._publisher]
+        if self._source.lock_seconds > _TAKEOVER_SECONDS:
+            links += self._source.links.values()
+        if self._health.store.needs_peer:  # else it would never hear that a peer can take over
+            links.append(self._peers.link)
+        return links
 
     def _open_store(
         self, environment: Environment, policy: Policy, names: Names, store: ObjectStore

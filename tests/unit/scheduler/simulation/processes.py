@@ -165,7 +165,12 @@ class SchedulerProcess(FarmProcess):
         self._peers.report(has_store)
 
     def list_needed_links(self) -> list[Link]:
-        return [self.publisher, *(self.source.links.values() if self.source.has_lock else ())]
+        links = [self.publisher]
+        if self.source.has_lock:
+            links += self.source.links.values()
+        if self.health.store.needs_peer:
+            links.append(self._peers.link)
+        return links
 
 
 class WorkerProcess(FarmProcess):

@@ -58,3 +58,11 @@ def test_a_job_ends_beside_a_finisher_that_has_lost_the_store() -> None:
     world = play([replace(LONG_JOB, seconds=10)], [silence], has_finishers=True)
     (standby,) = (each for each in world.processes if each.slot == "scheduler-1")
     assert standby.finished_work, "the standby never was a finisher"
+
+
+def test_a_scheduler_without_the_store_hands_over_if_it_cannot_hear_its_peers() -> None:
+    no_store = Fault(at=2, seconds=math.inf, kind=Kind.SILENT, target="scheduler-0", link="store")
+    no_peers = replace(no_store, link="peers")
+    world = play([replace(LONG_JOB, at=5, seconds=1)], [no_store, no_peers])
+    holders = [line.split()[1] for line in world.trace if "gets the lock" in line]
+    assert holders[-1].startswith("scheduler-1")
