@@ -57,6 +57,15 @@ def test_overlapping_parts_of_a_take_stay_in_one_group(tmp_path):
     assert not has_named_groups(data)
 
 
+def test_an_aborted_take_does_not_keep_a_copy_of_its_file(tmp_path):
+    stamps = np.r_[0, 60_000 + np.arange(99) * 20]
+    for name in ("1", "1_copy"):
+        write(tmp_path / f"{name}.csv", "time_ms,x,y,z", *to_lines(stamps, noise(0)))
+    data = read(tmp_path)
+    assert list_lengths(data) == [1, 99]
+    assert data.groups == ("1.csv",)
+
+
 def test_a_copy_is_found_although_it_is_resampled(tmp_path):
     lines = to_lines(np.arange(100) * 20, noise(0))
     write(tmp_path / "1.csv", "time_ms,x,y,z", *lines)

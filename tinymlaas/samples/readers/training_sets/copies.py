@@ -29,6 +29,7 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import (
 
 _NO_OWNER = -1
 _MIN_SHARED_READINGS = 16  # a sensor's buffer may repeat a few at the start of the next take
+_MAX_REMNANT_READINGS = 8
 _MIN_SHUFFLED_SHARE = 0.9
 _MAJORITY_SHARE = 0.6
 _MIN_SAME_TAKE_SHARE = 0.2  # of the readings; less may be a chime with which every take begins
@@ -154,7 +155,20 @@ def _cut_out_repeats(
                 owner[inside] = at
                 parts[at].append(_cut(recordings[at], first, end))
     unique.kept = [each for own_parts in parts for each in own_parts]
+    _drop_remnants(unique)
     return unique
+
+
+def _drop_remnants(unique: _UniqueReadings) -> None:
+    """Drop the copied files of which only a few readings are left.
+
+    A cut line or an aborted take is too short to be recognised. It would make each copy a group.
+    """
+    left = Counter[str]()
+    for each in unique.kept:
+        left[each.file] += len(_get_original(each))
+    remnants = {file for file in unique.copies if left[file] <= _MAX_REMNANT_READINGS}
+    unique.kept = [each for each in unique.kept if each.file not in remnants]
 
 
 def _mark_readings(runs: Runs, chosen: Array, length: int) -> Array:
