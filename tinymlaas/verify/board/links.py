@@ -14,6 +14,7 @@ from typing import Protocol
 
 from tinymlaas.contract.errors import Failure, UsageError
 
+_MAX_PORT = 65535
 _BAUD = 115_200
 _TCP_BAUD = 9_600  # the speed of a UART behind a TCP connection is unknown, so assume a slow one
 _BITS = 10  # for each byte on the line: start bit, 8 data bits, stop bit
@@ -171,6 +172,8 @@ def _open_tcp(place: str) -> _DescriptorLink:
         host = host[1:-1]
     if not host or not port.isdecimal():
         raise UsageError(f"--serial {place}: write host and port after ://, as in tcp://bench:4000")
+    if int(port) > _MAX_PORT:  # glibc would take it modulo 65,536, and so reach another server
+        raise UsageError(f"--serial {place}: a port is at most {_MAX_PORT}")
     try:
         connection = socket.create_connection((host, int(port)), timeout=10.0)
     except UnicodeError:  # raised by the codec for host names

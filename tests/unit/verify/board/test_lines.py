@@ -138,6 +138,13 @@ def test_invalid_tcp_host_name_is_refused(place: str) -> None:
         pass
 
 
+def test_port_beyond_the_largest_is_refused() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        place = f"tcp://127.0.0.1:{server.getsockname()[1] + 65536}"
+        with pytest.raises(UsageError, match="at most 65535"), open_link(place):
+            pass
+
+
 def test_ipv6_address_is_written_in_brackets() -> None:
     try:
         server = socket.create_server(("::1", 0), family=socket.AF_INET6)
