@@ -91,6 +91,7 @@ def test_onnx_model_is_summarised():
             [(2, 3, 4), (2, 4, 5)],
             {"equation": b"bij, bjk->bik"},
         ),
+        (3 * 4, "Einsum", (3,), [(3, 4), (1, 4)], {"equation": b"ij,ij->i"}),
         (0, "Einsum", (3, 2), [(2, 3)], {"equation": b"ij->ji"}),
         (0, "Add", (3, 3), [(3, 3), (3, 3)], {}),
         (0, "Relu", (3, 3), [(3, 3)], {}),

@@ -86,7 +86,8 @@ def _einsum(node: NodeShapes) -> int:
         raise ValueError("cannot count the MACs of an Einsum with one operand or an ellipsis")
     extents: dict[str, int] = {}
     for term, shape in zip(terms, node.inputs, strict=True):
-        extents.update(zip(term, shape, strict=True))
+        for index, size in zip(term, shape, strict=True):
+            extents[index] = max(size, extents.get(index, 0))  # a size of 1 is broadcast
     return prod(extents.values())
 
 
