@@ -109,6 +109,14 @@ _SANDBOXED = frozenset(
 )
 # These commands do part of their work without running any job.
 _ALWAYS_RUN_JOBS = _SANDBOXED - {"compile", "evidence", "run", "train", "verify"}
+_HELP = """Start with one of these; 'tinymlaas boards' lists the boards' names:
+
+\b
+  tinymlaas compile MODEL --board NAME      if you have a trained model
+  tinymlaas train RECORDINGS --board NAME   if you have recordings of a sensor
+
+TinyML as a Service: from a trained model to a verified, signed inference module.
+"""
 _HOP = re.compile(r"auto|-?\d+")
 _HELPS = "tinymlaas.helps"  # in the context: only a command's help is asked for
 
@@ -166,8 +174,7 @@ def _refuse_flag_of_compile(typed: str | None) -> None:
 
 app = typer.Typer(
     cls=_RootCommand,
-    help="TinyML as a Service: from a trained model to a verified, signed inference module.",
-    epilog="Start with: tinymlaas compile MODEL --board NAME",
+    help=_HELP,
     no_args_is_help=True,
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"]},
