@@ -124,6 +124,15 @@ def test_a_job_is_sent_again_under_its_id(server: Server) -> None:
     assert b"\r\n\r\na model\r\n\r\n--" in first[1]
 
 
+@pytest.mark.parametrize(("most", "count"), [(-1, 0), (0, 0), (1, 1)])
+def test_no_more_jobs_are_listed_than_were_asked_for(server: Server, most: int, count: int) -> None:
+    job = {"tenant": "acme", "job_id": "j", "state": "queued", "name": "net", "seconds": 1}
+    server.answers = [(200, json.dumps({"tenant": "acme", "jobs": [job], "next": "c"}).encode())]
+    found = HttpClient(server.url, TOKEN).jobs(most)
+    assert (found.tenant, len(found.jobs), bool(found.next)) == ("acme", count, bool(count))
+    assert server.asked[0][0] == "/v1/jobs?limit=1"
+
+
 def test_event_stream_resumes_after_a_break_and_allows_newer_fields(server: Server) -> None:
     queued = b"event: status\r\ndata: %s\r\n\r\n:\r\n\r\n" % status("queued")
     end = b"event: end\ndata: %s\n\n" % status("rejected", newer=1)

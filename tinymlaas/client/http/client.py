@@ -244,7 +244,9 @@ class HttpClient(JobClient):
             "cursor": cursor,
         }
         query = urlencode({name: value for name, value in fields.items() if value}, doseq=True)
-        return self._requests.parse(self._requests.call("GET", f"/v1/jobs?{query}"), JobList)
+        found = self._requests.parse(self._requests.call("GET", f"/v1/jobs?{query}"), JobList)
+        # The route refuses a limit of 0, but only its answer names the token's tenant.
+        return found if most > 0 else JobList(tenant=found.tenant)
 
     def usage(self) -> Usage:
         """Return the tenant's monthly use of the farm and its limits; see `Client.usage`."""
