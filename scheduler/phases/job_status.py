@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.client_messages import (
     CandidateStanding,
     JobChanged,
@@ -17,7 +18,7 @@ from tinymlaas.contract.job.client_messages import (
 from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.job.load import TenantLoad
 from tinymlaas.contract.job.pool_messages import TaskStanding
-from tinymlaas.contract.progress import FAILED_BECAUSE
+from tinymlaas.contract.job.progress_codes import code_log_line
 from tinymlaas.contract.results.report import CandidateStatus, candidate_name, name_of
 from tinymlaas.scheduler.dispatch.actions import Actions
 from tinymlaas.scheduler.dispatch.estimates import estimate_seconds
@@ -175,7 +176,7 @@ def progress_of(job: FarmJob) -> dict[str, Any]:
         )
         found["candidates_total"] = len(plan.rows_by_build)
         found["reasons"] = tuple(
-            f"{name_of(report)}: {FAILED_BECAUSE}{report.reasons[0]}"
+            Code.CANDIDATE_FAILED(candidate=name_of(report), why=report.reasons[0])
             for report in plan.reports()
             if report.status is CandidateStatus.FAILED and report.reasons
         )
@@ -183,7 +184,8 @@ def progress_of(job: FarmJob) -> dict[str, Any]:
     progress = None if job.held_up else _latest_progress(plan)
     if progress is not None:
         found |= {"pool": progress.pool, "candidate": _candidate_name(plan, progress.action)}
-        found |= {"stage": progress.stage, "percent": progress.percent, "line": progress.line}
+        found |= {"stage": progress.stage, "percent": progress.percent}
+        found["line"] = code_log_line(progress.line, progress.stage)
     return found
 
 

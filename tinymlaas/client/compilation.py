@@ -21,15 +21,16 @@ from tinymlaas.client.jobs import module_download
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, collect_samples_for, load_job_model, takes_options
 from tinymlaas.contract.client_errors import FarmUnavailable
-from tinymlaas.contract.codes import Code, with_text
+from tinymlaas.contract.codes import Code, fields_of, with_text
 from tinymlaas.contract.compiler_names import VECTOR_UNIT
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageError, one_line
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.order import CompileOrder
+from tinymlaas.contract.job.progress_codes import add_progress_codes
 from tinymlaas.contract.names import module_name, symbol_prefix, to_identifier
-from tinymlaas.contract.progress import FAILED_BECAUSE, INPUTS_DONE, Progress, Silent
+from tinymlaas.contract.progress import FAILED_BECAUSE, Progress, Silent
 from tinymlaas.contract.requests.option_parsers import parse_compiler_options
 from tinymlaas.contract.requests.option_warnings import farm_only_option_warnings
 from tinymlaas.contract.requests.options import Options, unalias
@@ -418,22 +419,17 @@ def _follow_farm_job(farm: HttpClient, job_id: str, progress: Progress) -> JobSt
     failures: set[str] = set()
     try:
         for status in farm.watch(job_id):
-            for failure in () if status.final else status.reasons:
-                name, marker, why = failure.partition(f": {FAILED_BECAUSE}")
-                if marker and failure not in failures:
+            if status.final:
+                continue
+            coded = add_progress_codes(status)
+            for failure in filter(Code.CANDIDATE_FAILED.matches, coded.reasons):
+                if failure not in failures:
                     failures.add(failure)
-                    progress.stage(name, FAILED_BECAUSE + why)
-            if status.stage:
-                who = status.candidate or _FARM
-                what = status.stage
-                if what.startswith("running") and status.line and status.line.endswith(INPUTS_DONE):
-                    what = f"{what}, {status.line}"
-            elif status.waits_for:
-                who, what = _FARM, f"waits for {', '.join(status.waits_for)}"
-            else:
-                who = _FARM
-                what = f"{status.status} at {farm.url}"
-            if not status.final and shown.get(who) != what:
+                    fields = fields_of(failure)
+                    name = str(fields.get("candidate", _FARM))
+                    progress.stage(name, f"{FAILED_BECAUSE}{fields.get('why', failure)}")
+            who, what = _describe_stage(coded, farm.url)
+            if shown.get(who) != what:
                 progress.stage(who, what)
                 shown[who] = what
     except BaseException as error:
@@ -445,6 +441,17 @@ def _follow_farm_job(farm: HttpClient, job_id: str, progress: Progress) -> JobSt
         progress.end(name_of(each), f"{each.label}, in the store" if each.cached else each.label)
     progress.end(_FARM, str(status.status))
     return status
+
+
+def _describe_stage(status: JobStatus, url: str) -> tuple[str, str]:
+    """Return who is at work on an unfinished job of the farm at `url`, and what it is doing."""
+    if status.stage:
+        has_count = status.line is not None and Code.INPUTS_DONE.matches(status.line)
+        what = f"{status.stage}, {status.line}" if has_count else status.stage
+        return status.candidate or _FARM, what
+    if status.waits_for:
+        return _FARM, f"waits for {', '.join(status.waits_for)}"
+    return _FARM, f"{status.status} at {url}"
 
 
 def _with_file_names(status: JobStatus, model: Source, options: Options) -> JobStatus:

@@ -19,13 +19,14 @@ from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.codes import FieldValue, Message, with_default_code
 
 
-def _keep_code(value: object, validate: Callable[[object], str]) -> str:
-    text = validate(value)  # always a plain string
+def _keep_code(value: object, validate: Callable[[object], str | None]) -> str | None:
+    text = validate(value)  # never a Message
     return value if isinstance(value, Message) else text
 
 
 _KEEP_CODE = WrapValidator(_keep_code)
 Sentence = Annotated[str, _KEEP_CODE]
+OptionalSentence = Annotated[str | None, _KEEP_CODE]
 Sentences = tuple[Sentence, ...]
 """The types of a `CodedModel`'s fields that hold notes, reasons or hints."""
 

@@ -502,6 +502,9 @@ class Code(Enum):
     NOT_COMPRESSED = "the module is not compressed: {why}"
     NEAREST_MISS = "no module meets the limits; the nearest is {candidate}: {why}"
     CANCELLED = "cancelled"
+    # A job's progress; see `progress_codes` before you reword these
+    CANDIDATE_FAILED = "{candidate}: failed: {why}"
+    INPUTS_DONE = "{done:,} of {total:,} inputs done"
     # What a job or a rollout waits for
     NEEDS_OPERATOR = "the farm's operator: in {part}, {why}"
     NOT_ENOUGH_EVIDENCE = "not enough evidence: {why}"

@@ -9,8 +9,6 @@ from typing import Protocol
 
 FAILED_BECAUSE = "failed: "
 """Begins the last stage of a candidate that has failed; its reason follows."""
-INPUTS_DONE = " inputs done"
-"""Ends what `describe_inputs_done` returns."""
 InputListener = Callable[[int, int], None]
 _input_listener: ContextVar[InputListener] = ContextVar("inputs", default=lambda *_: None)
 
@@ -23,11 +21,6 @@ def report_inputs_to(listener: InputListener) -> Iterator[None]:
         yield
     finally:
         _input_listener.reset(token)
-
-
-def describe_inputs_done(done: int, total: int) -> str:
-    """Return the words that follow the stage of a long run."""
-    return f"{done:,} of {total:,}{INPUTS_DONE}"
 
 
 def get_input_listener() -> InputListener:

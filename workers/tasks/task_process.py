@@ -23,10 +23,11 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas import sandbox
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import MachineFault
 from tinymlaas.contract.exit_status import is_killed_from_outside
 from tinymlaas.contract.job.pool_messages import MAX_TAIL, PoolTask, TaskEnd, TaskStatus
-from tinymlaas.contract.progress import Silent, describe_inputs_done, report_inputs_to
+from tinymlaas.contract.progress import Silent, report_inputs_to
 from tinymlaas.system import fork_server, guardian, tool_versions
 from tinymlaas.system.fork_server import last_log_line, launch
 from tinymlaas.toolchain import kernel_objects
@@ -109,7 +110,7 @@ def _task_process_main(
 
 def _log_inputs_done(done: int, total: int) -> None:
     """Write a long run's progress to the task's log, whose last line is in the job's status."""
-    print(describe_inputs_done(done, total), file=sys.stderr, flush=True)
+    print(Code.INPUTS_DONE(done=done, total=total), file=sys.stderr, flush=True)
 
 
 def _log_kernel_objects() -> None:

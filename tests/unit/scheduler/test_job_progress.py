@@ -5,9 +5,12 @@ from __future__ import annotations
 import json
 from unittest.mock import Mock
 
+import pytest
+
 from tests.unit.scheduler.test_quantised_variants import calibrated
 from tests.unit.scheduler.world import World, request
 from tinymlaas.client.compilation import _follow_farm_job
+from tinymlaas.contract.codes import Message
 from tinymlaas.contract.job.client_messages import (
     JobChanged,
     JobEnded,
@@ -16,7 +19,7 @@ from tinymlaas.contract.job.client_messages import (
     JobState,
 )
 from tinymlaas.contract.job.delivery import AckToken, Reply
-from tinymlaas.contract.job.job_status import finished_job_status, unfinished_job_status
+from tinymlaas.contract.job.job_status import JobStatus, finished_job_status, unfinished_job_status
 from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.wire import parse
 from tinymlaas.webhooks.events import to_webhook_event
@@ -63,7 +66,8 @@ def test_stored_candidate_counts_as_done_in_progress() -> None:
     assert candidates(world)[-1] == ("dd", 1, 2)
 
 
-def test_client_shows_a_failure_and_the_inputs_done_while_the_race_goes_on() -> None:
+def status_during_a_race(stage: str) -> JobStatus:
+    """Return a job's status after `cc` has failed, while `dd` has logged a count in `stage`."""
     world = World(
         pools={"cc": 1, "dd": 1},
         seconds_of=lambda task: 1e9 * (task.pool == "dd") + 1,
@@ -72,17 +76,59 @@ def test_client_shows_a_failure_and_the_inputs_done_while_the_race_goes_on() -> 
     world.submit(request("a", "1"))
     world.beats(2000)
     world.run(until=2000)
+    (job,) = world.core.unfinished.jobs.values()
+    for action, standing in job.plan.progress.items():
+        changes = {"stage": stage, "line": "3 of 1,200 inputs done"}
+        job.plan.progress[action] = standing.model_copy(update=changes)
     world.core.answer_status_query(JobName(tenant="a", job_id="1"), Reply("reply.me"))
     world.settle()
     standing = parse(world.replies[-1][1].to_json(), JobChanged).data
-    running = {"stage": "running in the simulator", "line": "3 of 9 inputs done"}
-    status = unfinished_job_status(standing.model_copy(update=running), JobState.COMPILING)
+    status = unfinished_job_status(standing, JobState.COMPILING)
+    return JobStatus.model_validate_json(status.model_dump_json())  # as over HTTP
+
+
+def follow(status: JobStatus) -> list[tuple[str, str]]:
+    """Return the stages that a client shows for a job whose `status` comes twice."""
     progress = Mock()
     _follow_farm_job(Mock(watch=lambda job_id: [status, status]), "1", progress)
-    (name, failure), stage = (call.args for call in progress.stage.call_args_list)
-    assert name == "cc"
-    assert failure.startswith("failed: ")
-    assert stage == ("dd", "running in the simulator, 3 of 9 inputs done")
+    return [call.args for call in progress.stage.call_args_list]
+
+
+def test_progress_has_codes_beside_the_sentences_that_released_clients_match() -> None:
+    status = status_during_a_race("running in the simulator")
+    count, failure = status.codes
+    assert (count.code, count.fields) == ("inputs-done", {"done": 3, "total": 1200})
+    assert (failure.code, failure.fields["candidate"]) == ("candidate-failed", "cc")
+    assert status.line == "3 of 1,200 inputs done"
+    assert status.reasons == (f"cc: failed: {failure.fields['why']}",)
+
+
+@pytest.mark.parametrize("has_codes", [True, False], ids=["this farm", "a farm of version 0.4"])
+@pytest.mark.parametrize(
+    ("stage", "count"), [("running in the simulator", ", 3 of 1,200 inputs done"), ("packing", "")]
+)
+def test_client_shows_a_failure_and_the_inputs_done_while_the_race_goes_on(
+    stage: str, count: str, has_codes: bool
+) -> None:
+    status = status_during_a_race(stage)
+    if not has_codes:
+        status = JobStatus.model_validate_json(status.model_dump_json(exclude={"codes"}))
+        assert not status.codes
+    failure = status.reasons[0].removeprefix("cc: ")
+    assert follow(status) == [("cc", failure), ("dd", stage + count)]
+
+
+def test_client_follows_the_codes_of_a_farm_that_words_its_progress_differently() -> None:
+    status = JobStatus(
+        job_id="1",
+        tenant="a",
+        status=JobState.COMPILING,
+        candidate="dd",
+        stage="simulating",
+        line=Message("a third is done", "inputs-done", {"done": 3, "total": 9}),
+        reasons=(Message("cc broke", "candidate-failed", {"candidate": "cc", "why": "a crash"}),),
+    )
+    assert follow(status) == [("cc", "failed: a crash"), ("dd", "simulating, a third is done")]
 
 
 def test_job_labels_are_in_every_state_and_hidden_from_older_readers() -> None:

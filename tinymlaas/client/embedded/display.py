@@ -5,9 +5,10 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
-from tinymlaas.contract.progress import FAILED_BECAUSE, Progress, Silent, describe_inputs_done
+from tinymlaas.contract.progress import FAILED_BECAUSE, Progress, Silent
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
@@ -127,7 +128,7 @@ class _TaskStageReporter(Silent):
     def count_inputs(self, done: int, total: int) -> None:
         if self._current is not None:
             who, what = self._current
-            self.progress.stage(who, f"{what}, {describe_inputs_done(done, total)}")
+            self.progress.stage(who, f"{what}, {Code.INPUTS_DONE(done=done, total=total)}")
 
     def stage(self, who: str, what: str) -> None:
         self._current = self._name or who, what

@@ -9,7 +9,13 @@ from pydantic import ConfigDict, Field, TypeAdapter, ValidationError
 
 from tinymlaas.contract.additions import EACH, Fields
 from tinymlaas.contract.base import Model, omittable
-from tinymlaas.contract.coded_model import CodedModel, CodeEntry, Sentences, attach_codes
+from tinymlaas.contract.coded_model import (
+    CodedModel,
+    CodeEntry,
+    OptionalSentence,
+    Sentences,
+    attach_codes,
+)
 from tinymlaas.contract.digest import Sha256, sha256
 from tinymlaas.contract.envelope import Event, ExtendedEvent
 from tinymlaas.contract.job.order import CompileOrder, Labels, ReplyQueue, TenantName
@@ -179,7 +185,7 @@ class JobStanding(CodedModel):
     candidate: str | None = None
     stage: str | None = None
     percent: int | None = None
-    line: str | None = None
+    line: OptionalSentence = None
     candidates_done: int | None = None
     candidates_total: int | None = None
     reasons: Sentences = ()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas.contract.base import Model, omittable
-from tinymlaas.contract.coded_model import CodedModel, Sentences
+from tinymlaas.contract.coded_model import CodedModel, OptionalSentence, Sentences
 from tinymlaas.contract.digest import Sha256
 from tinymlaas.contract.job.client_messages import JobEnd, JobId, JobStanding, JobState
 from tinymlaas.contract.job.order import TenantName
@@ -50,7 +50,7 @@ class JobStatus(CodedModel):
     candidate: str | None = None
     stage: str | None = None
     percent: int | None = None
-    line: str | None = None
+    line: OptionalSentence = None
     candidates_done: int | None = None
     candidates_total: int | None = None
     reasons: Sentences = ()
