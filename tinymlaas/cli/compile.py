@@ -167,15 +167,19 @@ def compile(
 
         notes = [each for each in done.remarks if not Code.TRY_COMPRESSING.matches(each)]
         # If there is no module, a compiler that was left out may be the remedy.
-        output.notices(notes_to_show(notes, details=details or as_json or not result.module))
-        output.notices(_ota_warnings(result))
+        notes = notes_to_show(notes, details=details or as_json or not result.module)
+        if result.module:  # otherwise they follow the reasons, which matter more
+            output.notices([*notes, *_ota_warnings(result)])
         if profile and result.module:
             result = result.model_copy(update={"profile": _profile(output, result.module, device)})
         hints = [*next_steps(result, model, options, board)]
         if any(map(Code.TRY_COMPRESSING.matches, done.remarks)):  # as a hint it follows the reasons
-            calibration = options.calibration is not None
-            data = options.data is not None
-            hints.append(suggest_compressing(has_calibration=calibration, has_data=data))
+            hints.append(
+                suggest_compressing(
+                    has_calibration=options.calibration is not None,
+                    has_data=options.data is not None,
+                )
+            )
         exports = export_compiled(result, systems, model)
         print_and_write_result(
             output,
@@ -187,6 +191,7 @@ def compile(
             device=device,
             details=details,
             hints=hints,
+            notes=() if result.module else notes,
             exported=bool(systems),
             misfits=exports.misfits,
         )
@@ -282,13 +287,14 @@ def print_and_write_result(
     device: DeviceProfile | None = None,
     details: bool,
     hints: Sequence[str] = (),
+    notes: Sequence[str] = (),
     exported: bool = False,
     misfits: Sequence[str] = (),
 ) -> None:
     """Print a compile's result and call the `writers`, which add the plot, report and exports.
 
     The command's exit status is 0 if there is a module, 2 if the job was rejected and 1 if it
-    failed.
+    failed. In those two cases, `hints` and `notes` follow the reasons.
     """
     from tinymlaas.contract.results.report import ResultStatus
 
@@ -306,8 +312,9 @@ def print_and_write_result(
     if exit_status:
         output.reasons(result.status.value, result.reasons)
         output.notices(hints)
+        output.notices(notes)
         if result.candidates and not result.module and not details and not output.as_json:
-            output.notices(("--details shows the result of each candidate",))
+            output.notices((_point_to_details(result),))
     for write in writers:
         try:
             write()
@@ -316,6 +323,15 @@ def print_and_write_result(
             exit_status = exit_status or error.exit_code
     if exit_status:
         raise typer.Exit(exit_status)
+
+
+def _point_to_details(result: CompileResult) -> str:
+    """Return the last note of a refusal, which also explains any names before its reasons."""
+    advice = "--details shows the result of each build that was tried"
+    names = tuple(f"{each.compiler}: " for each in result.candidates)
+    if any(reason.startswith(names) for reason in result.reasons):
+        return f"each reason begins with the name of a compiler (native is our own); {advice}"
+    return advice
 
 
 def check_report_file(file: Path | None) -> None:

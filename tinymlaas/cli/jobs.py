@@ -91,7 +91,7 @@ def submit(
             output.json(Submitted(job_id=job.id, tenant=client.tenant))
             return
         output.line(f"job         {job.id}")
-        output.notices((f"'tinymlaas watch {job.id}' follows it",))
+        output.notices((f"the job was sent; 'tinymlaas watch {job.id}' follows it",))
 
 
 def _read_trace_context() -> str | None:
@@ -367,7 +367,9 @@ def _show_job_result(output: Output, found: JobStatus, *, details: bool) -> None
 
     warnings = found.quantisation.warnings if found.quantisation else ()
     notes = dict.fromkeys((*found.notes, *warnings))
-    output.notices(summary.notes_to_show(notes, details=details or found.chosen is None))
+    shown = summary.notes_to_show(notes, details=details or found.chosen is None)
+    if found.status is JobState.DONE:  # otherwise they follow the reasons, which matter more
+        output.notices(shown)
     for line in render.quantisation(found.quantisation) if details and found.quantisation else ():
         output.line(line)
     result = render_jobs.compile_result_of_job(found)
@@ -383,6 +385,7 @@ def _show_job_result(output: Output, found: JobStatus, *, details: bool) -> None
         reasons = tuple(reason for reason in found.reasons if not Code.CANCELLED.matches(reason))
         output.reasons(str(found.status), reasons)  # "cancelled" is already in the line above
         output.notices(hints_for_failed_job(found))
+        output.notices(shown)
 
 
 def _find_board_profile(board: str | None) -> DeviceProfile | None:

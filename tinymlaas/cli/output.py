@@ -76,8 +76,10 @@ class Output:
             console.print(part, crop=False)
 
     def notices(self, notices: Iterable[str]) -> None:
-        """Print notes for the user on stderr."""
-        for notice in notices:
+        """Print notes for the user on stderr, warnings first."""
+        from tinymlaas.reports.notes import put_warnings_first
+
+        for notice in put_warnings_first(notices):
             terminal.write(sys.stderr, f"note: {escape_controls(notice)}")
 
     def reasons(self, kind: str, reasons: Iterable[str]) -> None:
