@@ -359,9 +359,10 @@ class Code(Enum):
         "normal running, give --file-pattern '{{group}}' for an anomaly detector"
     )
     LEVEL_TELLS_CLASS = (
-        "the level of {columns} at both ends of a recording gives the class away. That is right "
-        "for a posture or a gas. If it comes from drift or from how the sensor was held, the model "
-        "will fail on another day: record the classes again in mixed order{how}"
+        "the level of {columns} at the start and end of a recording is enough to tell its class. "
+        "That is fine if the classes are steady states, such as postures or gases. If it comes "
+        "from drift or from how the sensor was held, the model will fail on another day: record "
+        "the classes again in mixed order{how}"
     )
     BEYOND_KEPT_RANGE = (
         "{share:.0%} of the readings of {axis} are beyond the module's range of ±{limit:.4g}: give "
@@ -379,7 +380,8 @@ class Code(Enum):
     )
     DUPLICATES_LEFT_OUT = "{count:,} recordings or windows repeat others, and were left out"
     COPIES_LEFT_OUT = (
-        "files share readings, so each reading is used only once: {copies} repeat {originals}"
+        "files share readings, so each reading is used only once: readings in {copies} are also "
+        "in {originals}"
     )
     TEST_COPIES_LEFT_OUT = (
         "the test split shares readings with {files}: these readings were left out of training"

@@ -42,8 +42,9 @@ def test_a_named_column_of_labels_serves_inspect_compile_and_run(cli: Cli, tmp_p
     data = str(write(tmp_path / "logs", by_person("time (ms),x,y,z,doing")))
     shown = cli("inspect", data, "--label-column", "doing").out
     lines = [" ".join(line.split()) for line in shown.splitlines()]
-    assert {"classes 3: idle, walk, wave", "groups 2: 00, 01", "rate 50 Hz"} <= {*lines}
-    assert {"shape 192 readings × 3 (x, y, z)", "walk 2 2 2.6"} <= {*lines}
+    assert {"classes 3: idle, walk, wave", "rate 50 Hz"} <= {*lines}
+    assert any(line.startswith("groups 2: 00, 01 (") for line in lines)
+    assert {"shape 192 readings × 3 (x, y, z) in each recording", "walk 2 2 2.6"} <= {*lines}
 
     (model := tmp_path / "net.onnx").write_bytes(nearest_class())
     order = ("--board", "host", "--compiler", "native", "--first", "--labels", ",".join(CLASSES))

@@ -108,4 +108,4 @@ def test_the_note_names_the_ends_of_takes_whose_means_are_equal():
         for at in range(40)
     ]
     notes = split_recordings(make_request(takes)).notes
-    assert any("ends of a recording gives the class away" in each for each in notes)
+    assert any("recording is enough to tell its class" in each for each in notes)

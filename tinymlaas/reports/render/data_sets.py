@@ -10,16 +10,21 @@ from tinymlaas.contract.results.data_set_summary import DataSetPart, DataSetSumm
 _LISTED_NAMES = 6
 _LISTED_CLASSES = 40
 _LISTED_COLUMNS = 24
+_FILE_KINDS = {"sensor": "sensor log", "audio": "sound file", "pictures": "picture file"}
+_ROLES = {
+    "input": "inputs of the model",
+    "time": "time, not an input",
+    "take": "recording number, not an input",
+}
 
 
 def list_data_set_facts(found: DataSetSummary) -> Iterator[tuple[str, str]]:
     """Yield a label and a text for each fact about a data set."""
-    kind = {"sensor": "readings of a sensor", "audio": "sounds", "pictures": "pictures"}[found.kind]
-    cut = f", with {found.recordings:,} recordings" if found.recordings != found.files else ""
-    yield "files", f"{found.files:,} of {kind}{cut}"
-    yield "splits", ", ".join(found.splits) or "none"
+    yield "files", _describe_files(found)
+    yield "splits", ", ".join(found.splits) or "none: the data has no separate test set"
     yield "classes", _list_names(found.classes)
-    yield "groups", _list_names(found.groups)
+    meaning = " (the people, machines or files that the data comes from)" if found.groups else ""
+    yield "groups", f"{_list_names(found.groups)}{meaning}"
     if found.lengths is None:
         return
     least, usual, most = found.lengths
@@ -27,13 +32,22 @@ def list_data_set_facts(found: DataSetSummary) -> Iterator[tuple[str, str]]:
         yield "rate", f"{found.rate:,g} Hz" if found.rate else "not known: give --rate"
     length = f"{usual:,}" if least == most else f"{least:,} to {most:,} (median {usual:,})"
     axes = f" ({', '.join(found.axes)})" if found.axes else ""
-    yield "shape", f"{length} readings × {found.width}{axes}"
+    yield "shape", f"{length} readings × {found.width}{axes} in each recording"
     names = defaultdict[tuple[str, str], list[str]](list)
     for each in found.columns:
         names[each.role, each.reason].append(each.name)
     for (role, reason), own in names.items():
         more = f" and {len(own) - _LISTED_COLUMNS:,} more" if own[_LISTED_COLUMNS:] else ""
-        yield "columns", f"{role}: {', '.join(own[:_LISTED_COLUMNS])}{more} ({reason})"
+        listed = ", ".join(own[:_LISTED_COLUMNS])
+        yield "columns", f"{_ROLES.get(role, role)}: {listed}{more} ({reason})"
+
+
+def _describe_files(found: DataSetSummary) -> str:
+    files = f"{found.files:,} {_FILE_KINDS[found.kind]}{'s' * (found.files != 1)}"
+    if found.recordings == found.files:
+        return files
+    unit = "picture" if found.kind == "pictures" else "recording"
+    return f"{files}, holding {found.recordings:,} {unit}{'s' * (found.recordings != 1)} in all"
 
 
 def list_class_rows(found: DataSetSummary) -> Iterator[Sequence[str]]:

@@ -170,8 +170,8 @@ def test_the_newest_row_may_be_first() -> None:
 @pytest.mark.parametrize(
     ("stamps", "note"),
     [
-        (N * 20 + (N >= 70) * 1000, "a gap in 1 place, first after row 70: about 50 readings"),
-        (N % 100 * 20, "jumps back in 1 place, first after row 100"),
+        (N * 20 + (N >= 70) * 1000, "1 place, first after line 71: the missing readings, about 50"),
+        (N % 100 * 20, "jumps back in 1 place, first after line 101"),
         (N, "the unit of 'timestamp' is not known"),
         (N * 0, "never changes"),
         (N * 20 + np.random.default_rng(1).integers(-4, 5, 200), None),

@@ -115,10 +115,23 @@ def test_takes_are_no_people_even_as_the_group_column(heading, are_people, tmp_p
     assert has_named_groups(unpack_data_set(packed)) == are_people
 
 
-def test_a_gap_is_named_by_its_row_in_the_file(tmp_path):
-    lines = to_lines(ROWS // 25, (ROWS + (ROWS >= 60)) * 20, noise(0))
+@pytest.mark.parametrize(("order", "line"), [(1, 61), (-1, len(ROWS) - 60 + 1)])
+def test_a_gap_is_named_by_its_line_in_the_file(tmp_path, order, line):
+    lines = list(to_lines(ROWS // 25, (ROWS + (ROWS >= 60)) * 20, noise(0)))[::order]
     notes = read(write(tmp_path / "log.csv", "take,time_ms,x,y,z", *lines)).notes
-    assert any("first after row 60" in each for each in notes)
+    assert any(f"first after line {line}:" in each for each in notes)
+
+
+def test_only_columns_that_may_be_measurements_are_offered_as_inputs(tmp_path):
+    for seed, name in enumerate(("left", "right")):
+        lines = to_lines(ROWS // 25, ROWS * 3 + seed, noise(seed))
+        write(tmp_path / f"{name}.csv", "take,total,x,y,z", *lines)
+    notes = read(tmp_path).notes
+    assert "left out columns that number the takes: take" in notes
+    assert any(
+        each.endswith("total; if they are measurements, name them in --columns") for each in notes
+    )
+    assert any(each.startswith("left.csv and 1 more: each was divided") for each in notes)
 
 
 def test_jitter_does_not_resample_an_aborted_take(tmp_path):

@@ -262,8 +262,11 @@ class FileNotes:
         for (first, text), *more in summed:
             others = {file for file, _ in more} - {first}
             count = f" and {len(others):,} more" if others else ""
+            subject = ""
             if others and any(each != text for _, each in more):
                 count = f" (and {len(others):,} more, with other figures)"
-            notes.append(about_file(path_text(first + count), text))
+            elif others and text.startswith(("was ", "is ", "has ")):
+                subject = "each "
+            notes.append(about_file(path_text(first + count), with_text(text, subject + text)))
         rest = [f"and {len(notes) - _MAX_NOTES:,} more notes"] if notes[_MAX_NOTES:] else []
         return (*notes[:_MAX_NOTES], *rest)

@@ -455,9 +455,7 @@ def _read_each_group(
         parts.sort(key=lambda own: recordings[own[0]])
     for own in parts:
         part = table.keep_rows(own)
-        readings, nearest, said = logs.order_and_resample(
-            part, found, rate, name, whole=whole, first_row=int(own[0])
-        )
+        readings, nearest, said = logs.order_and_resample(part, found, rate, name, whole=whole)
         values.append(readings)
         rows.append(own[nearest])
         remarks |= dict.fromkeys(said)

@@ -117,7 +117,7 @@ def describe_use_by_position(taken: Sequence[str], known: Sequence[str]) -> list
 
 
 def _best_time_column(
-    table: Table, found: ColumnRoles, rate: float | None, first_row: int = 0
+    table: Table, found: ColumnRoles, rate: float | None
 ) -> tuple[str, LogTiming]:
     """Choose a log's time column, preferably one with a unit; return its heading and its timing."""
     clocks = [(table.columns[at], table.values[:, at]) for at in found.times]
@@ -133,7 +133,7 @@ def _best_time_column(
     if not stamps or len(table.values) < 2:
         return "", LogTiming()
     heading, column, unit = next((each for each in stamps if each[2]), stamps[0])
-    return heading, check_timing(column, heading, unit, rate, first_row)
+    return heading, check_timing(column, table.lines, heading, unit, rate)
 
 
 def _to_seconds(clock: Clock, rate: float | None) -> Array:
@@ -171,25 +171,19 @@ def compare_clock(table: Table, found: ColumnRoles, rate: float) -> LogClock | N
 
 
 def order_and_resample(
-    table: Table,
-    found: ColumnRoles,
-    rate: float | None,
-    name: str,
-    *,
-    whole: bool,
-    first_row: int = 0,
+    table: Table, found: ColumnRoles, rate: float | None, name: str, *, whole: bool
 ) -> tuple[Array, Array, list[str]]:
     """Reverse a log that runs backwards, and resample it to `rate` Hz if it has another rate.
 
     `whole` says that the table has all rows of its file. Returns the readings as [readings, width],
-    the table's row that is nearest to each, and remarks for the user. A take begins at `first_row`.
+    the table's row that is nearest to each, and remarks for the user.
 
     Raises:
         UnfitLog: the log runs backwards and was not read whole, or it cannot be resampled.
     """
     values = table.values[:, found.data]
     rows = np.arange(len(table.values))
-    heading, seen = _best_time_column(table, found, rate, first_row)
+    heading, seen = _best_time_column(table, found, rate)
     remarks = [about_file(name, remark) for remark in seen.remarks]
     if seen.reversed:
         if not whole:

@@ -24,7 +24,7 @@ from tinymlaas.samples.readers.tables.parsed_table import Table
 from tinymlaas.samples.readers.tables.table_dialect import EMPTY
 from tinymlaas.samples.readers.tables.time_stamps import find_interruptions, runs_backwards
 
-DIVIDED = "was divided into takes"
+DIVIDED = "was divided into takes (separate recordings)"
 _MIN_READINGS = 8  # of a take; some programs write an empty line after every row
 _MIN_UNNAMED_READINGS = 16  # a column that counts faster numbers packets
 _MIN_EQUAL_TAKES = 3

@@ -40,12 +40,12 @@ class LogTiming:
 
 
 def check_timing(
-    stamps: Array, heading: str, unit: str | None, wanted: float | None, first_row: int = 0
+    stamps: Array, lines: Array, heading: str, unit: str | None, wanted: float | None
 ) -> LogTiming:
     """Check a sensor log's time `stamps` for order, gaps, and the `wanted` sample rate.
 
-    If `unit` is None, the unit of the time stamps is guessed. `first_row` is where they begin in
-    their file.
+    If `unit` is None, the unit of the time stamps is guessed. `lines` are their line numbers
+    in the file.
     """
     column = f"'{heading[:40]}'"
     known = np.flatnonzero(np.isfinite(stamps))
@@ -66,14 +66,14 @@ def check_timing(
     if not (steps > 0).any():
         return LogTiming(remarks=(f"{column} never changes, so the time was not checked",))
 
-    def row(step: int) -> int:
-        return first_row + int(known[0]) + (len(steps) - step if backwards else step + 1)
+    def line_before(step: int) -> int:
+        return int(lines[known[0] + (len(steps) - 1 - step if backwards else step)])
 
     if (jumps := np.flatnonzero(steps < 0)).size:
         remarks.append(
-            f"{column} jumps back in {_format_places(len(jumps))}, first after row "
-            f"{row(int(jumps[0])):,}: the rows were not sorted; if they are several recordings, "
-            "split the file"
+            f"{column} jumps back in {_format_places(len(jumps))}, first after line "
+            f"{line_before(int(jumps[0])):,}: the rows were not sorted; if they are several "
+            "recordings, split the file"
         )
     # Not the median: readings that arrive in packets have many short steps and a few long ones.
     usual = float(np.quantile(steps[steps > 0], 0.9, method="lower"))
@@ -83,9 +83,9 @@ def check_timing(
     if (gaps := np.flatnonzero(steps > _GAP * usual)).size:
         missing = float(steps[gaps].sum()) / period - len(gaps)
         remarks.append(
-            f"{column} has a gap in {_format_places(len(gaps))}, first after row "
-            f"{row(int(gaps[0])):,}: about {missing:,.0f} readings are missing, and were not "
-            "filled in"
+            f"{column} has a gap in {_format_places(len(gaps))}, first after line "
+            f"{line_before(int(gaps[0])):,}: the missing readings, about {missing:,.0f} in all, "
+            "were not filled in"
         )
     once = repeats and len(ticks) < 2
     if wanted is None or once:

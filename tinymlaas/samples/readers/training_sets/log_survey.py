@@ -270,13 +270,16 @@ def _describe_choice(
     signal: ColumnSelection,
 ) -> list[str]:
     """Return notes on the columns that the rules have left out, or that are used against them."""
-    left_out = defaultdict[str, list[str]](list)
+    left_out = defaultdict[tuple[str, str], list[str]](list)
     for at in () if signal.columns else sorted(set(found.data).difference(data)):
         if rules[at].role != "input" and table.name_column(at) != signal.label:
-            left_out[rules[at].reason].append(table.name_column(at)[:40])
+            # A column that is headed as a take's number is certainly no measurement.
+            is_certain = rules[at].role == "take" and not rules[at].may_be_sensor
+            advice = "" if is_certain else "; if they are measurements, name them in --columns"
+            left_out[rules[at].reason, advice].append(table.name_column(at)[:40])
     notes = [
-        f"left out columns that {reason}: {name_list(names)}; to use them, name them in --columns"
-        for reason, names in left_out.items()
+        f"left out columns that {reason}: {name_list(names)}{advice}"
+        for (reason, advice), names in left_out.items()
     ]
     if clocks := [table.name_column(at)[:40] for at in data if rules[at].role in ("time", "take")]:
         notes.append(Code.CLOCK_IS_INPUT(columns=name_list(clocks)))
