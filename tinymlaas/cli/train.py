@@ -171,7 +171,9 @@ def _show_files(
     if output.as_json or model is None or report is None:
         return
     features = report.design.get("features") and features_path(Path(model))
-    option = f" with --features {quote_argument(str(features))}" if features else ""
+    option = (
+        f"; to compile it again, add --features {quote_argument(str(features))}" if features else ""
+    )
     output.line(f"model       {model}{option}")
     if image is not None:
         output.line(f"weights     {image}")

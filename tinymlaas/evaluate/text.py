@@ -141,7 +141,9 @@ def describe_error_change(evaluation: Evaluation | None) -> str:
     change = f"{describe_metric(worst, evaluation)} {'falls' if new < old else 'rises'}"
     if format_number(old) == format_number(new):
         return f"{describe_metric(worst, evaluation)} stays at {format_number(new)}"
-    by = f" by {percent(abs(growth))}," if old else ""
+    # Nobody can picture "by 198,194%".
+    amount = f"a factor of {format_number(1 + growth)}" if growth >= 1 else percent(abs(growth))
+    by = f" by {amount}," if old else ""
     return f"{change}{by} from {format_number(old)} to {format_number(new)}"
 
 

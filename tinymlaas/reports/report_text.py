@@ -10,7 +10,7 @@ from tinymlaas.contract.front_ends.stream import StreamTime
 from tinymlaas.contract.module.compressed_modules import loss_text
 from tinymlaas.contract.module.compression import LayerChange
 from tinymlaas.contract.module.coverage import Coverage
-from tinymlaas.contract.module.export_check import NOT_CHECKED, ExportCheck
+from tinymlaas.contract.module.export_check import NOT_CHECKED
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.module.timing import LayerProfile, ModuleProfile
 from tinymlaas.contract.results.report import (
@@ -23,7 +23,6 @@ from tinymlaas.contract.results.report import (
 
 _SMALL_ERROR = 1e-3  # a share of the range; larger ones read better in percent
 _INT8_EXACT = "="
-_EXPORTED_BY_USER = "your model file is taken as correct"
 _LISTED_REASONS = 3
 LAYER_COLUMNS = ("layer", "channels", "weights", "bits", "also")
 LAYER_PROFILE_COLUMNS = ("cycles", "share", "instr.", "MAC/cycle", "flash B", "RAM B")
@@ -33,11 +32,6 @@ _UNITS = ((86_400, "days"), (3_600, "hours"), (60, "min"))
 def number(value: int | None, unit: str = "") -> str:
     """Format an integer with thousands separators and its unit, or as a dash if it is None."""
     return "–" if value is None else f"{value:,}{unit}"
-
-
-def describe_export(export: ExportCheck) -> str:
-    """Say what a model's export was compared with. A user's own file has nothing to compare."""
-    return export.text if export.checked else _EXPORTED_BY_USER
 
 
 def describe_reference(reference: str) -> str:

@@ -22,6 +22,7 @@ from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.contract.module.compressed_modules import loss_text
 from tinymlaas.contract.module.compression import Loss, Measure
 from tinymlaas.contract.module.coverage import Coverage
+from tinymlaas.contract.module.export_check import ExportCheck
 from tinymlaas.contract.module.manifest import Level, ModuleManifest
 from tinymlaas.contract.module.stand_in import OTHER_CORE
 from tinymlaas.contract.module.timing import WorstCase
@@ -81,7 +82,7 @@ def brief(
         if threshold.doubt:
             yield "note", threshold.doubt
     if chosen.coverage is not None and chosen.coverage.export is not None and not result.training:
-        yield "export", report_text.describe_export(chosen.coverage.export)
+        yield _export_row(chosen.coverage.export)
     yield "checked", _describe_verification(chosen)
     if chosen.checked:
         yield from (("note", remark) for remark in chosen.reasons)
@@ -208,7 +209,7 @@ def _precision(
     if (own := chosen.own_arithmetic) is not None and own.calibration_samples:
         return f"{types}; quantised by {chosen.compiler} with {own.calibration_samples:,} samples"
     changed = chosen.quantised or chosen.compression is not None
-    return types if changed else f"{types}; the layers keep the model's types"
+    return types if changed else f"{types}; inside, the layers keep the model's types"
 
 
 def _time_rows(chosen: CandidateReport, board: DeviceProfile | None) -> Iterator[tuple[str, str]]:
@@ -315,6 +316,13 @@ def _quantisation_rows(
         yield label, f"not chosen: {headline(shortfalls)}"
 
 
+def _export_row(export: ExportCheck) -> tuple[str, str]:
+    """Return a line on whether the graph that was compiled agrees with the model's framework."""
+    if export.checked:
+        return "conversion", export.text
+    return "model file", "used as given, not compared with the framework that trained it"
+
+
 def _describe_verification(report: CandidateReport) -> str:
     """Return how closely the module's outputs match the reference runtime's, and on what inputs."""
     coverage = report.coverage
@@ -340,15 +348,24 @@ def _describe_verification(report: CandidateReport) -> str:
     if coverage and coverage.outputs_only:
         layers = "; a mixed model, judged by its outputs only"
     run_by = f" by the compiler {report.chip.run_by}" if report.chip and report.chip.run_by else ""
-    return f"{match}{_coverage_text(coverage)}{level}{run_by}{layers}"
+    return f"{match}{_coverage_text(coverage)}{level}{run_by}{layers}{_name_changed_model(report)}"
+
+
+def _name_changed_model(report: CandidateReport) -> str:
+    """Return a remark if the reference ran another model than the user's, or else nothing."""
+    if report.compression is not None:
+        return "; both ran the compressed model"
+    if report.int8_weights:
+        return "; both ran the model with rounded weights"
+    return "; both ran the quantised model" if report.quantised else ""
 
 
 def _coverage_text(coverage: Coverage | None) -> str:
     if coverage is None:
         return ""
-    own = f" and {coverage.samples:,} of yours" if coverage.samples else ""
+    own = f" and {coverage.samples:,} of your samples" if coverage.samples else ""
     weakly = "weakly, " if coverage.weak else ""
-    return f", {weakly}on {coverage.inputs:,} inputs{own}"
+    return f", {weakly}on {coverage.inputs:,} test inputs{own}"
 
 
 def _describe_run_and_error(report: CandidateReport) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 
 from tinymlaas.contract.device import DeviceProfile
@@ -31,11 +32,26 @@ _DOUBTS = {
     "files": "may be lower for other people, machines or days, since none were named",
     "parts": "may be far too good: the test has parts of the recordings that the model learnt from",
 }
+# A report's `doubt` is in --json and in stored modules, so it is reworded only for display.
+_CLEARER_DOUBTS = {
+    r"^(?=may |leaves |rests )": "the result ",
+    r" at both ends gives the class away$": (
+        " at the start and end of a recording is enough to tell the class, and levels can drift"
+    ),
+    r"since none were named$": "since the recordings are not labelled with these",
+}
+_NO_BACKGROUND = (
+    "the model names one of its classes even when nothing happens; to detect events in a live "
+    "signal, use --stream"
+)
 
 
 def describe_doubt(report: TrainingReport) -> str:
     """Return why the figures may not hold on a device; empty if no reason is known."""
-    return report.doubt or _DOUBTS.get(report.held_out, "")
+    doubt = report.doubt or _DOUBTS.get(report.held_out, "")
+    for pattern, clearer in _CLEARER_DOUBTS.items():
+        doubt = re.sub(pattern, clearer, doubt)
+    return doubt
 
 
 def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
@@ -45,21 +61,23 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
     has_windows = not (report.stream or report.is_table or report.mae)
     is_classifier = has_windows and report.false_alarms is None
     lacks_background = is_classifier and not any(map(is_background_name, report.classes))
-    advice = "; it names a class even when nothing happens, so for live events use --stream"
-    yield "tested on", _describe_test(report) + (advice if lacks_background else "")
+    yield "tested on", _describe_test(report)
     if doubt := describe_doubt(report):
         yield "unproven", doubt
     if report.record_next:
         yield "record next", report.record_next
+    if lacks_background:
+        yield "live use", _NO_BACKGROUND
     if report.known_groups is not None:
-        yield "known", f"{_describe(report.known_groups)} on later recordings of known groups"
+        known = "later recordings of the people or machines that it was trained on"
+        yield "known", f"{_describe(report.known_groups)} on {known}"
     yield from figures[1:]
     if not report.false_alarms and (weakest := report.weakest_class) and weakest[0] < 1:
         yield "weakest", f"'{weakest[1]}', with a recall of {weakest[0]:.1%}"
     yield "trained", _describe_model(report)
     yield "input", _describe_input(report)
     if has_windows and not lacks_background:
-        yield "figures", "are for cut windows; for events in a live signal, use --stream"
+        yield "figures", "are for single windows; to detect events in a live signal, use --stream"
 
 
 def hide_detail_lines(
@@ -99,24 +117,33 @@ def _describe_test(report: TrainingReport) -> str:
         tested = f"{played} stream{rest or ''}, from {groups}"
     elif report.is_table and report.test_groups == report.test_windows:
         tested = _format_count(report.test_windows, "row")
-    tested += " that were held out"
     if report.folds:
-        tested += f" in turn, in {report.folds} {'periods' if report.by_time else 'folds'}"
-    elif report.by_time:
-        tested += ", the latest of each class"
-    return tested + "; the delivered model learnt from all" * bool(report.folds or report.retrained)
+        order = " by time" if report.by_time else ""
+        tested += (
+            f", split{order} into {report.folds} parts; each part was tested on a model trained "
+            "without it"
+        )
+    else:
+        tested += ", kept out of training"
+        tested += " (the latest of each class)" if report.by_time else ""
+    if report.folds or report.retrained:
+        tested += "; the final model was then trained on all data"
+    return tested
 
 
 def _list_figures(report: TrainingReport) -> Iterator[tuple[str, str]]:
     if report.accuracy is not None:
         guess = report.commonest_accuracy
-        versus = "" if guess is None else f"; always the commonest class: {guess:.1%}"
-        yield "accuracy", f"{_describe(report.accuracy)}{versus}"
+        versus = "" if guess is None else f"; guessing the most common class gives {guess:.1%}"
+        yield "accuracy", f"{_describe_with_confidence(report.accuracy)}{versus}"
     if report.balanced_accuracy is not None:
         chance = 1 / max(sum(each is not None for each in report.recalls), 1)
-        yield "balanced", f"{_describe(report.balanced_accuracy)}; any guess: {chance:.1%}"
+        balanced = _describe(report.balanced_accuracy)
+        yield "balanced", f"{balanced} if all classes count equally; guessing gives {chance:.1%}"
     if report.mae is not None:
-        yield "MAE", f"{_describe(report.mae, '.4g')}; always the median: {report.median_mae:.4g}"
+        error = _describe_with_confidence(report.mae, ".4g")
+        versus = f"always guessing the median gives {report.median_mae:.4g}"
+        yield "MAE", f"{error} is the mean absolute error; {versus}"
     if report.r2 is not None:
         yield "R²", _describe(report.r2, ".3f")
     if report.false_alarms is not None:
@@ -218,6 +245,12 @@ def _make_confusion_table(report: TrainingReport) -> Table:
 
 def _describe(interval: Interval, form: str = ".1%") -> str:
     return f"{interval.value:{form}} ({interval.low:{form}} to {interval.high:{form}})"
+
+
+def _describe_with_confidence(interval: Interval, form: str = ".1%") -> str:
+    """Describe a summary's first figure, which also explains the brackets of the others."""
+    span = f"{interval.low:{form}} to {interval.high:{form}}"
+    return f"{interval.value:{form}} ({span}, with 95% confidence)"
 
 
 def _describe_input(report: TrainingReport) -> str:

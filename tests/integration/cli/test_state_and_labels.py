@@ -162,6 +162,6 @@ def test_samples_may_have_missing_values_if_the_model_imputes_them(cli, imputes)
         assert "fill in its missing values" in built.err
         return
     assert built.status == 0, built.err
-    assert "30 of yours" in built.out
+    assert "30 of your samples" in " ".join(built.out.split())
     ran = cli("run", "soil-nucleo-l4r5zi.zip", "x.npy", "--json").json
     np.testing.assert_allclose(np.ravel(ran["outputs"]), model.predict(x), atol=1e-4)

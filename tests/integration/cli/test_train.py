@@ -84,8 +84,9 @@ def test_the_report_counts_the_answers_of_the_module(
     again = cli("train", "tones.npz", *QUICK, COLUMNS="200")
     assert again.err.index("50 Hz") < again.err.index("train: ")
     lines = again.out.splitlines()
-    assert [line[:12].strip() for line in lines[:3]] == ["accuracy", "tested on", "record next"]
-    assert len(lines) <= 14
+    labels = [line[:12].strip() for line in lines[:4]]
+    assert labels == ["accuracy", "tested on", "record next", "live use"]
+    assert len(lines) <= 15
 
 
 @pytest.mark.parametrize(
@@ -122,7 +123,7 @@ def test_the_same_request_gives_the_same_module_and_its_model_compiles(cli: Cli)
 
     assert cli("rebuild", MODULE, TINYMLAAS_STORE=str(cli.home / "other")).status == 0
     line = next(each for each in first.out.splitlines() if each.startswith("model   "))
-    words = line.replace(" with ", " ").split()[1:]
+    words = line.replace("; to compile it again, add ", " ").split()[1:]
     compiled = cli("compile", *words, *QUICK[:4], "--name", "own", "--json")
     with zipfile.ZipFile(cli.home / compiled.json["module"]) as archive:
         assert "#define OWN_CLASS_MIDDLE" in archive.read("include/own.h").decode()
@@ -196,7 +197,7 @@ def test_with_shuffled_labels_it_says_that_it_has_learnt_nothing(cli: Cli) -> No
     write_tones(cli.home, labels=np.random.default_rng(1).permutation(make_tones()["labels"]))
     done = cli("train", "tones.npz", *QUICK, "--export", "cmake")
     assert (done.status, "has learnt nothing" in done.lines[0]) == (2, True)
-    assert "any guess: 33.3%" in done.out
+    assert "guessing gives 33.3%" in " ".join(done.out.split())
     assert not (cli.home / "tones-cmake").exists()
     assert "has learnt nothing" in cli("image", MODULE).err
 

@@ -119,7 +119,7 @@ def test_result_states_its_first_call_and_its_error_and_warns_of_a_narrow_limit(
     assert f"{first['cycles']:,} cycles, with empty caches" in said
     assert "is met by 0.1%, but a real chip may take" in said
     for text in (said, (cli.home / "report.html").read_text()):
-        assert f"{error['high']:+.0%} against {error['compared']} times of LPC4370" in text
+        assert f"{error['high']:+.0%} ({error['compared']} measurements on LPC4370" in text
         assert "first call takes" in text
 
     exported = cli("export", roomy.json["module"], "--as", "cmake", "-o", "exported")

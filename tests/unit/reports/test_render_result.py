@@ -9,6 +9,7 @@ import textwrap
 import pytest
 
 from tinymlaas.cli.output import Output
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.module.compression import Loss, Measure
 from tinymlaas.contract.module.manifest import Level, RegionUse
 from tinymlaas.contract.results.report import (
@@ -79,7 +80,7 @@ def test_the_short_result_fits_a_terminal(monkeypatch: pytest.MonkeyPatch) -> No
         "98.70% of the labelled samples",
         "module out/a-model-with-a-long-name-nucleo-l4r5zi.zip",
         "a-model-with-a-long-name/include",
-        "11 other candidates",
+        "11 builds that were not chosen",
     ):
         assert part in text
     assert "mps2-an386" not in text
@@ -91,6 +92,27 @@ def test_details_name_the_candidate_and_the_simulator(monkeypatch: pytest.Monkey
     assert "cmsis-nn/portable latency specialise=off: verified bit for bit; run on mps2-an" in text
     assert "1,234,567,890 instructions per inference, simulated" in text
     assert WON.won in text
+
+
+@pytest.mark.parametrize(
+    ("changes", "ending"),
+    [
+        ({}, "simulated"),
+        ({"quantised": True}, "both ran the quantised model"),
+        ({"quantised": True, "int8_weights": True}, "both ran the model with rounded weights"),
+    ],
+)
+def test_the_check_says_if_the_reference_ran_a_changed_model(changes: dict, ending: str) -> None:
+    report = WON.model_copy(update=changes)
+    result = CompileResult(status=ResultStatus.DONE, chosen=0, candidates=(report,))
+    assert dict(summary_rows.brief(result, BOARD))["checked"].endswith(ending)
+
+
+def test_warnings_are_printed_before_routine_notes(capsys: pytest.CaptureFixture[str]) -> None:
+    warning = Code.CLOCK_IS_INPUT(columns="uptime")
+    Output().notices(["b.csv: was resampled", warning, "a.csv: was divided"])
+    notes = [line.removeprefix("note: ") for line in capsys.readouterr().err.splitlines()]
+    assert notes == [warning, "b.csv: was resampled", "a.csv: was divided"]
 
 
 def test_only_details_list_the_compilers_that_were_left_out() -> None:

@@ -76,7 +76,7 @@ def status_during_a_race(stage: str) -> JobStatus:
     world.submit(request("a", "1"))
     world.beats(2000)
     world.run(until=2000)
-    (job,) = world.core.unfinished.jobs.values()
+    (job,) = world.core.unfinished.planned_jobs()
     for action, standing in job.plan.progress.items():
         changes = {"stage": stage, "line": "3 of 1,200 inputs done"}
         job.plan.progress[action] = standing.model_copy(update=changes)

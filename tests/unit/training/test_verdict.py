@@ -34,7 +34,14 @@ def test_the_figure_its_test_and_its_gravest_doubt_come_first():
     facts = list_facts([Code.FEW_RECORDINGS(classes="'a'", wanted=5), LEVEL], by_time=True)
     assert list(facts)[:4] == ["accuracy", "tested on", "unproven", "record next"]
     assert "the latest of each class" in facts["tested on"]
-    assert "'heading'" in facts["unproven"]
+    assert facts["unproven"].startswith("the result may not hold on another day")
+    assert "'heading' at the start and end of a recording" in facts["unproven"]
+
+
+def test_the_stored_doubt_keeps_its_released_words():
+    assert add_verdict(make_report(None), [LEVEL]).doubt == (
+        "may not hold on another day: the level of 'heading' at both ends gives the class away"
+    )
 
 
 @pytest.mark.parametrize("overlap", ["kept", "removed"])
@@ -53,7 +60,7 @@ def test_with_named_groups_the_advice_follows_the_figures(known, advice):
 def test_the_short_summary_advises_a_detector_if_no_class_is_background(other, is_advised):
     report = make_report(None, accuracy=LOW, classes=("tap", other))
     shown = hide_detail_lines(list_training_facts(report), report)
-    assert any("use --stream" in text for _, text in shown) == is_advised
+    assert ("use --stream" in dict(shown).get("live use", "")) == is_advised
 
 
 def write_table(folder, headings, cells_of):

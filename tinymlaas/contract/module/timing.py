@@ -167,13 +167,13 @@ class TimeError(Model):
     def text(self) -> str:
         """The range of errors and what it rests on, for users."""
         if self.floats_untested:
-            return "unknown: floats were never compared with a real chip of this core"
+            return "unknown: estimates for floats were never compared with a real chip of this core"
         if not self.compared:
-            return "unknown: never compared with a real chip"
-        times = "time" if self.compared == 1 else "times"
-        chips = ", ".join(self.chips) or "real chips"
-        only = f", {self.arithmetic[0]} only" if len(self.arithmetic) == 1 else ""
-        return f"{self.span} against {self.compared} {times} of {chips}{only}"
+            return "unknown: estimates for this core were never compared with a real chip"
+        count = f"{self.compared} {'measurement' if self.compared == 1 else 'measurements'}"
+        chips = f" on {', '.join(self.chips)}" if self.chips else ""
+        only = f", with {self.arithmetic[0]} only" if len(self.arithmetic) == 1 else ""
+        return f"on real chips, such estimates were off by {self.span} ({count}{chips}{only})"
 
 
 class Times(Model):

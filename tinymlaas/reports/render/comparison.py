@@ -41,7 +41,7 @@ def render_board_comparison(results: dict[str, CompileResult]) -> Iterator[Rende
         notes += _first_reason_lines(board, chosen.reasons)
         notes += (f"{board}: {kind} {why}" for kind, why in unused_accelerator(result))
         if chosen.time_error is not None and chosen.milliseconds is not None:
-            notes.append(f"{board}: time error {chosen.time_error.text}")
+            notes.append(f"{board}: time error: {chosen.time_error.text}")
         estimated |= chosen.cycle_level is Level.ESTIMATED
     yield table
     yield from map(Text, notes)

@@ -44,8 +44,8 @@ def next_steps(
     if result.training is not None:
         yield "            --details shows the model, its input and the results by class"
     elif others > 0:
-        rest = "the other candidate" if others == 1 else f"{others} other candidates"
-        yield f"            --details shows {rest} and the memory map"
+        rest = "1 build that was" if others == 1 else f"{others} builds that were"
+        yield f"            --details shows the memory map, and {rest} not chosen"
 
 
 def _suggest_agent(board: DeviceProfile, module: Path) -> Iterator[str]:

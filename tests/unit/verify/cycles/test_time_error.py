@@ -41,7 +41,7 @@ def test_floats_have_an_error_only_where_floats_were_compared():
     assert speed.estimate_time_error(plain, pico).compared
     unknown = speed.estimate_time_error(plain, pico, in_floats=True)
     assert (unknown.compared, unknown.low) == (0, None)
-    assert unknown.text.startswith("unknown: floats were never compared")
+    assert unknown.text.startswith("unknown: estimates for floats were never compared")
     assert speed.estimate_time_error(plain, BOARD, in_floats=True).compared
 
 
@@ -53,9 +53,11 @@ def test_only_documented_cores_share_a_time_error():
 
 
 def test_an_error_names_its_basis():
-    assert SEEN.text == "-20% to +10% against 3 times of real chips, floats only"
-    assert find_time_error(catalog.get("hifive1-revb").core).text.endswith("ESP32-C3, ESP32-C6")
-    assert find_time_error(Core.MSP430).text == "unknown: never compared with a real chip"
+    assert SEEN.text == (
+        "on real chips, such estimates were off by -20% to +10% (3 measurements, with floats only)"
+    )
+    assert find_time_error(catalog.get("hifive1-revb").core).text.endswith("ESP32-C3, ESP32-C6)")
+    assert find_time_error(Core.MSP430).text.endswith("never compared with a real chip")
 
 
 def test_a_cores_error_holds_neither_for_an_npu_nor_for_a_measured_time():
