@@ -20,8 +20,10 @@ from tinymlaas.compression.time_axis import MIN_STEPS, TimeLayout
 from tinymlaas.graph import FLOAT, Origin, Shape
 from tinymlaas.graph.operators import ACTIVATION, FUSED, SAME, VALID
 
-_MAX_FIRST_STRIDE_VALUES = 128  # that the first layer moves on by
-_MAX_HALVINGS = 4  # with more to go, a layer takes a stride of 4
+# Limits the first layer's stride, counted in input values: time steps times channels.
+_MAX_FIRST_STRIDE_VALUES = 128
+# If time must still be halved more often than this, a layer takes a stride of 4 instead of 2.
+_MAX_HALVINGS = 4
 _CHANNEL_MULTIPLE = 4  # as the kernels of all cores like
 
 
@@ -76,6 +78,8 @@ class Generator:
         writers = {node.output: node for node in original.nodes}
         endings = [find_ending(original, at) for at in range(len(original.outputs))]
         finishing = {node for each in endings for node in each.nodes}
+        # The values that the student must compute, each with the node that computes it in the
+        # original.
         self._ends = {
             each.source: writers.get(each.source)
             for each in endings
@@ -163,16 +167,17 @@ class Generator:
         steps = self._layout.steps
         dilation = 1
         # Strides must divide a stream's hop, and the steps if the outputs run along time.
-        spare = gcd(layout.hop or 0, steps if self._output_steps else 0)
-        wanted = 1
-        most = max(_MAX_FIRST_STRIDE_VALUES // layout.channels, 2)
-        while steps > design.first_steps * wanted and 2 * wanted <= most:
-            wanted *= 2
-        kernel = max(2 * wanted - 1, 3)
-        more = design.more_layers
+        # If neither applies, this is 0, which every stride divides.
+        stride_divides = gcd(layout.hop or 0, steps if self._output_steps else 0)
+        wanted_stride = 1
+        max_first_stride = max(_MAX_FIRST_STRIDE_VALUES // layout.channels, 2)
+        while steps > design.first_steps * wanted_stride and 2 * wanted_stride <= max_first_stride:
+            wanted_stride *= 2
+        kernel = max(2 * wanted_stride - 1, 3)
+        layers_left = design.more_layers
         while True:
-            stride = gcd(wanted, spare) if dilation == 1 else 1
-            spare //= stride
+            stride = gcd(wanted_stride, stride_divides) if dilation == 1 else 1
+            stride_divides //= stride
             if self._pads:
                 steps = -(-steps // stride)
             else:
@@ -182,13 +187,14 @@ class Generator:
                 kernel += (steps - kernel) % stride  # so that the newest step is read
                 steps = (steps - (kernel - 1) * dilation - 1) // stride + 1
             yield _Layer(kernel, stride, dilation)
-            dilation *= wanted // stride
+            dilation *= wanted_stride // stride
             excess = steps / dilation / design.last_steps
-            unfit = self._output_steps % steps and spare % 2 == 0
-            wanted = 4 if excess > 2**_MAX_HALVINGS else 2 if excess > 1 or unfit else 1
+            must_halve = self._output_steps % steps and stride_divides % 2 == 0
+            wanted_stride = 4 if excess > 2**_MAX_HALVINGS else 2 if excess > 1 or must_halve else 1
             kernel = design.kernel
-            more = more - (wanted == 1)
-            if more < 0 or steps <= dilation:
+            # Only layers without a stride count towards `more_layers`.
+            layers_left = layers_left - (wanted_stride == 1)
+            if layers_left < 0 or steps <= dilation:
                 return
 
 
@@ -235,6 +241,7 @@ class _Builder:
         return len(self._shapes) - 1
 
     def _add_move(self, name: str, x: int, given: Sequence[int], shape: Sequence[int]) -> int:
+        """Add a RESHAPE or TRANSPOSE of `x`, whose constant second input is `given`."""
         numbers = self._add_value((len(given),), np.dtype(np.int32))
         self._constants[numbers] = np.array(given, np.int32)
         self._nodes.append(Node(name, (x, numbers), (self._add_value(shape),)))
@@ -284,6 +291,7 @@ class _Builder:
         return result
 
     def connect(self, x: int, count: int, activation: int) -> int:
+        """Add a dense layer with `count` outputs that reads all of `x`."""
         size = prod(self._shapes[x])
         flat = self.reshape(x, (1, size))
         return self._add_layer(DENSE, flat, (count, size), (1, count), {FUSED: activation})

@@ -18,12 +18,13 @@ from tinymlaas.models.weight_entropy import PACKABLE_BITS
 
 LEVELS = np.array([0.0, *(1.7 * 2.0 ** (-np.arange(48) / 8))[::-1]])
 """From int8 to under two bits a weight, in eighths of a bit."""
-_PROBED = 0.5
-_MULTIPLIER = 0.48  # the fast kernels rescale their sums by less than a half
-_SAMPLED = 20_000  # weights of a layer that show its entropy
+# The one rounding level at which the divergence of each layer is measured.
+_PROBED_LEVEL = 0.5
+_MAX_RESCALE_FACTOR = 0.48  # the fast kernels rescale their sums by less than a half
+_ENTROPY_SAMPLE_WEIGHTS = 20_000  # weights of a layer that show its entropy
 # bytes that a packed layer needs beside its code words
-_TABLE = 110
-_FOR_A_CHANNEL = 2
+_TABLE_BYTES = 110
+_BYTES_PER_CHANNEL = 2
 
 
 @dataclass(frozen=True)
@@ -54,7 +55,7 @@ class RoundingCosts:
         """Return the flash bytes of each layer's packed weights, at each number of `bits` per
         weight.
         """
-        packed = weights[:, None] * bits / 8 + _TABLE + _FOR_A_CHANNEL * outputs[:, None]
+        packed = weights[:, None] * bits / 8 + _TABLE_BYTES + _BYTES_PER_CHANNEL * outputs[:, None]
         # Weights are packed together with a layer's scales, so each use has its own copy.
         packed = np.minimum(packed, weights[:, None]) * uses[:, None]
         return np.asarray(np.where(bits < PACKABLE_BITS, packed, weights[:, None]))
@@ -69,7 +70,9 @@ class RoundingCosts:
         bits = np.where([[key in unpacked] for key in self.grids], 8, self.bits)
         sizes = self.layer_bytes(weights, outputs, self.uses, bits)
         layers = np.arange(len(weights))
-        low, high = -60.0, 20.0  # logarithms of the price of a byte
+        # Each layer minimises its divergence plus a price for each byte (a Lagrange multiplier).
+        # Bisect the logarithm of that price for the lowest one at which the weights fit.
+        low, high = -60.0, 20.0
         for _ in range(24):
             middle = (low + high) / 2
             chosen = np.argmin(self.divergence + np.exp(middle) * sizes, axis=1)
@@ -86,11 +89,13 @@ def build_quantisation_grids(
     network: Network, parts: Sequence[divergence.Term], inputs: Inputs, ranges: Ranges
 ) -> dict[int, QuantisationGrid]:
     """Return the quantisation grid (step sizes) of each layer with weights."""
-    found = curvature.measure_curvature(network, parts, inputs).sums
+    sensitivities = curvature.measure_curvature(network, parts, inputs).sums
     spans = {value: (high - low) or 1.0 for value, (low, high) in ranges.items()}
     return {
         node.output: QuantisationGrid.from_node(
-            node, found.get(node.output), _MULTIPLIER * spans[node.output] / spans[node.inputs[0]]
+            node,
+            sensitivities.get(node.output),
+            _MAX_RESCALE_FACTOR * spans[node.output] / spans[node.inputs[0]],
         )
         for node in network.trainable
     }
@@ -104,29 +109,31 @@ def measure_prices(
     Each layer is rounded alone at one level. Its divergence is extrapolated to the other levels by
     the square of the step.
     """
-    rounders = {key: grid.make_rounder(_PROBED) for key, grid in known.items()}
+    rounders = {key: grid.make_rounder(_PROBED_LEVEL) for key, grid in known.items()}
     bits = []
     losses = []
     for node, tried in zip(
         network.trainable, repair.round_each(network, inputs, rounders), strict=True
     ):
         grid = known[node.output]
-        plain = [_weight_bits(node, grid.step_sizes(level)) for level in LEVELS]
-        by_feedback = rounding.huffman_bits(rounding.int8_weights(tried)) - _weight_bits(
+        nearest_bits = [_weight_bits(node, grid.step_sizes(level)) for level in LEVELS]
+        feedback_bits = rounding.huffman_bits(rounding.int8_weights(tried)) - _weight_bits(
             node, tried.steps
         )
         # Feedback adds noise of about a step's size, which finer grids hardly notice.
-        bits.append(plain + max(by_feedback, 0) * np.minimum(LEVELS / _PROBED, 1.5))
+        bits.append(nearest_bits + max(feedback_bits, 0) * np.minimum(LEVELS / _PROBED_LEVEL, 1.5))
         squares = [np.mean((grid.step_sizes(level) / grid.unit) ** 2) for level in LEVELS]
-        exact = node.output in network.floats
-        measured = (0.0 if exact else probe.measure(network.replace_nodes([tried]))) + 1e-12
+        stays_float = node.output in network.floats
+        measured = (0.0 if stays_float else probe.measure(network.replace_nodes([tried]))) + 1e-12
         losses.append(measured * np.array(squares) / np.mean((tried.steps / grid.unit) ** 2))
     return RoundingCosts(known, np.array(bits), np.array(losses), network.weight_uses)
 
 
 def _weight_bits(node: Node, steps: Array | None) -> float:
+    """Estimate the Huffman-coded bits per weight if `node` is rounded to the nearest of `steps`."""
     if node.name != DEPTHWISE:
-        every = node.weight_array.size // _SAMPLED | 1
+        # A large layer is sampled, at an interval that is made odd.
+        every = node.weight_array.size // _ENTROPY_SAMPLE_WEIGHTS | 1
         node = replace(
             node, weights=node.weight_array.reshape(len(node.bias_array), -1)[:, ::every]
         )

@@ -93,6 +93,7 @@ class _Tracer:
         return np.arange(first, len(self._parents))
 
     def _protect(self, values: Sequence[int], why: str) -> None:
+        """Record that the channels of `values` must stay as they are, for the reason `why`."""
         for value in values:
             if value not in self._network.constants:
                 if value not in self._of:
@@ -150,15 +151,17 @@ class _Tracer:
     def _trace_multi_input_node(self, node: Node) -> Array | None:
         network = self._network
         computed = [value for value in node.inputs if value in self._of]
-        full = [value for value in computed if network.depth(value) == network.depth(node.output)]
+        full_depth = [
+            value for value in computed if network.depth(value) == network.depth(node.output)
+        ]
         if node.name == "CONCATENATION":
             if len(computed) < len(node.inputs):
                 return None
-            if len(full) < len(computed):
+            if len(full_depth) < len(computed):
                 return np.concatenate([self._of[value] for value in computed])
-        if not full or (self._scaling and len(full) < len(node.inputs)):
+        if not full_depth or (self._scaling and len(full_depth) < len(node.inputs)):
             return None
-        return self._union_channels(full)
+        return self._union_channels(full_depth)
 
     def _trace_single_input_node(self, node: Node) -> Array | None:
         network = self._network
@@ -166,17 +169,23 @@ class _Tracer:
         depth = network.depth(node.output)
         last = len(network.shapes[node.inputs[0]]) - 1
         if node.name == "RESHAPE":
-            found = np.resize(source, depth)
+            numbers = np.resize(source, depth)
             longer = max(depth, len(source))
-            whole = not longer % depth and not longer % len(source)
-            return found if whole and (np.resize(found, len(source)) == source).all() else None
+            divides_evenly = not longer % depth and not longer % len(source)
+            return (
+                numbers
+                if divides_evenly and (np.resize(numbers, len(source)) == source).all()
+                else None
+            )
         if node.name in ("MEAN", "SUM"):
-            apart = last not in operators.normalised_axes(network, node)
+            keeps_channels = last not in operators.normalised_axes(network, node)
         elif node.name == "TRANSPOSE":
-            apart = operators.normalised_axes(network, node)[-1] == last
+            keeps_channels = operators.normalised_axes(network, node)[-1] == last
         else:
-            apart = node.name not in ("SOFTMAX", "L2_NORMALIZATION") and depth == len(source)
-        return source if apart else None
+            keeps_channels = node.name not in ("SOFTMAX", "L2_NORMALIZATION") and depth == len(
+                source
+            )
+        return source if keeps_channels else None
 
 
 def _is_multi_input_elementwise(node: Node) -> bool:

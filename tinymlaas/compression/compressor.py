@@ -69,14 +69,18 @@ _FINE_TUNE_RATE_FACTOR = 0.2
 _STUDENT_SHARE = 0.25
 _MAX_STUDENT_STEPS = 5000
 _MIN_STUDENT_WORK = 3e11
-_DRAWS_PER_SAMPLE = 3  # of the pool, in a student's whole training
-_UNTRAINED_RANGE = (-4.0, 4.0)  # any does for an estimate
-_LOST_PER_CHANGE = 0.5  # of accuracy: many changed answers were wrong before
+# How often each sample of the labelled pool is drawn in a student's whole training.
+_DRAWS_PER_SAMPLE = 3
+# The activation range assumed for untrained layers. Any range will do for a size estimate.
+_UNTRAINED_RANGE = (-4.0, 4.0)
+# This is below 1 because many changed answers were wrong before.
+_ACCURACY_LOST_PER_CHANGED_ANSWER = 0.5
 _NEGLIGIBLE_LOSS = 0.02  # of the loss allowed: less is worth neither training nor time
 _MAX_LOSS_TRADED_FOR_SPEED = 0.02  # a wider limit on the loss buys no more time
-_SAFE = 0.8  # of the loss allowed: more may well be measured as too much
-_REPORTS = 10
-_BETWEEN_REPORTS = 100
+# Above this share of the allowed loss, the measured loss may well exceed the limit.
+_SAFE_LOSS_SHARE = 0.8
+_MAX_PROGRESS_REPORTS = 10
+_MIN_STEPS_BETWEEN_REPORTS = 100
 
 
 @dataclass(frozen=True, eq=False)
@@ -111,9 +115,10 @@ class Compressor:
         self._request = request
         self._task = task
         self._watcher = watcher
-        self._surveys: dict[Network, _QuantisationStats] = {}
+        self._stats: dict[Network, _QuantisationStats] = {}
         self._prices: dict[Network, bit_allocation.RoundingCosts] = {}
-        self._length = request.effort  # of the next whole training
+        # The length of the next whole training, as a multiple of the normal length.
+        self._training_length = request.effort
         self.judge: str | None = None
         self.allowed = USUAL_LOSS if request.goal.max_loss is None else request.goal.max_loss
         watcher.report_stage("equalising channels")
@@ -122,17 +127,20 @@ class Compressor:
         self._fitting = task.fitting if rows is None else running.take_rows(task.fitting, rows)
         few = self._subsample(task.original, _PROBE_WORK, 32, 512)
         teacher = equalise(task.original, few)
+        # `_heads` are the divergence terms at the outputs, and `_parts` adds those before operators
+        # without a gradient. For a student both may be replaced, while `_teacher_terms` keeps the
+        # terms of the original.
         self._heads = divergence.terms(teacher, few, teacher.heads, task.meanings)
         self._parts = (
             *self._heads,
             *divergence.terms(teacher, few, divergence.barrier_heads(teacher)),
         )
-        self._theirs = self._parts
+        self._teacher_terms = self._parts
         self._variation = variation.find_safe(
             teacher, self._heads, self._subsample(teacher, _QUICK_PASS_WORK, 16)
         )
         self._teacher = distillation.Teacher(teacher, self._fitting, self._variation)
-        self._chooser = Probe(teacher, self._heads, self._validation_samples(teacher))
+        self._validation_probe = Probe(teacher, self._heads, self._validation_samples(teacher))
         self.estimator = costs.Estimator(request)
         self.student: Student | None = None
         self._pool: LabelledPool | None = None
@@ -166,10 +174,11 @@ class Compressor:
     def with_student(self, network: Network, name: str) -> Compressor:
         """Return a compressor for a generated student; its variants' names begin with `name`."""
         other = copy(self)
+        # The cached planner belongs to the old base network.
         vars(other).pop("planner", None)
         other.student = self._describe_student(generated=True)
         other._prefix = name
-        other._parts = other._theirs = self._heads
+        other._parts = other._teacher_terms = self._heads
         other._set_base(network)
         return other
 
@@ -190,7 +199,7 @@ class Compressor:
             return None
         module = request.module.with_features(request.features).summary if request.module else None
         few = self._subsample(teacher, _QUICK_PASS_WORK, 16)
-        return find_time_layout(teacher, self._theirs[: len(self._heads)], few, module)
+        return find_time_layout(teacher, self._teacher_terms[: len(self._heads)], few, module)
 
     @property
     def may_stream(self) -> bool:
@@ -236,8 +245,9 @@ class Compressor:
                 reported.add(quarter)
                 self._watcher.report_stage(f"labelling varied samples: {done:,} of {count:,}")
 
-        heads = self._theirs[: len(self._heads)]
+        heads = self._teacher_terms[: len(self._heads)]
         wanted = int(draws / _DRAWS_PER_SAMPLE)
+        # The pool is kept, so that all students share it.
         self._pool = label_pool(self._teacher, heads, self.layout, known, wanted, report)
         return self._pool
 
@@ -252,7 +262,7 @@ class Compressor:
     def standardise(self, student: Network) -> Network:
         """Return an untrained `student` with good starting weights."""
         few = self._subsample(self._teacher.network, _PROBE_WORK, 32)
-        heads = self._theirs[: len(self._heads)]
+        heads = self._teacher_terms[: len(self._heads)]
         want = divergence.run_outputs(self._teacher.network, heads, few)
         return initialisation.standardise(student, few, want)
 
@@ -273,11 +283,11 @@ class Compressor:
         )
         steps = max(int(steps * share * self._request.effort), _MIN_TRAINING_STEPS)
         report = partial(self._report_step, f"training {name}", steps) if name else lambda _: None
-        pairs = list(zip(self._theirs, self._heads, strict=False))
+        pairs = list(zip(self._teacher_terms, self._heads, strict=False))
         return distillation.distil_student(examples, network, pairs, steps, report, rate, batch)
 
     def _report_step(self, what: str, steps: int, step: int) -> None:
-        if not step % max(-(-steps // _REPORTS), _BETWEEN_REPORTS):
+        if not step % max(-(-steps // _MAX_PROGRESS_REPORTS), _MIN_STEPS_BETWEEN_REPORTS):
             self._watcher.report_stage(f"{what}: step {step:,} of {steps:,}")
 
     def estimate_untrained(self, network: Network, options: Options) -> Sizes:
@@ -287,11 +297,11 @@ class Compressor:
         return self.estimator.sizes(network, model, options)
 
     @cached_property
-    def _unvaried_chooser(self) -> Probe:
+    def _unvaried_validation_probe(self) -> Probe:
         teacher = self._teacher.network
         count = running.sample_budget(teacher, _FIT_WORK, 16, 1024)
         own = running.take_rows(self._task.choosing, slice(count))
-        return Probe(teacher, self._theirs[: len(self._heads)], own)
+        return Probe(teacher, self._teacher_terms[: len(self._heads)], own)
 
     def _validation_samples(self, teacher: Network) -> Inputs:
         """Return the validation samples by which variants are compared, plus augmented copies."""
@@ -313,6 +323,7 @@ class Compressor:
         return self._variation.top_up_with_augmented(self._fitting, count)
 
     def _train_given_student(self, student: Network) -> Network:
+        """Train the user's student: from new weights if it is untrained, or else from its own."""
         few = self._subsample(student, _PROBE_WORK, 32)
         theirs = self._heads
         self._heads = self._parts = tuple(
@@ -342,14 +353,17 @@ class Compressor:
         losses, times = np.array([(self.to_loss(found), time) for found, time in plans]).T
         if self._request.goal.objective != "latency":
             return int(losses.argmin())
-        little = slight * min(self.allowed, _MAX_LOSS_TRADED_FOR_SPEED)
-        over = np.maximum(losses / max(_SAFE * self.allowed, 1e-9), 1)
-        near = losses <= 1.5 * losses.min() + little
-        return int(np.where(near, (losses + little) * times * over**2, np.inf).argmin())
+        tolerance = slight * min(self.allowed, _MAX_LOSS_TRADED_FOR_SPEED)
+        overshoot = np.maximum(losses / max(_SAFE_LOSS_SHARE * self.allowed, 1e-9), 1)
+        accurate_enough = losses <= 1.5 * losses.min() + tolerance
+        # Minimise loss times run time, with a penalty for a loss near or above the limit.
+        return int(
+            np.where(accurate_enough, (losses + tolerance) * times * overshoot**2, np.inf).argmin()
+        )
 
     def expected_loss(self, network: Network) -> float:
         """Return the accuracy loss of `network` as predicted from the validation samples."""
-        return self.to_loss(self._chooser.measure(network, parts=self._heads))
+        return self.to_loss(self._validation_probe.measure(network, parts=self._heads))
 
     @cached_property
     def planner(self) -> Planner:
@@ -413,32 +427,34 @@ class Compressor:
 
     def _halve_length(self) -> float:
         """Halve each further whole training, so that their total is bounded; return its share."""
-        self._length /= 2
-        return self._length / self._request.effort
+        self._training_length /= 2
+        return self._training_length / self._request.effort
 
     def _distil(self, network: Network, length: float, rate: float) -> Network:
         """Distil `network` from the teacher; return it unchanged if training made it worse."""
         steps = int(
             _TRAINING_WORK / distillation.estimate_step_work(self._teacher.network, network)
         )
-        steps = max(int(min(steps, _MAX_STEPS) * length * self._length), _MIN_TRAINING_STEPS)
+        steps = max(
+            int(min(steps, _MAX_STEPS) * length * self._training_length), _MIN_TRAINING_STEPS
+        )
         if length == 1:
             self._halve_length()
         report = partial(self._report_step, "distilling", steps)
         rate *= distillation.RATE
-        pairs = list(zip(self._theirs, self._parts, strict=False))
+        pairs = list(zip(self._teacher_terms, self._parts, strict=False))
         few = self._subsample(network, _QUICK_PASS_WORK, 16)
         pairs += build_hint_terms(self._teacher.network, network, few)
         new = distillation.distil_student(self._teacher, network, pairs, steps, report, rate)
         return min(network, new, key=self.expected_loss)
 
     def _measure_stats(self, network: Network) -> _QuantisationStats:
-        if network not in self._surveys:
+        if network not in self._stats:
             ranges = self._ranges.get(network) or self._writer.calibrate(network)
             inputs = self._augment(network, 2 * _PROBE_WORK)
             grids = bit_allocation.build_quantisation_grids(network, self._parts, inputs, ranges)
-            self._surveys[network] = _QuantisationStats(ranges, grids)
-        return self._surveys[network]
+            self._stats[network] = _QuantisationStats(ranges, grids)
+        return self._stats[network]
 
     def _bit_prices(self, network: Network) -> bit_allocation.RoundingCosts:
         if network not in self._prices:
@@ -490,6 +506,7 @@ class Compressor:
     def _make_variant(
         self, state: NetworkState, rounded: Network, options: Options
     ) -> CompressedVariant:
+        """Write the `rounded` network as a model file, with its name, sizes and expected loss."""
         request = self._request
         model = self._writer.quantise(rounded, self._measure_stats(state.network).ranges)
         sizes = self.estimator.sizes(rounded, model, options)
@@ -508,10 +525,12 @@ class Compressor:
             # Here the figure decides, and does not only rank. For a very sure classifier the
             # divergence overstates it, and no more accuracy can be lost than classes change.
             # Varied samples may be harder than any real one, but they are more.
-            probes = self._chooser, self._unvaried_chooser
+            probes = self._validation_probe, self._unvaried_validation_probe
             changed = min(each.measure_disagreement(rounded, self._heads) for each in probes)
             labelled = self._task.checking.original_loss.measure is Measure.ACCURACY
-            expected = min(expected, changed * (_LOST_PER_CHANGE if labelled else 1))
+            expected = min(
+                expected, changed * (_ACCURACY_LOST_PER_CHANGED_ANSWER if labelled else 1)
+            )
         form = Form(
             name="-".join(name) or "8-bit",
             options=dict(options),

@@ -31,10 +31,10 @@ from tinymlaas.models.summary import InspectedModel, summarise
 
 Options = Mapping[str, str]
 FOR_A_CHANNEL = 9  # bytes of flash: bias, multiplier and shift
-_INSTRUCTIONS = 0.77  # for a cycle
-# bytes for a layer and cycles for a product, if our compiler cannot say
-_CODE = 1000
-_PRODUCT = 2
+_INSTRUCTIONS_PER_CYCLE = 0.77
+# These give rough estimates if our compiler refuses the model.
+_CODE_BYTES_PER_LAYER = 1000
+_CYCLES_PER_MAC = 2
 _UNLIMITED = 1 << 60
 
 
@@ -88,7 +88,7 @@ def with_cycle_limit(request: Request) -> Request:
     """Return `request` with its `max_cycles` as a limit on the estimated instructions."""
     if request.max_cycles is None:
         return request
-    most = round(request.max_cycles * _INSTRUCTIONS)
+    most = round(request.max_cycles * _INSTRUCTIONS_PER_CYCLE)
     given = request.goal.instructions
     update = {"instructions": most if given is None else min(most, given)}
     return replace(request, goal=request.goal.model_copy(update=update))
@@ -105,8 +105,9 @@ class Estimator:
     def __init__(self, request: Request) -> None:
         """Prepare estimates; a measured instruction count in the goal calibrates the first one."""
         self._request = request
-        self._measured = request.goal.plain_instructions
-        self._instructions = _INSTRUCTIONS
+        self._measured_instructions = request.goal.plain_instructions
+        self._instructions_per_cycle = _INSTRUCTIONS_PER_CYCLE
+        # The first network that is estimated, with its sizes: the baseline for accelerator memory.
         self._plain: tuple[Network, Sizes] | None = None
         self.refusal: str | None = None
         """Why our compiler could not estimate, if it could not."""
@@ -114,22 +115,28 @@ class Estimator:
     def sizes(self, network: Network, model: bytes, options: Options) -> Sizes:
         """Estimate the flash, RAM and instructions of `network`, whose TFLite file is `model`."""
         try:
-            found = self._sizes_from_compiler(network, model, options)
+            estimated = self._sizes_from_compiler(network, model, options)
         except TooBigToAddress:
-            found = replace(_estimate_sizes_roughly(network), possible=False)
-            found = replace(found, unpacked=frozenset()) if packs_weights(options) else found
+            estimated = replace(_estimate_sizes_roughly(network), possible=False)
+            estimated = (
+                replace(estimated, unpacked=frozenset()) if packs_weights(options) else estimated
+            )
         except UnsupportedModel as error:
-            found = _estimate_sizes_roughly(network)
+            estimated = _estimate_sizes_roughly(network)
             self.refusal = error.reasons[0]
-        if self._measured:
-            self._instructions = self._measured / max(found.cycles, 1)
-            self._measured = None
-        found = replace(found, instructions=round(found.cycles * self._instructions))
+        if self._measured_instructions:
+            self._instructions_per_cycle = self._measured_instructions / max(estimated.cycles, 1)
+            self._measured_instructions = None
+        estimated = replace(
+            estimated, instructions=round(estimated.cycles * self._instructions_per_cycle)
+        )
         if (own := self._request.goal.own_memory) is None:
-            return found
-        self._plain = self._plain or (network, found)
+            return estimated
+        self._plain = self._plain or (network, estimated)
         return replace(
-            found, flash=_accelerator_bytes(own, (network, found), self._plain), possible=True
+            estimated,
+            flash=_accelerator_bytes(own, (network, estimated), self._plain),
+            possible=True,
         )
 
     @cached_property
@@ -159,18 +166,20 @@ class Estimator:
         module = self._module_summary(model)
         program = to_program(to_graph(model, ModelFormat.TFLITE, switches), switches, module)
         built = to_c(program, "model", target, switches)
-        found = estimate.sizes(built, target)
+        memory = estimate.sizes(built, target)
         cycles = estimate_cycles(built, target, self._request.timing)
-        whole = _unpacked_weight_counts(built)
+        unpacked_counts = _unpacked_weight_counts(built)
         # The layers in the body of a loop are not among the module's steps, and keep their bytes.
         outside = (node for node in network.trainable if node.origin.turn is None)
         outside = (node for node in outside if node.output not in network.floats)
         packed = [
-            node for node in outside if switches.packed and node.weight_array.size not in whole
+            node
+            for node in outside
+            if switches.packed and node.weight_array.size not in unpacked_counts
         ]
         cycles += estimate_unpacking_cycles(sum(n.weight_array.size for n in packed), target)
         unpacked = frozenset(node.output for node in network.trainable if node not in packed)
-        return Sizes(found.flash_bytes, found.ram_bytes, 0, cycles, unpacked=unpacked)
+        return Sizes(memory.flash_bytes, memory.ram_bytes, 0, cycles, unpacked=unpacked)
 
 
 def original_sizes(model: InspectedModel, target: CapabilityClass, objective: str) -> Sizes | None:
@@ -215,6 +224,7 @@ def _unpacked_weight_counts(built: BuiltModule) -> set[int]:
         inner = (each.layer for each in getattr(step.layer, "steps", ()))
         layers = (step.layer, *inner, *getattr(step.layer, "layers", ()))
         sizes = [each.weights.size for each in layers if hasattr(each, "weights")]
+        # Weights are unpacked if the narrow constants take at least a byte for each of them.
         if sum(each.data.nbytes for each in code.constants if each.data.itemsize < 4) >= sum(sizes):
             found.update(sizes)
     return found
@@ -225,7 +235,9 @@ def _estimate_sizes_roughly(network: Network) -> Sizes:
     flash = sum(
         node.weight_array.size + FOR_A_CHANNEL * len(node.bias_array) for node in network.trainable
     )
-    flash += sum(each.size for each in network.constants.values()) + _CODE * len(network.nodes)
+    flash += sum(each.size for each in network.constants.values()) + _CODE_BYTES_PER_LAYER * len(
+        network.nodes
+    )
     computed = (
         [value for value in (*node.inputs, *node.outputs) if value not in network.constants]
         for node in network.nodes
@@ -235,4 +247,4 @@ def _estimate_sizes_roughly(network: Network) -> Sizes:
         node.weight_array.size * network.channel_size(node.output) for node in network.trainable
     )
     every = frozenset(node.output for node in network.trainable)
-    return Sizes(flash, ram, 0, _PRODUCT * products, unpacked=every)
+    return Sizes(flash, ram, 0, _CYCLES_PER_MAC * products, unpacked=every)

@@ -39,7 +39,7 @@ def measure_curvature(
 
     Input statistics are gathered only for the nodes in `periods`, which gives their channel counts.
     """
-    found = Curvature({}, {}, {}, {})
+    statistics = Curvature({}, {}, {}, {})
     generator = np.random.default_rng(0)
     count = len(inputs[0])
 
@@ -59,24 +59,32 @@ def measure_curvature(
             sums = each.sums.reshape(-1, len(node.bias_array))
             apart = node.name == DEPTHWISE or node.groups > 1
             add(
-                found.sums,
+                statistics.sums,
                 key if node.owner is None else node.owner,
                 _moments(sums, apart=apart) / count,
             )
             if periods and key in periods and each.source is not None:
-                add(found.source, key, _moments(each.source.reshape(-1, periods[key])) / count)
+                add(statistics.source, key, _moments(each.source.reshape(-1, periods[key])) / count)
                 rows = values[node.inputs[0]].reshape(-1, periods[key])
                 share = len(batch[0]) / count / len(rows)
                 centre = rows.mean(axis=0, dtype=np.float64)
-                add(found.mean, key, centre * len(rows) * share)
+                add(statistics.mean, key, centre * len(rows) * share)
                 spread = _moments(rows - centre.astype(np.float32))
-                add(found.covariance, key, (spread + _moments(centre[None]) * len(rows)) * share)
-    for key, mean in found.mean.items():
-        found.covariance[key] -= _moments(mean[None])
-    return found
+                add(
+                    statistics.covariance,
+                    key,
+                    (spread + _moments(centre[None]) * len(rows)) * share,
+                )
+    for key, mean in statistics.mean.items():
+        statistics.covariance[key] -= _moments(mean[None])
+    return statistics
 
 
 def _moments(rows: Array, *, apart: bool = False) -> Array:
+    """Return the sums of products of the columns of `rows`.
+
+    Only the diagonal is returned if the channels are independent (`apart`), or too many.
+    """
     if apart or rows.shape[1] > MAX_FULL_MATRIX_CHANNELS:
         return np.asarray(np.einsum("ij,ij->j", rows, rows))
     return np.asarray(rows.T @ rows)

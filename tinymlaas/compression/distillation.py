@@ -1,7 +1,8 @@
 """Trains a student to give the teacher's answers on varied samples; no labels are needed.
 
-Batch normalisation has been folded into the weights, so each step is taken in the units that it
-would have given: about each input's mean, and by each channel's spread.
+Batch normalisation has been folded into the weights, so the optimiser imitates its effect. It
+centres each layer's inputs on their mean, and scales each weight's update by the standard
+deviations of its input and output channels.
 """
 
 from __future__ import annotations
@@ -24,15 +25,16 @@ RATE = 0.04
 NEW_BATCH = 64
 NEW_RATE = 0.25
 """For a network that starts untrained."""
-_WARM_UP = 30  # steps
+_WARM_UP_STEPS = 30
 _MIN_FAN_IN = 64
 _BIAS_UNIT = 0.125
 _MIN_RELATIVE_STD = 0.3
-_DRAWN = 8  # batches at a time
-_OVERHEAD = 6_000_000  # work of a step for each node, whatever its size
-# work for each weight, and more for each row and column
-_UPDATE = 400
-_TURNING = 12
+_BATCHES_PER_DRAW = 8
+_WORK_PER_NODE = 6_000_000  # work of a step for each node, whatever its size
+# The optimiser's work for each weight: a fixed part, and a part for each row and column of the
+# weight matrix, for rotating the gradient into the eigenbasis.
+_WORK_PER_WEIGHT = 400
+_EIGENBASIS_WORK = 12
 
 
 class Examples(Protocol):
@@ -66,17 +68,18 @@ class Teacher:
 
 def estimate_step_work(teacher: Network | None, student: Network, batch: int = BATCH) -> int:
     """Return the work of one step of training; without a `teacher`, its answers are known."""
-    each = 3 * batch * running.macs_per_sample(student)
-    each += batch * running.macs_per_sample(teacher) if teacher else 0
-    each += _OVERHEAD * len(student.nodes)
+    # A forward and a backward pass count as three forward passes.
+    work = 3 * batch * running.macs_per_sample(student)
+    work += batch * running.macs_per_sample(teacher) if teacher else 0
+    work += _WORK_PER_NODE * len(student.nodes)
     for node in student.trainable:
         sides = [
             side
             for side in (len(node.weight_array), node.weight_array[0].size)
             if side <= MAX_AXIS_SIZE
         ]
-        each += node.weight_array.size * (_UPDATE + _TURNING * sum(sides))
-    return each
+        work += node.weight_array.size * (_WORK_PER_WEIGHT + _EIGENBASIS_WORK * sum(sides))
+    return work
 
 
 class _LayerOptimiser:
@@ -95,6 +98,8 @@ class _LayerOptimiser:
         self._centre = weighted.broadcast_inputs(node, source.mean)
 
     def apply_gradients(self, node: Node, weights: Array, bias: Array, rate: float) -> Node:
+        # This is the gradient for centred inputs. The bias then makes up for the shift that the
+        # change of the weights causes at the mean input.
         centred = weights - weighted.broadcast_outputs(node, bias) * self._centre
         change = self._weights.compute_update(centred, rate)
         shift = weighted.sum_per_output(node, change * self._centre) - self._bias.compute_update(
@@ -124,19 +129,24 @@ def distil_student(
     `pairs` are the teacher's and the student's loss terms. `report` is called before each step.
     """
     generator = np.random.default_rng(steps)
-    theirs, parts = zip(*pairs, strict=True)
+    teacher_terms, student_terms = zip(*pairs, strict=True)
     moments = running.channel_moments(student, running.take_rows(teacher.inputs, slice(4 * BATCH)))
-    own = (node for node in student.trainable if node.owner is None)  # shared weights stay
-    layers = {n.output: _LayerOptimiser(n, moments[n.inputs[0]], moments[n.output]) for n in own}
+    unshared = (node for node in student.trainable if node.owner is None)  # shared weights stay
+    layers = {
+        n.output: _LayerOptimiser(n, moments[n.inputs[0]], moments[n.output]) for n in unshared
+    }
     for step in range(steps):
         report(step)
-        if not (at := step % _DRAWN * batch_size):
-            drawn = teacher.draw(theirs, _DRAWN * batch_size, generator)
-        batch = running.take_rows(drawn, slice(at, at + batch_size))
-        now = rate * min((step + 1) / _WARM_UP, 1) * (1 - step / steps)
+        # Several batches are drawn at once. `offset` is the first row of this one among them, and
+        # returns to 0 when they are used up.
+        if not (offset := step % _BATCHES_PER_DRAW * batch_size):
+            drawn = teacher.draw(teacher_terms, _BATCHES_PER_DRAW * batch_size, generator)
+        batch = running.take_rows(drawn, slice(offset, offset + batch_size))
+        # The rate rises linearly during the warm-up, and decays linearly to zero.
+        learning_rate = rate * min((step + 1) / _WARM_UP_STEPS, 1) * (1 - step / steps)
         student = student.replace_nodes(
-            layers[node.output].apply_gradients(node, weights, bias, now)
-            for node, (weights, bias) in gradients(student, parts, batch).items()
+            layers[node.output].apply_gradients(node, weights, bias, learning_rate)
+            for node, (weights, bias) in gradients(student, student_terms, batch).items()
             if node.output in layers
         )
     return student
@@ -149,16 +159,16 @@ def gradients(
 
     `batch` has the inputs, and after them the wanted answers for each of `parts`.
     """
-    found: dict[Node, tuple[Array, Array]] = {}
-    count = len(network.inputs)
+    totals: dict[Node, tuple[Array, Array]] = {}
+    input_count = len(network.inputs)
     for piece in running.batches(network, batch):
         tape = running.Tape()
         seeds = running.Values()
-        values = running.forward(network, piece[:count], tape)
-        for part, want in zip(parts, piece[count:], strict=True):
+        values = running.forward(network, piece[:input_count], tape)
+        for part, want in zip(parts, piece[input_count:], strict=True):
             value = part.head.value
             seeds[value] = seeds.get(value, 0) + part.gradient(want, values[value]) / len(batch[0])
         for each in running.backward(network, values, tape, seeds):
-            weights, bias = found.get(each.node, (0, 0))
-            found[each.node] = weights + each.weights, bias + each.bias
-    return found
+            weights, bias = totals.get(each.node, (0, 0))
+            totals[each.node] = weights + each.weights, bias + each.bias
+    return totals

@@ -24,7 +24,7 @@ from tinymlaas.models.arrays import Array
 _TEMPERATURE = 2.0
 _TINY = 1e-12
 _INT8_NOISE = 1 / 255**2 / 12  # the variance of rounding to int8, by the square of the range
-_DECIDES = 0.4
+_DECISIVE_SHARE = 0.4
 """With two classes, small errors and honest confidence, the divergence equals the expected loss of
 accuracy. With more classes about this share of it is between the two that compete."""
 
@@ -75,21 +75,23 @@ class Term:
         """Return the gradient at `x` of the divergence summed over the samples."""
         return np.asarray(
             (self.transform(x) - want.reshape(x.shape))
-            * (self._gradient_scale() / self._predictions(x))
+            * (self._gradient_scale() / self._predictions_per_sample(x))
         )
 
     def random_gradient(self, x: Array, generator: np.random.Generator) -> Array:
         """Return a random gradient at `x` whose covariance is the divergence's curvature."""
         signs = generator.integers(2, size=x.shape).astype(FLOAT) * 2 - 1
         if self.head.kind is OutputKind.REAL:
-            return np.asarray(signs * (self._gradient_scale() / self._predictions(x)) ** 0.5)
+            return np.asarray(
+                signs * (self._gradient_scale() / self._predictions_per_sample(x)) ** 0.5
+            )
         p = self.transform(x)
         if self.head.kind is OutputKind.BINARY:
             found = signs * np.sqrt(p * (1 - p))
         else:
             found = signs * np.sqrt(p)
             found -= p * found.sum(axis=-1, keepdims=True)
-        return np.asarray(found * (self._gradient_scale() / self._predictions(x) ** 0.5))
+        return np.asarray(found * (self._gradient_scale() / self._predictions_per_sample(x) ** 0.5))
 
     def _gradient_scale(self) -> float | Array:
         return (
@@ -98,7 +100,7 @@ class Term:
             else self.head.beta / _TEMPERATURE
         )
 
-    def _predictions(self, x: Array) -> int:
+    def _predictions_per_sample(self, x: Array) -> int:
         return int(x[0].size // (x.shape[-1] if self.head.kind is OutputKind.CLASSES else 1))
 
 
@@ -127,9 +129,10 @@ def _build_real_valued_term(
     variances = values.var(axis=0, dtype=np.float64, keepdims=True)
     variance = max(float(variances.mean()), _TINY)
     if meaning is Meaning.RECONSTRUCTION:
-        # The upper half of the scores is known better than their last percent, and falls alike.
-        usual, high = np.quantile(anomaly_scores(x, signal), (0.5, 0.9))
-        return Term(head, variance, spread, margin=float(high - usual))
+        # The median and the 90th percentile are known better than the last percent of the
+        # scores, and the frequency of scores falls alike there.
+        median_score, high_score = np.quantile(anomaly_scores(x, signal), (0.5, 0.9))
+        return Term(head, variance, spread, margin=float(high_score - median_score))
     if meaning not in (Meaning.VALUES, Meaning.BOXES) or (axis := mixed_unit_axis(values)) is None:
         return Term(head, variance, spread)
     others = tuple(each for each in range(values.ndim) if each != axis)
@@ -185,18 +188,18 @@ def total(parts: Sequence[Term], want: Sequence[Array], got: Sequence[Array]) ->
 def to_loss(parts: Sequence[Term], divergence: float, measure: Measure) -> float:
     """Convert a divergence from the original's outputs into the expected loss in `measure`."""
 
-    def of(part: Term) -> float:
+    def loss_of_term(part: Term) -> float:
         if part.head.kind is OutputKind.REAL:
             squares = 2 * divergence * np.asarray(part.variance, np.float64)
             error = float(np.max(np.sqrt(squares) / part.spread))
             return max(error, _alarm_loss(float(squares) / part.margin)) if part.margin else error
-        lost = divergence * (_DECIDES if part.head.kind is OutputKind.CLASSES else 1)
+        lost = divergence * (_DECISIVE_SHARE if part.head.kind is OutputKind.CLASSES else 1)
         # An error of size σ changes classes in proportion to σ, and loses accuracy by σ².
         changed = max((4 / np.pi * part.doubt * lost) ** 0.5, lost)
         return min(lost if measure is Measure.ACCURACY else changed, 1.0)
 
     classes = [part for part in parts if part.head.kind is not OutputKind.REAL]
-    return max(map(of, classes if classes and measure is Measure.ACCURACY else parts))
+    return max(map(loss_of_term, classes if classes and measure is Measure.ACCURACY else parts))
 
 
 def _alarm_loss(rise: float) -> float:
@@ -206,6 +209,7 @@ def _alarm_loss(rise: float) -> float:
     follows that, and still orders models that are far beyond it. ``--max-loss`` allows twice its
     share of further false alarms.
     """
+    # The slope at 0 is ln 10, and the parabola adds nine times the alarms at a rise of 1.
     return FALSE_ALARMS * (2.3 * rise + 6.7 * rise**2) / 2
 
 

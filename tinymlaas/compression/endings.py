@@ -45,13 +45,15 @@ def find_ending(network: Network, position: int) -> Ending:
     What comes before a pool belongs to the body, so an ending starts from no more values than it
     gives, or from a dense layer's one row.
     """
-    found = Ending(output := network.outputs[position])
-    most = max(map(network.element_count, (output, network.heads[position].value)))
+    ending = Ending(output := network.outputs[position])
+    max_elements = max(map(network.element_count, (output, network.heads[position].value)))
     dense = (node.output for node in network.nodes if node.name == DENSE)
-    rows = {value for value in dense if is_flat(network.shapes[value])}
+    dense_rows = {value for value in dense if is_flat(network.shapes[value])}
     needed = {output}
     passed = list[Node]()
     nonlinear = False
+    # Walk back from the output. Whenever it all depends on one small float value, and the nodes
+    # passed were non-linear or only moved data, the ending is extended to that value.
     for node in reversed((*network.nodes, *network.tail)):
         if needed.isdisjoint(node.outputs):
             continue
@@ -60,14 +62,14 @@ def find_ending(network: Network, position: int) -> Ending:
         needed = {*needed, *node.inputs} - {*node.outputs, *network.constants}
         passed.append(node)
         nonlinear |= _is_nonlinear(node)
-        moves = node.name in ("RESHAPE", "TRANSPOSE") and node.output == found.source
+        moves = node.name in ("RESHAPE", "TRANSPOSE") and node.output == ending.source
         if len(needed) == 1 and (nonlinear or moves):
             (source,) = needed
-            small = source in rows or network.element_count(source) <= most
+            small = source in dense_rows or network.element_count(source) <= max_elements
             if small and network.dtypes[source] == FLOAT:
-                found = Ending(source, tuple(reversed(passed)))
+                ending = Ending(source, tuple(reversed(passed)))
                 nonlinear = False
-    return found
+    return ending
 
 
 def copy_endings(original: Network, student: Network) -> Network:
@@ -76,6 +78,7 @@ def copy_endings(original: Network, student: Network) -> Network:
     An output keeps its own ending if the two start from different shapes. The result has all its
     operators among its `nodes`, and no heads.
     """
+    # The result has the values of both networks; those of the original are shifted by `offset`.
     offset = len(student.shapes)
     nodes = [*student.nodes, *student.tail]
     outputs = list(student.outputs)

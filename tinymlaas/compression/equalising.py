@@ -15,7 +15,7 @@ from tinymlaas.compression import channels, running, weighted
 from tinymlaas.compression.network import Inputs, Network
 from tinymlaas.graph import FLOAT
 
-_RARE = 0.03
+_RARE_RMS_SHARE = 0.03
 """A channel whose RMS is below this share of its peak may be far larger on other samples."""
 _FEW_PEAKS = 3.0
 """So may one whose squares add up to fewer peaks than these, as in a dense layer."""
@@ -26,30 +26,32 @@ _MIN_FRACTION = 0.002
 
 def equalise(network: Network, inputs: Inputs) -> Network:
     """Return an equivalent network whose channels are rescaled to similar magnitudes."""
-    found = channels.trace_channels(network, scaling=True)
-    squares, peaks, counts, totals = np.zeros((4, found.count))
+    channel_map = channels.trace_channels(network, scaling=True)
+    squares, peaks, counts, totals = np.zeros((4, channel_map.count))
     for value, each in running.channel_moments(network, inputs).items():
-        np.add.at(squares, found.of[value], each.square)
-        np.add.at(counts, found.of[value], 1)
+        np.add.at(squares, channel_map.of[value], each.square)
+        np.add.at(counts, channel_map.of[value], 1)
         np.add.at(
-            totals, found.of[value], each.square * network.channel_size(value) * len(inputs[0])
+            totals,
+            channel_map.of[value],
+            each.square * network.channel_size(value) * len(inputs[0]),
         )
-        np.maximum.at(peaks, found.of[value], each.peak)
-    sizes = np.ones(found.count, FLOAT)
-    for group in found.groups:
+        np.maximum.at(peaks, channel_map.of[value], each.peak)
+    sizes = np.ones(channel_map.count, FLOAT)
+    for group in channel_map.groups:
         # Weights would like equal mean squares, and activations equal peaks.
         rms = np.sqrt(squares[group] / counts[group])
         size = np.sqrt(rms * peaks[group])
         if size.any():
             typical = size[size > 0].mean()  # channels that never fire would lower the floors
             seldom = totals[group] / counts[group] <= _FEW_PEAKS * peaks[group] ** 2
-            rare = seldom | (rms <= _RARE * peaks[group])
+            rare = seldom | (rms <= _RARE_RMS_SHARE * peaks[group])
             sizes[group] = np.maximum(
                 size / typical, np.where(rare, _MIN_FRACTION_IF_RARE, _MIN_FRACTION)
             )
     nodes = []
     for node in network.trainable:
-        before, after = sizes[found.of[node.inputs[0]]], sizes[found.of[node.output]]
+        before, after = sizes[channel_map.of[node.inputs[0]]], sizes[channel_map.of[node.output]]
         weights = (
             node.weight_array
             * weighted.broadcast_inputs(node, before)

@@ -30,13 +30,15 @@ from tinymlaas.quantise import mixed_precision
 from tinymlaas.quantise.deviation import run_each
 from tinymlaas.quantise.evaluator import Evaluator
 
-# see `running.sample_budget`
+# The budget for the samples on which the layers are chosen; see `running.sample_budget`.
 _WORK = 1e9
 _MIN_SAMPLES = 32
 _MAX_SAMPLES = 512
-_NOTABLE = 0.5  # of the loss allowed: compressing needs the rest
-_CHANCE = 3  # samples that may be near a tie
-_LISTED = 4
+# Plain int8 may use up this share of the allowed loss. Compressing needs the rest.
+_MAX_INT8_LOSS_SHARE = 0.5
+# So many samples may change their class by chance, because they are near a tie.
+_NEAR_TIE_SAMPLES = 3
+_MAX_LISTED_LAYERS = 4
 
 
 def choose_float_layers(
@@ -48,43 +50,47 @@ def choose_float_layers(
     that was quantised already keeps its types, and so does one with state.
     """
     criteria = request.criteria
-    most = request.goal.max_loss
+    max_loss = request.goal.max_loss
     if not task.is_float or len(task.meanings) != len(network.outputs):
         return frozenset()
-    if most is None and criteria.accept_loss:
+    if max_loss is None and criteria.accept_loss:
         return frozenset()
     count = running.sample_budget(network, _WORK, _MIN_SAMPLES, _MAX_SAMPLES)
     inputs = running.take_rows(task.fitting, slice(count))
     samples = list_samples(inputs, range(len(inputs[0])))
     graph, tensors = to_graph(network)
-    checking = _to_test_set(task, inputs, stack_outputs([*float_run.run_samples(graph, samples)]))
+    test_set = _to_test_set(task, inputs, stack_outputs([*float_run.run_samples(graph, samples)]))
 
     def measure(floats: frozenset[int]) -> Loss:
         mixed = writer.build_graph(replace(network, floats=floats), ranges)
         got = mixed_precision.run_on_real_values(mixed, partial(run_each, samples))
-        return judging.measure_loss(checking, got)
+        return judging.measure_loss(test_set, got)
 
     try:
         chosen, loss = frozenset[int](), measure(frozenset())
     except UnsupportedModel:  # LiteRT cannot run it; measuring the variants says more
         return frozenset()
-    notable = _NOTABLE * (USUAL_LOSS if most is None else most)
-    if loss.value > max(notable, _CHANCE / len(samples)) and (stem := _find_stem(network)):
+    # First try the nodes before the first weights in float, and keep that if it halves the loss.
+    tolerated_loss = _MAX_INT8_LOSS_SHARE * (USUAL_LOSS if max_loss is None else max_loss)
+    if loss.value > max(tolerated_loss, _NEAR_TIE_SAMPLES / len(samples)) and (
+        stem := _find_stem(network)
+    ):
         with_stem = measure(stem)
         if with_stem.value < loss.value / 2:
             chosen = stem
             loss = with_stem
     damaged = judging.check_losses(loss, None).broken
-    if not damaged or judging.is_acceptable(loss, most, Criteria()):
+    if not damaged or judging.is_acceptable(loss, max_loss, Criteria()):
         return chosen
+    # That was not enough, so search all layers.
     evaluator = Evaluator(
-        samples, slice(None), checking.expected, checking.context, checking.meanings, Criteria()
+        samples, slice(None), test_set.expected, test_set.context, test_set.meanings, Criteria()
     )
     spans = {tensors[value]: span for value, span in ranges.items()}
     results = mixed_precision.find_float_results(graph, spans, evaluator)
-    found = frozenset(value for value, x in enumerate(tensors) if x in results)
+    float_nodes = frozenset(value for value, x in enumerate(tensors) if x in results)
     # With all weights in float nothing would be left to round.
-    return chosen if all(node.output in found for node in network.trainable) else found
+    return chosen if all(node.output in float_nodes for node in network.trainable) else float_nodes
 
 
 def _to_test_set(task: Task, inputs: Inputs, expected: Inputs) -> judging.HeldOutSet:
@@ -108,5 +114,7 @@ def describe_float_layers(network: Network) -> Iterator[str]:
     nodes = (*network.nodes, *network.tail)
     kept = [n for n in nodes if n.output in network.floats and not traits(n.name).moves]
     if names := list(dict.fromkeys(str(node.origin) or node.name for node in kept)):
-        more = f"; and {len(names) - _LISTED:,} more" if names[_LISTED:] else ""
-        yield Code.COMPRESSED_AROUND_FLOATS(layers="; ".join(names[:_LISTED]) + more)
+        more = (
+            f"; and {len(names) - _MAX_LISTED_LAYERS:,} more" if names[_MAX_LISTED_LAYERS:] else ""
+        )
+        yield Code.COMPRESSED_AROUND_FLOATS(layers="; ".join(names[:_MAX_LISTED_LAYERS]) + more)

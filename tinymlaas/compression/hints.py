@@ -22,7 +22,8 @@ from tinymlaas.compression.network import (
 )
 from tinymlaas.models.arrays import Array
 
-_WEIGHT = 15.0  # of the mean square error over the variance
+# The factor on a hint's loss, which is the mean square error divided by the variance.
+_HINT_LOSS_WEIGHT = 15.0
 
 
 @dataclass(frozen=True)
@@ -40,7 +41,7 @@ class HintTerm(Term):
 
     def gradient(self, want: Array, x: Array) -> Array:
         """Return the gradient of the per-pixel distillation loss at the feature map `x`."""
-        error = (self.transform(x) - want) * (_WEIGHT / self.variance / want[0].size)
+        error = (self.transform(x) - want) * (_HINT_LOSS_WEIGHT / self.variance / want[0].size)
         return np.asarray(error.reshape(-1, len(self.weights)) @ self.weights).reshape(x.shape)
 
 

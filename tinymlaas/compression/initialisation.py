@@ -19,14 +19,17 @@ from tinymlaas.graph import FLOAT
 from tinymlaas.graph.operators import FUSED
 from tinymlaas.models.arrays import Array
 
-_UNTRAINED = 0.8  # of the divergence of giving the same answer to all samples
+# A network is untrained if its divergence is above this share of that of a constant answer.
+_UNTRAINED_DIVERGENCE_SHARE = 0.8
 _MIN_RELATIVE_SPREAD = 0.05  # of a layer's mean: a channel that hardly varies is not blown up
 
 
 def is_untrained(parts: Sequence[Term], want: Sequence[Array], got: Sequence[Array]) -> bool:
     """Return whether the answers `got` are about as far from `want` as a constant, or further."""
     constant = [np.broadcast_to(each.mean(axis=0), each.shape) for each in want]
-    return divergence.total(parts, want, got) > _UNTRAINED * divergence.total(parts, want, constant)
+    return divergence.total(parts, want, got) > _UNTRAINED_DIVERGENCE_SHARE * divergence.total(
+        parts, want, constant
+    )
 
 
 def standardise(network: Network, inputs: Inputs, want: Sequence[Array]) -> Network:

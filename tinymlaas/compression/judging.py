@@ -20,10 +20,14 @@ from tinymlaas.evaluate.evaluation import evaluate, stack_outputs
 from tinymlaas.evaluate.meanings import Context
 from tinymlaas.models.arrays import Array
 
-_FEW = 300
-_OF_VALUES = (MetricName.R2, MetricName.COSINE)
-_MAX_ROOT = 10  # a loss right at the limit would need endless samples
-_ROUNDING = 1e-9  # a loss of 10 in 1,000 samples is 1%
+# With fewer test samples than this, the user is warned.
+_FEW_SAMPLES = 300
+_REGRESSION_METRICS = (MetricName.R2, MetricName.COSINE)
+# Limits the square root of the factor by which more samples are asked for. A loss right at the
+# limit would need endless samples.
+_MAX_SAMPLE_FACTOR_ROOT = 10
+# Without it, a loss of 10 in 1,000 samples could exceed a limit of 1%.
+_FLOAT_TOLERANCE = 1e-9
 
 
 @dataclass(frozen=True)
@@ -78,7 +82,7 @@ def summarise_loss(evaluation: Evaluation) -> Loss:
     metric = limits.overall_loss(evaluation)
     assert metric and metric.loss  # noqa: S101, PT018 - for the type checker: there is an original
     accuracy = metric.original if metric.name is MetricName.ACCURACY else None
-    nearest = Measure.ERROR if metric.name in _OF_VALUES else Measure.DISAGREEMENT
+    nearest = Measure.ERROR if metric.name in _REGRESSION_METRICS else Measure.DISAGREEMENT
     return Loss(
         measure=nearest if metric.name.of_task else Measure(metric.name.value),
         metric=metric.name if metric.name.of_task else None,
@@ -94,7 +98,7 @@ def summarise_loss(evaluation: Evaluation) -> Loss:
 
 def exceeds_max_loss(found: Loss, max_loss: float | None) -> bool:
     """Return whether a model's overall accuracy loss is above `max_loss`, if that is set."""
-    return max_loss is not None and found.value > max_loss + _ROUNDING
+    return max_loss is not None and found.value > max_loss + _FLOAT_TOLERANCE
 
 
 def check_losses(found: Loss, max_loss: float | None) -> limits.Findings:
@@ -139,7 +143,7 @@ def sample_size_warnings(found: Loss, max_loss: float | None) -> tuple[str, ...]
             f"{found.high:.1%}; about {enough:,} samples are needed to be sure"
         )
         return unsure, *doubts
-    if found.samples < _FEW:
+    if found.samples < _FEW_SAMPLES:
         few = (
             f"only {found.samples:,} samples checked the loss, which may be anything from "
             f"{found.low:.1%} to {found.high:.1%}: give more with --data"
@@ -156,5 +160,10 @@ def _estimate_samples_needed(found: Loss, max_loss: float) -> int:
     above = found.high - found.value
     symmetric = min(found.value - found.low, above)
     room = max(max_loss - found.value, above / 100)
+    # Solve symmetric / root + (above - symmetric) / root² = room. The number of samples must grow
+    # by root², and is then rounded to two significant digits.
     root = (symmetric + (symmetric**2 + 4 * room * (above - symmetric)) ** 0.5) / (2 * room)
-    return max(int(float(f"{found.samples * min(root, _MAX_ROOT) ** 2:.2g}")), found.samples + 1)
+    return max(
+        int(float(f"{found.samples * min(root, _MAX_SAMPLE_FACTOR_ROOT) ** 2:.2g}")),
+        found.samples + 1,
+    )

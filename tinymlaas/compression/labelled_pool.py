@@ -26,13 +26,16 @@ MAX_POOL_BYTES = 3 << 27
 _MIN_POOL_SAMPLES = 512
 _CHUNK_SAMPLES = 2048
 _CHUNK_BYTES = 1 << 24
-# the latter stands for LiteRT's overhead
+# Limits the teacher's work on the whole pool.
 _MAX_TEACHER_MACS = 3e11
+# LiteRT's overhead for each operator, in multiply-accumulates.
 _MACS_PER_OPERATOR = 5000
 _MAX_FEATURE_WORK = 2e9
 _MAX_RAW_SAMPLES = 8192
-_ONLY_SHIFTED = 8  # one in so many samples
-_MIN_AGREEMENT = 0.5  # of labels with the teacher; below it they are taken to mean something else
+# One sample in this many is only shifted and mirrored, without any other variation.
+_ONLY_SHIFTED_ONE_IN = 8
+# If the teacher agrees with a smaller share of the labels, they are taken to mean something else.
+_MIN_AGREEMENT = 0.5
 _NO_LABEL = -1
 
 
@@ -81,18 +84,20 @@ def label_pool(
     network = teacher.network
     generator = np.random.default_rng(0)
     shape = network.shapes[network.inputs[0]]
-    size = 4 * (prod(shape) + sum(network.element_count(each.head.value) for each in heads))
-    count = min(wanted, int(_MAX_TEACHER_MACS / _count_macs(network)), MAX_POOL_BYTES // size)
-    count = max(count, min(_MIN_POOL_SAMPLES, MAX_POOL_BYTES // size))
+    sample_bytes = 4 * (prod(shape) + sum(network.element_count(each.head.value) for each in heads))
+    count = min(
+        wanted, int(_MAX_TEACHER_MACS / _count_macs(network)), MAX_POOL_BYTES // sample_bytes
+    )
+    count = max(count, min(_MIN_POOL_SAMPLES, MAX_POOL_BYTES // sample_bytes))
     x, origins = _add_varied_recordings(teacher.inputs[0], known.raw, min(count, _MAX_RAW_SAMPLES))
     vary = _make_variation(teacher, layout)
     inputs = np.empty((count, *shape), FLOAT)
     sources = np.empty(count, int)
     answers = [np.empty((count, *network.shapes[each.head.value]), FLOAT) for each in heads]
-    step = max(min(_CHUNK_SAMPLES, _CHUNK_BYTES // size), 1)
-    for start in range(0, count, step):
+    chunk = max(min(_CHUNK_SAMPLES, _CHUNK_BYTES // sample_bytes), 1)
+    for start in range(0, count, chunk):
         report(start, count)
-        rows = slice(start, start + step)
+        rows = slice(start, start + chunk)
         inputs[rows], sources[rows] = vary(x, origins, len(sources[rows]), generator)
         for answer, found in zip(answers, _run_teacher(network, heads, inputs[rows]), strict=True):
             answer[rows] = found
@@ -140,11 +145,11 @@ def _make_variation(
 ) -> Callable[[Array, Array, int, np.random.Generator], tuple[Array, Array]]:
     """Return a function that draws varied samples, each with the origin of its main part."""
     shape = teacher.inputs[0].shape[1:]
-    usual = teacher.variation
+    safe = teacher.variation
     along_time = prod(layout.shape) == prod(shape)
     view = layout.shape if along_time else shape
-    shifts = usual.shifts[0]
-    mirrors = usual.mirrors[0]
+    shifts = safe.shifts[0]
+    mirrors = safe.mirrors[0]
     if along_time:
         shifts = (2,) if layout.shifts else ()
         mirrors = ()
@@ -154,11 +159,13 @@ def _make_variation(
         x: Array, origins: Array, count: int, generator: np.random.Generator
     ) -> tuple[Array, Array]:
         given = [x.reshape(-1, *view), origins]
-        plain = count // _ONLY_SHIFTED
+        only_shifted = count // _ONLY_SHIFTED_ONE_IN
         varied, sources = augmentation.augment(given, count, generator)
         if along_time:
             varied = variation.vary_along_time(varied, generator, stretch=layout.shifts)
-        varied[:plain], sources[:plain] = augmentation.shift_flip(given, plain, generator)
+        varied[:only_shifted], sources[:only_shifted] = augmentation.shift_flip(
+            given, only_shifted, generator
+        )
         return varied.reshape(-1, *shape), sources
 
     return vary

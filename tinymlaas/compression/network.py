@@ -278,6 +278,11 @@ def _trainable_node(operator: Operator) -> Node:
 def _find_compared_output(
     value: int, writers: Mapping[int, Node], tensors: Sequence[Tensor], *, classifier: bool
 ) -> ComparedOutput:
+    """Return the tensor at which the output `value` is compared with the original's.
+
+    That is the logits before a final softmax, sigmoid or arg-max, looking through reshapes. Without
+    one it is the output itself.
+    """
     several = prod(tensors[value].shape) > 1
     head = ComparedOutput(value, OutputKind.CLASSES if classifier and several else OutputKind.REAL)
     while (node := writers.get(value)) is not None:

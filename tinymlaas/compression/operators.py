@@ -18,10 +18,12 @@ from tinymlaas.graph.operators import ACTIVATION, CLAMPS, FUSED, traits
 from tinymlaas.models.arrays import Array
 
 Back = Callable[[Array], Sequence[Array]]
-"""From the result's gradient: those of the first inputs, perhaps before broadcasting."""
+"""Maps the result's gradient to the gradients of the first inputs, perhaps before broadcasting."""
 Rule = Callable[[Network, Node, Sequence[Array]], tuple[Array, Back]]
 _LIMITS = {code: CLAMPS[name] for name, code in ACTIVATION.items()}
-_DIFFERENCE = 0.01  # of an argument; float32 would lose the slope in a much smaller step
+# The step for numerical slopes, as a share of the argument. With a much smaller one, float32 would
+# lose the slope.
+_RELATIVE_STEP = 0.01
 _MIN_LENGTH = 1e-6  # of a vector, as in TFLite's L2_NORMALIZATION
 
 
@@ -124,7 +126,7 @@ def _elementwise(network: Network, node: Node, given: Sequence[Array]) -> tuple[
     whole = list(np.broadcast_arrays(*aligned))
 
     def slope(at: int) -> Array:
-        step = _DIFFERENCE * np.maximum(np.abs(whole[at]), _DIFFERENCE)
+        step = _RELATIVE_STEP * np.maximum(np.abs(whole[at]), _RELATIVE_STEP)
         above, below = (
             _evaluate_elementwise(node, [*whole[:at], whole[at] + by, *whole[at + 1 :]])
             for by in (step, -step)

@@ -10,12 +10,13 @@ import numpy as np
 from tinymlaas.graph import FLOAT
 from tinymlaas.models.arrays import Array
 
-_MOMENTUM = 0.9
-_MEMORY = 0.99
-_DIRECTIONS = 0.97
-_TURN_EVERY = 20  # steps
+# The decay rates of three moving averages: Adam's two moments, and the gradient's covariance.
+_MEAN_DECAY = 0.9
+_SQUARE_DECAY = 0.99
+_COVARIANCE_DECAY = 0.97
+_EIGENBASIS_INTERVAL_STEPS = 20
 MAX_AXIS_SIZE = 320
-"""A longer side of a matrix keeps its own axes."""
+"""Along a longer axis of a weight matrix, the gradient is not rotated into an eigenbasis."""
 
 
 class Optimiser:
@@ -32,7 +33,7 @@ class Optimiser:
         self._mean = np.zeros(shape, FLOAT).reshape(shape[0], -1)
         self._square = np.zeros_like(self._mean)
         sides = [axis for axis in (0, 1) if turned and 1 < self._mean.shape[axis] <= MAX_AXIS_SIZE]
-        self._moments = {axis: np.zeros((self._mean.shape[axis],) * 2, FLOAT) for axis in sides}
+        self._covariances = {axis: np.zeros((self._mean.shape[axis],) * 2, FLOAT) for axis in sides}
         self._bases: dict[int, Array] = {}
 
     def compute_update(self, gradient: Array, rate: float) -> Array:
@@ -40,22 +41,25 @@ class Optimiser:
         learning rate.
         """
         scaled = (gradient * self._unit).reshape(self._mean.shape)
-        for axis, moments in self._moments.items():
+        for axis, covariance in self._covariances.items():
             rows = scaled.T if axis else scaled
-            moments[...] += (1 - _DIRECTIONS) * (rows @ rows.T - moments)
-            if not self._step % _TURN_EVERY:
-                self._update_eigenbasis(axis, moments)
+            covariance[...] += (1 - _COVARIANCE_DECAY) * (rows @ rows.T - covariance)
+            if not self._step % _EIGENBASIS_INTERVAL_STEPS:
+                self._update_eigenbasis(axis, covariance)
         self._step += 1
-        self._mean += (1 - _MOMENTUM) * (scaled - self._mean)
-        self._square += (1 - _MEMORY) * (self._to_eigenbasis(scaled) ** 2 - self._square)
-        size = np.sqrt(self._square / (1 - _MEMORY**self._step))
-        size += 1e-3 * size.mean() + 1e-12
-        found = self._to_eigenbasis((self._to_eigenbasis(self._mean) / size).clip(-2, 2), back=True)
-        return found.reshape(self._shape) * self._unit * (rate / (1 - _MOMENTUM**self._step))
+        self._mean += (1 - _MEAN_DECAY) * (scaled - self._mean)
+        self._square += (1 - _SQUARE_DECAY) * (self._to_eigenbasis(scaled) ** 2 - self._square)
+        rms = np.sqrt(self._square / (1 - _SQUARE_DECAY**self._step))
+        # This is Adam's epsilon, relative to the typical size of the gradient.
+        rms += 1e-3 * rms.mean() + 1e-12
+        direction = self._to_eigenbasis(
+            (self._to_eigenbasis(self._mean) / rms).clip(-2, 2), back=True
+        )
+        return direction.reshape(self._shape) * self._unit * (rate / (1 - _MEAN_DECAY**self._step))
 
-    def _update_eigenbasis(self, axis: int, moments: Array) -> None:
+    def _update_eigenbasis(self, axis: int, covariance: Array) -> None:
         """Recompute the optimiser's eigenbasis, and carry Adam's second moments over to it."""
-        new = np.linalg.eigh(moments.astype(np.float64))[1].astype(FLOAT)
+        new = np.linalg.eigh(covariance.astype(np.float64))[1].astype(FLOAT)
         if axis in self._bases:
             shares = (self._bases[axis].T @ new) ** 2
             self._square = self._square @ shares if axis else shares.T @ self._square
@@ -63,6 +67,6 @@ class Optimiser:
 
     def _to_eigenbasis(self, x: Array, *, back: bool = False) -> Array:
         for axis, basis in self._bases.items():
-            turn = basis.T if back else basis
-            x = x @ turn if axis else turn.T @ x
+            rotation = basis.T if back else basis
+            x = x @ rotation if axis else rotation.T @ x
         return x

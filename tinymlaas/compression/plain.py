@@ -22,14 +22,19 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.quantise.integer_model import Samples
 from tinymlaas.quantise.scales import quantise_graph
 
-# samples to fit with; as many others judge
+# Bounds on the number of samples to fit with. As many other samples judge the result.
 _MIN_FIT_SAMPLES = 16
 _MAX_SAMPLES = 64
 _WORK = 1.5e9
-_NEAR = 0.02  # RMS error by the standard deviation: such a model is left as it is
-_NEARER = 0.8  # of the mean square error, 1 dB
-_NO_WORSE = 1.05  # for each output
-_SURE = 2.0  # standard errors
+# A model is left as it is if its RMS error is at most this share of each output's standard
+# deviation.
+_NEGLIGIBLE_ERROR = 0.02
+# A change must cut the mean square error to this share (by 1 dB), averaged over the outputs.
+_MAX_MEAN_ERROR_RATIO = 0.8
+# No single output's error may grow by a larger factor.
+_MAX_OUTPUT_ERROR_RATIO = 1.05
+# The mean gain must be this many standard errors above zero.
+_MIN_STANDARD_ERRORS = 2.0
 
 
 def improve_for_int8(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Graph, Ranges] | None:
@@ -53,6 +58,8 @@ def improve_for_int8(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Gr
         return None
     order = np.random.default_rng(0).permutation(len(samples))[: 2 * count]
     fitting, others = ([samples[at] for at in part] for part in np.split(order, 2))
+    # Values are numbered in the order of the graph's operators, so sorting pairs each node with its
+    # operator. That gives the graph's tensor for each value.
     nodes = sorted((*network.nodes, *network.tail), key=lambda node: node.output)
     made = (
         zip(a.outputs, b.outputs, strict=True) for a, b in zip(nodes, graph.operators, strict=True)
@@ -62,7 +69,7 @@ def improve_for_int8(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Gr
     try:
         want = _stack_samples(float_run.run_samples(old, others))
         before = _errors(old, ranges, others, want)
-        if (before.mean(axis=1) <= [_NEAR**2 * x.var() for x in want]).all():
+        if (before.mean(axis=1) <= [_NEGLIGIBLE_ERROR**2 * x.var() for x in want]).all():
             return None
         with np.errstate(all="raise", under="ignore"):
             inputs = _stack_samples(fitting)
@@ -128,8 +135,13 @@ def _dequantise(x: Tensor, whole: Array) -> Array:
 
 
 def _is_better(before: Array, after: Array) -> bool:
+    """Return whether the errors `after` are clearly lower; both arrays are (outputs, samples)."""
     unit = np.maximum(before.mean(axis=1, keepdims=True), np.finfo(float).tiny)
-    left = (after / unit).mean(axis=1)
+    ratios = (after / unit).mean(axis=1)
     gains = ((before - after) / unit).mean(axis=0)
-    sure = gains.mean() > _SURE * gains.std(ddof=1) / len(gains) ** 0.5
-    return bool(sure and left.mean() <= _NEARER and left.max() <= _NO_WORSE)
+    significant = gains.mean() > _MIN_STANDARD_ERRORS * gains.std(ddof=1) / len(gains) ** 0.5
+    return bool(
+        significant
+        and ratios.mean() <= _MAX_MEAN_ERROR_RATIO
+        and ratios.max() <= _MAX_OUTPUT_ERROR_RATIO
+    )

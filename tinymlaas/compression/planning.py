@@ -21,12 +21,15 @@ from tinymlaas.models.arrays import Array
 
 Widths = tuple[int, ...]
 """For each group, the number of channels that stay."""
-_REMAINS = 0.25
-"""Of the divergence of pruning, after distillation."""
+_SHARE_AFTER_DISTILLATION = 0.25
+"""The share of the divergence from pruning that is expected to remain after distillation."""
 _TYPICAL_LEVEL = 0.4
-_GIVEN_BACK = 8  # groups for which it is tried whether RAM needs their cut
-_NEAREST = 1.1  # of the least that is possible, where a limit is below that
-_TIME_COUNTS = 0.3  # beside weights, when channels are removed for flash
+# After pruning for RAM, this many groups are tried with some of their channels restored.
+_MAX_RESTORED_GROUPS = 8
+# If a limit cannot be met, the aim is this multiple of the least that is possible.
+_UNREACHABLE_LIMIT_SLACK = 1.1
+# How much run time counts beside the number of weights, when channels are removed for flash.
+_TIME_WEIGHT = 0.3
 
 
 @dataclass(frozen=True)
@@ -70,9 +73,11 @@ class Planner:
         self._prices = prices
         self._estimate = estimate
         self._preferred = preferred
-        self._known: dict[tuple[Widths, str], tuple[Sizes, float]] = {}
+        self._size_cache: dict[tuple[Widths, str], tuple[Sizes, float]] = {}
         self.whole: Widths = tuple(len(group) for group in found.groups)
         layers = network.trainable
+        # Both are (layers, groups): the share of a layer's input, or of its output, that one
+        # channel of the group makes up.
         self._reads = self._tensor_share_per_channel([node.inputs[0] for node in layers])
         self._reads[[node.name == DEPTHWISE for node in layers]] = 0
         self._writes = self._tensor_share_per_channel([node.output for node in layers])
@@ -113,7 +118,10 @@ class Planner:
         return self._weights * left * (1 - self._reads @ gone), self._outputs * left
 
     def _cost(self, group: int, width: int) -> float:
-        return _REMAINS * float(self._rankings[group].divergence[self.whole[group] - width])
+        """Return the divergence that is expected, after distillation, from pruning one group."""
+        return _SHARE_AFTER_DISTILLATION * float(
+            self._rankings[group].divergence[self.whole[group] - width]
+        )
 
     def _divergence(self, widths: Widths) -> float:
         return sum(self._cost(group, width) for group, width in enumerate(widths))
@@ -135,12 +143,12 @@ class Planner:
         widths = start
         while True:
             yield widths
-            now = size(self._layer_counts(widths)[0])
+            current_size = size(self._layer_counts(widths)[0])
             cuts = []
             for group, width in enumerate(widths):
                 for less in self._widths_for(group, width)[1:2]:
                     cut = _replace_group_width(widths, group, less)
-                    saved = max(now - size(self._layer_counts(cut)[0]), 1e-12)
+                    saved = max(current_size - size(self._layer_counts(cut)[0]), 1e-12)
                     cuts.append(((self._cost(group, less) - self._cost(group, width)) / saved, cut))
             if not cuts:
                 return
@@ -151,7 +159,7 @@ class Planner:
         non-weight flash.
         """
         key = widths, repr(sorted(options.items()))
-        if key not in self._known:
+        if key not in self._size_cache:
             kept = self.kept_masks(widths)
             level = _TYPICAL_LEVEL * costs.packs_weights(options)
             network = channels.prune(self._network, kept)
@@ -162,8 +170,8 @@ class Planner:
                 for n in network.trainable
             )
             sizes = self._estimate(network, options)
-            self._known[key] = sizes, sizes.flash - estimate_weight_bytes(network, sizes)
-        return self._known[key]
+            self._size_cache[key] = sizes, sizes.flash - estimate_weight_bytes(network, sizes)
+        return self._size_cache[key]
 
     def _first_fit(
         self, path: Iterator[Widths], options: Options, need: Callable[[Sizes], int], limit: int
@@ -177,7 +185,7 @@ class Planner:
             return first
         every = [first, *path]
         least = need(self._estimate_sizes(every[-1], options)[0])
-        aim = limit if least <= limit else least * _NEAREST
+        aim = limit if least <= limit else least * _UNREACHABLE_LIMIT_SLACK
         return every[
             bisect_left(every, True, key=lambda w: need(self._estimate_sizes(w, options)[0]) <= aim)
         ]
@@ -197,11 +205,13 @@ class Planner:
             inside = np.isin([group[0] for group in self._channels.groups], numbers)
             sizes = np.maximum(sizes, self._network.element_count(value) * inside)
         paths = (self._capped_path(start, each) for each in (sizes, np.ones(len(start))))
-        found = [self._first_fit(path, options, ram, limit) for path in paths]
-        widths = min(found, key=lambda w: (max(self._ram(w, options), limit), self._divergence(w)))
+        candidates = [self._first_fit(path, options, ram, limit) for path in paths]
+        widths = min(
+            candidates, key=lambda w: (max(self._ram(w, options), limit), self._divergence(w))
+        )
         aim = max(limit, self._ram(widths, options))
-        dearest = sorted(range(len(start)), key=lambda group: -self._cost(group, widths[group]))
-        for group in dearest[:_GIVEN_BACK]:
+        costliest = sorted(range(len(start)), key=lambda group: -self._cost(group, widths[group]))
+        for group in costliest[:_MAX_RESTORED_GROUPS]:
             wider = [each for each in self._widths_for(group, start[group]) if each > widths[group]]
             tried = [_replace_group_width(widths, group, each) for each in wider]
             if tried and self._ram(tried[-1], options) <= aim:
@@ -217,18 +227,28 @@ class Planner:
         """
         yield start
         choices = [self._widths_for(group, width) for group, width in enumerate(start)]
-        each = sizes / np.array(self.whole)
-        limits = {width * each[group] for group, some in enumerate(choices) for width in some}
+        channel_sizes = sizes / np.array(self.whole)
+        limits = {
+            width * channel_sizes[group] for group, widths in enumerate(choices) for width in widths
+        }
         for limit in sorted(limits, reverse=True)[1:]:
             yield tuple(
-                next((width for width in some if width * each[group] <= limit), some[-1])
-                for group, some in enumerate(choices)
+                next(
+                    (width for width in widths if width * channel_sizes[group] <= limit), widths[-1]
+                )
+                for group, widths in enumerate(choices)
             )
 
     def _plan_to_fit_flash(self, limit: int, options: Options, start: Widths) -> Plan:
+        """Return the best trade of channels against bits per weight for `limit` bytes of flash.
+
+        Estimating sizes is slow. So one plan is estimated, and the others are forecast from it. The
+        best of them is estimated next, until the best is one that has been estimated.
+        """
+
         def size(weights: Array) -> float:
             time = weights @ self._positions / (self._weights @ self._positions)
-            return float(weights.sum() / self._weights.sum() + _TIME_COUNTS * time)
+            return float(weights.sum() / self._weights.sum() + _TIME_WEIGHT * time)
 
         path = list(self._greedy_path(start, size))
         plans = dict[Widths, Plan]()

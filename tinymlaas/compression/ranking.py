@@ -18,8 +18,9 @@ from tinymlaas.graph import FLOAT
 from tinymlaas.models.arrays import Array
 
 _RIDGE = 1e-3
-_ONE_BY_ONE = 256  # channels; of more, several are taken out at a time
-_MEASURED = (0.3, 0.6, 0.85)  # shares of a group that are taken out
+# In groups well above this size, several channels are removed at a time.
+_ONE_BY_ONE_CHANNELS = 256
+_MEASURED_SHARES = (0.3, 0.6, 0.85)  # shares of a group that are taken out
 _TINY = 1e-12
 
 
@@ -112,18 +113,19 @@ def rank_channels(
         if node.name != DEPTHWISE
     }
     periods = {key: len(numbers) for key, numbers in columns.items()}
-    found = curvature.measure_curvature(network, parts, inputs, periods)
+    statistics = curvature.measure_curvature(network, parts, inputs, periods)
     rankings = []
     for group in channels.groups:
         place = np.full(channels.count, -1)
         place[group] = np.arange(len(group))
         readers = [
-            _PruningErrorTracker(key, place[columns[key]], found)
-            for key in found.source
+            _PruningErrorTracker(key, place[columns[key]], statistics)
+            for key in statistics.source
             if (place[columns[key]] >= 0).any()
         ]
         order, curve = _greedy_order(readers, len(group))
-        counts = sorted({int(share * len(group)) for share in _MEASURED} - {0})
+        counts = sorted({int(share * len(group)) for share in _MEASURED_SHARES} - {0})
+        # Measure the true divergence at a few points, and scale the predicted curve to match.
         ratios = [
             (
                 probe.measure(network, {r.key: r.make_predictor(order[:count]) for r in readers})
@@ -150,7 +152,7 @@ def _greedy_order(readers: Sequence[_PruningErrorTracker], count: int) -> tuple[
     """Order a group's channels greedily by pruning cost; also return the cumulative costs."""
     order = list[int]()
     costs = [0.0]
-    at_once = max(count * count // _ONE_BY_ONE**2, 1)
+    at_once = max(count * count // _ONE_BY_ONE_CHANNELS**2, 1)
     at_once = min(at_once, max(count // 16, 1))
     while len(order) < count - 1:
         each = sum((reader.pruning_costs(count) for reader in readers), np.zeros(count))

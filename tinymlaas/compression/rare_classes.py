@@ -8,8 +8,9 @@ from tinymlaas.compression import running
 from tinymlaas.compression.network import Inputs, Network, OutputKind
 from tinymlaas.models.arrays import Array
 
-# Of an equal share. One of two classes then has a fifth of the weight, and --max-loss allows the
-# recall of a class to lose five times as much as the accuracy.
+# A rare class is repeated up to this fraction of an equal share of the samples. One of two classes
+# then has a fifth of the weight, and --max-loss allows the recall of a class to lose five times as
+# much as the accuracy.
 _MIN_CLASS_SHARE = 0.4
 _MAX_REPEATS = 32
 _MIN_PER_CLASS = 16  # with fewer samples for each class, one may be rare by chance

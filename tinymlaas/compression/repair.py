@@ -21,21 +21,24 @@ Rounder = Callable[[Array, Array], Array]
 """Rounds some columns of a `weighted.weights_as_matrix`, given the covariance of their inputs."""
 Rounders = Mapping[int, tuple[Array, Rounder]]
 """By node: the step of each output channel, and what rounds to it."""
-_FEW_ROWS = 3000
-_ROWS_A_COLUMN = 150
+# The size of a layer's regression. A row is one position in one sample, and a column is one of the
+# inputs that an output channel reads there.
+_MIN_ROWS = 3000
+_ROWS_PER_COLUMN = 150
 _MAX_ROWS = 24_000
 _MAX_ELEMENTS = 1 << 25
-_BLOCK = 1024  # columns that are fitted together
+_BLOCK_COLUMNS = 1024  # columns that are fitted together
 _RIDGE = 0.01
-_RIDGE_IF_FEW = 0.1
-_LIVE = 1 << 24  # elements of the largest value, over all samples
-_PIECE = 1 << 17
+_RIDGE_IF_FEW_ROWS = 0.1
+_MAX_TENSOR_ELEMENTS = 1 << 24  # elements of the largest value, over all samples
+# A layer is run on as many samples at a time as give this many bytes of results.
+_CHUNK_BYTES = 1 << 17
 
 
 def max_samples(network: Network) -> int:
     """Return the most samples that refitting a network can hold in memory at once."""
     values = (*network.inputs, *(node.output for node in network.nodes))
-    return max(_LIVE // max(map(network.element_count, values)), 4)
+    return max(_MAX_TENSOR_ELEMENTS // max(map(network.element_count, values)), 4)
 
 
 def refit_weights(
@@ -49,27 +52,29 @@ def refit_weights(
 
     `kept` has the masks of the channels of `original` that pruning has left in `changed`.
     """
-    theirs = running.initial_values(original, inputs)
-    ours = running.initial_values(changed, inputs)
-    last = {value: node.output for node in original.nodes for value in node.inputs}
+    original_values = running.initial_values(original, inputs)
+    changed_values = running.initial_values(changed, inputs)
+    last_reader = {value: node.output for node in original.nodes for value in node.inputs}
     nodes = []
     for old, node in zip(original.nodes, changed.nodes, strict=True):
-        theirs |= _pre_activation_outputs(original, old, theirs)
+        original_values |= _pre_activation_outputs(original, old, original_values)
         new = node
         if node.weights is not None:
             mask = kept[node.output] if kept else slice(None)
-            want = theirs[node.output][..., mask]
-            other = _find_residual_addend(original, old)
-            if other in ours:  # the sum is what counts, so this layer makes up for the other
-                want = want + theirs[other][..., mask] - ours[other]
+            want = original_values[node.output][..., mask]
+            addend = _find_residual_addend(original, old)
+            if (
+                addend in changed_values
+            ):  # the sum is what counts, so this layer makes up for the other
+                want = want + original_values[addend][..., mask] - changed_values[addend]
             rounding = (rounders or {}).get(node.output if node.owner is None else node.owner)
-            new = _refit_layer(node, ours[node.inputs[0]], want, rounding)
+            new = _refit_layer(node, changed_values[node.inputs[0]], want, rounding)
             nodes.append(new)
-            operators.apply_activation(old, theirs[node.output])
-        ours |= _run_node(changed, new, ours)
+            operators.apply_activation(old, original_values[node.output])
+        changed_values |= _run_node(changed, new, changed_values)
         for value in set(node.inputs):
-            if last[value] == node.output:
-                del theirs[value], ours[value]
+            if last_reader[value] == node.output:
+                del original_values[value], changed_values[value]
     return changed.replace_nodes(nodes)
 
 
@@ -79,7 +84,7 @@ def round_each(network: Network, inputs: Inputs, rounders: Rounders) -> list[Nod
     """
     values = running.initial_values(network, inputs)
     nodes = []
-    last = {value: node.output for node in network.nodes for value in node.inputs}
+    last_reader = {value: node.output for node in network.nodes for value in node.inputs}
     for node in network.nodes:
         values |= _pre_activation_outputs(network, node, values)
         if node.weights is not None:
@@ -89,7 +94,7 @@ def round_each(network: Network, inputs: Inputs, rounders: Rounders) -> list[Nod
                 nodes.append(_refit_layer(node, source, sums, rounders[node.output]))
             operators.apply_activation(node, sums)
         for value in set(node.inputs):
-            if last[value] == node.output:
+            if last_reader[value] == node.output:
                 del values[value]
     return nodes
 
@@ -106,6 +111,7 @@ def _find_residual_addend(network: Network, node: Node) -> int:
     shown = any(head.value == node.output for head in network.heads)
     if shown or operators.activation_bounds(node) or [each.name for each in readers] != ["ADD"]:
         return -1
+    # The ADD has two inputs, so subtracting the number of one leaves the number of the other.
     other = sum(readers[0].inputs) - node.output
     alike = network.shapes[other] == network.shapes[node.output] and other not in network.constants
     return other if alike and other != node.output else -1
@@ -116,7 +122,7 @@ def _run_node(network: Network, node: Node, values: running.Values) -> running.V
     if node.weights is None:
         return running.run_node(network, node, given)
     count = len(given[0])
-    size = max(_PIECE // network.element_count(node.output) // 4, 1)
+    size = max(_CHUNK_BYTES // network.element_count(node.output) // 4, 1)
     found = np.empty((count, *network.shapes[node.output]), FLOAT)
     for at in range(0, count, size):
         (found[at : at + size],) = running.run_node(
@@ -132,40 +138,49 @@ def round_nearest(node: Node, steps: Array) -> Node:
 
 
 def _refit_layer(node: Node, x: Array, want: Array, rounding: tuple[Array, Rounder] | None) -> Node:
+    """Refit a layer so that its sums on the input `x` come close to `want`, before the activation.
+
+    `rounding` has the step of each output channel, and the function that rounds to those steps.
+    """
     if node.owner is not None:  # what suits this use of the weights may harm the others
         return node if rounding is None else round_nearest(node, rounding[0])
     view = weighted.input_patches(node, x)
     weights = weighted.weights_as_matrix(node).copy()
     groups, _, columns = weights.shape
     places = int(np.prod(view.shape[:3]))
-    enough = min(max(_ROWS_A_COLUMN * columns, _FEW_ROWS), _MAX_ROWS)
+    enough = min(max(_ROWS_PER_COLUMN * columns, _MIN_ROWS), _MAX_ROWS)
     count = min(places, enough, max(_MAX_ELEMENTS // (groups * columns), 64))
     chosen = np.sort(np.random.default_rng(0).choice(places, count, replace=False))
-    read = view[np.unravel_index(chosen, view.shape[:3])]
-    wanted = want.reshape(places, -1)[chosen]
+    patches = view[np.unravel_index(chosen, view.shape[:3])]
+    targets = want.reshape(places, -1)[chosen]
     # Both as (groups, rows, columns).
-    read = read.reshape(count, -1, groups, read.shape[-1] // groups).transpose(2, 0, 1, 3)
-    read = np.ascontiguousarray(read).reshape(groups, count, columns)
-    wanted = wanted.reshape(count, groups, -1).swapaxes(0, 1)
+    patches = patches.reshape(count, -1, groups, patches.shape[-1] // groups).transpose(2, 0, 1, 3)
+    patches = np.ascontiguousarray(patches).reshape(groups, count, columns)
+    targets = targets.reshape(count, groups, -1).swapaxes(0, 1)
     share = np.full((1, count), 1 / count, FLOAT)
-    centre = share @ read
-    middle = share @ wanted
-    read -= centre
-    missing = wanted - middle - read @ weights.swapaxes(1, 2)
-    for block in np.array_split(np.arange(columns), -(-columns // _BLOCK)):
+    input_mean = share @ patches
+    target_mean = share @ targets
+    patches -= input_mean
+    residual = targets - target_mean - patches @ weights.swapaxes(1, 2)
+    for block in np.array_split(np.arange(columns), -(-columns // _BLOCK_COLUMNS)):
         part = slice(block[0], block[-1] + 1)
-        some = read[:, :, part]
-        covariance = np.stack([each.T @ each for each in some]).astype(np.float64)
-        ridge = max(_RIDGE, _RIDGE_IF_FEW * columns / count)
-        size = np.einsum("gii->g", covariance) / len(block)
-        size = np.maximum(size, 1e-3 * size.mean()) + 1e-12 + 1e-6 * count * np.mean(centre**2)
-        covariance += np.eye(len(block)) * (ridge * size)[:, None, None]
-        change = np.linalg.solve(covariance, some.swapaxes(1, 2) @ missing).swapaxes(1, 2)
+        block_inputs = patches[:, :, part]
+        covariance = np.stack([each.T @ each for each in block_inputs]).astype(np.float64)
+        ridge = max(_RIDGE, _RIDGE_IF_FEW_ROWS * columns / count)
+        variance = np.einsum("gii->g", covariance) / len(block)
+        # The floors keep the system solvable where inputs are constant.
+        variance = (
+            np.maximum(variance, 1e-3 * variance.mean())
+            + 1e-12
+            + 1e-6 * count * np.mean(input_mean**2)
+        )
+        covariance += np.eye(len(block)) * (ridge * variance)[:, None, None]
+        change = np.linalg.solve(covariance, block_inputs.swapaxes(1, 2) @ residual).swapaxes(1, 2)
         new = weights[:, :, part] + change
         new = (rounding[1](new, covariance) if rounding else new).astype(FLOAT)
         if part.stop < columns:
-            missing -= some @ (new - weights[:, :, part]).swapaxes(1, 2)
+            residual -= block_inputs @ (new - weights[:, :, part]).swapaxes(1, 2)
         weights[:, :, part] = new
-    bias = (middle - centre @ weights.swapaxes(1, 2)).ravel().astype(FLOAT)
+    bias = (target_mean - input_mean @ weights.swapaxes(1, 2)).ravel().astype(FLOAT)
     steps = rounding[0] if rounding else None
     return replace(node, weights=weighted.from_matrix(node, weights), bias=bias, steps=steps)

@@ -19,9 +19,11 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.quantise.error_feedback import error_feedback_factors, round_by_columns
 
 _MAX_INT8_WEIGHT = 127
-_ROOM = 124  # feedback may enlarge the largest weight
+# The largest weight is at most this many steps, which leaves room for feedback to enlarge it.
+_MAX_STEPS_BEFORE_FEEDBACK = 124
 _DAMPING = 0.1  # of the curvature over outputs, which is an estimate
-_ROWS = 64  # that share their errors
+# Rounding errors are passed on within blocks of at most this many output channels.
+_BLOCK_ROWS = 64
 _TINY = 1e-12
 
 
@@ -54,7 +56,12 @@ class QuantisationGrid:
         need = each * size**2
         unit = size / np.maximum(need / (need.mean() or 1), 0.02) ** 0.25
         unit *= np.sqrt(np.mean((size / unit) ** 2))
-        return cls(unit, np.maximum(np.abs(rows).max(axis=1), size) / _ROOM, most, matters)
+        return cls(
+            unit,
+            np.maximum(np.abs(rows).max(axis=1), size) / _MAX_STEPS_BEFORE_FEEDBACK,
+            most,
+            matters,
+        )
 
     def step_sizes(self, level: float) -> Array:
         """Return each channel's weight quantisation step at coarseness `level`; 0 is full int8."""
@@ -87,6 +94,11 @@ def huffman_bits(values: Array) -> float:
 
 
 def _round_with_feedback(steps: Array, matters: Array, weights: Array, covariance: Array) -> Array:
+    """Round `weights`, of shape (groups, outputs, inputs), to multiples of each output's step.
+
+    Errors are passed along the inputs by their `covariance`. If the sensitivity `matters` is a full
+    matrix, they are also passed across the outputs.
+    """
     groups, count, _ = weights.shape
     scale = steps.astype(np.float64).reshape(groups, count, 1)
     columns, along = error_feedback_factors(covariance)
@@ -96,7 +108,7 @@ def _round_with_feedback(steps: Array, matters: Array, weights: Array, covarianc
     else:
         moments = matters * np.outer(scale, scale)
         moments += np.diag(_DAMPING * (np.diag(moments) + np.diag(moments).mean()) + _TINY**2)
-        for block in np.array_split(np.arange(count), -(-count // _ROWS)):
+        for block in np.array_split(np.arange(count), -(-count // _BLOCK_ROWS)):
             rows, across = error_feedback_factors(moments[np.ix_(block, block)][None])
             scaled[0, block[rows]] = _by_diagonals(scaled[0, block[rows]], across[0], along[0])
     return np.asarray(scaled[:, :, np.argsort(columns)] * scale)

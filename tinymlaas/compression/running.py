@@ -14,13 +14,16 @@ from tinymlaas.models.arrays import Array
 Values = dict[int, Array]
 Edits = Mapping[int, Callable[[Array], Array]]
 """For some nodes, what they read in place of their source."""
-_CACHED = 1 << 19  # elements of all values of a batch
+# All tensors of a batch together should have no more elements, to stay in the cache.
+_CACHED_ELEMENTS = 1 << 19
 _MAX_BATCH_SAMPLES = 256
-# Work is counted in multiplications of a matrix product; other things take as long as so many.
-_ELEMENT = 40
-_PATCH = 10
-_TAP = 12
-_BY_LITERT = 5_000_000
+# Work is counted in multiplications of a matrix product. These are the equivalents for an element
+# of a result, an element of an input window, a depthwise multiplication, and a node that LiteRT
+# runs.
+_WORK_PER_ELEMENT = 40
+_WORK_PER_PATCH_ELEMENT = 10
+_WORK_PER_DEPTHWISE_MAC = 12
+_WORK_PER_LITERT_NODE = 5_000_000
 
 
 @dataclass
@@ -39,8 +42,9 @@ def take_rows(inputs: Inputs, which: Array | slice) -> list[Array]:
 def batches(network: Network, inputs: Inputs) -> Iterator[list[Array]]:
     """Yield the samples in batches that stay in the processor's cache."""
     elements = sum(network.element_count(node.output) for node in network.nodes)
-    most = min(max(_CACHED // max(elements, 1), 1), _MAX_BATCH_SAMPLES)
+    most = min(max(_CACHED_ELEMENTS // max(elements, 1), 1), _MAX_BATCH_SAMPLES)
     count = len(inputs[0])
+    # Take the fewest batches that will do, and make them about equally large.
     size = -(-count // -(-count // most))
     for start in range(0, count, size):
         yield take_rows(inputs, slice(start, start + size))
@@ -53,14 +57,20 @@ def macs_per_sample(network: Network) -> int:
     """
     total = 0
     for node in network.nodes:
-        total += _ELEMENT * network.element_count(node.output)
+        total += _WORK_PER_ELEMENT * network.element_count(node.output)
         if node.weights is None:
-            total += _BY_LITERT if operators.find_numpy_implementation(network, node) is None else 0
+            total += (
+                _WORK_PER_LITERT_NODE
+                if operators.find_numpy_implementation(network, node) is None
+                else 0
+            )
         elif node.name == DEPTHWISE:
-            total += _TAP * node.weight_array.size * network.channel_size(node.output)
+            total += (
+                _WORK_PER_DEPTHWISE_MAC * node.weight_array.size * network.channel_size(node.output)
+            )
         else:
             total += (
-                node.weight_array.size + _PATCH * node.weight_array[0].size
+                node.weight_array.size + _WORK_PER_PATCH_ELEMENT * node.weight_array[0].size
             ) * network.channel_size(node.output)
     return max(total, 1)
 
@@ -130,23 +140,25 @@ class Gradient:
 
 def backward(network: Network, values: Values, tape: Tape, seeds: Values) -> Iterator[Gradient]:
     """Backpropagate from the gradients `seeds`, and yield those of each layer with weights."""
-    known = dict(seeds)
+    pending = dict(seeds)
     for node in reversed(network.nodes):
-        if node.output not in known or node.output not in network.weight_dependent:
+        if node.output not in pending or node.output not in network.weight_dependent:
             continue
-        given = operators.backprop_activation(node, values[node.output], known.pop(node.output))
-        found: Sequence[Array] = ()
+        gradient = operators.backprop_activation(
+            node, values[node.output], pending.pop(node.output)
+        )
+        input_gradients: Sequence[Array] = ()
         if node.output in tape.products:
-            further = node.inputs[0] in network.weight_dependent
-            source, weights, bias = tape.products[node.output](given, further)
-            yield Gradient(node, given, source, weights, bias)
-            found = () if source is None else (source,)
+            needs_input_gradient = node.inputs[0] in network.weight_dependent
+            source, weights, bias = tape.products[node.output](gradient, needs_input_gradient)
+            yield Gradient(node, gradient, source, weights, bias)
+            input_gradients = () if source is None else (source,)
         elif node.output in tape.others:
-            found = tape.others[node.output](given)
-        for value, part in zip(node.inputs, found, strict=False):
+            input_gradients = tape.others[node.output](gradient)
+        for value, part in zip(node.inputs, input_gradients, strict=False):
             if value in network.weight_dependent:
                 shaped = part.reshape(values[value].shape)
-                known[value] = known[value] + shaped if value in known else shaped
+                pending[value] = pending[value] + shaped if value in pending else shaped
 
 
 @dataclass(frozen=True)
@@ -160,17 +172,17 @@ class Moments:
 
 def channel_moments(network: Network, inputs: Inputs) -> dict[int, Moments]:
     """Return the per-channel mean, mean square and peak of each activation over `inputs`."""
-    found: dict[int, Moments] = {}
+    moments: dict[int, Moments] = {}
     for batch in batches(network, inputs):
         for value, x in forward(network, batch).items():
             if value in network.constants or not x.size:
                 continue
             # Padding for a maximum stands for minus infinity.
             rows = np.maximum(x.reshape(-1, network.depth(value)).astype(np.float32), -1e15)
-            each = np.full(len(rows), len(x) / len(rows) / len(inputs[0]), np.float32)
-            new = Moments(each @ rows, each @ (rows * rows), np.abs(rows).max(axis=0))
-            if old := found.get(value):
+            row_weights = np.full(len(rows), len(x) / len(rows) / len(inputs[0]), np.float32)
+            new = Moments(row_weights @ rows, row_weights @ (rows * rows), np.abs(rows).max(axis=0))
+            if old := moments.get(value):
                 peak = np.maximum(old.peak, new.peak)
                 new = Moments(old.mean + new.mean, old.square + new.square, peak)
-            found[value] = new
-    return found
+            moments[value] = new
+    return moments

@@ -26,28 +26,43 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.compression import Form, Loss
 from tinymlaas.models.summary import InspectedModel
 
-_AIM = 0.6  # of the loss allowed, for a model that is made as small as that permits
+# The search for the smallest variant aims at this share of the allowed loss.
+_SMALLEST_LOSS_SHARE = 0.6
 _WORTH_PACKING = 0.85  # packing must leave at most this share of the divergence
-_WORTH_TRAINING = 1.5  # times the divergence
-_CLEARLY = 0.75  # a second plan must leave at most this share of the first one's loss
-# Of each limit: a share of flash, bytes less of RAM, a share of instructions.
+# Further pruning needs training. It is done only if coarser rounding alone would give more than
+# this multiple of its divergence.
+_WORTH_TRAINING = 1.5
+# A second plan is tried only if it leaves less than this share of the first one's loss.
+_SECOND_PLAN_LOSS_SHARE = 0.75
+# Each target is (share of the flash limit, bytes below the RAM limit, share of the instruction
+# limit).
 _SIZE_TARGETS = ((0.995, 0, 0.98), (0.965, 64, 0.9), (0.91, 192, 0.75))
-_ABOVE = 1.03  # the estimate may be too high, and rounding more finely costs little
-_FRONT = (0.8, 0.65, 0.5)
-_SMALLER = 0.88
-# of the search for the smallest form
-_LEAP = 0.7
-_CLOSE = 0.85
+# A variant may be this far above a limit, since the estimate may be too high.
+_OVERSHOOT = 1.03
+# The shares of flash for the smaller variants that `Request.front` asks for.
+_FRONT_FLASH_SHARES = (0.8, 0.65, 0.5)
+# Each step of the forecast of the smallest variant multiplies its flash by this.
+_FORECAST_FLASH_FACTOR = 0.88
+# Until a trial fails, the search for the smallest variant multiplies the flash by this. The search
+# for the fastest also uses it, as a first step and as the ratio at which it ends.
+_SHRINK_FACTOR = 0.7
+# The search for the smallest ends once a failed size is above this share of a good one.
+_CONVERGED_RATIO = 0.85
 _MAX_TRIALS = 8
-_HOPELESS_STUDENT = 2.5  # times the pruned network's loss, after both were trained briefly
-_MAX_TRAINING_GAIN = 4  # a whole training divides the loss after a brief one by no more
-# Of the search for the fastest form: the share of the loss allowed that it aims at, and the shares
-# of time that it tries first and next.
-_FAST_AIM = 0.8
-_FIRST_STUDENT = 1 / 8
-_FASTER = 0.4
+# A student is dropped if it loses more than this multiple of the pruned network's loss, after both
+# were trained briefly.
+_HOPELESS_STUDENT = 2.5
+# A whole training is taken to divide the loss after a brief one by at most this.
+_MAX_TRAINING_GAIN = 4
+# Of the search for the fastest variant: the share of the allowed loss that it aims at, and the
+# shares of time that it tries first and next.
+_FASTEST_LOSS_SHARE = 0.8
+_FIRST_STUDENT_TIME_SHARE = 1 / 8
+_NEXT_TIME_SHARE = 0.4
 _MAX_FAST_TRIALS = 4
-_SURELY = 0.85  # estimates may be 15% off, and a form that fits is not withheld on a guess
+# A variant that fits is withheld only if the float module needs less than this share of its flash,
+# since estimates may be 15% off.
+_FLOAT_FLASH_MARGIN = 0.85
 _UNWATCHED = NullWatcher()
 
 
@@ -55,8 +70,8 @@ def search_variants(request: Request, scratch: Path, watcher: Watcher = _UNWATCH
     """Compress the model of `request` into ranked variants; `scratch` is a folder for unpacking.
 
     Raises:
-        Rejection: a model or the samples are not accepted, or do not go together; or no form is
-            smaller than the float model.
+        Rejection: a model or the samples are not accepted, or do not go together; or no variant
+            is smaller than the float model.
     """
     watcher.report_stage("reading the model and the samples")
     request = costs.with_cycle_limit(request)
@@ -67,16 +82,16 @@ def search_variants(request: Request, scratch: Path, watcher: Watcher = _UNWATCH
             "could be compressed"
         )
     compressor = Compressor(request, task, watcher)
-    found = _VariantSearch(request, compressor, watcher, _FloatBaseline(request, task, scratch))
-    forms = found.run()
-    base = found.base_of(forms[0])
+    search = _VariantSearch(request, compressor, watcher, _FloatBaseline(request, task, scratch))
+    variants = search.run()
+    base = search.base_of(variants[0])
     notes = [*task.notes, *record.unpruned_operator_notes(base)]
-    notes += [*describe_float_layers(base), *found.notes]
+    notes += [*describe_float_layers(base), *search.notes]
     if compressor.estimator.refusal:
         notes.append(
             f"sizes are rough, as our compiler refuses the model: {compressor.estimator.refusal}"
         )
-    return Result(forms, task.checking, tuple(notes), found.plain.form, compressor.judge)
+    return Result(variants, task.checking, tuple(notes), search.plain.form, compressor.judge)
 
 
 class _FloatBaseline:
@@ -89,7 +104,7 @@ class _FloatBaseline:
     def __init__(self, request: Request, task: Task, scratch: Path) -> None:
         self._request = request
         self._scratch = scratch
-        self._asked = request.judge and task.is_float
+        self._applies = request.judge and task.is_float
         self._weight_bytes = sum(node.weight_array.nbytes for node in task.original.trainable)
         self._sizes: dict[str, Sizes | None] = {}
 
@@ -108,7 +123,7 @@ class _FloatBaseline:
 
         Also None if `form` meets a limit that the float module may not meet.
         """
-        if not self._asked or form.flash_bytes <= self._weight_bytes:
+        if not self._applies or form.flash_bytes <= self._weight_bytes:
             return None
         goal = self._request.goal
         target = self._request.target
@@ -116,7 +131,9 @@ class _FloatBaseline:
         if objective not in self._sizes:
             self._sizes[objective] = costs.original_sizes(self._inspected_model, target, objective)
         sizes = self._sizes[objective]
-        if sizes is None or sizes.flash >= form.flash_bytes * (_SURELY if form.fits else 1):
+        if sizes is None or sizes.flash >= form.flash_bytes * (
+            _FLOAT_FLASH_MARGIN if form.fits else 1
+        ):
             return None
         fits = goal.instructions is None and sizes.within(costs.effective_limits(goal, target))
         return sizes.flash if fits or not form.fits else None
@@ -129,19 +146,19 @@ class _VariantSearch:
         self, request: Request, compressor: Compressor, watcher: Watcher, original: _FloatBaseline
     ) -> None:
         goal = request.goal
-        self._original = original
+        self._baseline = original
         self._request = request
         self._compressor = compressor
         self._watcher = watcher
         self._limits = costs.effective_limits(goal, request.target)
         self._allowed = compressor.allowed
-        self._fastest: dict[str, str] = {"objective": goal.objective, **goal.options}
-        self._found: list[CompressedVariant] = []
+        self._goal_options: dict[str, str] = {"objective": goal.objective, **goal.options}
+        self._variants: list[CompressedVariant] = []
         self.notes: list[str] = []
-        self.plain = compressor.baseline_int8_variant(self._fastest)
+        self.plain = compressor.baseline_int8_variant(self._goal_options)
         self._shrinking = request.smallest and self.plain.form.fits and not goal.fastest
         self._student_bases: dict[str, Network] = {}
-        self._rivals: dict[tuple[NetworkState, str, int], CompressedVariant] = {}
+        self._briefly_trained: dict[tuple[NetworkState, str, int], CompressedVariant] = {}
 
     @cached_property
     def _students(self) -> StudentSearch | None:
@@ -159,6 +176,7 @@ class _VariantSearch:
         return next(own, self._compressor.base)
 
     def run(self) -> tuple[CompressedVariant, ...]:
+        """Make the variants, and return them with the best first."""
         if self.plain.form.fits:
             self._add_variant(self.plain)
         if self._request.goal.fastest and self._speed_up_while_accurate():
@@ -177,11 +195,11 @@ class _VariantSearch:
         for at, plan in enumerate(self._candidate_plans(compressor, target, whole.widths)):
             state = compressor.prune_and_refit(whole, plan.widths)
             if lossy := compressor.needs_distillation(state):
-                # Something to keep, should the user not wait
+                # Report a quick variant, in case the user does not wait for the training.
                 self._report_best(
                     compressor.quantise_to_fit(state, plan, target.flash, quickly=True)
                 )
-            coarse = self._predict_loss(plan) > _AIM * self._allowed
+            coarse = self._predict_loss(plan) > _SMALLEST_LOSS_SHARE * self._allowed
             hard = lossy or coarse or not plan.sizes.within(target)
             competes = hard and compressor.student is None and not self._shrinking
             if competes and not at:
@@ -189,7 +207,9 @@ class _VariantSearch:
             if not (competes and self._skips_hopeless_pruning(state, plan, limits)):
                 self._try_smaller_size_targets(compressor, state, plan, limits)
             # A student's success does not end the pruning, nor the other way round.
-            forms = (each.form for each in self._found if each.form.student == compressor.student)
+            forms = (
+                each.form for each in self._variants if each.form.student == compressor.student
+            )
             if any(form.fits and form.expected_loss <= self._allowed for form in forms):
                 return
 
@@ -203,7 +223,7 @@ class _VariantSearch:
         if fits and self._request.goal.objective == "latency" and limits.instructions >= most:
             most = plan.sizes.instructions  # a student is not to buy accuracy with time
         target = replace(target, instructions=min(target.instructions, most))
-        if (trial := self._students.choose_student(target, self._fastest)) is None:
+        if (trial := self._students.choose_student(target, self._goal_options)) is None:
             return
         rival = self._train_pruned_briefly(pruned, plan, target.flash) if fits else None
         if rival is None or trial.loss <= _HOPELESS_STUDENT * rival.form.expected_loss:
@@ -216,17 +236,17 @@ class _VariantSearch:
         student. Its briefly trained variant is kept then. As that is a forecast, the student must
         also be known to meet the limits: a wrong one then cannot cost the user the module.
         """
-        taught = [each for each in self._found if each.form.fits and each.form.student]
-        if not taught:
+        students = [each for each in self._variants if each.form.fits and each.form.student]
+        if not students:
             return False
         if not plan.sizes.within(target := _tighten_limits(limits, *_SIZE_TARGETS[0])):
-            return not plan.sizes.within(_tighten_limits(limits, _ABOVE, 0, _ABOVE))
+            return not plan.sizes.within(_tighten_limits(limits, _OVERSHOOT, 0, _OVERSHOOT))
         rival = self._train_pruned_briefly(pruned, plan, target.flash)
-        least = min(each.form.expected_loss for each in taught)
+        least = min(each.form.expected_loss for each in students)
         within_reach = _MAX_TRAINING_GAIN * max(self._allowed, least)
         if rival is None or rival.form.expected_loss <= within_reach:
             return False
-        losses = (each.form.loss or self._compressor.measure_loss(each.model) for each in taught)
+        losses = (each.form.loss or self._compressor.measure_loss(each.model) for each in students)
         if not all(map(self._is_acceptable, losses)):
             return False
         self._add_variant(rival)
@@ -239,14 +259,14 @@ class _VariantSearch:
         compressor = self._compressor
         if compressor.has_barriers:
             return None
-        if (key := (state, str(plan.options), flash)) in self._rivals:
-            return self._rivals[key]
+        if (key := (state, str(plan.options), flash)) in self._briefly_trained:
+            return self._briefly_trained[key]
         self._watcher.report_stage("trying the pruned network")
         new = compressor.train_student(state.network, TRIAL_SHARE, rate=distillation.RATE)
         best = min(state.network, new, key=compressor.expected_loss)
         trained = replace(state, network=best, distilled=best is new)
-        self._rivals[key] = compressor.quantise_to_fit(trained, plan, flash, quickly=True)
-        return self._rivals[key]
+        self._briefly_trained[key] = compressor.quantise_to_fit(trained, plan, flash, quickly=True)
+        return self._briefly_trained[key]
 
     def _finish_student(self, trial: Trial) -> Compressor:
         assert self._students is not None  # noqa: S101 - for the type checker: it has run the trial
@@ -259,16 +279,21 @@ class _VariantSearch:
         pruned = [self._compressor.whole]
 
         def teach(limits: Sizes) -> Form | None:
-            trial = self._students.choose_student(limits, self._fastest) if self._students else None
+            trial = (
+                self._students.choose_student(limits, self._goal_options)
+                if self._students
+                else None
+            )
             if trial is None:
                 return None
             self._add_variant(
-                new := self._finish_student(trial).baseline_int8_variant(self._fastest)
+                new := self._finish_student(trial).baseline_int8_variant(self._goal_options)
             )
             return new.form
 
         def prune(limits: Sizes) -> Form | None:
-            if taught and len(pruned) == 1 and not self._may_prune_to(limits):
+            # `student_passed` is assigned below, before this function is first called.
+            if student_passed and len(pruned) == 1 and not self._may_prune_to(limits):
                 return None
             state, form = self._build_trial_variant(pruned[-1], limits)
             if self._is_likely_to_pass(form):
@@ -276,13 +301,18 @@ class _VariantSearch:
             return form
 
         if self._students is not None:
-            self._bisect_time(teach, _FIRST_STUDENT, _MAX_FAST_TRIALS)
+            self._bisect_time(teach, _FIRST_STUDENT_TIME_SHARE, _MAX_FAST_TRIALS)
         # If pruning fails at a student's speed, it fails at higher ones too.
-        taught = any(self._is_likely_to_pass(e.form) and e.form.student for e in self._found)
-        self._bisect_time(
-            prune, _LEAP if taught else _FASTER, _MAX_FAST_TRIALS, persists=not taught
+        student_passed = any(
+            self._is_likely_to_pass(e.form) and e.form.student for e in self._variants
         )
-        return any(each.form.fits for each in self._found)
+        self._bisect_time(
+            prune,
+            _SHRINK_FACTOR if student_passed else _NEXT_TIME_SHARE,
+            _MAX_FAST_TRIALS,
+            persists=not student_passed,
+        )
+        return any(each.form.fits for each in self._variants)
 
     def _may_prune_to(self, limits: Sizes) -> bool:
         """Return whether a whole training might make the original accurate within `limits`."""
@@ -298,7 +328,7 @@ class _VariantSearch:
         return rival.form.expected_loss <= _MAX_TRAINING_GAIN * self._allowed
 
     def _is_likely_to_pass(self, form: Form) -> bool:
-        return form.fits and form.expected_loss <= _FAST_AIM * self._allowed
+        return form.fits and form.expected_loss <= _FASTEST_LOSS_SHARE * self._allowed
 
     def _bisect_time(
         self,
@@ -315,46 +345,57 @@ class _VariantSearch:
         """
         plain = self.plain.form
         limits = _tighten_limits(self._limits, *_SIZE_TARGETS[0])
-        fixed = plain.instructions * plain.feature_cycles // max(plain.cycles, 1)
-        good = (e.form.instructions for e in self._found if self._is_likely_to_pass(e.form))
-        enough = min([plain.instructions, *good]) - fixed
-        too_little = 0.0
-        time = first * enough
+        front_end_time = plain.instructions * plain.feature_cycles // max(plain.cycles, 1)
+        good = (e.form.instructions for e in self._variants if self._is_likely_to_pass(e.form))
+        best_time = min([plain.instructions, *good]) - front_end_time
+        failed_time = 0.0
+        time = first * best_time
         for _ in range(trials):
-            time = min(time, limits.instructions - fixed)
-            if time <= too_little or too_little + fixed > _LEAP * (enough + fixed):
+            time = min(time, limits.instructions - front_end_time)
+            if time <= failed_time or failed_time + front_end_time > _SHRINK_FACTOR * (
+                best_time + front_end_time
+            ):
                 return
-            form = make(replace(limits, instructions=int(fixed + time)))
-            if form and self._is_likely_to_pass(form) and form.instructions - fixed < enough:
-                enough = form.instructions - fixed
-                too_little = enough if enough > time * _ABOVE else too_little
+            form = make(replace(limits, instructions=int(front_end_time + time)))
+            if (
+                form
+                and self._is_likely_to_pass(form)
+                and form.instructions - front_end_time < best_time
+            ):
+                best_time = form.instructions - front_end_time
+                failed_time = best_time if best_time > time * _OVERSHOOT else failed_time
             elif persists:
-                too_little = time
+                failed_time = time
             else:
                 return
-            time = (too_little * enough) ** 0.5 if too_little else _FASTER * enough
+            time = (failed_time * best_time) ** 0.5 if failed_time else _NEXT_TIME_SHARE * best_time
 
     def _shrink_while_accurate(self) -> Sizes:
         """Compress further and further while accuracy suffices; return the last good size limits.
 
         The forecast only gives the start, since it cannot know what training will win back. After
-        a form that loses too much, the search halves the gap to the last one that did not.
+        a variant that loses too much, the search halves the gap to the last one that did not.
         """
         state = self._compressor.whole
-        enough = self.plain.form.flash_bytes
-        too_little = 0
-        flash = min(self._smallest_predicted_limits().flash, int(_LEAP * enough))
+        best_flash = self.plain.form.flash_bytes
+        failed_flash = 0
+        flash = min(self._smallest_predicted_limits().flash, int(_SHRINK_FACTOR * best_flash))
         for _ in range(_MAX_TRIALS):
             smaller, form = self._build_trial_variant(state, replace(self._limits, flash=flash))
-            if form.flash_bytes < enough and form.expected_loss <= _AIM * self._allowed:
+            if (
+                form.flash_bytes < best_flash
+                and form.expected_loss <= _SMALLEST_LOSS_SHARE * self._allowed
+            ):
                 state = smaller
-                enough = form.flash_bytes
-            if form.flash_bytes != enough or enough > flash * _ABOVE:
-                too_little = flash
-            if too_little > _CLOSE * enough:
+                best_flash = form.flash_bytes
+            if form.flash_bytes != best_flash or best_flash > flash * _OVERSHOOT:
+                failed_flash = flash
+            if failed_flash > _CONVERGED_RATIO * best_flash:
                 break
-            flash = int((too_little * enough) ** 0.5 if too_little else _LEAP * enough)
-        return replace(self._limits, flash=enough)
+            flash = int(
+                (failed_flash * best_flash) ** 0.5 if failed_flash else _SHRINK_FACTOR * best_flash
+            )
+        return replace(self._limits, flash=best_flash)
 
     def _build_trial_variant(self, state: NetworkState, limits: Sizes) -> tuple[NetworkState, Form]:
         """Prune, distil and quantise `state` into a variant that meets `limits`, or
@@ -373,9 +414,12 @@ class _VariantSearch:
         planner = self._compressor.planner
         limits = replace(self._limits, flash=self.plain.form.flash_bytes)
         while True:
-            less = replace(limits, flash=int(limits.flash * _SMALLER))
-            plan = planner.plan(less, PACKED | self._fastest, planner.whole)
-            if not plan.sizes.within(less) or self._predict_loss(plan) > _AIM * self._allowed:
+            less = replace(limits, flash=int(limits.flash * _FORECAST_FLASH_FACTOR))
+            plan = planner.plan(less, PACKED | self._goal_options, planner.whole)
+            if (
+                not plan.sizes.within(less)
+                or self._predict_loss(plan) > _SMALLEST_LOSS_SHARE * self._allowed
+            ):
                 return limits
             limits = less
 
@@ -392,9 +436,9 @@ class _VariantSearch:
         planner = compressor.planner
         goal = self._request.goal
         self._watcher.report_stage("choosing widths")
-        choices = [self._fastest]
+        choices = [self._goal_options]
         if goal.ram_bytes is not None and self.plain.form.ram_bytes > limits.ram:
-            choices.append({RAM_LIMIT: str(goal.ram_bytes)} | self._fastest)
+            choices.append({RAM_LIMIT: str(goal.ram_bytes)} | self._goal_options)
         choices.append(choices[-1] | {"objective": "flash"} | goal.options)
         plans = []
         for at, options in enumerate(choices):
@@ -411,47 +455,60 @@ class _VariantSearch:
         best = plans[self._compressor.best_plan([(p.divergence, p.sizes.cycles) for p in plans], 1)]
         yield best
         other = min(plans, key=self._predict_loss)
-        if self._predict_loss(other) < _CLEARLY * self._predict_loss(best):
+        if self._predict_loss(other) < _SECOND_PLAN_LOSS_SHARE * self._predict_loss(best):
             yield other
 
     def _try_smaller_size_targets(
         self, compressor: Compressor, state: NetworkState, first: Plan, limits: Sizes
     ) -> None:
+        """Make a variant for each size target in turn, each from the one before."""
         options = dict(first.options)
         plan = first
         state = compressor.retrain_if_needed(state)
         lower = [_tighten_limits(limits, *each) for each in _SIZE_TARGETS]
         if self._request.front:
             reached = min(limits.flash, self.plain.form.flash_bytes)
-            lower += [replace(lower[-1], flash=int(reached * share)) for share in _FRONT]
+            lower += [
+                replace(lower[-1], flash=int(reached * share)) for share in _FRONT_FLASH_SHARES
+            ]
         if costs.packs_weights(options):
-            self._add_variant(compressor.quantise_to_fit(state, first, int(limits.flash * _ABOVE)))
+            self._add_variant(
+                compressor.quantise_to_fit(state, first, int(limits.flash * _OVERSHOOT))
+            )
         for at, size_target in enumerate(lower):
             if at == len(_SIZE_TARGETS):
                 options = PACKED | options
             if at and not first.sizes.within(lower[0]):
-                return  # the nearest form has been made
+                return  # the nearest variant has been made
             plan = _plan_smaller(compressor.planner, plan, size_target, options) if at else plan
             state = compressor.retrain_if_needed(compressor.prune_and_refit(state, plan.widths))
             self._add_variant(compressor.quantise_to_fit(state, plan, size_target.flash))
 
     def _add_variant(self, new: CompressedVariant) -> None:
-        if all(new.model != old.model for old in self._found):
-            names = [old.form.name for old in self._found]
+        if all(new.model != old.model for old in self._variants):
+            names = [old.form.name for old in self._variants]
             name = new.form.name
             if name in names:
                 name += f"-{len(names) + 1}"
             self._report_best(new := replace(new, form=new.form.model_copy(update={"name": name})))
-            self._found.append(new)
+            self._variants.append(new)
 
     def _report_best(self, new: CompressedVariant) -> None:
-        best = all(self._ranking_key(new.form) < self._ranking_key(old.form) for old in self._found)
-        if best and self._original.smaller_flash(new.form) is None:
+        best = all(
+            self._ranking_key(new.form) < self._ranking_key(old.form) for old in self._variants
+        )
+        if best and self._baseline.smaller_flash(new.form) is None:
             self._watcher.found(new)
 
     def _ranking_key(self, form: Form, slack: float = 1.0) -> tuple[float, float, float]:
+        """Return a key that is lowest for the best variant.
+
+        It holds the excess over the limits, then the cycles or flash if the goal minimises them,
+        and then the expected loss. `slack` multiplies the flash limit.
+        """
         limits = replace(self._limits, flash=int(self._limits.flash * slack))
-        smaller = self._shrinking and form.expected_loss <= _AIM * self._allowed
+        smaller = self._shrinking and form.expected_loss <= _SMALLEST_LOSS_SHARE * self._allowed
+        # Without slack, a variant that does not fit always ranks behind those that do.
         floor = 1 + 1e-9 if slack == 1 else 1.0
         excess = 1 if form.fits else max(_variant_sizes(form).max_ratio_to_limits(limits), floor)
         if self._request.goal.fastest:  # the fastest that is likely to pass, and then slower ones
@@ -461,25 +518,25 @@ class _VariantSearch:
 
     def _ranked_variants(self) -> tuple[CompressedVariant, ...]:
         # A compile job may find that a variant fits although its estimate is slightly too large.
-        slack = 1.0 if self._request.judge else _ABOVE + 0.005
-        forms = [each for each in self._found if self._original.smaller_flash(each.form) is None]
-        if not forms:
-            least = min((each.form for each in self._found), key=lambda form: form.flash_bytes)
+        slack = 1.0 if self._request.judge else _OVERSHOOT + 0.005
+        kept = [each for each in self._variants if self._baseline.smaller_flash(each.form) is None]
+        if not kept:
+            least = min((each.form for each in self._variants), key=lambda form: form.flash_bytes)
             raise UnsupportedModel(
                 f"{self._request.model_name}: compressing makes it no smaller, so nothing was "
-                f"written: its float module takes about {self._original.smaller_flash(least):,} B "
+                f"written: its float module takes about {self._baseline.smaller_flash(least):,} B "
                 f"of flash, and the smallest int8 form {least.flash_bytes:,} B; compile it as it "
                 "is, with --objective flash"
             )
-        forms.sort(key=lambda each: self._ranking_key(each.form, slack))
-        good = next((each for each in forms if self._meets_all_limits(each.form)), forms[0])
-        if good is not forms[0]:
+        kept.sort(key=lambda each: self._ranking_key(each.form, slack))
+        good = next((each for each in kept if self._meets_all_limits(each.form)), kept[0])
+        if good is not kept[0]:
             self.notes.append(
-                f"form {forms[0].form.name} was preferred, but lost too much; {good.form.name} was "
+                f"form {kept[0].form.name} was preferred, but lost too much; {good.form.name} was "
                 "then chosen on the samples that also measure its loss, so that loss may be "
                 "slightly underestimated"
             )
-        return (good, *(each for each in forms if each is not good))
+        return (good, *(each for each in kept if each is not good))
 
     def _meets_all_limits(self, form: Form) -> bool:
         """Return whether a compressed variant fits, and its measured loss meets all limits."""
@@ -506,6 +563,8 @@ def _variant_sizes(form: Form) -> Sizes:
 
 
 def _tighten_limits(limits: Sizes, flash: float, ram: int, instructions: float) -> Sizes:
+    """Return `limits` lowered to one of the `_SIZE_TARGETS`."""
+    # Below 2 KiB of RAM, the margin shrinks in proportion.
     less = min(ram, limits.ram * ram // 2048)
     return Sizes(
         int(limits.flash * flash), limits.ram - less, int(limits.instructions * instructions)

@@ -51,8 +51,8 @@ from tinymlaas.samples.readers.network_inputs import (
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 Span = tuple[float, float]
-_PROBES = 8
-_INTEGERS = (
+_MAX_PROBE_SAMPLES = 8
+_ALREADY_QUANTISED_NOTE = (
     "was quantised already: the loss is measured against this quantised model; compressing the "
     "float original would work better"
 )
@@ -161,7 +161,7 @@ class SourceModel:
         Raises:
             UnsupportedModel: see `prepare_and_calibrate`.
         """
-        few = list_samples(inputs, range(min(len(inputs[0]), _PROBES)))
+        few = list_samples(inputs, range(min(len(inputs[0]), _MAX_PROBE_SAMPLES)))
         return prepare_and_calibrate(self.model, few, Activations.INT8)[0]
 
     def run_on_samples(
@@ -223,7 +223,7 @@ def read(
             model = OnnxModel(dequantise_onnx_model(found.model, name), name, {}, scratch)
         else:
             model = _DequantisedModel(found.model, found.summary)
-        notes = (*notes, *found.notes, f"{name} {_INTEGERS}")
+        notes = (*notes, *found.notes, f"{name} {_ALREADY_QUANTISED_NOTE}")
         return SourceModel(model, notes, (found.model, found.summary))
     return SourceModel(model, (*notes, *model.boundary.notes, *model.remarks))
 

@@ -26,18 +26,22 @@ from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
 
 _MIN_SAMPLES = 8
-# one in so many, if there is no file of them
-_CHECKING = 4
+# Without a data file, one calibration sample in this many goes to the test set.
+_TEST_ONE_IN = 4
 _MAX_TEST_SAMPLES = 2000
-_CHOOSING = 8
+# One in this many of the other samples goes to the validation set.
+_VALIDATION_ONE_IN = 8
 _MAX_VALIDATION_SAMPLES = 500
-# groups of a recording, and runs in each
-_GROUPS = 24
+# A run is a stretch of dependent samples. Adjacent runs are assigned to a set in groups: about this
+# many groups, as far as the bounds on the runs in each allow.
+_GROUPS_PER_RECORDING = 24
 _MIN_RUNS_PER_GROUP = 3
 _MAX_GROUP_RUNS = 16
-_PER_CLASS = 16  # with fewer samples for each class, not every part can have them all
-_MAX_UNCHECKED = 0.25  # of the samples may be of classes that no test group has
-_FIT, _CHECK, _CHOOSE = range(3)  # in the order in which they get a rare class
+# With fewer samples for each class, not every set can have all classes.
+_MIN_SAMPLES_PER_CLASS = 16
+# At most this share of the samples may be of classes that one side of a split by groups lacks.
+_MAX_ONE_SIDED_SHARE = 0.25
+_TRAINING, _TEST, _VALIDATION = range(3)  # in the order in which they get a rare class
 
 
 @dataclass(frozen=True)
@@ -110,32 +114,33 @@ def split_samples(calibration: SampleFile, data: SampleFile | None) -> Split:
         )
     if data is None:
         return _split_single_file(calibration, order, runs)
-    order, checking, notes = _drop_duplicate_samples(own, order, calibration.name, data)
-    fitting, choosing = _split_off_validation(calibration, order, runs)
-    if shared := sorted(calibration.name_groups(order) & data.name_groups(checking)):
+    order, test, notes = _drop_duplicate_samples(own, order, calibration.name, data)
+    training, validation = _split_off_validation(calibration, order, runs)
+    if shared := sorted(calibration.name_groups(order) & data.name_groups(test)):
         groups = name_list(shared)
         notes.append(
             Code.SHARED_GROUPS(groups=groups, calibration=calibration.name, data=data.name)
         )
-    return Split(fitting, choosing, checking, data.count_overlap(), tuple(notes))
+    return Split(training, validation, test, data.count_overlap(), tuple(notes))
 
 
 def _split_single_file(file: SampleFile, order: Array, runs: SampleRuns | None) -> Split:
-    if (held := hold_out_groups(file, order, len(order) // _CHECKING)) is not None:
-        fitting, choosing = _split_off_validation(file, order[~held], runs)
-        checking = np.sort(order[held][:_MAX_TEST_SAMPLES])
-        groups = name_list(sorted(file.name_groups(checking)))
-        note: str = Code.GROUPS_KEPT_APART(file=file.name, samples=len(checking), groups=groups)
-        return Split(fitting, choosing, checking, file.count_overlap(), (note,))
+    """Split one file into all three sets: by groups if possible, else by stretches or singly."""
+    if (held := hold_out_groups(file, order, len(order) // _TEST_ONE_IN)) is not None:
+        training, validation = _split_off_validation(file, order[~held], runs)
+        test = np.sort(order[held][:_MAX_TEST_SAMPLES])
+        groups = name_list(sorted(file.name_groups(test)))
+        note: str = Code.GROUPS_KEPT_APART(file=file.name, samples=len(test), groups=groups)
+        return Split(training, validation, test, file.count_overlap(), (note,))
     parts = None if runs is None else _split_by_runs(order, file.classes, runs, check=True)
     if parts is None and file.overlap > 1:
         raise UsageError(
             f"{file.name}: is too short to keep a part of it apart for measuring the loss: give a "
             "longer recording, or another one as --data"
         )
-    fitting, checking, choosing = parts or _split_by_samples(order, file.classes, check=True)
+    training, test, validation = parts or _split_by_samples(order, file.classes, check=True)
     if runs is None:
-        note = f"{len(checking):,} samples of {file.name} were kept apart to measure the loss"
+        note = f"{len(test):,} samples of {file.name} were kept apart to measure the loss"
     elif parts is None:
         note = (
             f"neighbours in {file.name} overlap or are alike, and it is too short to keep a "
@@ -144,22 +149,22 @@ def _split_single_file(file: SampleFile, order: Array, runs: SampleRuns | None) 
     else:
         note = (
             f"neighbours in {file.name} overlap or are alike, so whole stretches of it were kept "
-            f"apart to measure the loss: {len(checking):,} samples"
+            f"apart to measure the loss: {len(test):,} samples"
         )
     few = [Code.TOO_FEW_GROUPS(file=file.name)] if len(file.name_groups(order)) > 1 else []
-    return Split(fitting, choosing, np.sort(checking), file.count_overlap(), (note, *few))
+    return Split(training, validation, np.sort(test), file.count_overlap(), (note, *few))
 
 
 def _split_off_validation(
     file: SampleFile, order: Array, runs: SampleRuns | None
 ) -> tuple[Array, Array]:
     """Split the samples `order` into training and validation: by groups, stretches or singly."""
-    held = hold_out_groups(file, order, max(len(order) // _CHOOSING, 2))
+    held = hold_out_groups(file, order, max(len(order) // _VALIDATION_ONE_IN, 2))
     if held is not None and 2 <= held.sum() <= len(order) / 2:
         return order[~held], order[held][:_MAX_VALIDATION_SAMPLES]
     parts = None if runs is None else _split_by_runs(order, file.classes, runs, check=False)
-    fitting, _, choosing = parts or _split_by_samples(order, file.classes, check=False)
-    return fitting, choosing
+    training, _, validation = parts or _split_by_samples(order, file.classes, check=False)
+    return training, validation
 
 
 def hold_out_groups(file: SampleFile, order: Array, wanted: int) -> Array | None:
@@ -175,12 +180,12 @@ def hold_out_groups(file: SampleFile, order: Array, wanted: int) -> Array | None
     # Groups are taken in this order, so one that is larger than wanted is taken only if it must be.
     queue = np.argsort(np.maximum(sizes[groups], wanted), kind="stable")
     held = np.empty(len(order), bool)
-    held[queue] = _assign_groups_to_sets(groups[queue], classes[queue], wanted, 0) == _CHECK
+    held[queue] = _assign_groups_to_sets(groups[queue], classes[queue], wanted, 0) == _TEST
     known = classes[classes != UNKNOWN]
-    unfitted, unchecked = (~np.isin(known, classes[side]) for side in (~held, held))
+    untrained, untested = (~np.isin(known, classes[side]) for side in (~held, held))
     if not held.any() or (~held).sum() < _MIN_SAMPLES:
         return None
-    return None if (unfitted | unchecked).sum() > _MAX_UNCHECKED * len(known) else held
+    return None if (untrained | untested).sum() > _MAX_ONE_SIDED_SHARE * len(known) else held
 
 
 def _drop_duplicate_samples(
@@ -194,12 +199,12 @@ def _drop_duplicate_samples(
     theirs = hash_samples(data.inputs)
     notes = []
     shared = np.isin(own[order], theirs)
-    # They stay with the checking samples, as far as fitting can do without them.
+    # They stay with the test samples, as far as training can do without them.
     spared = np.flatnonzero(shared)[: len(order) // 2]
     order = np.delete(order, spared)
     # Repeats would narrow the confidence interval, and tell nothing new.
     different = np.sort(np.unique(theirs, return_index=True)[1])
-    checking = different[~np.isin(theirs[different], own[order])]
+    test = different[~np.isin(theirs[different], own[order])]
     if repeats := len(theirs) - len(different):
         notes.append(f"duplicate samples in {data.name} count once: {repeats:,} were left out")
     if shared.any():
@@ -208,15 +213,19 @@ def _drop_duplicate_samples(
             f"are used only to measure the loss, and {shared.sum() - len(spared):,} only for "
             "training"
         )
-    return order, checking, notes
+    return order, test, notes
 
 
 def _split_by_samples(order: Array, classes: Array, *, check: bool) -> list[Array]:
     """Split independent samples into training, test and validation indices."""
-    held = min(len(order) // _CHECKING, _MAX_TEST_SAMPLES) if check else 0
-    chosen = min(max((len(order) - held) // _CHOOSING, 2), _MAX_VALIDATION_SAMPLES)
-    parts = _assign_groups_to_sets(np.arange(len(order)), classes[order], held, chosen)
-    return [order[parts == part] for part in (_FIT, _CHECK, _CHOOSE)]
+    test_count = min(len(order) // _TEST_ONE_IN, _MAX_TEST_SAMPLES) if check else 0
+    validation_count = min(
+        max((len(order) - test_count) // _VALIDATION_ONE_IN, 2), _MAX_VALIDATION_SAMPLES
+    )
+    parts = _assign_groups_to_sets(
+        np.arange(len(order)), classes[order], test_count, validation_count
+    )
+    return [order[parts == part] for part in (_TRAINING, _TEST, _VALIDATION)]
 
 
 def _split_by_runs(
@@ -224,24 +233,31 @@ def _split_by_runs(
 ) -> list[Array] | None:
     """Split recordings into training, test and validation stretches; None if they are too short.
 
-    A run that is joined to one that checks or chooses is left out, since their ends are alike.
+    A run that is joined to a test or validation run is left out, since their ends are alike.
     """
-    held = len(order) // _CHECKING if check else 0
+    test_count = len(order) // _TEST_ONE_IN if check else 0
     numbers = runs.numbers[order]
     parts = _assign_groups_to_sets(
-        _group_stretches(runs)[numbers], classes[order], held, (len(order) - held) // _CHOOSING
+        _group_stretches(runs)[numbers],
+        classes[order],
+        test_count,
+        (len(order) - test_count) // _VALIDATION_ONE_IN,
     )
-    beside, beside_choosing = (
-        _find_neighbours(runs, numbers[parts == x]) for x in (_CHECK, _CHOOSE)
+    beside_test, beside_validation = (
+        _find_neighbours(runs, numbers[parts == x]) for x in (_TEST, _VALIDATION)
     )
-    fitting = order[(parts == _FIT) & ~(beside | beside_choosing)[numbers]]
-    choosing = order[(parts == _CHOOSE) & ~beside[numbers]]
-    if len(choosing) < 2 or len(fitting) < len(choosing):  # too few groups to spare one
-        others = order[(parts != _CHECK) & ~beside[numbers]]
-        fitting, _, choosing = _split_by_samples(others, classes, check=False)
-    if len(fitting) + len(choosing) < _MIN_SAMPLES:
+    training = order[(parts == _TRAINING) & ~(beside_test | beside_validation)[numbers]]
+    validation = order[(parts == _VALIDATION) & ~beside_test[numbers]]
+    if len(validation) < 2 or len(training) < len(validation):  # too few groups to spare one
+        others = order[(parts != _TEST) & ~beside_test[numbers]]
+        training, _, validation = _split_by_samples(others, classes, check=False)
+    if len(training) + len(validation) < _MIN_SAMPLES:
         return None
-    return [fitting, order[parts == _CHECK][:_MAX_TEST_SAMPLES], choosing[:_MAX_VALIDATION_SAMPLES]]
+    return [
+        training,
+        order[parts == _TEST][:_MAX_TEST_SAMPLES],
+        validation[:_MAX_VALIDATION_SAMPLES],
+    ]
 
 
 def _find_neighbours(runs: SampleRuns, numbers: Array) -> Array:
@@ -256,36 +272,40 @@ def _find_neighbours(runs: SampleRuns, numbers: Array) -> Array:
 def _group_stretches(runs: SampleRuns) -> Array:
     """Group adjacent stretches of a recording, so that few samples are lost at split boundaries."""
     places = np.arange(len(runs.joined))
-    most = min(max(len(places) // _GROUPS, _MIN_RUNS_PER_GROUP), _MAX_GROUP_RUNS)
+    most = min(max(len(places) // _GROUPS_PER_RECORDING, _MIN_RUNS_PER_GROUP), _MAX_GROUP_RUNS)
     since_start = places - np.maximum.accumulate(np.where(runs.joined, 0, places))
     return np.cumsum(since_start % most == 0) - 1
 
 
-def _assign_groups_to_sets(groups: Array, classes: Array, held: int, chosen: int) -> Array:
+def _assign_groups_to_sets(
+    groups: Array, classes: Array, test_count: int, validation_count: int
+) -> Array:
     """Assign each sample to the training, test or validation set, keeping groups together.
 
-    Whole groups go to checking until it has `held` samples, and then to choosing until it has
-    `chosen`. If a part then lacks a class, it gets a group from the part that has most of them.
+    Whole groups go to the test set until it has `test_count` samples, and then to the validation
+    set until it has `validation_count`. If a set then lacks a class, it gets a group from the set
+    that has most groups with that class.
     """
     _, firsts, groups, sizes = np.unique(
         groups, return_index=True, return_inverse=True, return_counts=True
     )
-    parts = np.full(len(sizes), _FIT)
+    parts = np.full(len(sizes), _TRAINING)
     left = np.argsort(firsts)
-    for part, wanted in ((_CHECK, held), (_CHOOSE, chosen)):
+    for part, wanted in ((_TEST, test_count), (_VALIDATION, validation_count)):
         count = int((np.cumsum(sizes[left]) - sizes[left] < wanted).sum())
         parts[left[:count]] = part
         left = left[count:]
     kinds = np.unique(classes[classes != UNKNOWN])
     used = np.unique(parts)
-    for kind in kinds if _PER_CLASS * len(kinds) <= len(classes) else ():
+    for kind in kinds if _MIN_SAMPLES_PER_CLASS * len(kinds) <= len(classes) else ():
         members = np.unique(groups[classes == kind])
         for part in used:
             counts = np.bincount(parts[members], minlength=3)
             richest = counts.argmax()
-            can_spare = (counts[richest] > 1 or part == _FIT) and (parts == richest).sum() > 1
+            can_spare = (counts[richest] > 1 or part == _TRAINING) and (parts == richest).sum() > 1
             if not counts[part] and can_spare:
-                parts[members[parts[members] == richest][-1]] = part
+                donated_group = members[parts[members] == richest][-1]
+                parts[donated_group] = part
     return np.asarray(parts[groups])
 
 

@@ -19,11 +19,10 @@ from tinymlaas.compression.request import Watcher
 from tinymlaas.contract.codes import Code
 
 _WIDTHS = (4, 5, 6, 8, 10, 12, 14, *range(16, 48, 2), 48, 52, 56, 64, 72, 80, 96)
-_MAX_WORK = (
-    2_500_000  # of a sample, as `running.macs_per_sample` counts: more is trained too little
-)
+# The limit on a student's `running.macs_per_sample`. A larger one would get too little training.
+_MAX_WORK = 2_500_000
 TRIAL_SHARE = 0.06
-"""Of a whole training."""
+"""The length of a brief training, as a share of a whole one."""
 
 
 @dataclass(frozen=True)

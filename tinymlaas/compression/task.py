@@ -40,7 +40,8 @@ from tinymlaas.samples.readers.groups import take_groups
 from tinymlaas.samples.readers.network_inputs import CollectedInputs, RawSignals
 
 _MAX_TRAINING_SAMPLE_BYTES = 1 << 28  # bytes of samples
-_ABOVE_CHANCE = 1.2
+# Labels are ignored if the accuracy is below this multiple of that of guessing.
+_MIN_ACCURACY_OVER_CHANCE = 1.2
 _MAX_THRESHOLD_SAMPLES = 1000
 _ENDINGS = {
     "SOFTMAX": "probabilities",
@@ -49,7 +50,7 @@ _ENDINGS = {
     "ARG_MAX": "a class",
 }
 # Bytes of the samples whose classes the original is asked for, and bounds on their number.
-_CLASSIFIED = 1 << 22
+_CLASSIFIED_BYTES = 1 << 22
 _MIN_CLASSIFIED_SAMPLES = 64
 _MAX_CLASSIFIED = 8192
 
@@ -196,7 +197,7 @@ def _sample_classes(given: SourceModel, loaded: LoadResult, output: int, request
         return np.unique(loaded.labels, return_inverse=True)[1]
     count = len(loaded.inputs[0])
     size = sum(x[0].nbytes for x in loaded.inputs)
-    most = min(max(_CLASSIFIED // max(size, 1), _MIN_CLASSIFIED_SAMPLES), _MAX_CLASSIFIED)
+    most = min(max(_CLASSIFIED_BYTES // max(size, 1), _MIN_CLASSIFIED_SAMPLES), _MAX_CLASSIFIED)
     places = np.arange(0, count, -(-count // most))
     found = np.full(count, UNKNOWN)
     name = given.model.boundary.outputs[output].name
@@ -234,7 +235,7 @@ def _is_at_chance_level(checking: HeldOutSet) -> bool:
     labels = checking.context.labels
     if accuracy is None or labels is None:
         return False
-    return accuracy < _ABOVE_CHANCE / max(len(np.unique(labels)), 2)
+    return accuracy < _MIN_ACCURACY_OVER_CHANCE / max(len(np.unique(labels)), 2)
 
 
 def _replay_sample_files(

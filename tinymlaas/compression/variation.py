@@ -18,17 +18,20 @@ from tinymlaas.models.arrays import Array
 
 _MIN_SPATIAL_AXIS_LENGTH = 8  # a shorter axis is one of channels
 _SHIFT = 0.1  # of an axis
-_HARMLESS = 0.2  # of the divergence between different samples
-# of the samples
-_MIXED = 0.5
-_SPLICED = 0.3
-_NOISY = 0.5
+# A change of the input is harmless if it causes less than this share of the divergence between
+# different samples.
+_HARMLESS_DIVERGENCE_SHARE = 0.2
+# The shares of the samples that are blended with another, spliced with another, and given noise.
+_MIXED_SHARE = 0.5
+_SPLICED_SHARE = 0.3
+_NOISY_SHARE = 0.5
 _NOISE = 0.4  # of the samples' spread, at most
-# as natural logarithms: the most, and the standard deviation
+# Both are natural logarithms: the largest change of speed, and the standard deviation of the gain.
 _STRETCH = 0.15
 _GAIN = 0.15
 _OFFSET = 0.5  # of the difference between two samples' means, at most
-# of a recording: as `_GAIN`, and the most of another one
+# For raw recordings: the standard deviation of the gain's logarithm, and the highest relative level
+# at which another recording is added as background.
 _LOUDNESS = 0.4
 _BACKGROUND = 0.25
 
@@ -59,6 +62,7 @@ class Augmentation:
         """
 
         def amounts(share: float, x: Array) -> Array:
+            """Return for each sample a random amount below 1, or 0 for all but a `share`."""
             found = generator.random(count) * (generator.random(count) < share)
             return np.asarray(found, np.float32).reshape(-1, *[1] * (x.ndim - 1))
 
@@ -73,11 +77,11 @@ class Augmentation:
                 axis = shifts[generator.integers(len(shifts))]
                 along = [-1 if each == axis else 1 for each in range(x.ndim)]
                 places = np.linspace(0, 1, x.shape[axis], endpoint=False).reshape(along)
-                inside = (places + amounts(1, x)) % 1 < amounts(_SPLICED, x) / 2
+                inside = (places + amounts(1, x)) % 1 < amounts(_SPLICED_SHARE, x) / 2
                 np.copyto(x, np.roll(x, 1, axis=0), where=inside)
-            x[...] += amounts(_MIXED, x) / 2 * (x[::-1] - x)
+            x[...] += amounts(_MIXED_SHARE, x) / 2 * (x[::-1] - x)
             noise = generator.standard_normal(x.shape, np.float32)
-            np.clip(x + amounts(_NOISY, x) * _NOISE * spread * noise, low, high, out=x)
+            np.clip(x + amounts(_NOISY_SHARE, x) * _NOISE * spread * noise, low, high, out=x)
         return found
 
     def top_up_with_augmented(self, inputs: Inputs, count: int) -> list[Array]:
@@ -108,6 +112,7 @@ def vary_along_time(x: Array, generator: np.random.Generator, *, stretch: bool) 
     mean = x.mean(axis=2, keepdims=True)
     offsets = _OFFSET * generator.random((count, 1, 1, 1), np.float32)
     gains = np.exp(_GAIN * generator.standard_normal(mean.shape, np.float32))
+    # The offset is a part of the difference between the means of two other samples.
     varied = mean + (x - mean) * gains + offsets * (np.roll(mean, 3, 0) - np.roll(mean, 7, 0))
     return np.ascontiguousarray(varied.clip(x.min(), x.max()))
 
@@ -121,7 +126,7 @@ def vary_recording(signal: Array, other: Array, generator: np.random.Generator) 
     varied = np.stack([np.interp(places, np.arange(steps), each) for each in rows.T], axis=1)
     mean = varied.mean(axis=0)  # such as gravity, which no gain changes
     varied = (varied - mean) * np.exp(_LOUDNESS * generator.standard_normal())
-    if generator.random() < _MIXED:
+    if generator.random() < _MIXED_SHARE:
         behind = other.reshape(rows.shape) - other.reshape(rows.shape).mean(axis=0)
         level = _BACKGROUND * generator.random() * varied.std() / max(behind.std(), 1.0)
         varied += level * np.roll(behind, generator.integers(steps), axis=0)
@@ -133,7 +138,9 @@ def make_harm_test(
 ) -> Callable[[int, Array], bool]:
     """Return a test of whether new values for the input at a position hardly change the output."""
     want = divergence.run_outputs(network, parts, inputs)
-    limit = _HARMLESS * divergence.total(parts, want, [np.roll(x, 1, axis=0) for x in want])
+    limit = _HARMLESS_DIVERGENCE_SHARE * divergence.total(
+        parts, want, [np.roll(x, 1, axis=0) for x in want]
+    )
 
     def indifferent(place: int, changed: Array) -> bool:
         given = [changed if at == place else x for at, x in enumerate(inputs)]

@@ -106,7 +106,7 @@ def _apply_depthwise_kernel(rows: Array, kernel: Array) -> Array:
 
 
 Back = Callable[[Array, bool], tuple[Array | None, Array, Array]]
-"""From the result's gradient: those of the source (if asked for), the weights and the bias."""
+"""Maps the result's gradient to those of the input (if asked for), the weights and the bias."""
 
 
 def run_layer(node: Node, x: Array) -> tuple[Array, Back]:
@@ -161,41 +161,46 @@ def _forward_grouped_conv(node: Node, x: Array) -> tuple[Array, Back]:
         np.split(x, count, -1),
         strict=True,
     )
-    found = [run_layer(replace(node, weights=w, bias=b, groups=1), part) for w, b, part in parts]
+    group_runs = [
+        run_layer(replace(node, weights=w, bias=b, groups=1), part) for w, b, part in parts
+    ]
 
     def back(given: Array, further: bool) -> tuple[Array | None, Array, Array]:
-        pairs = zip(found, np.split(given, count, -1), strict=True)
-        sources, weights, biases = zip(*(way(d, further) for (_, way), d in pairs), strict=True)
+        pairs = zip(group_runs, np.split(given, count, -1), strict=True)
+        sources, weights, biases = zip(
+            *(group_back(d, further) for (_, group_back), d in pairs), strict=True
+        )
         source = np.concatenate(sources, -1) if further else None
         return source, np.concatenate(weights), np.concatenate(biases)
 
-    return np.concatenate([result for result, _ in found], -1), back
+    return np.concatenate([result for result, _ in group_runs], -1), back
 
 
-def _input_gradient(node: Node, x: Array, given: Array) -> Array:
-    flat = given.reshape(-1, given.shape[3])
+def _input_gradient(node: Node, x: Array, gradient: Array) -> Array:
+    """Return the gradient at a layer's input `x`, given the `gradient` at its sums."""
+    flat = gradient.reshape(-1, gradient.shape[3])
     if node.name == DENSE:
         return np.asarray(flat @ node.weight_array)
     images = _depthwise_input_images(node, x)
     window = Window.of(node.options, node.weight_array.shape[1:3], images)
-    turned = node.weight_array[:, ::-1, ::-1]
+    flipped = node.weight_array[:, ::-1, ::-1]
     if node.name == DEPTHWISE:
         if window.stride == (1, 1):
             found = _apply_depthwise_kernel(
-                _merge_axes(window.backprop_window().patches(given)), turned[0]
+                _merge_axes(window.backprop_window().patches(gradient)), flipped[0]
             )
         else:
             found = window.sum_tap_grads(
-                images, lambda row, column: given * node.weight_array[0, row, column]
+                images, lambda row, column: gradient * node.weight_array[0, row, column]
             )
         copies = images.shape[3] // x.shape[-1]
         return found if copies == 1 else found.reshape(*x.shape, copies).sum(axis=-1)
     if window.stride == (1, 1):
-        weights = turned.transpose(1, 2, 0, 3).reshape(-1, x.shape[-1])
+        weights = flipped.transpose(1, 2, 0, 3).reshape(-1, x.shape[-1])
         return np.asarray(
-            window.backprop_window().patches(given).reshape(-1, len(weights)) @ weights
+            window.backprop_window().patches(gradient).reshape(-1, len(weights)) @ weights
         )
-    shape = (*given.shape[:3], -1)
+    shape = (*gradient.shape[:3], -1)
     return window.sum_tap_grads(
         images, lambda row, at: (flat @ node.weight_array[:, row, at]).reshape(shape)
     )

@@ -170,7 +170,8 @@ class KerasModel:
     def to_tflite(self, *, unrolled: bool) -> tuple[bytes, Any]:
         """Convert the Keras model as `convert` does; `unrolled` unrolls its recurrent layers.
 
-        So does a mask: released modules take new weights only for the unrolled layers.
+        A model with a mask is always unrolled, since released modules of such a model take new
+        weights only for the unrolled layers.
         """
         every = self._model._flatten_layers()
         unrolled |= any(hasattr(x, "mask_value") or getattr(x, "mask_zero", False) for x in every)

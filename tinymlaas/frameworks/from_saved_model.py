@@ -27,16 +27,17 @@ _SERVING = "serving_default"
 # A graph is a program that may read and write files, use the network and call Python ("Using
 # TensorFlow Securely", SECURITY.md). The sandbox contains it, but models that try are refused
 # before.
-_OUTSIDE = re.compile(
+_EXTERNAL_ACCESS_OPERATORS = re.compile(
     "File|Reader|PyFunc|Print|Dataset|Iterator|Summary|Debug|Remote|Collective|RecordInput"
     "|LoadAndRemap|DistributedSave|^(Save|Restore|Send|Recv|MergeV2Checkpoints)"
 )
 # Every SavedModel restores its variables with these; signatures that compute do not need them.
-_OWN = frozenset(("SaveV2", "RestoreV2", "MergeV2Checkpoints", "ShardedFilename"))
+_CHECKPOINT_OPERATORS = frozenset(("SaveV2", "RestoreV2", "MergeV2Checkpoints", "ShardedFilename"))
 
 
 def is_saved_model(data: bytes) -> bool:
     """Return whether `data` begins like a ZIP file of a SavedModel."""
+    # The name of a ZIP file's first member follows a header of 30 bytes.
     return data.startswith(b"PK\x03\x04") and data[30 : 30 + len(GRAPH)] == GRAPH.encode()
 
 
@@ -58,7 +59,9 @@ class SavedModel:
         _unpack(data, name, folder)
         self._tf = libraries.import_tensorflow()
         self.reference = f"TensorFlow {libraries.version('tensorflow')}"
-        _reject_external_access(_read_operator_types(folder / GRAPH, name), name, own=_OWN)
+        _reject_external_access(
+            _read_operator_types(folder / GRAPH, name), name, own=_CHECKPOINT_OPERATORS
+        )
         try:
             self._loaded = self._tf.saved_model.load(str(folder))  # keeps its variables alive
         except Exception as error:  # a forged graph or checkpoint may raise anything
@@ -74,19 +77,19 @@ class SavedModel:
             input_spec(key, list(spec.shape), spec.dtype.name, name, shapes.get(key))
             for key, spec in given.items()
         )
-        self._names = [spec.name for spec in inputs]
-        self._answers = list(self._signature.structured_outputs)
+        self._input_names = [spec.name for spec in inputs]
+        self._output_names = list(self._signature.structured_outputs)
         answers = self._call_signature(*[np.zeros(spec.shape, spec.dtype.value) for spec in inputs])
         outputs = tuple(
             TensorSpec(name=key, shape=tuple(answer.shape), dtype=DType(answer.dtype.name))
-            for key, answer in zip(self._answers, answers, strict=True)
+            for key, answer in zip(self._output_names, answers, strict=True)
         )
         self.boundary = ModelInterface(inputs, outputs)
 
     def _call_signature(self, *inputs: Any) -> list[Any]:
         values = map(self._tf.convert_to_tensor, inputs)
-        answers = self._signature(**dict(zip(self._names, values, strict=True)))
-        return [answers[name] for name in self._answers]
+        answers = self._signature(**dict(zip(self._input_names, values, strict=True)))
+        return [answers[name] for name in self._output_names]
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:
         """Run the SavedModel's signature on one sample, and return its float outputs."""
@@ -134,7 +137,7 @@ def _iter_node_types(graph: Any) -> Iterator[str]:
 
 
 def _reject_external_access(kinds: Any, name: str, own: frozenset[str] = frozenset()) -> None:
-    found = sorted({kind for kind in kinds if _OUTSIDE.search(kind)} - own)
+    found = sorted({kind for kind in kinds if _EXTERNAL_ACCESS_OPERATORS.search(kind)} - own)
     if found:
         raise UnsupportedModel(
             f"{name}: its graph accesses files, data sets, Python or other machines "

@@ -79,12 +79,12 @@ def _trace(live: _LiveModel, samples: UserSamples) -> Conversion:
     if samples.quantises and any("SEQUENCE" in name for name in operators):
         conversion = ComparedConversion(live, _NAME, unrolled=True)  # fused, it has no int8 form
     inputs, weakness = conversion.compare_on_generated()
-    own = conversion.compare_on_samples(samples)
+    compared_samples = conversion.compare_on_samples(samples)
     return Conversion(
         add_mark(conversion.inspected.model, live.reference, inputs),
-        own,
+        compared_samples,
         layer_names=live.name_layers(conversion.frozen),
-        notes=(*live.boundary.notes, *(() if own else weakness)),
+        notes=(*live.boundary.notes, *(() if compared_samples else weakness)),
         is_keras=True,
         is_quantised=is_quantised(conversion.inspected.summary),
     )
@@ -187,6 +187,8 @@ class _LiveModel(KerasModel):
 
         self.object = model
         self._tf = tf
+        # How the model's outputs are nested. `_call_keras` records it, and the base class calls
+        # that before it asks `_name_outputs`.
         self._result = None
         self._structure, self._tensors = self._find_inputs(example, samples)
         policies = [each.dtype_policy for each in model._flatten_layers()]

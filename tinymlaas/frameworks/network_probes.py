@@ -31,10 +31,12 @@ Differentiable = Callable[[Sequence[Array]], tuple[list[Array], Backward]]
 MAX_SEARCHED_CLASSES = 32
 _MAX_STEPS = 192
 _MAX_STEPS_FOR_A_CLASS = 24
-# of an input's spread
+# The class search's first step, as a share of an input's spread, and its growth in each step.
 _FIRST_STEP = 0.1
 _STEP_GROWTH = 1.1
-_FAR = 1024.0  # so far from zero that float32 resolves a small scale beside a large offset
+# The second point at which slopes are measured. It is so far from zero that float32 resolves a
+# small scale beside a large offset.
+_FAR_INPUT = 1024.0
 _MIN_PROBABILITY = 1e-36  # whose inverse is a float32
 _ADVICE = "give real samples with --data FILE; they need no labels"
 
@@ -66,9 +68,9 @@ def find_learnt_ranges(front: Differentiable, like: Sequence[Array]) -> list[Inp
 
     with suppress(Exception), np.errstate(all="ignore"):  # a user's layer may raise anything
         ranges = []
-        at_zero, far = (find_slopes([value] * len(like)) for value in (0.0, _FAR))
+        at_zero, far = (find_slopes([value] * len(like)) for value in (0.0, _FAR_INPUT))
         for first, second in zip(at_zero, far, strict=True):
-            curvature = (second - first) / _FAR
+            curvature = (second - first) / _FAR_INPUT
             used = curvature > 0
             spread = np.where(used, curvature**-0.5, 1)
             ranges.append(InputRange(np.where(used, -first / curvature, 0), spread))
@@ -97,10 +99,12 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
     inputs, even those that missed their class; none if the model has no class scores or no
     gradients.
     """
-    place = next((at for at, y in enumerate(outputs[0]) if _is_float(y) and _is_row(y)), None)
-    if place is None:
+    score_output = next(
+        (at for at, y in enumerate(outputs[0]) if _is_float(y) and _is_row(y)), None
+    )
+    if score_output is None:
         return []
-    values = np.array([each[place].ravel() for each in outputs])
+    values = np.array([each[score_output].ravel() for each in outputs])
     if values.shape[1] > MAX_SEARCHED_CLASSES and not _are_probabilities(values):
         return []
     threshold = 0.5 * _are_probabilities(values)
@@ -109,20 +113,20 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
         scores = np.log(np.maximum(scores, _MIN_PROBABILITY))
     margins = scores - scores.max(axis=1, keepdims=True)
     spreads = [np.std(each, axis=0) for each in zip(*calls, strict=True)]
-    found = []
-    steps = 0
+    new_inputs = []
+    total_steps = 0
     with suppress(Exception):  # not every operator has a gradient
         for wanted in range(min(scores.shape[1], MAX_SEARCHED_CLASSES)):
             inputs = calls[int(margins[:, wanted].argmax())]
             results, backward = model(inputs)
             for step in range(_MAX_STEPS_FOR_A_CLASS):
-                own = _to_class_scores(results[place].reshape(1, -1), threshold)[0]
-                if step and (own.argmax() == wanted or steps >= _MAX_STEPS):
+                class_scores = _to_class_scores(results[score_output].reshape(1, -1), threshold)[0]
+                if step and (class_scores.argmax() == wanted or total_steps >= _MAX_STEPS):
                     break
                 weights = [np.zeros_like(y) for y in results]
-                weights[place] += _weigh_lead(own, wanted, results[place])
+                weights[score_output] += _weigh_lead(class_scores, wanted, results[score_output])
                 size = _FIRST_STEP * _STEP_GROWTH**step
-                steps = steps + 1
+                total_steps = total_steps + 1
                 moved = [
                     (x + size * spread * np.sign(slope)).astype(x.dtype) if _is_float(x) else x
                     for x, spread, slope in zip(inputs, spreads, backward(weights), strict=True)
@@ -132,8 +136,8 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
                     break
                 inputs = moved
             if not any(inputs is each for each in calls):
-                found.append(inputs)
-    return found
+                new_inputs.append(inputs)
+    return new_inputs
 
 
 def _weigh_lead(scores: Array, wanted: int, output: Array) -> Array:

@@ -18,7 +18,7 @@ from tinymlaas.samples.readers.formats.python_objects import take_first_sample
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_USER_SAMPLES = 256
-"""Of each file."""
+"""At most so many samples of each file are compared."""
 STATEFUL_CALLS = 64
 """The generated inputs of a model with state, which are given in a row."""
 ROUNDING_TOLERANCES = {"float16": 0.02, "bfloat16": 0.1}

@@ -43,7 +43,7 @@ from tinymlaas.models.onnx.graph import parse_onnx, runtime_inputs
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary_fields import module_dtype
 
-_CALLS = 16
+_GENERATED_CALLS = 16
 _FLOAT_TOLERANCE = 1e-3  # of an output's range; sums of floats may be in another order
 # On a processor without VNNI these add pairs of products in 16 bits, which saturate.
 _SATURATING_ENGINES = ("x86", "fbgemm", "onednn")
@@ -61,22 +61,28 @@ def compare_with_pytorch(
         UnsupportedModel: their outputs differ, or onnxruntime cannot run the exported model.
     """
     comparison = _Comparison(model, module, example, states)
-    varied = vary_example(example, STATEFUL_CALLS if states else _CALLS)
+    varied = vary_example(example, STATEFUL_CALLS if states else _GENERATED_CALLS)
     calls = [to_arrays(each) for each in varied]
     outputs = comparison.check(calls, "")
-    counted = list(outputs)
+    all_outputs = list(outputs)
     # The example may lie far outside the learnt ranges, where large outputs would hide a fault.
     if learnt := _draw_in_learnt_ranges(module, example, calls):
         with suppress(IndexError, RuntimeError):
             calls, outputs = learnt, comparison.check(learnt, "")
-            counted += outputs
+            all_outputs += outputs
     if comparison.is_exact and not states and all(map(are_finite, outputs)):
-        found = search_classes(differentiate(module, example), calls, outputs)
-        counted += comparison.check([*calls, *found], "")[len(calls) :] if found else []
-    own = 0
+        class_inputs = search_classes(differentiate(module, example), calls, outputs)
+        all_outputs += (
+            comparison.check([*calls, *class_inputs], "")[len(calls) :] if class_inputs else []
+        )
+    compared_samples = 0
     for given in read_user_samples(samples, comparison.inputs, in_order=bool(states)):
-        own += comparison.check_if_accepted(given)
-    return len(counted), own, () if own else describe_weakness(counted, "PyTorch")
+        compared_samples += comparison.check_if_accepted(given)
+    return (
+        len(all_outputs),
+        compared_samples,
+        () if compared_samples else describe_weakness(all_outputs, "PyTorch"),
+    )
 
 
 def _draw_in_learnt_ranges(

@@ -75,6 +75,7 @@ def _guess_examples(first: Mapping[str, Array]) -> Iterator[object]:
         yield tuple(first.values()) if by_position else dict(first)
         return
     ((name, x),) = first.items()
+    # A sample that is not float is tried as it is, and then as float32.
     for each in (x, x.astype(np.float32))[: 1 if x.dtype.kind == "f" else 2]:
         yield each
         yield {name: each}

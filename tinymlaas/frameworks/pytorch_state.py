@@ -74,19 +74,21 @@ def observe_written_buffers(module: Any, calls: Sequence[Callable[[], object]]) 
         attributes = _record(_attributes(module))
         for call in later:
             call()
-        now = _tensors_by_name(module)
-        for name in _changed_names(tensors, now):
+        current = _tensors_by_name(module)
+        for name in _changed_names(tensors, current):
             if name in dict(module.named_parameters()):
                 raise _misplaced_state_error(name, "is a parameter")
             if name not in layouts:
                 raise _misplaced_state_error(name, "is None before the first call")
-            if layouts[name] != (now[name].shape, now[name].dtype):
+            if layouts[name] != (current[name].shape, current[name].dtype):
                 raise _misplaced_state_error(name, "changes its shape or type")
         for name in _changed_names(attributes, _attributes(module)):
             if _is_read_before_written(module, name, first):
                 raise _misplaced_state_error(name, "is no buffer")
-        written = _changed_names(at_start, now)
-        return [name for name in written if layouts[name] == (now[name].shape, now[name].dtype)]
+        written = _changed_names(at_start, current)
+        return [
+            name for name in written if layouts[name] == (current[name].shape, current[name].dtype)
+        ]
 
 
 def expose_state(
@@ -108,6 +110,7 @@ def expose_state(
     finite = {name for name, x in initial.items() if x.is_floating_point() and x.isfinite().all()}
 
     def begin(name: str, given: Any, started: Any) -> Any:
+        """Return the `given` state, or the initial content of the buffer unless `started` is 1."""
         first = initial[name]
         started = started.reshape([1] * given.dim())
         if name in finite:
@@ -116,13 +119,13 @@ def expose_state(
 
     def forward(self: Any, *tensors: Any) -> tuple[Any, ...]:
         args, kwargs = replace_tensors(example, tensors[: -len(state)])
-        now = {name: x.clone() for name, x in zip(state, tensors[-len(state) :], strict=True)}
-        started = now.pop(STARTED, None)
-        now |= {name: begin(name, now[name], started) for name in initial}
-        # This also puts into `now` what the module assigns to its buffers.
-        result = torch.func.functional_call(self.inner, now, args, kwargs)
+        current = {name: x.clone() for name, x in zip(state, tensors[-len(state) :], strict=True)}
+        started = current.pop(STARTED, None)
+        current |= {name: begin(name, current[name], started) for name in initial}
+        # This also puts into `current` what the module assigns to its buffers.
+        result = torch.func.functional_call(self.inner, current, args, kwargs)
         flag = [] if started is None else [(started + 1).clamp(max=1)]
-        return (*list_tensors(result), *now.values(), *flag)
+        return (*list_tensors(result), *current.values(), *flag)
 
     stateless = type("Stateless", (torch.nn.Module,), {"forward": forward})()
     stateless.inner = module

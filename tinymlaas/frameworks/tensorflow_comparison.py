@@ -29,8 +29,8 @@ from tinymlaas.models.state_pairs import find_declared_pairs
 from tinymlaas.models.summary import InspectedModel, inspect
 from tinymlaas.quantise.source_model import NEAR, ModelInterface, reject_different_outputs
 
-_CALLS = 8
-_READINGS = (DType.UINT8, DType.INT8, DType.INT16)  # wider integers are indices of tables
+_GENERATED_CALLS = 8
+_SENSOR_DTYPES = (DType.UINT8, DType.INT8, DType.INT16)  # wider integers are indices of tables
 
 
 class TensorFlowModel(Protocol):
@@ -67,8 +67,8 @@ class ComparedConversion:
             self.inspected, self.frozen = _convert(model, name, unrolled=unrolled)
         except UnsupportedModel:
             self.inspected, self.frozen = _convert(model, name, unrolled=True)
-        self._rounds = is_quantisation_aware(self.frozen)
-        self._tolerance = QUANTISED_TOLERANCE if self._rounds else model.tolerance
+        self._is_quantisation_aware = is_quantisation_aware(self.frozen)
+        self._tolerance = QUANTISED_TOLERANCE if self._is_quantisation_aware else model.tolerance
         self._inputs, self._state = split_inputs(model.boundary)
 
     def compare_on_generated(self) -> tuple[int, tuple[str, ...]]:
@@ -164,7 +164,7 @@ def generate_inputs(model: TensorFlowModel, frozen: Any = None) -> Calls:
 
     def draw(spec: TensorSpec, learnt: InputRange | None, number: int) -> Array:
         values = generator.random(spec.shape)
-        if spec.dtype in _READINGS and _is_cast_to_float(frozen, specs.index(spec)):
+        if spec.dtype in _SENSOR_DTYPES and _is_cast_to_float(frozen, specs.index(spec)):
             limits = np.iinfo(spec.dtype.value)
             values = limits.min + values * (limits.max - limits.min)
         elif spec.dtype is not DType.FLOAT32:
@@ -179,7 +179,7 @@ def generate_inputs(model: TensorFlowModel, frozen: Any = None) -> Calls:
 
     return [
         [draw(spec, learnt, number) for spec, learnt in zip(specs, ranges, strict=False)]
-        for number in range(STATEFUL_CALLS if state else _CALLS)
+        for number in range(STATEFUL_CALLS if state else _GENERATED_CALLS)
     ]
 
 
@@ -196,6 +196,7 @@ def _find_ranges(specs: Sequence[TensorSpec], frozen: Any) -> Sequence[InputRang
 
 
 def _is_cast_to_float(frozen: Any, place: int) -> bool:
+    """Return whether the integer input at `place` is used as numbers, and not as indices."""
     readers = frozen.inputs[place].consumers() if frozen else ()
     is_gathered = frozen and any("Gather" in each.type for each in frozen.graph.get_operations())
     return not is_gathered and any(each.outputs[0].dtype.is_floating for each in readers)

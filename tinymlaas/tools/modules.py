@@ -480,17 +480,17 @@ def run_samples(
     if detector is not None:
         detection.check_module(detector, manifest, tensors.classes)
     sequence = sequence or manifest.is_streaming
-    beside = None
+    run_original = None
     if original is not None:
         from tinymlaas.tools.running.original_model import open_original, original_outputs
 
         model = open_original(Path(original), manifest, checked.asked)
-        beside = partial(original_outputs, model, tensors, sequence=sequence)
-    piecewise = BatchRunner(
+        run_original = partial(original_outputs, model, tensors, sequence=sequence)
+    runner = BatchRunner(
         manifest,
         tensors,
         _choose_runner(archive, on_board, sequence=sequence),
-        beside,
+        run_original,
         sequence,
         progress or Silent(),
         on_board is not None,
@@ -498,7 +498,7 @@ def run_samples(
     )
     pack = partial(pack_samples, name="data", known=tensors.column_order)
     given = Path(data) if isinstance(data, str | PathLike) else pack(data)
-    outcome = piecewise.run_on_data(given, limit)
+    outcome = runner.run_on_data(given, limit)
     loaded = outcome.loaded
     ran = outcome.ran
     expected = outcome.expected
@@ -533,7 +533,7 @@ def run_samples(
         )
     remarks += _describe_how_it_ran(archive, ran, sequence=sequence)
     outputs = [[tensor.ravel().tolist() for tensor in sample] for sample in ran.outputs]
-    steps = tuple(spec.quantization for spec in tensors.outputs)
+    quantizations = tuple(spec.quantization for spec in tensors.outputs)
     return RunReport(
         samples=len(ran.outputs),
         accuracy=None if accuracy_metric is None else accuracy_metric.module.value,
@@ -550,7 +550,7 @@ def run_samples(
                 outcome, tensors, None if accuracy_metric is None else judged, logit=logit
             )
         ),
-        output_quantization=steps if any(steps) else None,
+        output_quantization=quantizations if any(quantizations) else None,
         evaluation=evaluation,
         milliseconds=ran.milliseconds,
         cycles=ran.cycles,
@@ -595,8 +595,10 @@ def _per_file_results(
     label are not among the `judged`.
     """
     loaded = outcome.loaded
+    # The outputs of file i are those from edges[i] up to edges[i + 1].
     edges = [*(loaded.starts or range(len(outcome.files))), len(outcome.ran.outputs)]
     names = tensors.class_names(loaded.output)
+    # For each judged unit, its label and its predicted class; None if its label is foreign.
     classes = list[list[str] | None]()
     if outcome.files and judged is not None and loaded.labels is not None:
         is_judged = loaded.labels != UNJUDGED

@@ -122,23 +122,25 @@ def number_categories(model: Any, count: int) -> NumberedModel:
     Raises:
         UnsupportedModel: a column has too many categories.
     """
-    found = NumberedModel(
+    numbered = NumberedModel(
         model if tree_estimators.is_tree_estimator(model) else copy.deepcopy(model)
     )
-    uses = trace_columns(found.model, count)
-    found.dropped = sorted(set(range(count)).difference(*(sources for _, sources in uses)))
+    uses = trace_columns(numbered.model, count)
+    numbered.dropped = sorted(set(range(count)).difference(*(sources for _, sources in uses)))
     for step, sources in uses:  # first, since trees know a category by its place in their own list
-        _add_tree_categories(found, step, sources)
+        _add_tree_categories(numbered, step, sources)
     for step, sources in uses:
         if is_kind(step, *ENCODERS):
             for values, source in zip(step.categories_, sources, strict=False):
                 if source is not None and _has_text(values):
-                    found.texts.setdefault(source, TextColumn()).add(values)
+                    numbered.texts.setdefault(source, TextColumn()).add(values)
     # A step may be used several times, but is prepared once.
     for step, sources in {id(step): (step, sources) for step, sources in uses}.values():
-        texts = {at: found.texts[each] for at, each in enumerate(sources) if each in found.texts}
+        texts = {
+            at: numbered.texts[each] for at, each in enumerate(sources) if each in numbered.texts
+        }
         prepare_step(step, texts)
-    return found
+    return numbered
 
 
 def prepare_step(step: Any, texts: Mapping[int, TextColumn] | None = None) -> None:
@@ -153,7 +155,7 @@ def prepare_step(step: Any, texts: Mapping[int, TextColumn] | None = None) -> No
         _tabulate_encoder(step, texts or {})
 
 
-def _add_tree_categories(found: NumberedModel, step: Any, sources: Sources) -> None:
+def _add_tree_categories(numbered: NumberedModel, step: Any, sources: Sources) -> None:
     has_categories = library_of(step) != SKLEARN or hasattr(step, "is_categorical_")
     if not (tree_estimators.is_tree_estimator(step) and has_categories):
         return
@@ -162,9 +164,9 @@ def _add_tree_categories(found: NumberedModel, step: Any, sources: Sources) -> N
         if source is None:
             continue
         if trees.from_pandas and feature in trees.categories:
-            found.categorical[source] = trees.categories[feature]
+            numbered.categorical[source] = trees.categories[feature]
         if feature in trees.texts:
-            column = found.texts.setdefault(source, TextColumn())
+            column = numbered.texts.setdefault(source, TextColumn())
             column.add(trees.texts[feature])
             column.takes_unknown &= library_of(step) != XGBOOST
 
@@ -207,6 +209,7 @@ def _tabulate_encoder(encoder: Any, texts: Mapping[int, TextColumn]) -> None:
             values = [each for each in values if not ignored(each)]  # noqa: PLW2901
         keys = np.array(column.encode(values) if column else values, float)
         output_columns = slice(end - widths[at], end)
+        # For a numeric column, take a number that is larger than every category.
         unknown = _UNKNOWN_TEXT if column else 2 * np.abs(np.nan_to_num(keys)).max() + 1
         try:
             unknown_output = _encode(encoder, valid_row, at, [unknown])[:, output_columns]

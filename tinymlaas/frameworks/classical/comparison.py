@@ -21,10 +21,14 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import OnnxReference
 
 _TOLERANCE = 2e-4  # of the range of an output
-_FLOAT32 = 1e-6  # of a value: what adding a large offset in float32 costs
-_TIE = 1e-5  # between two probabilities
-_SHAKES = 12  # random directions in which a row is moved, to see whether rounding matters
-_SHAKE = 4e-6  # how far, relative to a value's size and its column's spread
+# A share of the value itself, which is what adding a large offset loses in float32.
+_FLOAT32_TOLERANCE = 1e-6
+# Two classes tie if their scores are closer than this.
+_TIE_MARGIN = 1e-5
+# The number of random directions in which a row is moved, to see whether rounding matters.
+_PERTURBATIONS = 12
+# How far a row is moved, relative to a value's size and its column's spread.
+_PERTURBATION_SIZE = 4e-6
 _MAX_INCONCLUSIVE = 0.1
 _MAX_NAMED_CLASSES = 5
 
@@ -132,7 +136,7 @@ class Comparison:
             # After a label come the scores of its classes, which show a tie.
             if prediction.exact and len(wanted) > 1 and wanted[1].shape[1] > want.shape[1]:
                 best = np.sort(wanted[1], axis=1)
-                tied = differs & (best[:, -1] - best[:, -2] < _TIE)
+                tied = differs & (best[:, -1] - best[:, -2] < _TIE_MARGIN)
                 agree = agree & ~tied
                 differs = differs & ~tied
             if differs.any():
@@ -164,14 +168,17 @@ class Comparison:
         random = np.random.default_rng(0)
         near = rows[differs].astype(float)
         # Whole numbers may be categories, and are exact in float32.
-        steps = _SHAKE * np.nan_to_num(np.abs(near) + np.nanstd(rows, axis=0))
+        steps = _PERTURBATION_SIZE * np.nan_to_num(np.abs(near) + np.nanstd(rows, axis=0))
         steps *= (np.nan_to_num(rows) % 1 != 0).any(axis=0)
-        signs = random.choice((-1.0, 1.0), (_SHAKES, *near.shape))
+        signs = random.choice((-1.0, 1.0), (_PERTURBATIONS, *near.shape))
         try:
-            shaken = [prediction.compute(near + steps * each) for each in (*signs, *-signs)]
+            perturbed = [prediction.compute(near + steps * each) for each in (*signs, *-signs)]
         except Exception:  # as above
             return False
-        low, high = np.min(shaken, axis=0) - bound[differs], np.max(shaken, axis=0) + bound[differs]
+        low, high = (
+            np.min(perturbed, axis=0) - bound[differs],
+            np.max(perturbed, axis=0) + bound[differs],
+        )
         return bool(((low <= got[differs]) & (got[differs] <= high)).all())
 
 
@@ -194,12 +201,13 @@ def find_tolerance(want: Array) -> Array:
     low, middle, high = np.percentile(want, (5, 50, 95), axis=0)
     are_probabilities = want.shape[1] > 1 and want.min() >= 0 and want.max() <= 1
     spread = 1.0 if are_probabilities else np.maximum(high - low, np.abs(want - middle))
-    return np.asarray(_TOLERANCE * spread + _FLOAT32 * np.abs(want) + 1e-12)
+    return np.asarray(_TOLERANCE * spread + _FLOAT32_TOLERANCE * np.abs(want) + 1e-12)
 
 
 def _describe_difference(
     prediction: Prediction, what: str, got: Array, want: Array, differs: Array
 ) -> str:
+    # Rows that agree are scaled by a tiny number, since 0 times an infinite error would be NaN.
     errors = np.nan_to_num(np.abs(got - want), nan=np.inf) * differs[:, None].clip(1e-300)
     worst = np.unravel_index(errors.argmax(), errors.shape)
     return (

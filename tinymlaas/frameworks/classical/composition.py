@@ -32,6 +32,7 @@ from tinymlaas.models.onnx.nodes import Builder
 _FLOAT = 1
 _INT64 = 7
 _ROUNDING = 1e-6  # of a probability in float32
+# The largest denominator for which a threshold is taken to be a share of votes.
 _MAX_VOTERS = 2000
 
 
@@ -164,6 +165,7 @@ class Composer:
         )
 
     def _to_place(self, is_second: str) -> str:
+        """Convert the boolean `is_second` to the class index 0 or 1."""
         place = self.nodes.add("Cast", is_second, to=_INT64)
         return self.nodes.add("Reshape", place, self.nodes.constant([1], np.int64))
 
@@ -186,6 +188,7 @@ class Composer:
         return nodes.add("Reshape", label, nodes.constant([1, 1], np.int64))
 
     def _add_best_of_rest(self, model: Any, source: Source) -> str:
+        """Add the class index of a OneVsRestClassifier: that of the member with the top score."""
         nodes = self.nodes
         method = _choose_score(model.estimators_[0])
         scores = self._concat(
@@ -228,6 +231,7 @@ class Composer:
         return Source(self._concat(parts), unwrap(model.final_estimator_).model.n_features_in_)
 
     def _calibrate(self, pair: Any, source: Source) -> str:
+        """Add the probabilities of one `pair` of a classifier and its calibrators."""
         nodes = self.nodes
         method = _choose_score(pair.estimator)
         is_binary = len(pair.classes) == 2

@@ -26,6 +26,7 @@ _SCALERS = (
 # These steps only output inputs or constants, so float32 adds no error.
 _COPYING = ("SimpleImputer", "OneHotEncoder", "OrdinalEncoder")
 _BOOSTING = ("GradientBoosting", "AdaBoost")
+# The attribute in which `fold_scalers` leaves its record on a tree model.
 _INPUTS = "_tinymlaas_inputs"
 
 
@@ -89,6 +90,7 @@ def _list_members(model: Any) -> list[Any]:
 
 
 def _move_members(model: Any, scale: Scaling | None, products: Products | None) -> None:
+    """Move the thresholds of a boosted model's trees to the unscaled inputs, in place."""
     trees = [each.tree_ for each in _list_members(model)]
     splits = [tree.children_left >= 0 for tree in trees]
     features, values = (

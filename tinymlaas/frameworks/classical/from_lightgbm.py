@@ -35,7 +35,7 @@ def read_trees(model: Any) -> TreeModel:
     dump = booster.dump_model()
     objective, *settings = dump.get("objective", "custom").split()
     slopes = (float(each.partition(":")[2]) for each in settings if each.startswith("sigmoid:"))
-    found = TreeModel(
+    tree_model = TreeModel(
         features=dump["max_feature_idx"] + 1,
         width=dump["num_tree_per_iteration"],
         link=Link.SIGNED_SQUARE if "sqrt" in settings else _LINKS.get(objective, Link.IDENTITY),
@@ -44,37 +44,39 @@ def read_trees(model: Any) -> TreeModel:
     )
     roots = [each["tree_structure"] for each in dump["tree_info"]]
     if dump["average_output"]:
-        found.scale *= found.width / len(roots)
-    _read_categories(booster, dump, found)
+        tree_model.scale *= tree_model.width / len(roots)
+    _read_categories(booster, dump, tree_model)
     # Any one leaf of a tree shows whether its leaves are linear models.
     for root in roots:
         while "left_child" in root:
             root = root["left_child"]  # noqa: PLW2901
-        found.linear |= "leaf_const" in root
+        tree_model.linear |= "leaf_const" in root
     for number, root in enumerate(roots):
-        found.add_tree(root, partial(_read_node, found, number % found.width))
-    return found
+        tree_model.add_tree(root, partial(_read_node, tree_model, number % tree_model.width))
+    return tree_model
 
 
-def _read_categories(booster: Any, dump: Any, found: TreeModel) -> None:
+def _read_categories(booster: Any, dump: Any, tree_model: TreeModel) -> None:
     """Fill in the values of each categorical feature; without a DataFrame they are its codes."""
     names = dump["feature_names"]
     lists = dump.get("pandas_categorical") or []
     for name, info in dump["feature_infos"].items():
         if info["values"]:
-            found.categories[names.index(name)] = range(max(info["values"]) + 1)
+            tree_model.categories[names.index(name)] = range(max(info["values"]) + 1)
     if not lists:
         return
     given = booster.params.get("categorical_column") or booster.params.get("categorical_feature")
-    features = sorted({*found.categories, *(each for each in given or () if isinstance(each, int))})
+    features = sorted(
+        {*tree_model.categories, *(each for each in given or () if isinstance(each, int))}
+    )
     if len(features) != len(lists):
         raise UnsupportedModel(
             "LightGBM does not record which columns had pandas's type 'category' if some of them "
             "are ordered, or others are categorical too: train on their integer codes"
         )
-    found.from_pandas = True
+    tree_model.from_pandas = True
     for feature, values in zip(features, lists, strict=True):
-        found.set_categories(feature, values)
+        tree_model.set_categories(feature, values)
 
 
 def _read_node(model: TreeModel, column: int, node: Any) -> Split | Leaf:

@@ -45,13 +45,13 @@ def read_trees(model: Any) -> TreeModel:
         first = int(len(model.classes_) == 2)  # the other probability is the rest
         width = len(model.classes_) - first
     trees = [each.tree_ for each in getattr(model, "estimators_", [model])]
-    found = TreeModel(model.n_features_in_, width, average=len(trees) > 1)
+    tree_model = TreeModel(model.n_features_in_, width, average=len(trees) > 1)
     for tree in trees:
         names = ("feature", "missing_go_to_left", "children_left", "children_right", "threshold")
         splits = list(zip(*(getattr(tree, name).tolist() for name in names), strict=True))
         values = tree.value.reshape(tree.node_count, -1)[:, first:]
-        found.add_tree(0, partial(_read_node, splits, values))
-    return found
+        tree_model.add_tree(0, partial(_read_node, splits, values))
+    return tree_model
 
 
 def _read_node(splits: list[Any], values: Any, node: int) -> Split | Leaf:
@@ -60,7 +60,7 @@ def _read_node(splits: list[Any], values: Any, node: int) -> Split | Leaf:
 
 
 def _read_histogram_boosting(model: Any) -> TreeModel:
-    found = TreeModel(
+    tree_model = TreeModel(
         features=model.n_features_in_,
         width=model.n_trees_per_iteration_,
         link=_LINKS.get(type(model._loss.link).__name__, Link.IDENTITY),
@@ -68,16 +68,16 @@ def _read_histogram_boosting(model: Any) -> TreeModel:
         data_side=-1,
         double=True,
     )
-    order = list(range(found.features))
+    order = list(range(tree_model.features))
     if model.is_categorical_ is not None:  # the model puts these columns first, and numbers them
         order.sort(key=lambda feature: not model.is_categorical_[feature])
         lists = model._preprocessor.named_transformers_["encoder"].categories_
         for feature, values in zip(order, lists, strict=False):
-            found.set_categories(feature, values)
+            tree_model.set_categories(feature, values)
     for predictors in model._predictors:
         for column, tree in enumerate(predictors):
-            found.add_tree(0, partial(_read_histogram_node, found, order, tree, column))
-    return found
+            tree_model.add_tree(0, partial(_read_histogram_node, tree_model, order, tree, column))
+    return tree_model
 
 
 def _read_histogram_node(
@@ -96,6 +96,7 @@ def _read_histogram_node(
     members = [
         value
         for code, value in enumerate(model.categories[feature])
+        # The bit of a category is set if it goes left.
         if bits[code // 32] >> code % 32 & 1 != missing_left
     ]
     children = (right, left) if missing_left else (left, right)

@@ -34,7 +34,7 @@ def read_trees(model: Any) -> TreeModel:
     sizes = learner["learner_model_param"]
     forest = boosting.get("gbtree", boosting)["model"]
     link = _LINKS.get(learner["objective"]["name"], Link.IDENTITY)
-    found = TreeModel(
+    tree_model = TreeModel(
         features=int(sizes["num_feature"]),
         width=max(int(sizes["num_class"]), int(sizes.get("num_target", 1))),
         link=link,
@@ -42,16 +42,18 @@ def read_trees(model: Any) -> TreeModel:
         data_side=1,
         zero_is_missing=takes_sparse_input(model),
     )
-    _read_categories(learner, forest, found)
+    _read_categories(learner, forest, tree_model)
     missing = getattr(model, "missing", None)
     if missing is not None and not np.isnan(missing):
-        found.missing = [missing] * found.features
+        tree_model.missing = [missing] * tree_model.features
     if boosting["name"] == "gblinear":  # one leaf; each feature's weights, and then the biases
-        rows = np.roll(np.reshape(forest["weights"], (-1, found.width)), 1, axis=0)
-        found.linear = True
-        found.base = [found.base[0]] * len(found.base)  # its predict adds the first to all outputs
-        found.add_tree(Leaf(0, rows.T.ravel().tolist()), lambda leaf: leaf)
-        return found
+        rows = np.roll(np.reshape(forest["weights"], (-1, tree_model.width)), 1, axis=0)
+        tree_model.linear = True
+        tree_model.base = [tree_model.base[0]] * len(
+            tree_model.base
+        )  # its predict adds the first to all outputs
+        tree_model.add_tree(Leaf(0, rows.T.ravel().tolist()), lambda leaf: leaf)
+        return tree_model
     trees = forest["trees"]
     # After early stopping an estimator predicts with its best round, and a booster with all.
     if model is not booster and "best_iteration" in learner["attributes"]:
@@ -60,8 +62,10 @@ def read_trees(model: Any) -> TreeModel:
         ]
     weights = boosting.get("weight_drop") or forest.get("weight_drop") or [1.0] * len(trees)
     for tree, column, weight in zip(trees, forest["tree_info"], weights, strict=False):
-        found.add_tree(0, partial(_read_node, found, tree, _category_sets(tree), column, weight))
-    return found
+        tree_model.add_tree(
+            0, partial(_read_node, tree_model, tree, _category_sets(tree), column, weight)
+        )
+    return tree_model
 
 
 def _base_margin(text: str, link: Link) -> list[float]:
@@ -72,18 +76,18 @@ def _base_margin(text: str, link: Link) -> list[float]:
     return list(np.log(base) if link is Link.EXP else base)
 
 
-def _read_categories(learner: Any, forest: Any, found: TreeModel) -> None:
+def _read_categories(learner: Any, forest: Any, tree_model: TreeModel) -> None:
     """Fill in the values of each categorical feature; without a DataFrame they are its codes."""
     encodings = forest.get("cats", {}).get("enc", [])
-    found.from_pandas = bool(encodings)
+    tree_model.from_pandas = bool(encodings)
     for feature, kind in enumerate(learner.get("feature_types", ())):
         if kind != "c":
             continue
         if encodings:
-            found.set_categories(feature, _read_encoding(encodings[feature]))
+            tree_model.set_categories(feature, _read_encoding(encodings[feature]))
         else:
             codes = (code for tree in forest.get("trees", ()) for code in tree["categories"])
-            found.categories[feature] = range(max(codes, default=0) + 1)
+            tree_model.categories[feature] = range(max(codes, default=0) + 1)
 
 
 def _read_encoding(encoding: Any) -> list[Any]:

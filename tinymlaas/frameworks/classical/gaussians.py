@@ -68,6 +68,7 @@ def _add_distances(nodes: Builder, x: str, means: Array, factors: Array) -> str:
 
     `factors` are the square roots of the precision matrices, or only their diagonals.
     """
+    # Subtract the float32 part of each mean first, and its small remainder after whitening.
     rounded = means.astype(np.float32)
     apart = nodes.add("Sub", x, nodes.constant(rounded))
     rest = means - rounded

@@ -18,11 +18,12 @@ from tinymlaas.models.arrays import Array
 
 __all__ = ["Feature", "describe_estimator", "describe_trees"]
 
-_ROWS = 128
-_LARGE = 30  # times the default spread
-_HUGE = (1e3, 1e5)
-_HALVINGS = 10
+_BATCH_ROWS = 128
+_LARGE_SPREAD = 30  # times the default spread
+_HUGE_SPREADS = (1e3, 1e5)
+_MAX_BISECTIONS = 10
 _JITTER = 0.03  # of a feature's spread, so that no row is one of the training data
+# The search for a rare class breeds so many generations, each from so many best rows.
 _GENERATIONS = 24
 _PARENTS = 8
 _MAX_SOUGHT_CLASSES = 16
@@ -38,13 +39,13 @@ def generate_rows(features: Sequence[Feature]) -> Iterator[tuple[str, Array]]:
     """
     random = np.random.default_rng(0)
 
-    def draw(column: _DrawColumn = _draw_usual) -> Array:
+    def draw(column: _DrawColumn = _draw_typical) -> Array:
         return _draw_rows(features, random, column)
 
     def replace_some(value: float) -> Array:
         rows = draw()
         allowed = [np.isnan(value) or not each.categories for each in features]
-        shares = random.choice((1 / len(features), 0.3), (_ROWS, 1))
+        shares = random.choice((1 / len(features), 0.3), (_BATCH_ROWS, 1))
         return np.where((random.random(rows.shape) < shares) & allowed, np.float32(value), rows)
 
     yield "ordinary inputs", np.concatenate([draw(), draw()])
@@ -52,7 +53,7 @@ def generate_rows(features: Sequence[Feature]) -> Iterator[tuple[str, Array]]:
     yield "inputs with zeros", replace_some(0.0)
     yield "inputs with missing values", replace_some(np.nan)
     if not all(each.known or each.categories for each in features):
-        yield "large inputs", _draw_rows(_widen(features, _LARGE), random)
+        yield "large inputs", _draw_rows(_widen(features, _LARGE_SPREAD), random)
     if any(each.thresholds for each in features):
         yield "inputs between thresholds", draw(_draw_between_thresholds)
         yield "inputs that lead to leaves", _list_examples(features, random)
@@ -70,12 +71,12 @@ def find_class_rows(
     """
     random = np.random.default_rng(1)
     pool = _Pool(predict)
-    columns = (_draw_usual, _draw_between_thresholds, _draw_from_centre)
-    usual = [_draw_rows(features, random, column) for column in columns]
-    pool.add(np.concatenate([*usual, _list_examples(features, random)]))
-    pool.add(np.where(_are_numeric(features), np.abs(usual[0]), usual[0]))
-    for spread in (_LARGE, *_HUGE):
-        if spread == _LARGE or pool.find_missing(labels):
+    columns = (_draw_typical, _draw_between_thresholds, _draw_from_centre)
+    typical = [_draw_rows(features, random, column) for column in columns]
+    pool.add(np.concatenate([*typical, _list_examples(features, random)]))
+    pool.add(np.where(_are_numeric(features), np.abs(typical[0]), typical[0]))
+    for spread in (_LARGE_SPREAD, *_HUGE_SPREADS):
+        if spread == _LARGE_SPREAD or pool.find_missing(labels):
             pool.add(_draw_rows(_widen(features, spread), random))
     if not pool.parts:
         return
@@ -86,7 +87,7 @@ def find_class_rows(
     groups = np.unique(classes, axis=0, return_inverse=True)[1].ravel()
     # Each class is as likely as any other, and is there at least once.
     shares = 1 / np.bincount(groups)[groups]
-    drawn = random.choice(len(rows), (2, _ROWS), p=shares / shares.sum())
+    drawn = random.choice(len(rows), (2, _BATCH_ROWS), p=shares / shares.sum())
     firsts = np.unique(groups, return_index=True)[1]
     yield "inputs of each class", rows[np.unique(np.r_[firsts, drawn[0]])]
     start, end = drawn[:, groups[drawn[0]] != groups[drawn[1]]]
@@ -146,10 +147,11 @@ def _climb(
         else:
             return
         best = rows[np.argsort(-merits, kind="stable")[:_PARENTS]]
-        parents, mates = best[random.integers(len(best), size=(2, _ROWS))]
-        sizes = 10 ** random.uniform(-2, 0.5, (_ROWS, 1))
+        parents, mates = best[random.integers(len(best), size=(2, _BATCH_ROWS))]
+        sizes = 10 ** random.uniform(-2, 0.5, (_BATCH_ROWS, 1))
         moved = parents + sizes * spreads * random.normal(size=parents.shape)
         fresh = _draw_rows(features, random, _draw_between_thresholds)
+        # Each value of a child is copied from either parent, mutated, or drawn anew.
         sources = random.choice(4, parents.shape, p=(0.4, 0.2, 0.25, 0.15))
         children = np.choose(sources, (parents, mates, moved, fresh)).astype(np.float32)
         pool.add(children)
@@ -167,8 +169,8 @@ def _approach_borders(
     # Categories have no values in between, so only numeric columns are bisected.
     end = np.where(_are_numeric(features), end, start)
     classes = predict(start.astype(float))
-    steps = random.integers(2, _HALVINGS + 1, len(start))
-    for step in range(_HALVINGS):
+    steps = random.integers(2, _MAX_BISECTIONS + 1, len(start))
+    for step in range(_MAX_BISECTIONS):
         middle = (start + end) / 2
         same = (predict(middle.astype(float)) == classes).all(axis=1)
         start = np.where((same & (step < steps))[:, None], middle, start)
@@ -196,8 +198,8 @@ def _widen(features: Sequence[Feature], spread: float) -> list[Feature]:
     return [each if each.known else replace(each, spread=spread) for each in features]
 
 
-def _draw_usual(feature: Feature, random: np.random.Generator, _: Array) -> Array:
-    return random.normal(feature.centre, feature.spread, _ROWS)
+def _draw_typical(feature: Feature, random: np.random.Generator, _: Array) -> Array:
+    return random.normal(feature.centre, feature.spread, _BATCH_ROWS)
 
 
 def _draw_from_centre(feature: Feature, random: np.random.Generator, picks: Array) -> Array:
@@ -211,23 +213,23 @@ def _draw_from_centre(feature: Feature, random: np.random.Generator, picks: Arra
 
 def _draw_between_thresholds(feature: Feature, random: np.random.Generator, picks: Array) -> Array:
     if not feature.thresholds:
-        return _draw_usual(feature, random, picks)
+        return _draw_typical(feature, random, picks)
     inner = np.unique(feature.thresholds)
     stops = np.r_[inner[0] - feature.spread, inner, inner[-1] + feature.spread]
     widths = np.diff(stops)
     # Skip gaps that are only rounding errors: no value lies inside them.
     wide = np.flatnonzero(widths >= min(1e-5 * np.abs(stops).max(), widths.max()))
-    at = random.choice(wide, _ROWS)
-    return np.asarray(stops[at] + widths[at] * random.uniform(0.25, 0.75, _ROWS))
+    at = random.choice(wide, _BATCH_ROWS)
+    return np.asarray(stops[at] + widths[at] * random.uniform(0.25, 0.75, _BATCH_ROWS))
 
 
 def _draw_at_edges(feature: Feature, random: np.random.Generator, picks: Array) -> Array:
-    usual = _draw_usual(feature, random, picks)
+    typical = _draw_typical(feature, random, picks)
     if not feature.edges:
-        return usual
-    below = round_down(random.choice(feature.edges, _ROWS))
+        return typical
+    below = round_down(random.choice(feature.edges, _BATCH_ROWS))
     above = np.nextafter(below, np.float32(np.inf))
-    return np.choose(random.integers(3, size=_ROWS), (usual, below, above))
+    return np.choose(random.integers(3, size=_BATCH_ROWS), (typical, below, above))
 
 
 _DrawColumn = Callable[[Feature, np.random.Generator, Array], Array]
@@ -235,11 +237,11 @@ _DrawColumn = Callable[[Feature, np.random.Generator, Array], Array]
 
 
 def _draw_rows(
-    features: Sequence[Feature], random: np.random.Generator, column: _DrawColumn = _draw_usual
+    features: Sequence[Feature], random: np.random.Generator, column: _DrawColumn = _draw_typical
 ) -> Array:
-    picks = random.random(_ROWS)
+    picks = random.random(_BATCH_ROWS)
     columns = [
-        random.choice(np.array(each.categories, float), _ROWS)
+        random.choice(np.array(each.categories, float), _BATCH_ROWS)
         if each.categories
         else column(each, random, picks)
         for each in features

@@ -18,7 +18,8 @@ from tinymlaas.models.arrays import Array
 
 _CODES = np.arange(-2.0, 8.0)  # the values that the other factors may have before scaling
 _MAX_DECIMALS = 3
-_MAX_FACTOR = 8  # a code that is larger once scaled is too rare, or none of that column
+# A code that is larger than this once scaled is too rare, or does not occur in that column.
+_MAX_FACTOR = 8
 _ROUNDING = 2.0**-23  # two operations in float32
 _DOUBLE_ROUNDING = 1e-12
 
@@ -66,6 +67,7 @@ class Products:
         sizes = abs(wanted) + abs(factors) / 10
         tolerance = (_DOUBLE_ROUNDING if double else _ROUNDING) * sizes
         origins = abs(self._unscale(np.zeros((1, count)))[0][columns])
+        # Bounds on each threshold, which keep a tied product on the side that the library takes.
         low, high = np.full((2, len(pairs)), [[-np.inf], [np.inf]])
         for decimals in range(_MAX_DECIMALS, -1, -1):  # the shortest reading is the likeliest
             readings = near.round(decimals)
@@ -87,6 +89,7 @@ class Products:
 
     def _apply(self, function: Scaling, columns: Array, values: Array) -> Array:
         """Apply a column-wise `function` to `values`, where `values[i]` is from `columns[i]`."""
+        # Lay the values out in a matrix: each goes into the next free row of its column.
         order = np.argsort(columns)
         rows = np.empty_like(columns)
         rows[order] = np.arange(len(order)) - np.searchsorted(columns[order], columns[order])

@@ -17,10 +17,11 @@ from tinymlaas.frameworks.classical.tree_model import TreeModel
 from tinymlaas.frameworks.classical.wrappers import unwrap
 from tinymlaas.models.arrays import Array
 
-_MEMBERS = 32  # of an ensemble, whose features are described
+# Only so many members of an ensemble are examined.
+_MAX_DESCRIBED_MEMBERS = 32
 _MAX_EXAMPLES = 256
 # Attributes of estimators that have rows of their training data, or rows among these.
-_EXAMPLES = (
+_EXAMPLE_ATTRIBUTES = (
     *("support_vectors_", "_fit_X", "X_train_", "cluster_centers_", "centroids_"),
     *("means_", "theta_", "location_", "quantiles_"),
 )
@@ -97,9 +98,11 @@ def _draw_within(bounds: Array, features: Sequence[Feature]) -> Array:
     random = np.random.default_rng(0)
     (low, high) = bounds.swapaxes(0, 1)
     centres, spreads = np.array([(each.centre, each.spread) for each in features]).T
-    usual = random.normal(centres, spreads, low.shape)
+    typical = random.normal(centres, spreads, low.shape)
     inwards = np.minimum(high - low, spreads) * random.uniform(0.3, 0.7, low.shape)
-    return np.where(usual <= low, low + inwards, np.where(usual > high, high - inwards, usual))
+    return np.where(
+        typical <= low, low + inwards, np.where(typical > high, high - inwards, typical)
+    )
 
 
 def describe_estimator(model: Any, features: Sequence[Feature]) -> None:
@@ -180,7 +183,7 @@ def _describe_imputer(step: Any, features: Sequence[Feature], results: Sequence[
 
 def _describe_members(model: Any, features: Sequence[Feature]) -> None:
     calibrated = [each.estimator for each in getattr(model, "calibrated_classifiers_", ())]
-    members = [*getattr(model, "estimators_", ()), *calibrated][:_MEMBERS]
+    members = [*getattr(model, "estimators_", ()), *calibrated][:_MAX_DESCRIBED_MEMBERS]
     subsets = getattr(model, "estimators_features_", ())
     for number, member in enumerate(members):
         first = member[0] if isinstance(member, np.ndarray) else member  # gradient boosting
@@ -198,7 +201,7 @@ def _describe_training_data(model: Any, features: Sequence[Feature]) -> None:
     attributes = {
         name: each for name, each in getattr(model, "__dict__", {}).items() if each is not None
     }
-    rows = next((attributes[name] for name in _EXAMPLES if name in attributes), ())
+    rows = next((attributes[name] for name in _EXAMPLE_ATTRIBUTES if name in attributes), ())
     rows = np.atleast_2d(rows.toarray() if hasattr(rows, "toarray") else rows)
     if rows.shape[1:] == (len(features),):
         _add_examples(features, rows[:: 1 + len(rows) // _MAX_EXAMPLES])

@@ -14,9 +14,11 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 
 LARGEST = float(np.finfo(np.float32).max)
-_WITHIN_ROUNDING = 0.49  # of the way to the next float32
-_SAME = 1e-5  # of that way: what float64 loses in computing a threshold
-_SIGN = 1 << 31
+# A number rounds back to a float32 if it lies this share of the way to the next one.
+_WITHIN_ROUNDING = 0.49
+# What float64 loses in computing a threshold, as a share of the gap between two float32.
+_FLOAT64_ERROR_SHARE = 1e-5
+_SIGN_BIT = 1 << 31
 _LARGEST_BITS = 0x7F7FFFFF
 _MAX_WRITTEN_DIGITS = 6
 
@@ -28,7 +30,7 @@ def round_down(values: Any) -> Any:
     """Round `values` down to float32. As thresholds, they then split float32 inputs as before."""
     wide = np.clip(values, -LARGEST, LARGEST)
     near = wide.astype(np.float32)
-    return np.where(near > wide, _step(near, -1), near)
+    return np.where(near > wide, _next_float32(near, -1), near)
 
 
 def as_written(values: Array) -> Array:
@@ -60,6 +62,7 @@ def place_thresholds(
         return np.asarray(round_down(thresholds))
 
     def seen(values: Array) -> Array:
+        """Return `values` as the training library compares them: scaled, and in its precision."""
         scaled = values if scale is None else scale(values)
         return scaled.astype(float if double else np.float32).astype(float)
 
@@ -72,7 +75,7 @@ def place_thresholds(
         last = _bisect(lambda values: goes_left(values.astype(float)), thresholds.shape)
         # A scaler that is given float32 also computes in it.
         in_float32 = _bisect(goes_left, thresholds.shape) if data_side else last
-    before, after = _step(last, -1), _step(last, 1)
+    before, after = _next_float32(last, -1), _next_float32(last, 1)
     if data_side > 0:  # whatever may be the training value goes right
         last = np.where(goes_left(_lean(last, 1)), last, before)
         return np.asarray(np.minimum(last, in_float32))
@@ -82,7 +85,10 @@ def place_thresholds(
         return written
     # If a threshold is a short decimal number, the training readings were short decimals too.
     gap = seen(after.astype(float)) - seen(last.astype(float))
-    on_decimal = np.minimum(np.abs(low - thresholds), np.abs(high - thresholds)) <= _SAME * gap
+    on_decimal = (
+        np.minimum(np.abs(low - thresholds), np.abs(high - thresholds))
+        <= _FLOAT64_ERROR_SHARE * gap
+    )
     if data_side < 0:  # whatever may be the training value goes left
         last = np.maximum(np.where(goes_left(_lean(after, -1)), after, last), in_float32)
     return np.where(on_decimal, written, last)
@@ -96,7 +102,7 @@ def _bisect(holds: Callable[[Array], Array], shape: tuple[int, ...]) -> Array:
 
     def to_float(ranks: Array) -> Array:
         # Floats of one sign are ordered as their bits are, so 32 halvings find any of them.
-        return np.where(ranks < 0, _SIGN - ranks, ranks).astype(np.uint32).view(np.float32)
+        return np.where(ranks < 0, _SIGN_BIT - ranks, ranks).astype(np.uint32).view(np.float32)
 
     low, high = np.full(shape, -_LARGEST_BITS), np.full(shape, _LARGEST_BITS + 1)
     for _ in range(32):
@@ -106,7 +112,7 @@ def _bisect(holds: Callable[[Array], Array], shape: tuple[int, ...]) -> Array:
     return to_float(low)
 
 
-def _step(values: Array, side: int) -> Array:
+def _next_float32(values: Array, side: int) -> Array:
     return np.asarray(np.nextafter(values, np.float32(side * LARGEST)))
 
 
@@ -116,4 +122,4 @@ def _lean(values: Array, side: int) -> Array:
     They lie below them if `side` is -1, and above them if it is 1.
     """
     wide = values.astype(float)
-    return np.asarray(wide + _WITHIN_ROUNDING * (_step(values, side) - wide))
+    return np.asarray(wide + _WITHIN_ROUNDING * (_next_float32(values, side) - wide))

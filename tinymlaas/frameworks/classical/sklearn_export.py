@@ -26,7 +26,7 @@ from tinymlaas.models.onnx.tree_doubles import round_doubles
 # in onnx.TensorProto
 _INT64 = 7
 _TEXT = 8
-_TABLES = threading.Lock()  # skl2onnx keeps its converters in global tables
+_CONVERTER_TABLES_LOCK = threading.Lock()  # skl2onnx keeps its converters in global tables
 
 # skl2onnx 1.20 imports these only to list their converters, and scikit-learn 1.10 has removed them.
 _REMOVED = ("PassiveAggressiveClassifier", "PassiveAggressiveRegressor")
@@ -41,7 +41,7 @@ def import_skl2onnx() -> None:
     require_libraries(["skl2onnx"])
     from sklearn import linear_model
 
-    with _TABLES:
+    with _CONVERTER_TABLES_LOCK:
         lent = {name: type(name, (), {}) for name in _REMOVED if not hasattr(linear_model, name)}
         vars(linear_model).update(lent)
         try:
@@ -76,7 +76,7 @@ def export_estimator(model: Any, features: int, *, raw_scores: bool = False) -> 
         svm._probA = svm._probB = np.empty(0)
     elif raw_scores and hasattr(model, "predict_proba"):
         options[id(last_step(model))] = {"raw_scores": True}
-    with _TABLES, use_own_converters(parts):
+    with _CONVERTER_TABLES_LOCK, use_own_converters(parts):
         register_own_transformers(parts)
         _reject_unknown_steps(model)
         proto = convert_sklearn(

@@ -31,10 +31,11 @@ _FLOAT = 1
 _INT64 = 7
 _SCALERS = ("StandardScaler", "MinMaxScaler", "RobustScaler", "MaxAbsScaler")
 _FEATURE_MAPS = ("PowerTransformer", "SplineTransformer")
-_NEAR = (0.3, 0.7, 1.1, 1.9, 3.7)
-_FAR = (0.0, 1e-9, 1e-3, 17.0, 230.0, 4.1e4, 1e9)
+# A user's function is tested on these points. The first two give its slope and offset.
+_MODERATE_POINTS = (0.3, 0.7, 1.1, 1.9, 3.7)
+_EXTREME_POINTS = (0.0, 1e-9, 1e-3, 17.0, 230.0, 4.1e4, 1e9)
 # Categories, and what loggers write for a missing reading. A function may treat these specially.
-_CODES = (*range(1001), 9999, 99999, 32767, 32768, 65535, 99.9, 999.9, 9999.9)
+_SPECIAL_VALUES = (*range(1001), 9999, 99999, 32767, 32768, 65535, 99.9, 999.9, 9999.9)
 
 _Write = Callable[[Builder, str], str]
 
@@ -161,9 +162,13 @@ def _add_function(nodes: Builder, function: Any, width: int, x: str, whose: str)
     Two rows give a slope and an offset, and all other rows must then agree. `whose` names the
     function in the refusal.
     """
-    points = np.array([*_NEAR, *_FAR, *np.negative((*_NEAR, *_FAR))])
+    points = np.array(
+        [*_MODERATE_POINTS, *_EXTREME_POINTS, *np.negative((*_MODERATE_POINTS, *_EXTREME_POINTS))]
+    )
     rows = points[:, None] * np.linspace(1, 1.5, width)
-    rows = np.vstack([rows, np.outer([*_CODES, *np.negative(_CODES)], np.ones(width))])
+    rows = np.vstack(
+        [rows, np.outer([*_SPECIAL_VALUES, *np.negative(_SPECIAL_VALUES)], np.ones(width))]
+    )
     with suppress(Exception):  # the user's function may need a DataFrame, or text
         wanted = np.asarray(function(rows.copy()), float).reshape(rows.shape)
         for compute, write in _FUNCTIONS:

@@ -19,7 +19,8 @@ from tinymlaas.models.onnx.nodes import Builder
 ML_DOMAIN = "ai.onnx.ml"
 OPSETS = {"": 17, ML_DOMAIN: 3}
 _INT64 = 7  # in onnx.TensorProto
-_ROUNDING = 2e-6  # of a feature that earlier steps compute in float32, by its largest threshold
+# The error of a feature that earlier steps compute in float32, as a share of its largest threshold.
+_ROUNDING = 2e-6
 
 
 @dataclass(frozen=True)
@@ -108,6 +109,7 @@ class TreeModel:
     data_side: int = 0
     double: bool = False
     threshold: float = 0.5
+    # The attributes of ONNX's TreeEnsembleRegressor, by name, for all trees so far.
     _lists: defaultdict[str, list[Any]] = field(default_factory=lambda: defaultdict(list))
     _trees: int = 0
 

@@ -28,7 +28,7 @@ from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 from tinymlaas.tools.inputs.data_set_summary import is_data_set
 from tinymlaas.tools.outputs.delivery import check_directory, write_file, write_module
 
-_READERS = 8
+_READER_THREADS = 8
 _MAX_FILE_BYTES = 1 << 40
 _SUFFIXES = {"quantised-from": "original", "compressed-from": "original"}
 _LATER = re.compile(r"(\d+(?:\.\d+)*)\+later\b")
@@ -138,7 +138,7 @@ def search(store: ObjectStore, where: str, compiler: str, version: str, build: s
         for info in store.list(prefix):
             if info.key.path.endswith("/module.zip"):
                 copies[info.key.sha256 or ""].append(info.key)
-    with ThreadPoolExecutor(_READERS) as pool:
+    with ThreadPoolExecutor(_READER_THREADS) as pool:
         read = dict(
             zip(copies, pool.map(lambda c: _read_module(store, c), copies.values()), strict=True)
         )
@@ -173,21 +173,21 @@ def _list_digests_of(
     from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
     from tinymlaas.tools.inputs.sample_files import read_samples_each_way
 
-    found = set() if path.is_dir() else {UserFile.at(path, "file", _MAX_FILE_BYTES).digest}
+    digests = set() if path.is_dir() else {UserFile.at(path, "file", _MAX_FILE_BYTES).digest}
     if path.is_dir():
         with contextlib.suppress(Rejection):  # it holds no model
             model = find_model(path, str(path), MAX_FILE_BYTES)
-            found.add(sha256(read_plain_model(model, MAX_FILE_BYTES)))
+            digests.add(sha256(read_plain_model(model, MAX_FILE_BYTES)))
     for is_data in (False, True) if is_folder_or_zipped(path) else ():
         with contextlib.suppress(UsageError):  # it holds no samples
-            ways = read_samples_each_way(path, *class_lists, is_data=is_data, pattern=pattern)
-            found.update(each.digest for each in ways)
-    if not found:
+            packings = read_samples_each_way(path, *class_lists, is_data=is_data, pattern=pattern)
+            digests.update(each.digest for each in packings)
+    if not digests:
         matching = " that match --file-pattern" if pattern else ""
         raise UsageError(
             f"--from {path}: the folder holds neither a SavedModel nor samples{matching}"
         )
-    return found
+    return digests
 
 
 def _list_training_digests(path: Path, pattern: str | None) -> set[str]:
@@ -253,8 +253,9 @@ def _uses(module: Module, compiler: str, within: Callable[[str], bool]) -> bool:
         own = (each.version for each in module.made_by if each.name == module.compiler)
         return within(next(own, module.version))
     first, *_ = module.made_by
-    today = f"{NATIVE}/{WITH_TVM if module.made_by[1:] else PORTABLE}"  # of an older record
-    if first.name == NATIVE and compiler == today:
+    # What an older record of our own compiler would be called today.
+    current_name = f"{NATIVE}/{WITH_TVM if module.made_by[1:] else PORTABLE}"
+    if first.name == NATIVE and compiler == current_name:
         return within(first.version)
     return any(each.name == compiler and within(each.version) for each in module.made_by)
 

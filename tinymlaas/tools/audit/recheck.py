@@ -58,7 +58,8 @@ from tinymlaas.workers.build.verification.reference_outputs import (
 _OVERLAP = "its outputs share bytes with its inputs: read all outputs before you write an input"
 _OVERFLOW = "some inputs of a layer overflow its 32-bit sums ({layers}): compile the model again"
 _UNBOUNDED = "its model's 32-bit sums can overflow ({layers}); only our compiler rules that out"
-_GET_CONVERTED_ONNX = ("ethos-u", "fpga", "iree", "tflm", "xmos")  # by our reader, as TFLite
+# These compilers get an ONNX model only after our reader has converted it to TFLite.
+_COMPILERS_GIVEN_CONVERTED_ONNX = ("ethos-u", "fpga", "iree", "tflm", "xmos")
 
 
 class Finding(StrEnum):
@@ -118,6 +119,10 @@ def recheck(
 def _recheck_archive(
     archive: Archive, store: ObjectStore, scratch: ObjectStore, cache: Path
 ) -> tuple[Finding, tuple[str, ...]]:
+    """Run one module on reference inputs; return the finding, with its reasons or remarks.
+
+    References are cached in `scratch`. Outputs that differ raise `OutputMismatch`.
+    """
     manifest = archive.manifest
     data = _read_source_model(manifest, store)
     if data is None:
@@ -133,8 +138,8 @@ def _recheck_archive(
     ]:
         return Finding.WRONG, ("its input or output shapes differ from the model's",)
     overflow_notes = _check_sums(archive, files)
-    before = manifest.verification
-    if manifest.compiler.name == "tflm" and (before is None or before.level is Level.HOST):
+    recorded = manifest.verification
+    if manifest.compiler.name == "tflm" and (recorded is None or recorded.level is Level.HOST):
         return _check_source_module(archive, job, files, cache)
     if read_record(archive).own_arithmetic is not None:
         return Finding.UNCHECKED, ("its chip has its own arithmetic: only your samples judge it",)
@@ -145,8 +150,8 @@ def _recheck_archive(
     ran = run_archive(
         archive, reference.samples, cache, thorough=True, runners=installed_compiler, shown=shown
     )
-    exact = before is not None and before.numerics.tolerance == 0
-    judge = Verifier(
+    exact = recorded is not None and recorded.numerics.tolerance == 0
+    verifier = Verifier(
         job,
         files,
         None,
@@ -157,9 +162,12 @@ def _recheck_archive(
         excused=_choose_excused(archive, files),
     )
     expected = split_samples(reference.vectors.outputs, reference.vectors.samples)
+    # An output that the module does not have yet (see `added`) is taken from the reference.
     outputs = [[*own, *rest[len(own) :]] for own, rest in zip(ran.outputs, expected, strict=True)]
-    coverage = judge.reverify(reference, outputs, before.numerics.tolerance if before else 0.0)
-    judge.verify_arenas(reference, view, ran.arenas)
+    coverage = verifier.reverify(
+        reference, outputs, recorded.numerics.tolerance if recorded else 0.0
+    )
+    verifier.verify_arenas(reference, view, ran.arenas)
     if is_its_own_reference(job, reference) and reference.facts.second is None:
         return Finding.UNCHECKED, ("only its own interpreter runs its model",)
     return Finding.RIGHT, (
@@ -192,7 +200,7 @@ def _check_sums(archive: Archive, files: ModelFiles) -> tuple[str, ...]:
     is_onnx = summary.format is ModelFormat.ONNX
     (maker, *_), _ = list_build_components(archive)
     # One release recorded `bounded_sums` also for compilers with a reader of their own.
-    read_by_us = maker.name in (*WITH_OUR_ONNX_READER, *_GET_CONVERTED_ONNX)
+    read_by_us = maker.name in (*WITH_OUR_ONNX_READER, *_COMPILERS_GIVEN_CONVERTED_ONNX)
     in_float = is_onnx and archive.manifest.compiler.options.get("integer-onnx") == "off"
     if not summary.quantised or in_float or (read_by_us and read_record(archive).bounded_sums):
         return ()

@@ -54,9 +54,10 @@ from tinymlaas.verify.replay import archive_run, detection
 from tinymlaas.verify.replay.long_runs import choose_fast_runner
 from tinymlaas.verify.run_job import RunResult
 
-_WHO = "detector"
-_USUAL_THRESHOLD = 0.5
-_USUAL_SECONDS = 1.0  # of the tolerance and of the pause, unless the window is longer
+_PROGRESS_NAME = "detector"
+_DEFAULT_THRESHOLD = 0.5
+# The default of the tolerance and of the pause, unless the window is longer.
+_DEFAULT_SECONDS = 1.0
 _MAX_TOLERANCE_SECONDS = 600.0
 _OTHER_CODE = (
     "the new module has other code than the one that was measured, since tinymlaas or a compiler "
@@ -214,90 +215,98 @@ def measure_detector(archive: Archive, request: Request, progress: Progress) -> 
 def _measure(
     archive: Archive, request: Request, progress: Progress, cleanup: ExitStack
 ) -> DetectionReport:
+    """Do the work of `measure_detector`; unpacked recordings last until `cleanup` is closed."""
     configure_sandbox()
     manifest = archive.manifest
     remarks = list[str]()
-    tensors, number = _find_scores(archive, request)
-    spec = tensors.outputs[number]
+    tensors, score_output = _find_scores(archive, request)
+    spec = tensors.outputs[score_output]
     header = read_record(archive).detector
     named = () if request.positive else tensors.classes
-    found = sources.find_recordings(request.recordings, request.events, remarks, named, cleanup)
-    player = Player(manifest, tensors, found)
+    recordings = sources.find_recordings(
+        request.recordings, request.events, remarks, named, cleanup
+    )
+    player = Player(manifest, tensors, recordings)
     window = window_of(manifest.stream, manifest.front_end)
     hop = player.hop_seconds
-    filling = window.hops - 1 if window else 0
-    window_seconds = (filling + 1) * hop
-    usual = max(_USUAL_SECONDS, window_seconds)
-    tolerance = _choose_tolerance(request.tolerance, usual)
+    filling_hops = window.hops - 1 if window else 0
+    window_seconds = (filling_hops + 1) * hop
+    default_seconds = max(_DEFAULT_SECONDS, window_seconds)
+    tolerance = _choose_tolerance(request.tolerance, default_seconds)
     ignore = _ignored_classes(request, header, spec.size, tensors.classes, remarks)
-    detector = _resolve_detector_settings(request, header, ignore, seconds_to_hops(usual, hop))
+    detector = _resolve_detector_settings(
+        request, header, ignore, seconds_to_hops(default_seconds, hop)
+    )
     detector.mask(spec.size, tensors.classes)
     classes = DetectorClasses(
         spec.size, tensors.classes, detector.ignored(spec.size, tensors.classes)
     )
-    progress.stage(_WHO, "reading the labels")
+    progress.stage(_PROGRESS_NAME, "reading the labels")
     rows, folders = player.labels()
-    marks = {mark.label for source in found for mark in source.marks}
-    marks |= {period.label for source in found for period in source.periods}
-    meant, assumed = classes.map_labels_to_classes(marks, folders, request.positive, rows)
-    of_rows = meant | {"": None}  # an empty row lies between events, unlike a mark without a label
+    marks = {mark.label for source in recordings for mark in source.marks}
+    marks |= {period.label for source in recordings for period in source.periods}
+    label_classes, assumed = classes.map_labels_to_classes(marks, folders, request.positive, rows)
+    row_classes = label_classes | {
+        "": None
+    }  # an empty row lies between events, unlike a mark without a label
 
-    lead = filling + max(MAX_SMOOTHED, detector.smooth) - 1
+    # Clips are padded: before, until window and smoothing are full, and after, for the tolerance.
+    lead = filling_hops + max(MAX_SMOOTHED, detector.smooth) - 1
     tail = seconds_to_hops(tolerance, hop)
     total = player.estimate_hop_count(lead, tail)
 
     def advanced(_: int, hops: int) -> None:
         share = f"{min(hops / total, 1):.0%}" if total else f"file {len(player.marked):,}"
-        progress.stage(_WHO, f"playing: {share} of {len(found):,} recordings")
+        progress.stage(_PROGRESS_NAME, f"playing: {share} of {len(recordings):,} recordings")
 
-    progress.stage(_WHO, "preparing the module")
+    progress.stage(_PROGRESS_NAME, "preparing the module")
     runner, described = choose_fast_runner(
         archive,
         from_environment().toolchain_cache,
         modules.installed_compiler,
         simulate=request.simulate,
     )
-    calls = player.calls(meant, of_rows, lead, tail, resumes=runner.resumes)
-    values, machine = _collect_scores(runner.run_in_pieces(calls, advanced), number)
+    calls = player.calls(label_classes, row_classes, lead, tail, resumes=runner.resumes)
+    values, machine = _collect_scores(runner.run_in_pieces(calls, advanced), score_output)
     scores = dataclasses.replace(
         detection.as_scores(values, manifest, player.starts),
         leads=np.array(player.leads),
     )
     # A single score is hit as number 0, but its label is 1, so neither number is a clear name.
     names = (tensors.classes[-1:] or ("event",)) if spec.size == 1 else tensors.classes
-    timeline = HitMatcher(player.marked, scores, hop, tolerance, spec.name, names)
+    matcher = HitMatcher(player.marked, scores, hop, tolerance, spec.name, names)
     if request.should_tune_settings:
-        chosen = _tune_settings(timeline, request, list(classes.ignored), window_seconds, progress)
+        chosen = _tune_settings(matcher, request, list(classes.ignored), window_seconds, progress)
         detector = detector.model_copy(update=chosen._asdict())
-    progress.stage(_WHO, "counting")
+    progress.stage(_PROGRESS_NAME, "counting")
     smoothed = SmoothedScores(scores, detector.smooth, list(classes.ignored))
-    tally = timeline.match_hits(smoothed, smoothed.find_hits(detector.threshold, detector.pause))
-    evaluation = timeline.evaluation(tally)
+    tally = matcher.match_hits(smoothed, smoothed.find_hits(detector.threshold, detector.pause))
+    evaluation = matcher.evaluation(tally)
     judgement = check_user_limits(evaluation, request.limits)
     report = DetectionReport(
-        files=len(found),
-        events=len(timeline),
+        files=len(recordings),
+        events=len(matcher),
         seconds=sum(file.seconds for file in player.marked),
-        background_seconds=timeline.background,
+        background_seconds=matcher.background,
         hop_seconds=hop,
         tolerance=tolerance,
         machine=described or machine,
         detector=Detector(**dict(detector)),
         origin=_settings_origin(request, header),
         evaluation=evaluation,
-        point=timeline.point_at(detector.threshold, tally),
+        point=matcher.point_at(detector.threshold, tally),
         thresholds=tuple(
-            timeline.point_at(
-                each, timeline.match_hits(smoothed, smoothed.find_hits(each, detector.pause))
+            matcher.point_at(
+                each, matcher.match_hits(smoothed, smoothed.find_hits(each, detector.pause))
             )
             for each in sorted({*tuning.candidate_thresholds(scores), detector.threshold})
         ),
-        wrong_hits=tuple(timeline.list_false_accepts(smoothed, tally)),
-        missed=tuple(timeline.list_missed_events(smoothed, tally)),
+        wrong_hits=tuple(matcher.list_false_accepts(smoothed, tally)),
+        missed=tuple(matcher.list_missed_events(smoothed, tally)),
         broken=judgement.broken,
         doubts=judgement.doubts,
     )
-    progress.end(_WHO, "done")
+    progress.end(_PROGRESS_NAME, "done")
     remarks += [*player.remarks, *assumed, *_warnings(report)]
     return _fail_if_all_events_missed(report.model_copy(update={"remarks": tuple(remarks)}))
 
@@ -320,10 +329,10 @@ def _find_scores(archive: Archive, request: Request) -> tuple[ModelTensors, int]
     return tensors, number
 
 
-def _choose_tolerance(requested: float | None, usual: float) -> float:
+def _choose_tolerance(requested: float | None, default: float) -> float:
     """Return the seconds by which a hit may follow its event."""
-    tolerance = usual if requested is None else requested
-    if tolerance > max(_MAX_TOLERANCE_SECONDS, usual):
+    tolerance = default if requested is None else requested
+    if tolerance > max(_MAX_TOLERANCE_SECONDS, default):
         raise UsageError(
             f"--tolerance is at most {_MAX_TOLERANCE_SECONDS:g} s: allow less delay after an event"
         )
@@ -374,7 +383,7 @@ def _resolve_detector_settings(
     Raises:
         UsageError: a setting is out of range.
     """
-    settings = dict(header or Detector(threshold=_USUAL_THRESHOLD, pause=pause))
+    settings = dict(header or Detector(threshold=_DEFAULT_THRESHOLD, pause=pause))
     given = {"threshold": request.threshold, "smooth": request.smooth, "pause": request.pause}
     settings |= {name: value for name, value in given.items() if value is not None}
     try:
@@ -395,22 +404,22 @@ def _settings_origin(request: Request, header: Detector | None) -> Origin:
 
 
 def _tune_settings(
-    timeline: HitMatcher, request: Request, ignored: list[int], window: float, progress: Progress
+    matcher: HitMatcher, request: Request, ignored: list[int], window: float, progress: Progress
 ) -> tuning.DetectorTuning:
-    if not len(timeline) or timeline.background_hours is None:
-        lacking = "background" if len(timeline) else "events"
+    if not len(matcher) or matcher.background_hours is None:
+        lacking = "background" if len(matcher) else "events"
         raise UsageError(
             f"choosing a threshold needs both events and background, and the recordings have no "
             f"{lacking}: add some, or give --threshold"
         )
-    hop = timeline.hop_seconds
+    hop = matcher.hop_seconds
     return tuning.choose_detector_settings(
-        timeline,
+        matcher,
         request.limits,
         ignored,
         tuning.candidate_smoothing_lengths(hop) if request.smooth is None else [request.smooth],
         tuning.candidate_pauses(hop, window) if request.pause is None else [request.pause],
-        lambda smooth: progress.stage(_WHO, f"trying thresholds with --smooth {smooth}"),
+        lambda smooth: progress.stage(_PROGRESS_NAME, f"trying thresholds with --smooth {smooth}"),
     )
 
 

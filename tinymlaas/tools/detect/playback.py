@@ -30,8 +30,8 @@ from tinymlaas.verify.replay.long_runs import Call, Hop
 from tinymlaas.verify.replay.recordings import cut_settings, load_in_parts, load_samples, read_clock
 
 _MAX_NOTES = 20
-_AT_ONCE = 1 << 20  # samples of audio
-# of logs, between reading their labels and playing
+_AUDIO_SAMPLES_AT_ONCE = 1 << 20
+# Limits on the logs that stay in memory between reading their labels and playing them.
 _KEPT_HOPS = 200_000
 _KEPT_BYTES = 64 << 20
 
@@ -204,12 +204,16 @@ class Player:
                         "into parts, or use --compiler native"
                     )
                 done += 1
+                # The module is reset before the first hop of each file.
                 yield hop, not number
 
     def _read_audio_hops(self, source: Source, *, padded: bool) -> Iterator[Hop]:
         """Yield the hops of a WAV file as `run` cuts them; see `CutSettings` for `padded`."""
         cut = replace(
-            cut_settings(self._manifest), at_once=_AT_ONCE, padded=padded, rate=self._audio_rate
+            cut_settings(self._manifest),
+            at_once=_AUDIO_SAMPLES_AT_ONCE,
+            padded=padded,
+            rate=self._audio_rate,
         )
         for part, _ in load_in_parts(_open_recording(source), self._tensors, cut, sandboxed=False):
             yield from part.samples
@@ -236,7 +240,7 @@ class Player:
         ]
 
     def _sensor_log_events(
-        self, source: Source, loaded: Samples, meant: Mapping[str, int | None]
+        self, source: Source, loaded: Samples, label_classes: Mapping[str, int | None]
     ) -> LabelledClip:
         """Return the events of a sensor log, taken from its label file, its rows or its folder
         name.
@@ -247,7 +251,7 @@ class Player:
             if source.marks and source.path.suffix.lower() not in file_types.ARRAY_SUFFIXES:
                 clock = read_clock(self._manifest, _open_recording(source), self._tensors)
             return _label_events(
-                source, seconds, self._tensors.rate or 1.0, meant, self.hop_seconds, clock
+                source, seconds, self._tensors.rate or 1.0, label_classes, self.hop_seconds, clock
             )
         labels = loaded.labels.reshape(len(loaded.labels), -1)[:, 0]
         if isinstance(loaded, Recording) and loaded.ends:  # clips, played one after another
@@ -259,7 +263,7 @@ class Player:
         events = [
             LabelledEvent(edges[at], edges[at + 1], number)
             for at, label in enumerate(labels.tolist())
-            if (number := meant[loaded.words[label]]) is not None
+            if (number := label_classes[loaded.words[label]]) is not None
         ]
         return LabelledClip(source.name, seconds, events)
 
@@ -284,7 +288,7 @@ def _label_events(
     source: Source,
     seconds: float,
     rate: float,
-    meant: Mapping[str, int | None],
+    label_classes: Mapping[str, int | None],
     unplayed: float = 0.0,
     log_clock: LogClock | None = None,
 ) -> LabelledClip:
@@ -297,7 +301,7 @@ def _label_events(
         source: The recording.
         seconds: The duration of the playback.
         rate: The file's samples per second, to convert events that are given in samples.
-        meant: The class number of each label, or None for background, which makes no event.
+        label_classes: The class number of each label, or None for background, which makes no event.
         unplayed: The seconds by which the file may be longer than its playback, because an
             incomplete last hop is dropped. An event may start within them.
         log_clock: The clock of a log with time stamps, which its label file uses.
@@ -312,14 +316,15 @@ def _label_events(
     clock = None if lags is None else lags.sum(axis=0)
 
     def played(time: float) -> float:
+        """Convert a time on the log's own clock to the time in the playback."""
         if lags is None or clock is None:
             return time
         return time - float(np.interp(time, clock, lags[1]))
 
-    if source.folder is not None and (number := meant[source.folder]) is not None:
+    if source.folder is not None and (number := label_classes[source.folder]) is not None:
         events.append(LabelledEvent(0.0, seconds, number))
     for period in source.periods:
-        if (number := meant[period.label]) is not None:
+        if (number := label_classes[period.label]) is not None:
             events.append(LabelledEvent(period.start * seconds, period.end * seconds, number))
     for mark in source.marks:
         times = (mark.start, mark.end)
@@ -331,7 +336,7 @@ def _label_events(
                 f"{file.to_log_timestamp(seconds):,.2f} s; if these are not seconds, say so in a "
                 "heading, as in start_ms or start_sample"
             )
-        if (number := meant[mark.label]) is not None:
+        if (number := label_classes[mark.label]) is not None:
             events.append(LabelledEvent(start, min(end, max(seconds, start)), number))
     return replace(file, events=events)
 

@@ -200,7 +200,7 @@ def _with_table_events(sources: Sequence[Source], events: Path, remarks: list[st
     by_stem = defaultdict[str, list[int]](list)
     for at, source in enumerate(sources):
         by_stem[source.path.stem.casefold()].append(at)
-    strangers: list[MarkedEvent] = []
+    unmatched: list[MarkedEvent] = []
     for mark in marks:
         if not mark.file and len(sources) > 1:
             raise UsageError(
@@ -208,21 +208,23 @@ def _with_table_events(sources: Sequence[Source], events: Path, remarks: list[st
                 "recordings it is for: add a column 'file', or put a label file of the same name "
                 "beside each recording"
             )
-        fitting = _find_by_name(mark.file, sources, by_stem) if mark.file else [0]
-        if len(fitting) > 1:
+        matches = _find_by_name(mark.file, sources, by_stem) if mark.file else [0]
+        if len(matches) > 1:
             raise UsageError(
-                f"{events}, line {mark.line:,}: {len(fitting):,} recordings are called "
+                f"{events}, line {mark.line:,}: {len(matches):,} recordings are called "
                 f"{mark.file[:80]!a}: write their folders too"
             )
-        (own[fitting[0]] if fitting else strangers).append(mark)
+        (own[matches[0]] if matches else unmatched).append(mark)
     for at, named in own.items():
         own[at], others = _split_events_by_folder(named, sources[at], events)
-        strangers += others
-    if strangers:
-        said = f"{len(strangers):,} events are for other recordings, such as {strangers[0].file!a}"
+        unmatched += others
+    if unmatched:
+        message = (
+            f"{len(unmatched):,} events are for other recordings, such as {unmatched[0].file!a}"
+        )
         if not own:
-            raise UsageError(f"{events}: all its {said}")
-        remarks.append(f"{events}: {said}")
+            raise UsageError(f"{events}: all its {message}")
+        remarks.append(f"{events}: {message}")
     return [
         Source(source.path, own[at], events, data=source.data, in_zip=source.in_zip)
         for at, source in enumerate(sources)
@@ -237,6 +239,8 @@ def _split_events_by_folder(
     Raises:
         UsageError: the table has its name in several folders, none of which is its own.
     """
+    # Folders are compared from the innermost outwards. `shared` counts, for each folder path in the
+    # table, how many of its parts agree with those of the recording.
     own = [part.casefold() for part in reversed(Path(os.path.abspath(source.path)).parts[:-1])]
     folders = {mark.file: _normalise_path(mark.file).parts[:-1][::-1] for mark in marks}
     shared = {
@@ -245,17 +249,18 @@ def _split_events_by_folder(
     if len(shared) < 2:  # the recordings may have been moved since the table was made
         return list(marks), []
     most = max(shared.values())
-    fitting = {each for each, count in shared.items() if count == len(each)}
-    fitting = fitting or {each for each, count in shared.items() if count == most}
-    if len(fitting) > 1 and not all(shared[each] == len(each) for each in fitting):
+    matching = {each for each, count in shared.items() if count == len(each)}
+    matching = matching or {each for each, count in shared.items() if count == most}
+    if len(matching) > 1 and not all(shared[each] == len(each) for each in matching):
         raise UsageError(
             f"{events}: has events for {source.path.name} in {len(shared):,} folders, and it is "
             f"not clear which is {source.path}: name its folder as the table does"
         )
-    fitting.add(())
+    # Events that name no folder are always kept.
+    matching.add(())
     return (
-        [mark for mark in marks if folders[mark.file] in fitting],
-        [mark for mark in marks if folders[mark.file] not in fitting],
+        [mark for mark in marks if folders[mark.file] in matching],
+        [mark for mark in marks if folders[mark.file] not in matching],
     )
 
 
@@ -270,14 +275,14 @@ def _find_by_name(name: str, sources: Sequence[Source], by_stem: dict[str, list[
     have the name, the folders in `name` narrow the choice.
     """
     path = _normalise_path(name)
-    fitting = by_stem.get(path.name) or by_stem.get(path.stem) or []
+    matches = by_stem.get(path.name) or by_stem.get(path.stem) or []
     for depth, folder in enumerate(reversed(path.parts[:-1]), 2):
         closer = [
             at
-            for at in fitting
+            for at in matches
             if folder in map(str.casefold, sources[at].path.absolute().parts[-depth : 1 - depth])
         ]
         if not closer:
             break
-        fitting = closer
-    return fitting
+        matches = closer
+    return matches

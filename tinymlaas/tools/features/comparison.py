@@ -45,17 +45,19 @@ def check_features(
     from tinymlaas.samples.features.diagnosis import diagnose
 
     described = signal_features(features)
-    found = described.definition
+    definition = described.definition
     notes = list[str]()
-    clip_at, rate = _load_clip(clip, found, columns, notes)
-    theirs = _read_array(Path(expected)) if isinstance(expected, str | PathLike) else expected
-    report = diagnose(described, clip_at, rate, np.asarray(theirs))
+    clip_at, rate = _load_clip(clip, definition, columns, notes)
+    expected_array = (
+        _read_array(Path(expected)) if isinstance(expected, str | PathLike) else expected
+    )
+    report = diagnose(described, clip_at, rate, np.asarray(expected_array))
     return report.model_copy(update={"notes": (*notes, *report.notes)})
 
 
 def _load_clip(
     clip: ArrayLike | str | PathLike[str],
-    found: Definition,
+    definition: Definition,
     columns: Sequence[str | int] | str | None,
     notes: list[str],
 ) -> tuple[Callable[[float], Array], float]:
@@ -72,18 +74,18 @@ def _load_clip(
     from tinymlaas.samples.readers.formats.wav import is_wav_file, open_wav
 
     path = Path(clip) if isinstance(clip, str | PathLike) else None
-    if path or is_log(clip, found):
-        signal, remarks = read_recording(clip, found, columns, MAX_CLIP_SAMPLES + 1)
+    if path or is_log(clip, definition):
+        signal, remarks = read_recording(clip, definition, columns, MAX_CLIP_SAMPLES + 1)
         notes += remarks
     else:
         signal = np.asarray(clip)
-        signal = signal if found.kind == "motion" else signal.squeeze()
-    if signal.ndim != (2 if found.kind == "motion" else 1):
+        signal = signal if definition.kind == "motion" else signal.squeeze()
+    if signal.ndim != (2 if definition.kind == "motion" else 1):
         raise UsageError(f"give the samples of one clip, not an array of {list(signal.shape)}")
     if signal.size > MAX_CLIP_SAMPLES:
         raise UsageError(f"the clip has more than {MAX_CLIP_SAMPLES:,} samples: a second is enough")
     if path is None or not is_wav_file(path):
-        return lambda _: signal, found.sample_rate
+        return lambda _: signal, definition.sample_rate
 
     def resampled(rate: float) -> Array:
         with open_wav(path) as wav:

@@ -25,9 +25,9 @@ if TYPE_CHECKING:
     from tinymlaas.models.arrays import Array
     from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions, Recording
 
-_AT_ONCE = 1 << 20  # samples
+_SAMPLES_AT_ONCE = 1 << 20
 _MAX_SAMPLES = 1 << 24
-_REPORTED_FILES = 2000
+_FILES_PER_REPORT = 2000
 
 
 @python_interface
@@ -55,11 +55,11 @@ def write_features(
     from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
 
     described = signal_features(features)
-    found = described.definition
+    definition = described.definition
     target = Path(output)
     given = Options(columns=columns, label_column=label_column, group_column=group_column)
     options = to_read_options(replace(given, file_pattern=file_pattern))
-    options = replace(options, rate=found.sample_rate, axes=found.axes)
+    options = replace(options, rate=definition.sample_rate, axes=definition.axes)
     if target.is_dir() or target.suffix.lower() != ".npz":
         raise UsageError(f"cannot write {target}: give the name of a file that ends in .npz")
     with unpack_if_zipped(Path(folder)) as source:
@@ -109,7 +109,7 @@ class _ClipFeatures:
 
         if not folder.is_dir():
             raise UsageError(f"{folder} is not a folder of recordings")
-        self._found = features.definition
+        self._definition = features.definition
         self._name = folder.resolve().name
         self.notes = list[str]()
         self._is_motion = features.kind == "motion"
@@ -122,10 +122,12 @@ class _ClipFeatures:
             raise UsageError(f"{split.folder} has no {'CSV' if self._is_motion else 'WAV'} files")
         self.reader = RecordingReader(split.folder, [(split, files)], options)
         self._is_stated = features.samples is not None
-        self.samples = features.samples or self._found.window
+        self.samples = features.samples or self._definition.window
         if isinstance(files, Folder) and not self._is_stated:
-            self.samples = _median_length([x.frames / x.rate for x in files.files], self._found)
-        if not self._found.frames(self.samples):
+            self.samples = _median_length(
+                [x.frames / x.rate for x in files.files], self._definition
+            )
+        if not self._definition.frames(self.samples):
             raise UsageError(
                 f"clips of {self.samples:,} samples are too short for a frame of features"
             )
@@ -140,7 +142,8 @@ class _ClipFeatures:
         recordings = self._iter_recordings(progress)
         if self._is_motion:
             yield from map(self._compute_motion_features, recordings)
-        while batch := list(islice(recordings, max(_AT_ONCE // self.samples, 1))):
+        # For motion, the line above has used up `recordings`, so this loop runs only for audio.
+        while batch := list(islice(recordings, max(_SAMPLES_AT_ONCE // self.samples, 1))):
             yield self._compute_audio_features(batch)
         if not any(len(each.readings) for each in self._clips):
             raise UsageError(f"no log in {self._name} has the {self.samples:,} readings of a clip")
@@ -155,20 +158,20 @@ class _ClipFeatures:
         from tinymlaas.samples.readers.folders.file_labels import to_labels
         from tinymlaas.samples.readers.training_sets.whole_data_set import number_classes_and_groups
 
-        found = number_classes_and_groups(self._clips)
-        clips = found.recordings
-        counts = [len(each.readings) for each in found.recordings]
+        numbered = number_classes_and_groups(self._clips)
+        clips = numbered.recordings
+        counts = [len(each.readings) for each in numbered.recordings]
         arrays = {
             "files": np.repeat([each.file for each in clips], counts),
             "groups": np.repeat([str(each.group) for each in clips], counts),
         }
         known = [each.labels for each in clips if each.labels is not None]
-        if not found.classes:
+        if not numbered.classes:
             return arrays
         if lacking := next((x.file for x in clips if x.labels is None and len(x.readings)), None):
             raise UsageError(f"{lacking}: has no labels, but other logs do: label or remove it")
         labels = np.concatenate(known).astype(np.int64)
-        classes = to_labels(found.classes)
+        classes = to_labels(numbered.classes)
         if classes.dtype.kind == "U":
             return arrays | {"classes": classes, "labels": labels}
         return arrays | {"labels": classes[labels]}
@@ -177,12 +180,12 @@ class _ClipFeatures:
         total = len(self.reader.files)
         seen = set[str]()
         for recording in self.reader.iter_recordings(self.samples + 1):
-            is_due = recording.file not in seen and not len(seen) % _REPORTED_FILES
-            if total > _REPORTED_FILES and is_due:
+            is_due = recording.file not in seen and not len(seen) % _FILES_PER_REPORT
+            if total > _FILES_PER_REPORT and is_due:
                 progress.stage(self._name, f"file {len(seen) + 1:,} of {total:,}")
             seen.add(recording.file)
             yield recording
-        if total > _REPORTED_FILES:
+        if total > _FILES_PER_REPORT:
             progress.end(self._name, "done")
 
     def _keep_clips(self, recording: Recording, last_steps: Array) -> Array:
@@ -216,7 +219,7 @@ class _ClipFeatures:
                 self.reader.add_note(each.file, f"was {how} to {self.samples:,} samples{hint}")
             self._keep_clips(each, np.zeros(1, int))
         clips = [pad_or_trim(each.readings[:, 0], self.samples) for each in recordings]
-        return extract_features(self._found, np.stack(clips))
+        return extract_features(self._definition, np.stack(clips))
 
     def _compute_motion_features(self, recording: Recording) -> Array:
         import warnings
@@ -225,31 +228,31 @@ class _ClipFeatures:
 
         from tinymlaas.samples.features.extraction import extract_features
 
-        found = self._found
-        frames = self._found.frames(self.samples)
+        definition = self._definition
+        frames = self._definition.frames(self.samples)
         if len(recording.readings) < self.samples:
             self.reader.add_note(
                 recording.file, f"was left out: a clip has {self.samples:,} readings"
             )
-            return np.empty((0, frames, found.width), np.float32)
+            return np.empty((0, frames, definition.width), np.float32)
         with warnings.catch_warnings(record=True) as clipped:
             warnings.simplefilter("always")
             try:
-                rows = extract_features(found, recording.readings)
+                rows = extract_features(definition, recording.readings)
             except UsageError as error:
                 raise UsageError(f"{recording.file}: {error.reasons[0]}") from None
         for warning in clipped:
             self.reader.add_note(recording.file, str(warning.message))
         count = len(rows) // frames
         ends = np.minimum(
-            np.arange(count) * frames * found.hop + self.samples, len(recording.readings)
+            np.arange(count) * frames * definition.hop + self.samples, len(recording.readings)
         )
         kept = self._keep_clips(recording, ends - 1)
-        return np.asarray(rows[: count * frames].reshape(count, frames, found.width)[kept])
+        return np.asarray(rows[: count * frames].reshape(count, frames, definition.width)[kept])
 
 
-def _median_length(seconds: Sequence[float], found: Definition) -> int:
-    samples = round(sorted(seconds)[len(seconds) // 2] * found.sample_rate)
+def _median_length(seconds: Sequence[float], definition: Definition) -> int:
+    samples = round(sorted(seconds)[len(seconds) // 2] * definition.sample_rate)
     if samples > _MAX_SAMPLES:
         raise UsageError(
             f"the recordings have {samples:,} samples, and a clip has at most {_MAX_SAMPLES:,}: "

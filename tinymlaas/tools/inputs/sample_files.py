@@ -35,20 +35,22 @@ def read_samples_each_way(
     from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
 
     pattern = Options(file_pattern=pattern).checked().file_pattern
-    ways: list[tuple[bool, tuple[str, ...]]] = [(False, ()), (True, ())]
+    # Each packing says whether all samples are taken, and has the class names.
+    packings: list[tuple[bool, tuple[str, ...]]] = [(False, ()), (True, ())]
     if is_data:  # only these have labels
-        ways = [(True, named) for named in sorted({(), *map(tuple, class_lists)})]
-    ways = ways[: None if is_folder_or_zipped(path) else 1]
+        packings = [(True, classes) for classes in sorted({(), *map(tuple, class_lists)})]
+    # A plain file is not packed, so one attempt is enough.
+    packings = packings[: None if is_folder_or_zipped(path) else 1]
     errors = []
-    open_way = partial(open_job_path, path, is_data=is_data, pattern=pattern)
-    for whole, named in ways:
+    open_packed = partial(open_job_path, path, is_data=is_data, pattern=pattern)
+    for whole, classes in packings:
         try:
-            yield open_way(whole=whole, classes=named or None)
+            yield open_packed(whole=whole, classes=classes or None)
             if is_folder_or_zipped(path):  # as earlier releases packed it
-                yield open_way(whole=whole, classes=named or None, grouped=False)
+                yield open_packed(whole=whole, classes=classes or None, grouped=False)
         except UsageError as error:
             errors.append(error)
-    if len(errors) == len(ways):
+    if len(errors) == len(packings):
         raise errors[0]
 
 

@@ -17,6 +17,6 @@ def check_chip(profile: DeviceProfile) -> list[tuple[str, str, bool]]:
     from tinymlaas.workers.compilers.fpga.board import find_chip_table_errors, is_fpga_chip_table
 
     chip = profile.chip or {}
-    doubt = bool(from_environment().compilers) or not is_fpga_chip_table(chip)
-    whose = f" (for the built-in compiler {FPGA})" if doubt else ""
-    return [(key, why + whose, doubt) for key, why in find_chip_table_errors(chip)]
+    only_warn = bool(from_environment().compilers) or not is_fpga_chip_table(chip)
+    whose = f" (for the built-in compiler {FPGA})" if only_warn else ""
+    return [(key, why + whose, only_warn) for key, why in find_chip_table_errors(chip)]

@@ -31,7 +31,7 @@ from tinymlaas.tools.model_tools.quantisation import check_output
 
 _FORMATS = {".tflite": ModelFormat.TFLITE, ".onnx": ModelFormat.ONNX}
 _MAX_EFFORT = 50
-_LISTED = 3
+_MAX_LISTED_LOSSES = 3
 
 
 def make_compression_request(
@@ -196,9 +196,9 @@ def _size_limit_violations(form: Form, asked: Request) -> Iterator[str]:
 def _loss_errors(form: Form, asked: Request, plain: Form | None) -> Iterator[str]:
     if form.loss is None:
         return
-    most = asked.goal.max_loss
+    limit = asked.goal.max_loss
     advice = "allow more loss, widen a limit, or give more calibration samples"
-    if plain and plain.loss and not judging.is_acceptable(plain.loss, most, asked.criteria):
+    if plain and plain.loss and not judging.is_acceptable(plain.loss, limit, asked.criteria):
         advice = (
             "the 8-bit form loses too much already, and compression starts from it; `tinymlaas "
             "quantize` can also use int16, but that model is not compressed further"
@@ -206,31 +206,31 @@ def _loss_errors(form: Form, asked: Request, plain: Form | None) -> Iterator[str
     yield from (
         f"--limit: {each}" for each in judging.check_limits(form.loss, asked.criteria).broken
     )
-    lost = _summarise_losses(judging.check_losses(form.loss, most).broken)
-    if most is None:
+    lost = _summarise_losses(judging.check_losses(form.loss, limit).broken)
+    if limit is None:
         if lost and not asked.criteria.accept_loss:
             yield f"the model is damaged: {lost}; --accept-loss takes it all the same"
-    elif judging.exceeds_max_loss(form.loss, most):
-        yield f"the loss is more than --max-loss {percent(most)}: {loss_text(form.loss)}; {advice}"
+    elif judging.exceeds_max_loss(form.loss, limit):
+        yield f"the loss is more than --max-loss {percent(limit)}: {loss_text(form.loss)}; {advice}"
         if lost:
             yield lost
     elif lost:
-        yield f"--max-loss {percent(most)} is met only on average: {lost}; {advice}"
+        yield f"--max-loss {percent(limit)} is met only on average: {lost}; {advice}"
 
 
 def _accuracy_warnings(form: Form, asked: Request) -> Iterator[str]:
     if form.loss is None:
         return
-    most = asked.goal.max_loss
-    lost = _summarise_losses(judging.check_losses(form.loss, most).broken)
-    if lost and most is None and asked.criteria.accept_loss:
+    limit = asked.goal.max_loss
+    lost = _summarise_losses(judging.check_losses(form.loss, limit).broken)
+    if lost and limit is None and asked.criteria.accept_loss:
         yield f"the model is damaged: {lost}"
-    yield from judging.sample_size_warnings(form.loss, most)
+    yield from judging.sample_size_warnings(form.loss, limit)
     yield from judging.check_limits(form.loss, asked.criteria).doubts
 
 
 def _summarise_losses(lost: Sequence[str]) -> str:
     """Join the first few descriptions of accuracy losses, and count the remaining ones."""
-    shown = "; ".join(lost[:_LISTED])
-    more = len(lost) - _LISTED
+    shown = "; ".join(lost[:_MAX_LISTED_LOSSES])
+    more = len(lost) - _MAX_LISTED_LOSSES
     return f"{shown}; and {more:,} more" if more > 0 else shown

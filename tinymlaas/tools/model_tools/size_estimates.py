@@ -27,6 +27,8 @@ _THREADS = 2
 # Starting a sandbox job costs more than estimating a small model, so estimates are batched. A
 # larger batch would bring a large model near the job's time limit.
 _BATCH = 24
+# The rounds in which candidates are asked: ordinary ones, those with spare kernels, compilers that
+# cannot estimate sizes, and compilers that cannot win.
 _FIRST, _SPARE, _WITHOUT_SIZES, _RESERVE = range(4)
 
 
@@ -69,13 +71,13 @@ class Estimator:
             for turn in (_FIRST, _SPARE, _WITHOUT_SIZES, _RESERVE):
                 due = [
                     each
-                    for questions, boards in zip(cores, groups, strict=True)
-                    for each in self._requests_for_round(questions, boards, turn)
+                    for requests, boards in zip(cores, groups, strict=True)
+                    for each in self._requests_for_round(requests, boards, turn)
                 ]
                 list(pool.map(bind_choice(self._estimate_batch), _batch_by_compiler(due)))
         finally:
             pool.shutdown(wait=False, cancel_futures=True)  # Ctrl-C waits for nothing
-        return [[each.answer for each in questions if each.answer] for questions in cores]
+        return [[each.answer for each in requests if each.answer] for requests in cores]
 
     def _make_requests(
         self, compilers: Sequence[CompilerDescription], target: CapabilityClass
@@ -101,21 +103,22 @@ class Estimator:
         return _FIRST if about.estimates else _WITHOUT_SIZES
 
     def _requests_for_round(
-        self, questions: Sequence[_EstimateRequest], boards: Sequence[DeviceProfile], turn: int
+        self, requests: Sequence[_EstimateRequest], boards: Sequence[DeviceProfile], turn: int
     ) -> list[_EstimateRequest]:
         """Return the size estimates for one core that are still needed in the round `turn`."""
-        answers = [each.answer for each in questions if each.answer]
-        served = {each.candidate.compiler.name for each in answers if not each.reasons}
-        if turn == _RESERVE and served:
+        answers = [each.answer for each in requests if each.answer]
+        accepting = {each.candidate.compiler.name for each in answers if not each.reasons}
+        if turn == _RESERVE and accepting:
             return []
         due = [
             each
-            for each in questions
-            if self._round_of(each.candidate) == turn and each.candidate.compiler.name not in served
+            for each in requests
+            if self._round_of(each.candidate) == turn
+            and each.candidate.compiler.name not in accepting
         ]
         if turn == _WITHOUT_SIZES and due:
-            if_taken = [*answers, CandidateEstimate(due[0].candidate)]
-            if all(fit(each, answers).verdict is fit(each, if_taken).verdict for each in boards):
+            if_accepted = [*answers, CandidateEstimate(due[0].candidate)]
+            if all(fit(each, answers).verdict is fit(each, if_accepted).verdict for each in boards):
                 return []
         return due
 
@@ -145,17 +148,17 @@ class Estimator:
                 each.answer = CandidateEstimate(each.candidate, found)
 
 
-def _batch_by_compiler(questions: Sequence[_EstimateRequest]) -> list[list[_EstimateRequest]]:
+def _batch_by_compiler(requests: Sequence[_EstimateRequest]) -> list[list[_EstimateRequest]]:
     by_compiler: dict[str, list[_EstimateRequest]] = {}
     # Those with the same options follow each other, and so share the first stages.
-    for each in sorted(questions, key=lambda each: sorted(each.candidate.options.items())):
+    for each in sorted(requests, key=lambda each: sorted(each.candidate.options.items())):
         by_compiler.setdefault(each.candidate.compiler.name, []).append(each)
     return [batch for own in by_compiler.values() for batch in _split_evenly(own)]
 
 
-def _split_evenly(questions: list[_EstimateRequest]) -> list[list[_EstimateRequest]]:
+def _split_evenly(requests: list[_EstimateRequest]) -> list[list[_EstimateRequest]]:
     """Return batches of at most `_BATCH`; if there are several, all threads get equally many."""
-    count = math.ceil(len(questions) / _BATCH)
+    count = math.ceil(len(requests) / _BATCH)
     if count > 1:
         count += -count % _THREADS
-    return [questions[start::count] for start in range(count)]
+    return [requests[start::count] for start in range(count)]

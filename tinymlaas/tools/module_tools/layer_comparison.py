@@ -32,9 +32,6 @@ def compare_layers(checked: CheckedModule, model: Path | None, progress: Progres
     The recompiled program must give the same outputs as the archived module, or the comparison is
     meaningless. `model` is the model's file, needed if the store no longer has it.
 
-    The probe must compute what the module in the archive computes, else it shows nothing. `model`
-    is the model file, where the store does not have it any more.
-
     Raises:
         UsageError: the model is missing or is another one, or the compiler cannot show its layers.
         CannotProbe: what is compiled today is not the module in the archive.

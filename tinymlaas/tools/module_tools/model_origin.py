@@ -79,25 +79,25 @@ def find_built_model(
     digest = archive.manifest.model_digest
     step = next(iter(record.origin.steps), None) if record.origin else None
     original = record.origin.model if record.origin else record.compressed_from or digest
-    held = archive.members.get(MODEL_PATH) or archive.members.get(TRAINED_MODEL_PATH)
-    if held is not None and sha256(held) != digest:
+    embedded = archive.members.get(MODEL_PATH) or archive.members.get(TRAINED_MODEL_PATH)
+    if embedded is not None and sha256(embedded) != digest:
         raise UsageError(f"{MODEL_PATH} is not the model that the module was built from")
     files = _open_named_files(given, record, is_former=not has_record(archive))
-    own = None
+    given_model = None
     name = given.model.name if given.model else "model"
-    if given.model is not None and (held is None or record.compressed_from is not None):
-        own = read_model(given.model, DEFAULT_LIMITS.file_bytes)
-        if sha256(own) == digest:
-            return BuiltModel(own, name, step.kind if step else None)
-        if sha256(own) != original:
+    if given.model is not None and (embedded is None or record.compressed_from is not None):
+        given_model = read_model(given.model, DEFAULT_LIMITS.file_bytes)
+        if sha256(given_model) == digest:
+            return BuiltModel(given_model, name, step.kind if step else None)
+        if sha256(given_model) != original:
             raise UsageError(_explain_other_model(given.model, record))
     needs_only_model = step is not None and "samples" not in step.parameters
-    if step is not None and (given.calibration is not None or (needs_only_model and own)):
-        model = UserFile.of(own or _require_stored(original), name)
+    if step is not None and (given.calibration is not None or (needs_only_model and given_model)):
+        model = UserFile.of(given_model or _require_stored(original), name)
         return _repeat_step(step, model, files, given, record, tools)
     if step is None:
-        return BuiltModel(held or _require_stored(digest))
-    if (made := held or _read_stored(digest)) is None:
+        return BuiltModel(embedded or _require_stored(digest))
+    if (derived := embedded or _read_stored(digest)) is None:
         advice = "compile your model again on this machine, and use that module"
         if takes_samples or needs_only_model:
             advice = f"give {list_needed_options(record)}, as to compile"
@@ -105,7 +105,7 @@ def find_built_model(
             f"the module was built from a {step.kind} model, which the store does not have any "
             f"more: {advice}"
         )
-    return BuiltModel(made, step=step.kind)
+    return BuiltModel(derived, step=step.kind)
 
 
 def list_needed_options(record: ModuleRecord) -> str:
@@ -131,12 +131,12 @@ def open_given_file(option: str, given: GivenFiles, digest: str, record: ModuleR
             f"the module was made with the file {digest[:12]}…: give that file as --{option}"
         )
     if option == "student":
-        ways = iter([UserFile.of(read_model(path, DEFAULT_LIMITS.file_bytes), path.name)])
+        candidates = iter([UserFile.of(read_model(path, DEFAULT_LIMITS.file_bytes), path.name)])
     else:
-        ways = read_samples_each_way(
+        candidates = read_samples_each_way(
             path, record.classes, is_data=option == "data", pattern=given.file_pattern
         )
-    if (found := next((each for each in ways if each.digest == digest), None)) is None:
+    if (found := next((each for each in candidates if each.digest == digest), None)) is None:
         raise UsageError(
             f"{path} is not the file {digest[:12]}… that the module was made with: give that file "
             f"as --{option}" + (", with the job's --file-pattern if any" if path.is_dir() else "")
@@ -161,8 +161,8 @@ def _open_named_files(
             continue
         digest = named.get(option)
         if digest is None and record.origin is not None and record.origin.steps:
-            twice = _list_files(_parse_task(record.origin.steps[0])).get(option)
-            digest = twice.digest if twice else None  # one file may serve twice
+            task_file = _list_files(_parse_task(record.origin.steps[0])).get(option)
+            digest = task_file.digest if task_file else None  # one file may serve twice
         if digest is not None:
             opened.append(open_given_file(option, given, digest, record))
         elif not (is_former and option == "calibration"):

@@ -50,10 +50,10 @@ from tinymlaas.workers.build.delivery.signing import load_module
 from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.compilers.registry import discover
 
-_LISTED = 20
+_MAX_LISTED_FILES = 20
 _MAX_VALUE_CHARS = 160
 # The fields of a manifest besides compiler, action and files.
-_FACTS = (
+_COMPARED_FIELDS = (
     *("name", "model_digest", "target", "inputs", "outputs", "arena", "footprint"),
     "verification",
 )
@@ -261,12 +261,12 @@ def differences(before: Archive, now: Archive) -> list[Difference]:
             before.manifest.action_digest,
             now.manifest.action_digest,
         )
-    for fact in _FACTS:
+    for fact in _COMPARED_FIELDS:
         found += _differences(fact, getattr(before.manifest, fact), getattr(now.manifest, fact))
-    for path in changed[:_LISTED]:
+    for path in changed[:_MAX_LISTED_FILES]:
         found.append(Difference(what=path, before=_summary(before, path), now=_summary(now, path)))
-    if len(changed) > _LISTED:
-        rest = str(len(changed) - _LISTED)
+    if len(changed) > _MAX_LISTED_FILES:
+        rest = str(len(changed) - _MAX_LISTED_FILES)
         found.append(Difference(what="further files", before=rest, now=rest))
     if not found and before.digest != now.digest:
         found += _differences("manifest.json", before.manifest_digest, now.manifest_digest)

@@ -189,9 +189,8 @@ def _zip_files(files: Mapping[str, bytes], below: str) -> bytes:
     sink = io.BytesIO()
     folders = {folder for path in files for folder in Path(below + path).parents[:-1]}
     with zipfile.ZipFile(sink, "w") as archive:
-        for folder in sorted(
-            folders, key=lambda each: each.parts
-        ):  # Arduino IDE 1 makes none by itself
+        # Folders get entries of their own, since Arduino IDE 1 does not create them by itself.
+        for folder in sorted(folders, key=lambda each: each.parts):
             archive.mkdir(folder.as_posix(), 0o755)
         for path, content in files.items():
             member = zipfile.ZipInfo(below + path)
@@ -209,22 +208,22 @@ def _write_folder(folder: Path, files: Mapping[str, bytes]) -> None:
         UsageError: the user has edited one of those files. Nothing is written then.
     """
     check_directory(folder)
-    before = _read_sums(folder)
-    now = {path: sha256(content) for path, content in files.items()}
-    for path in sorted(before | now):
+    old_sums = _read_sums(folder)
+    new_sums = {path: sha256(content) for path, content in files.items()}
+    for path in sorted(old_sums | new_sums):
         file = folder / path
         if file.exists() and _hash_line_end_variants(file).isdisjoint(
-            (before.get(path), now.get(path))
+            (old_sums.get(path), new_sums.get(path))
         ):
             raise UsageError(
                 f"{file} was changed after it was exported: move it away, or choose another folder "
                 "with -o"
             )
-    for path in before.keys() - now.keys():
+    for path in old_sums.keys() - new_sums.keys():
         (folder / path).unlink(missing_ok=True)
     for path, content in files.items():
         write_file(folder / path, content)
-    write_file(folder / _SUMS, "".join(f"{now[path]}  {path}\n" for path in now).encode())
+    write_file(folder / _SUMS, "".join(f"{new_sums[path]}  {path}\n" for path in new_sums).encode())
 
 
 def _hash_line_end_variants(file: Path) -> set[str]:

@@ -23,7 +23,8 @@ from tinymlaas.settings import from_environment
 from tinymlaas.system import files
 
 _FOLDER = "outputs"
-_KEPT = 1000  # files; the oldest go first
+# Beyond this number, the oldest records are deleted.
+_KEPT = 1000
 
 
 class _WrittenModuleRecord(Model):
@@ -60,7 +61,7 @@ class OutputGuard:
         if other is None or other == self._model:
             return ()
         gone = other.is_absolute() and not other.exists()
-        if other.stem == self._model.stem and gone:  # moved, or a temporary file's next life
+        if other.stem == self._model.stem and gone:  # it was moved, or was a temporary file
             return ()
         if self._named or gone or other.stem == self._model.stem:
             return (f"{self._module} was the module of {other} before, and is replaced",)

@@ -160,6 +160,7 @@ class BatchRunner:
             parts = load_in_parts(
                 file, self.tensors, cut_settings(self.manifest, limit, aligned=aligned)
             )
+        # `iter_calls` updates `loaded` and `total` as it reads each part.
         total = 0
 
         def iter_calls() -> Iterator[Call]:
@@ -185,12 +186,12 @@ class BatchRunner:
         outcomes = list(self._run_on_batches(pieces, report))
         starts = list[int]()
         ends = list[int]()
-        before = 0
+        offset = 0
         for each in outcomes:
-            starts += [before + number for number in each.loaded.starts]
+            starts += [offset + number for number in each.loaded.starts]
             if isinstance(each.loaded, Recording):
-                ends += [before + number for number in each.loaded.ends or ()]
-            before += len(each.ran.outputs)
+                ends += [offset + number for number in each.loaded.ends or ()]
+            offset += len(each.ran.outputs)
         remarks = [f"{folder.name}: {note}" for note in folder.notes]
         remarks += [remark for each in outcomes for remark in each.loaded.remarks]
         loaded = Recording(

@@ -55,22 +55,23 @@ def predict_recordings(
     if len(shape) == 2 and axes > 1 and shape[1] == length * axes:  # a window in each row
         x = x.reshape(len(x), length, axes)
         shape = ()
+    # One recording has the shape (steps,) or (steps, axes); anything else holds several.
     is_single = len(shape) == 1 or (len(shape) == 2 and (axes > 1 or shape[1] == 1))
     parts = []
     for at, each in enumerate([x] if is_single else x):
         steps = to_steps(each, axes, "x" if is_single else f"x[{at}]")
         unit = training.resolution if steps.dtype.kind in "iu" else None
         steps = steps.astype(np.float32) * np.float32(unit or 1)
-        lacking = ((0, max(length - len(steps), 0)), (0, 0))
-        steps = np.pad(steps, lacking, "edge" if training.padding == "last" else "constant")
+        padding = ((0, max(length - len(steps), 0)), (0, 0))
+        steps = np.pad(steps, padding, "edge" if training.padding == "last" else "constant")
         parts.append(steps[: len(steps) // length * length].reshape(-1, length, axes))
-    found = run(np.concatenate(parts))
-    found = found.reshape(len(found), -1)
+    results = run(np.concatenate(parts))
+    results = results.reshape(len(results), -1)
     if not is_single:
         counts = np.array([len(each) for each in parts])
-        found = np.add.reduceat(found, counts.cumsum() - counts) / counts[:, None].astype("f4")
-    found = found if scores else to_answers(found, training)
-    return found[0] if is_single and len(found) == 1 else found
+        results = np.add.reduceat(results, counts.cumsum() - counts) / counts[:, None].astype("f4")
+    results = results if scores else to_answers(results, training)
+    return results[0] if is_single and len(results) == 1 else results
 
 
 def to_answers(outputs: Array, training: TrainingReport) -> Array:
