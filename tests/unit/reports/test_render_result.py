@@ -7,9 +7,12 @@ import io
 import textwrap
 
 import pytest
+import typer
 
+from tinymlaas.cli.compile import print_and_write_result
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.models.evaluation import Evaluation, Interval, Metric, MetricName
 from tinymlaas.contract.module.compression import Loss, Measure
 from tinymlaas.contract.module.manifest import Level, RegionUse
 from tinymlaas.contract.results.report import (
@@ -18,6 +21,7 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     ResultStatus,
 )
+from tinymlaas.evaluate.text import describe_error_change
 from tinymlaas.reports import summary as summary_rows
 from tinymlaas.reports.render import result as render_result
 from tinymlaas.targets import catalog
@@ -113,6 +117,27 @@ def test_warnings_are_printed_before_routine_notes(capsys: pytest.CaptureFixture
     Output().notices(["b.csv: was resampled", warning, "a.csv: was divided"])
     notes = [line.removeprefix("note: ") for line in capsys.readouterr().err.splitlines()]
     assert notes == [warning, "b.csv: was resampled", "a.csv: was divided"]
+
+
+def test_a_refusal_begins_with_its_reasons(capsys: pytest.CaptureFixture[str]) -> None:
+    reason = "cmsis-nn: too slow"
+    result = CompileResult(status=ResultStatus.REJECTED, reasons=(reason,), candidates=(WON,))
+    with pytest.raises(typer.Exit):
+        print_and_write_result(Output(), result, "b", details=False, hints=["hint"], notes=["more"])
+    *lines, last = capsys.readouterr().err.splitlines()
+    assert lines == [f"rejected: {reason}", "note: hint", "note: more"]
+    assert "begins with the name of a compiler" in last
+
+
+@pytest.mark.parametrize(
+    ("new", "change"),
+    [(0.001, "falls by 50%"), (0.003, "rises by 50%"), (4.0, "rises by a factor of 2,000")],
+)
+def test_an_error_that_has_multiplied_is_given_as_a_factor(new: float, change: str) -> None:
+    original, module = (Interval(value=each, low=each, high=each) for each in (0.002, new))
+    error = Metric(name=MetricName.MAE, output="y", samples=9, original=original, module=module)
+    found = Evaluation(samples=9, labelled=True, outputs=(), metrics=(), task_metrics=(error,))
+    assert describe_error_change(found) == f"the MAE {change}, from 0.002 to {new:g}"
 
 
 def test_only_details_list_the_compilers_that_were_left_out() -> None:
