@@ -415,4 +415,4 @@ def _show_details(
     if result.module:
         output.line(f"module      {result.module}")
         output.line(f"provenance  {result.module}.intoto.jsonl")
-        output.line(f"action      {result.action_digest}")
+        output.line(f"action      {result.action_digest} (a hash of this build's inputs)")

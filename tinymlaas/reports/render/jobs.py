@@ -95,9 +95,9 @@ def module_and_log_lines(status: JobStatus) -> Iterator[str]:
     """Yield the lines that say where a finished job's module and build log are stored."""
     if status.location:
         yield f"module      {status.location}"
-        yield f"action      {status.action_digest}"
+        yield f"action      {status.action_digest} (a hash of this build's inputs)"
     if status.log:
-        yield f"log         blob {status.log}"
+        yield f"log         blob {status.log}; 'tinymlaas log {status.job_id}' prints it"
 
 
 def fetched_module_lines(found: FetchedModule) -> Iterator[str]:
