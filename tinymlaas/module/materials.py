@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import cache
 from importlib import metadata
 
+from tinymlaas import __version__
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.models.float_origin import MARK
 from tinymlaas.module.sbom import bill_of_materials
@@ -62,6 +63,8 @@ def installed_versions(names: set[str]) -> dict[str, str]:
 
 @cache  # each look-up searches the environment and parses the package's whole description
 def _package_version(name: str) -> str:
+    if name == "tinymlaas":  # a clone's metadata is that of the day when pip installed it
+        return __version__
     try:
         return metadata.version(name)
     except metadata.PackageNotFoundError:  # a missing package was not used

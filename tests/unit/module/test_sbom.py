@@ -4,10 +4,13 @@ import json
 from pathlib import Path
 
 import jsonschema
+import pytest
 
 from tests.unit.module import modules
+from tinymlaas import __version__
 from tinymlaas.contract.digest import sha256
 from tinymlaas.models.float_origin import was_quantised_from_float
+from tinymlaas.module import materials
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.module.materials import installed_versions, make_bill_of_materials
@@ -88,6 +91,13 @@ def test_sbom_of_a_local_build_names_the_installed_distributions() -> None:
     assert {"onnx", "apache-tvm", "numpy", "tinymlaas"} <= names
     assert "tflite" not in names
     assert installed_versions({"no-such-distribution"}) == {}
+
+
+def test_our_own_version_is_that_of_the_sources_and_not_of_an_earlier_installation(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(materials.metadata, "version", lambda _: "0.0.1")
+    assert materials._package_version.__wrapped__("tinymlaas") == __version__
 
 
 def test_sbom_records_that_the_model_was_quantised() -> None:
