@@ -12,6 +12,7 @@ from tests.support.optional import optional
 from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER, Device, compile_bench
 from tests.unit.devices.test_agent_keys import PORT, SECOND, expected, listing, report, send
+from tests.unit.devices.test_lost_journal import JOURNAL, PAGE_BYTES, start_with
 from tests.unit.project.project import ROOT
 from tinymlaas.devices import delta
 from tinymlaas.devices.export import export_agent_sources
@@ -86,6 +87,71 @@ def test_old_and_new_agents_resume_from_each_others_flash(
         assert (device.infer(), device.push(files[4])) == (3, Code.BAD_REQUEST)
     assert device.standing() == (3, 0, 0, 0)
     device.stop()
+
+
+@pytest.fixture(scope="module")
+def last_program_of_0_4(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The last agent that called itself 0.4.0, with its port."""
+    folder = tmp_path_factory.mktemp("0.4.0")
+    paths = ("tinymlaas/devices/agent", "tests/unit/devices/bench.c")
+    command = ["git", "archive", "c4f589d8c", *paths]
+    files = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    if files.returncode:
+        pytest.skip(optional("this checkout has no history"))
+    subprocess.run(["tar", "-x"], cwd=folder, input=files.stdout, check=True)
+    agent, port = (folder / path for path in paths)
+    return compile_bench(agent, "-O0", port=port, agent=agent)
+
+
+@pytest.mark.parametrize(
+    ("gap", "rolls_out_first", "running"),
+    [
+        pytest.param(None, False, 1, id="hex"),
+        pytest.param(b"\0", True, 3, id="bin filled with zeros"),
+        pytest.param(b"\xff", True, 3, id="bin filled with ones"),
+        pytest.param(b"\0", False, 2, id="bin without the rollout brings the bad module back"),
+    ],
+)
+def test_a_device_of_0_4_is_upgraded_as_the_changelog_says(
+    last_program_of_0_4: Path,
+    program: Path,
+    net: Image,
+    tmp_path: Path,
+    gap: bytes | None,
+    rolls_out_first: bool,
+    running: int,
+) -> None:
+    files = [images.signed(net, SIGNER, version) for version in range(5)]
+    device = Device(last_program_of_0_4, tmp_path / "flash", SIGNER.public_key)
+
+    def flash_firmware() -> None:
+        if gap is not None:
+            start_with(device, {JOURNAL: gap * 2 * PAGE_BYTES})
+        else:
+            device.start()
+        device.settle()
+
+    try:
+        device.adopt(files[1])
+        device.adopt(files[2])
+        assert device.ask(Code.POST, "26241/0/20").code == Code.CHANGED  # the server rolls back
+        assert device.settle() == 1
+        if rolls_out_first:
+            device.adopt(files[3])
+        device.program = program
+        device.port["crashed"] = 0
+        flash_firmware()
+        assert device.run() == running
+        if running == 2:
+            return
+        assert device.push(files[2]) == Code.BAD_REQUEST
+        device.adopt(files[4])
+        assert device.ask(Code.POST, "26241/0/20").code == Code.CHANGED
+        assert device.settle() == running
+        flash_firmware()  # what today's agent has rolled back stays away
+        assert (device.run(), device.push(files[4])) == (running, Code.BAD_REQUEST)
+    finally:
+        device.stop()
 
 
 def test_a_firmware_is_upgraded_to_key_lists_and_reverted(
