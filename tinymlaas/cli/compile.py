@@ -307,7 +307,7 @@ def print_and_write_result(
     if result.profile and result.profile.layers and not output.as_json:
         from tinymlaas.reports.render.profile import layer_profile_table
 
-        output.show(*layer_profile_table(result.profile))
+        output.show(*layer_profile_table(result.profile, result.candidates[result.chosen or 0]))
     exit_status = {ResultStatus.DONE: 0, ResultStatus.REJECTED: 2}.get(result.status, 1)
     if exit_status:
         output.reasons(result.status.value, result.reasons)

@@ -16,6 +16,7 @@ from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.module.archive import Archive
 from tinymlaas.reports import summary
 from tinymlaas.reports.layer_names import rename_layers
+from tinymlaas.reports.layer_times import describe_scaling, scale_to_stated_time
 from tinymlaas.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
 from tinymlaas.reports.tables import Table
 from tinymlaas.reports.templating import Templates, sanitise
@@ -79,12 +80,14 @@ def describe_module(
     facts += [("note", each) for each in summary.notes_to_show(remarks, details=False)]
     profile = board and profile_of(archive, board)
     profile = profile and rename_layers(profile, result, layer_names, archive.manifest)
+    chosen = result.candidates[result.chosen or 0]
+    title = describe_scaling(profile, chosen) if profile else ""
+    profile = profile and scale_to_stated_time(profile, chosen)
     layers = _list_slowest_layers(profile) if profile else []
     omitted = len(profile.layers) - len(layers) if profile else 0
-    verdict = result.candidates[result.chosen or 0].verdict
     tables = list_training_tables(result.training, board) if result.training else []
-    tables += [Table("", _HEADINGS, layers, _NAME_COLUMNS)] if layers else []
-    return ModuleDisplay(str(path), verdict, facts, tables, omitted)
+    tables += [Table(title, _HEADINGS, layers, _NAME_COLUMNS)] if layers else []
+    return ModuleDisplay(str(path), chosen.verdict, facts, tables, omitted)
 
 
 def _list_slowest_layers(profile: ModuleProfile) -> list[tuple[str, ...]]:

@@ -9,12 +9,15 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from tinymlaas.contract.module.timing import ModuleProfile
+from tinymlaas.contract.results.report import CandidateReport
+from tinymlaas.reports.layer_times import describe_scaling, scale_to_stated_time
 from tinymlaas.reports.render.table import Table
 from tinymlaas.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
 
 
-def layer_profile_table(profile: ModuleProfile) -> Iterator[RenderableType]:
+def layer_profile_table(traced: ModuleProfile, chosen: CandidateReport) -> Iterator[RenderableType]:
     """Yield a table of each layer's cycles, flash and RAM, and a line with the total cycles."""
+    profile = scale_to_stated_time(traced, chosen)
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
     table.add_column("layer", overflow="fold")
     for heading in LAYER_PROFILE_COLUMNS:
@@ -30,3 +33,5 @@ def layer_profile_table(profile: ModuleProfile) -> Iterator[RenderableType]:
         f"{profile.cycles:,} cycles on {profile.board}, {profile.level}; "
         f"{profile.wait_cycles / whole:.0%} of them wait for memory"
     )
+    if scaling := describe_scaling(traced, chosen):
+        yield Text(scaling)
