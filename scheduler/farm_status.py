@@ -129,10 +129,17 @@ def _job_summary_line(core: Core, job: FarmJob) -> JobLine:
         name=name,
         board=board,
         labels=labels,
+        is_training=_is_training(job),
         seconds=max(0.0, core.unfinished.clock_seconds() - job.received),
         waits_for=short_wait_reason(job, core.actions),
         **{each: progress[each] for each in progress_fields if each in progress},
     )
+
+
+def _is_training(job: FarmJob) -> bool:
+    if job.plan is not None:
+        return job.plan.order.training is not None
+    return "training" in json.loads(job.order or b"{}")
 
 
 def _name_board_and_labels(job: FarmJob) -> tuple[str, str | None, dict[str, str]]:

@@ -22,7 +22,9 @@ from tinymlaas.models import class_names
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import class_names_of, read_record
 from tinymlaas.module.source_digest import service_digest
+from tinymlaas.reports.headline import describe_outcome
 from tinymlaas.reports.layer_names import rename_layers
+from tinymlaas.reports.layer_times import describe_scaling, scale_to_stated_time
 from tinymlaas.reports.reproduction import reproduce_order
 from tinymlaas.reports.result_views import candidate_table_values
 from tinymlaas.reports.templating import FOLDER, Templates
@@ -73,9 +75,9 @@ def render_report(
             archive = archive or read_archive(store.get(keys.module_archive(digest)))
             facts["manifest"] = archive.manifest
             if profile := board and profile_of(archive, board):
-                facts["profile"] = rename_layers(
-                    profile, result, layer_names or {}, archive.manifest
-                )
+                profile = rename_layers(profile, result, layer_names or {}, archive.manifest)
+                facts["profile"] = scale_to_stated_time(profile, chosen)
+                facts["scaling"] = describe_scaling(profile, chosen)
             record = read_record(archive)
             names = class_names_of(record) or names
             if record.training is not None:
@@ -111,6 +113,10 @@ def render_report(
             )
             found = next(filter(None, known), None)
             facts["matrix"] = found and _sample_matrix(found, names, outputs)
+    if chosen is not None:
+        facts["headline"] = describe_outcome(
+            chosen, is_trained=result.training is not None, has_reasons=bool(result.reasons)
+        )
     sheets = (FOLDER / "static" / name for name in ("style.css", "report.css"))
     command, files = reproduce_order(order, typed or {})
     return _TEMPLATES.render_page(

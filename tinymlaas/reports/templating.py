@@ -22,6 +22,7 @@ _SIGNS = {
     "queued": "○",
     "waiting": "○",
     "planning": "◔",
+    "training": "◔",
     "compiling": "◐",
     "running": "◐",
     "done": "✓",

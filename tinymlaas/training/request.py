@@ -19,6 +19,14 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, is_f
 Progress = Callable[[str, float], None]
 """Is told what is being done, and the share of the work that is over. It may raise to cancel."""
 _Count = Annotated[int, Field(ge=1, le=1 << 20)]
+# By family; all others are neural networks.
+_KINDS = {
+    "linear": "a linear model",
+    "forest": "a forest of decision trees",
+    "filters": "a classifier on random filters",
+    "distance": "an anomaly detector",
+    "variogram": "an anomaly detector",
+}
 
 
 class Design(Model):
@@ -53,6 +61,11 @@ class Design(Model):
         precision = "float" if self.family == "filters" and not self.int8 else ""
         parts = front, self.family, str(self.size) if self.size > 1 else "", precision
         return "-".join(filter(None, parts))
+
+    @property
+    def description(self) -> str:
+        """The kind of model in words, with its name: ``a linear model (fft32-linear)``."""
+        return f"{_KINDS.get(self.family, 'a neural network')} ({self.name})"
 
 
 @dataclass(frozen=True)

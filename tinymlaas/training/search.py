@@ -252,9 +252,9 @@ class _Search:
         for number in range(len(folds)):
             for at, trial in enumerate(trials):
                 done = (number + at / len(trials)) / len(folds)
-                what = f"trying {trial.design.name}"
+                what = f"trying {trial.design.description}"
                 if trial.design.window > 1:
-                    what += f" on {trial.design.window:,} readings"
+                    what += f" on windows of {trial.design.window:,} readings"
                 self._progress(what, start + (end - start) * done)
                 self._run_folds(trial, folds[: number + 1])
             if not (trials := [each for each in trials if each.fits]):
@@ -392,7 +392,7 @@ class _Search:
     def train_fully(self, trial: _Trial) -> tuple[ModelFile, Pool]:
         """Train `trial`'s design on all training windows; return the model and those windows."""
         design = trial.design
-        self._progress(f"training {design.name}", 0.7)
+        self._progress(f"training {design.description}", 0.7)
         pool = self.cut_pool(design.window)
         if not self._parts.hides_lengths and len(pool.x) <= _MAX_COPIED_WINDOWS:
             pool = self.cut_pool(design.window, copies=_COPIES)

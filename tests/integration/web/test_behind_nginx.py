@@ -99,7 +99,7 @@ def test_a_user_compiles_in_the_browser_and_no_request_leaves_the_prefix(
     drop(page, model(), "wake.onnx")
     press(page, "nucleo-l4r5zi")
     page.find_element(By.ID, "send").click()
-    until(lambda: "stub was chosen: verified" in text(page), seconds=SECONDS)
+    until(lambda: "verified against the model" in text(page), seconds=SECONDS)
     module = downloaded(page, "Download the module", tmp_path)
     assert read_archive(module.read_bytes()).manifest.name == "wake"
     job_id, expected = shown(page, "job-id"), module.read_bytes()
@@ -139,7 +139,7 @@ def test_the_page_follows_a_job_after_an_answer_that_was_cut_off(
         sent.json()["job_id"],
     )
     until(lambda: "the proxy in front of the farm answered 504" in text(page))
-    until(lambda: "stub was chosen" in text(page), seconds=SECONDS)
+    until(lambda: "verified against the model" in text(page), seconds=SECONDS)
 
 
 def test_a_large_model_passes_but_metrics_do_not(ingress: Ingress) -> None:

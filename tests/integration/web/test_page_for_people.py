@@ -116,13 +116,13 @@ def test_web_app_compiles_and_exports_a_dropped_model_by_keyboard(page, place, t
     assert "cortex-m4, 120 MHz, 2 MiB flash, 640 KiB RAM" in text(page)
     tab_to(page, "button Compile")
     press(page, Keys.ENTER)
-    until(lambda: "stub was chosen: verified" in text(page))
+    until(lambda: "verified against the model" in text(page))
 
     assert shown(page, "job-title") == "wake_word on nucleo-l4r5zi"
 
     archive = read_archive(downloaded(page, "Download the module", tmp_path).read_bytes())
     flash = archive.manifest.footprint.flash_bytes
-    assert f"{flash:,} B\nflash, linked\n0.1% of the board" in text(page)
+    assert f"{flash:,} B\nflash, as linked for this board\n0.1% of the board" in text(page)
     press(page, Keys.TAB, Keys.ENTER)
     assert b"payloadType" in downloaded(page, "Download its provenance", tmp_path).read_bytes()
     page.find_element(By.ID, "system").send_keys("cmake")
@@ -154,7 +154,7 @@ def test_web_app_compiles_and_exports_a_dropped_model_by_keyboard(page, place, t
     assert console(page) == []
 
     page.refresh()
-    until(lambda: "stub was chosen: verified" in text(page))
+    until(lambda: "verified against the model" in text(page))
     emulate(page, 360, 700)
     assert overflow(page) == []
     emulate(page, 1280, 900)
@@ -548,7 +548,7 @@ def get_module_in_two_clicks(page: Any, example: str, folder: Path) -> Path:
     assert min(page.execute_script(script, button)) >= 0
     button.click()
     until(lambda: shown(page, "repeat") or shown(page, "problem"), seconds=COMPILE_SECONDS)
-    assert "was chosen: verified" in shown(page, "standing"), text(page)
+    assert "fits the board. Its code was verified" in shown(page, "standing"), text(page)
     until(lambda: shown(page, "layers"))
     page.find_element(By.ID, "module").click()
     (module,) = until(lambda: list(folder.glob("*.zip")))

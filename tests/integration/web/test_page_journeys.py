@@ -98,7 +98,7 @@ def await_result(page: Any) -> None:
         return bool(shown(page, "problem") or shown(page, "reasons") or shown(page, "charts"))
 
     until(has_ended, seconds=COMPILE_SECONDS)
-    assert "was chosen" in shown(page, "standing"), text(page)
+    assert re.search("fits the board.*verified against", shown(page, "standing")), text(page)
 
 
 def await_comparison(page: Any, jobs: int) -> list[dict[str, str]]:
@@ -160,8 +160,10 @@ def test_a_folder_of_recordings_becomes_an_arduino_library(page, tmp_path):
     assert report.design["window"] == 32
     assert read_matrix(page) == [list(row) for row in report.confusion]
     accuracy = f"{report.accuracy.value:.1%}"
-    assert f"{accuracy}\naccuracy, held out" in shown(page, "figures")
-    assert "% against real chips" in shown(page, "figures")
+    assert f"{accuracy}\naccuracy, on data kept out of training" in shown(page, "figures")
+    assert "such estimates were off by" in shown(page, "figures")
+    titles = [text(page).index(each) for each in ("Your data", "Confusion matrix", "The race")]
+    assert titles == sorted(titles)
     listed = (shown(page, "job-title"), accuracy)
     until(lambda: listed in [(each["name"], each["accuracy"]) for each in rows(page, "jobs")])
     assert not shown(page, "reasons")
@@ -196,6 +198,8 @@ def test_the_reading_comes_first_and_a_role_can_be_corrected(page, tmp_path):
     facts = until(lambda: shown(page, "data-set-facts"), seconds=COMPILE_SECONDS)
     assert facts == "24 takes of 38 to 40 readings in 2 files, at 50 Hz."
     assert not shown(page, "figures")
+    assert shown(page, "standing").startswith("training")
+    until(lambda: rows(page, "jobs")[0]["state"] == "training")
     assert "slow.csv: left out damaged lines: line 102" in shown(page, "data-set-notes")
     assert len(page.find_elements(By.CSS_SELECTOR, "#data-set polyline")) == 2 * 3 * 3
     inputs = dict.fromkeys(("x", "y", "z", "<b>rssi"), "input")

@@ -9,6 +9,7 @@ import pytest
 
 from tests.unit.contract.test_asyncapi import payload
 from tests.unit.scheduler.facts import compiler
+from tests.unit.scheduler.test_training import TrainingFarm
 from tests.unit.scheduler.world import World, request
 from tinymlaas.contract.job.client_messages import JobChanged, JobName, JobStanding, JobState
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
@@ -146,6 +147,21 @@ def test_missing_kernels_are_sent_in_a_field_that_older_clients_ignore() -> None
     assert pools == {"cc": lack, "native": {}, "prepare": {}}
     ((_, body),) = world.answers
     assert not any("missing_kernels" in each for each in json.loads(body)["data"]["pools"])
+
+
+def test_a_training_is_marked_in_a_field_that_older_clients_ignore() -> None:
+    world = TrainingFarm(policy=Policy(lookahead=2), pools={"cc": 1})
+    for number in range(30):
+        world.submit(request("a", f"j{number}", model=f"m{number}", training={"seed": 3}))
+    world.submit(request("a", "compile"))
+    world.run(until=0.5)
+    jobs = asked_for(world, 40).jobs
+    assert [each.job_id for each in jobs if not each.is_training] == ["compile"]
+    states = {each.state for each in jobs if each.is_training}
+    assert states == {JobState.PLANNING, JobState.QUEUED}
+    reply = QueueStatusReply(id="q", source="t", data=asked_for(world, 9))
+    assert not any("is_training" in each for each in json.loads(reply.to_json())["data"]["jobs"])
+    assert QueueStatusReply.model_validate_json(reply.to_json()).data == reply.data
 
 
 def test_candidate_report_is_sent_in_a_field_that_older_clients_ignore() -> None:

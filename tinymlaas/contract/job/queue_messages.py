@@ -90,7 +90,10 @@ class QueueOverview(Model):
 
 
 class JobLine(Model):
-    """A summary of an unfinished job that is `seconds` old; other fields as in `JobStanding`."""
+    """A summary of an unfinished job that is `seconds` old; other fields as in `JobStanding`.
+
+    A job that `is_training` trains its model while its state is `planning`.
+    """
 
     tenant: TenantName
     job_id: JobId
@@ -105,6 +108,7 @@ class JobLine(Model):
     candidates_done: int | None = None
     candidates_total: int | None = None
     labels: dict[str, str] = omittable({})
+    is_training: bool = omittable(False)
 
 
 class ModuleFigures(Model):
@@ -193,6 +197,7 @@ class QueueStatusReply(ExtendedEvent):
     TYPE: ClassVar[str] = "tinymlaas.queue.state.v1"
     NEWER: ClassVar[Fields] = {
         "pools": {EACH: {"missing_kernels": True, "paused": True}},
+        "jobs": {EACH: {"is_training": True}},
         "ended": {EACH: {"figures": True}},
         "without_store": True,
         "silent": True,

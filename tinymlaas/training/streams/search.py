@@ -139,7 +139,7 @@ class _Search:
         """
         trials: list[_Trial] = []
         for at, design in enumerate(self._designs):
-            self._progress(f"trying {design.name}", 0.15 + 0.25 * at / len(self._designs))
+            self._progress(f"trying {design.description}", 0.15 + 0.25 * at / len(self._designs))
             model = self._initialise(design)
             needs = estimate_needs(self.quantise(model), design, self._request)
             excesses = self._list_excesses(design, needs)
@@ -178,7 +178,7 @@ class _Search:
         model = trial.model
         rounds = _ROUND_STEPS if trial.tally.cost else _SHORT_ROUND_STEPS
         for number, steps in enumerate(rounds):
-            self._progress(f"training {design.name}", 0.4 + 0.5 * number / len(rounds))
+            self._progress(f"training {design.description}", 0.4 + 0.5 * number / len(rounds))
             if number == len(rounds) - 1:
                 trial = self._validate(design, model)
                 self._draw_from_all_streams(design)

@@ -45,6 +45,7 @@ from tinymlaas.contract.requests.options import (
 )
 from tinymlaas.contract.requests.options_model import build_options_model
 from tinymlaas.contract.requests.race import Race
+from tinymlaas.reports.headline import describe_outcome
 from tinymlaas.storage.job_history import CURSOR
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
@@ -158,13 +159,16 @@ class Candidates(Model):
     """A job's candidates as they stand; none while it is queued or planned.
 
     `name` is the module's, `board` the name of the board, and `device` its profile if the order had
-    one. They are left out while the order is not known.
+    one. They are left out while the order is not known, and so is `is_training`. Once there is a
+    module, `headline` says in words whether it fits and was verified.
     """
 
     candidates: tuple[CandidateStanding, ...]
     name: str | None = omittable(None)
     board: str | None = omittable(None)
     device: DeviceProfile | None = omittable(None)
+    is_training: bool = omittable(False)
+    headline: str = omittable("")
 
 
 @router.post("/v1/jobs", response_model=JobStatus, responses={202: {"model": JobStatus}})
@@ -348,10 +352,28 @@ def _job_events(client: Client, last: JobStatus, headers: Mapping[str, str]) -> 
 def get_candidates(call: Call, id: Id) -> Response:
     """Show the status of each of a job's candidates, with the figures of finished ones."""
     order, found = call.client.order_and_candidates(id)
+    may_have_ended = bool(found) and all(each.report for each in found)
+    headline = _describe_job(call.client.status(id)) if may_have_ended else ""
     if order is None:
-        return as_json(Candidates(candidates=found))
-    board = order.device.name if order.device else order.board
-    return as_json(Candidates(candidates=found, name=order.name, board=board, device=order.device))
+        return as_json(Candidates(candidates=found, headline=headline))
+    answer = Candidates(
+        candidates=found,
+        name=order.name,
+        board=order.device.name if order.device else order.board,
+        device=order.device,
+        is_training=order.training is not None,
+        headline=headline,
+    )
+    return as_json(answer)
+
+
+def _describe_job(job: JobStatus) -> str:
+    if job.chosen is None:
+        return ""
+    chosen = job.candidates[job.chosen]
+    return describe_outcome(
+        chosen, is_trained=job.training is not None, has_reasons=bool(job.reasons)
+    )
 
 
 @router.get("/v1/jobs/{id}/log", **media_type_arguments("text/plain"))

@@ -4,7 +4,7 @@ import { addressOf } from "./address.js";
 import { $, badge, cell, element, fillRows, text } from "./dom.js";
 import { costCells, percent } from "./figures.js";
 import { hint, labelOf } from "./hints.js";
-import { accuracyOf, boardOf, title } from "./job.js";
+import { accuracyOf, boardOf, stateOf, title } from "./job.js";
 
 const IN_TITLE = ["name", "board", "device"];
 const MAX_VALUE_CHARS = 40;
@@ -39,6 +39,6 @@ export function drawComparison(views, selected) {
     const head = element("th", "", link, ...lines.map((line) => element("small", "", line)));
     head.scope = "row";
     const accuracy = cell("accuracy", "number", percent(accuracyOf(job)));
-    return element("tr", "", head, cell("state", "", badge(job.status)), ...costCells(winners[index], board, winners), accuracy);
+    return element("tr", "", head, cell("state", "", badge(stateOf(job.status, race.is_training))), ...costCells(winners[index], board, winners), accuracy);
   }));
 }

@@ -8,9 +8,13 @@ import { hint } from "./hints.js";
 
 const ROUNDING = 1e-4; // as in tinymlaas/contract/results/report.py
 const WORKING = "which is working on it";
+// How a figure is known, where the bare word would not say it.
+const LEVELS = { modelled: "modelled and not measured", linked: "as linked for this board", simulated: "in a simulator" };
 const NOT_APPLICABLE = ["other-format", "needs-int8"];
 
 export const isFinal = (job) => !["queued", "planning", "compiling"].includes(job.status);
+// A farm calls the state of a job that trains its model `planning`.
+export const stateOf = (state, isTraining) => (isTraining && state === "planning" ? "training" : state);
 export const boardOf = (race) => race.device ?? boardNamed(race.board);
 export const accuracyOf = (job) => job.training?.accuracy?.value ?? job.candidates[job.chosen]?.accuracy;
 export const title = (name, board) => [text(name), " on ", text(board ?? "its own board")];
@@ -43,26 +47,26 @@ function timeRemarks({ milliseconds, time_error: error, first_call: first }) {
   if (milliseconds == null || !error) return [];
   const signed = (share) => `${share < 0 ? "" : "+"}${Math.round(100 * share)}%`;
   const span = [...new Set([error.low, error.high])].map(signed).join(" to ");
-  const only = error.arithmetic.length === 1 ? `, ${error.arithmetic[0]} only` : "";
+  const only = error.arithmetic.length === 1 ? ` for ${error.arithmetic[0]}` : "";
   const chips = error.chips?.length ? ` (${error.chips.join(", ")})` : "";
-  const unknown = `${error.floats_untested ? "floats were " : ""}never compared with a real chip`;
-  const lines = [error.compared ? `error ${span} against real chips${chips}${only}` : unknown];
-  if (first) lines.push(`first call ${time(first.milliseconds)}`);
+  const unknown = `Such estimates${error.floats_untested ? " for floats" : ""} were never compared with a real chip.`;
+  const lines = [error.compared ? `On real chips${chips}, such estimates${only} were off by ${span}.` : unknown];
+  if (first) lines.push(`The first inference takes ${time(first.milliseconds)}, with empty caches.`);
   return lines.map((line) => element("small", "", line));
 }
 
 function figures(report, board, training) {
   const tile = (figure, what, level, ...more) =>
-    element("li", "", element("span", "figure", figure), ` ${what}${level ? `, ${level}` : ""}`, ...more);
+    element("li", "", element("span", "figure", figure), ` ${what}${level ? `, ${LEVELS[level] ?? level}` : ""}`, ...more);
   const memory = (kind, name) => {
     const part = shareOfBoard(report, board, kind);
-    const more = part == null ? [] : [element("small", "", `${percent(part)} of the board`)];
+    const more = part == null ? [] : [element("small", "", `${percent(part)} of the board's ${name}`)];
     return tile(bytes(report[`${kind}_bytes`]), name, report.size_level, ...more);
   };
   const tiles = [tile(time(report.milliseconds), "per inference", report.cycle_level, ...timeRemarks(report)), memory("flash", "flash"), memory("ram", "RAM")];
   const heldOut = ({ value, low, high }, what) => {
-    const made = tile(percent(value), what, "held out", element("small", "", `${percent(low)} to ${percent(high)}`));
-    if (training.known_groups) made.append(element("small", "", `${percent(training.known_groups.value)} for known groups`));
+    const made = tile(percent(value), what, "on data kept out of training", element("small", "", `${percent(low)} to ${percent(high)}, with 95% confidence`));
+    if (training.known_groups) made.append(element("small", "", `${percent(training.known_groups.value)} for people or groups that were in the training`));
     if (training.doubt) made.append(element("small", "doubt", text(training.doubt)));
     return made;
   };
@@ -73,13 +77,13 @@ function figures(report, board, training) {
   } else if (training?.r2) tiles.push(heldOut(training.r2, "R²"));
   else if (training?.accuracy) tiles.push(heldOut(training.accuracy, "accuracy"));
   else if (training?.false_alarms) tiles.push(heldOut(training.false_alarms, "false alarms"));
-  else if (report.accuracy != null) tiles.push(tile(percent(report.accuracy), "accuracy", report.level));
+  else if (report.accuracy != null) tiles.push(tile(percent(report.accuracy), "accuracy on your samples", report.level));
   return tiles;
 }
 
-function progress(job, standings) {
-  if (job.chosen != null) return `${standings[job.chosen]?.name} was chosen: ${verdict(job.candidates[job.chosen])}`;
-  if (isFinal(job)) return "there is no module";
+function progress(job, race) {
+  if (job.chosen != null) return race.headline ?? "The model was compiled."; // an older scheduler may answer
+  if (isFinal(job)) return "There is no module.";
   const causes = job.waits_for.filter((each) => !each.endsWith(WORKING));
   const parts = causes.map((each) => `waiting for ${each}`);
   if (job.position) parts.push(`${job.position} before it`);
@@ -94,9 +98,11 @@ export function draw(job, race) {
   const board = boardOf(race);
   const standings = race.candidates;
   fill($("job-title"), ...(race.name ? title(race.name, race.board) : ["Job"]));
-  document.title = `${$("job-title").textContent}: ${job.status} · tinymlaas`;
+  const state = stateOf(job.status, race.is_training);
+  document.title = `${$("job-title").textContent}: ${state} · tinymlaas`;
   fill($("job-id"), job.job_id);
-  fill($("standing"), badge(job.status), " ", text(progress(job, standings)));
+  fill($("standing"), badge(state), " ", text(progress(job, race)));
+  $("standing").classList.toggle("headline", isFinal(job));
   $("progress").hidden = $("cancel").hidden = isFinal(job);
   const percentDone = job.percent ?? /^(\d+)%/.exec(job.stage)?.[1]; // a training has it in its stage
   if (job.candidates_total) Object.assign($("progress"), { max: job.candidates_total, value: job.candidates_done });

@@ -5,7 +5,7 @@ import { get } from "./api.js";
 import { $, badge, cell, element, fill, fillRows, text } from "./dom.js";
 import { costCells, percent } from "./figures.js";
 import { hint } from "./hints.js";
-import { title } from "./job.js";
+import { stateOf, title } from "./job.js";
 
 const PAGE = 10;
 const UNFINISHED = "queued,planning,compiling";
@@ -52,7 +52,7 @@ function row(job) {
   // Earlier versions recorded no duration.
   const took = !time ? `${duration(job.seconds)} so far` : job.seconds ? `took ${duration(job.seconds)}` : "";
   const figures = [...costCells(job.figures), cell("accuracy", "number", percent(job.figures?.accuracy))];
-  return element("tr", "", head, cell("state", "", badge(job.state)), ...figures, cell("ended", "ended", ended, element("small", "", took)));
+  return element("tr", "", head, cell("state", "", badge(stateOf(job.state, job.is_training))), ...figures, cell("ended", "ended", ended, element("small", "", took)));
 }
 
 function drawRows(rows) {

@@ -1,0 +1,35 @@
+"""Words the headline of a job's page and report: whether the model fits, and was verified."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+
+
+def describe_outcome(chosen: CandidateReport, *, is_trained: bool, has_reasons: bool) -> str:
+    """Return the headline of a job whose module is `chosen`.
+
+    A training that has a module and `has_reasons` has learnt nothing, or misses its accuracy.
+    """
+    model = "The trained model" if is_trained else "The model"
+    if is_trained and has_reasons:
+        return f"{model} is not accurate enough."
+    verification = _describe_verification(chosen)
+    # A computer with an operating system has no memory map, so nothing was shown to fit.
+    if not chosen.regions or any(region.free < 0 for region in chosen.regions):
+        return f"{model} was compiled. {verification}"
+    basis = "" if chosen.size_level is Level.LINKED else ", going by estimated sizes"
+    return f"{model} fits the board{basis}. {verification}"
+
+
+def _describe_verification(chosen: CandidateReport) -> str:
+    if (own := chosen.own_arithmetic) is not None:
+        judged = "Its loss of accuracy was measured." if own.loss else "Add samples to judge it."
+        return f"Its code cannot be verified, since the chip rounds in its own way. {judged}"
+    if chosen.status is not CandidateStatus.VERIFIED:
+        return "Its code is not verified, since it was not run on this kind of processor."
+    is_weak = chosen.coverage is not None and chosen.coverage.weak
+    verified = f"Its code was {'only weakly ' if is_weak else ''}verified against the model"
+    if not chosen.equal:
+        return f"{verified}: the outputs are close, but not equal."
+    return f"{verified}."
