@@ -41,7 +41,7 @@ class BoardWorker(BaseWorker):
         super().__init__(identity, store, outbox, limits, trace=trace, store_health=store_health)
         self._board = board
         times = authenticate(self._store)
-        self._place = TimingContext(times, identity.pool, images(self._store), count=count)
+        self._context = TimingContext(times, identity.pool, images(self._store), count=count)
 
     def _status(self, task: PoolTask | None) -> WorkerStanding:
         """Return the worker's heartbeat, including the description and health of its board.
@@ -56,8 +56,8 @@ class BoardWorker(BaseWorker):
 
     def _run(self, task: PoolTask, watch: Monitor) -> tuple[TaskEnd, bytes]:
         began = time.monotonic()
-        place = replace(
-            self._place, stage=lambda what: watch.on_stage(what, None), wanted=watch.wanted
+        context = replace(
+            self._context, stage=lambda what: watch.on_stage(what, None), wanted=watch.wanted
         )
-        end = self._board.run_timing_task(task, self._who.worker, place)
+        end = self._board.run_timing_task(task, self._who.worker, context)
         return end.model_copy(update={"seconds": time.monotonic() - began}), b""

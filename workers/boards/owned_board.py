@@ -82,6 +82,12 @@ class TimingContext:
 
 @dataclass
 class _Results:
+    """The fields of `BoardTimes`, collected while a task runs. Modules are named by digest.
+
+    `skipped` and `broken` give the reason for each module. `stored` lists the modules whose times
+    were already in the store.
+    """
+
     timed: dict[str, BoardTime] = field(default_factory=dict)
     skipped: dict[str, str] = field(default_factory=dict)
     broken: dict[str, str] = field(default_factory=dict)
@@ -106,7 +112,7 @@ class OwnedBoard:
         self._profile = profile
         self._connection = connection
         self._tenants = tuple(sorted(set(tenants)))
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
         self._closed = False
         self._clock_hz: int | None = None
         self.problem: str | None = None
@@ -135,13 +141,13 @@ class OwnedBoard:
 
     def run_self_test(self) -> None:
         """Run a self-test on the physical board, and record any failure in `problem`."""
-        with suppress(_BoardUnusable, _TaskStopped), self._turn, self._connect_and_self_test():
+        with suppress(_BoardUnusable, _TaskStopped), self._lock, self._connect_and_self_test():
             pass
 
     def close(self) -> None:
         """Stop the measurement on the board, and wait until the board's own firmware resumes."""
         self._closed = True
-        with self._turn:
+        with self._lock:
             pass
 
     def run_timing_task(self, task: PoolTask, worker: str, place: TimingContext) -> TaskEnd:
@@ -156,7 +162,7 @@ class OwnedBoard:
                 why = f"the worker has a {self._profile.name}, not a {work.board}"
             return make_end(task, worker, status=TaskStatus.STALE, reasons=(why,))
         try:
-            found = self._measure(work, place)
+            results = self._measure(work, place)
         except _TaskStopped:
             return make_end(task, worker, status=TaskStatus.KILLED)
         except (_BoardUnusable, _UnstableTiming) as error:
@@ -164,23 +170,23 @@ class OwnedBoard:
             return make_end(task, worker, status=status, reasons=(str(error),))
         except StoreError as error:
             return make_end(task, worker, **retry_fields(error, task.pool))
-        return make_end(task, worker, board_times=BoardTimes(**vars(found)))
+        return make_end(task, worker, board_times=BoardTimes(**vars(results)))
 
     def _measure(self, work: MeasureTask, place: TimingContext) -> _Results:
-        found = _Results()
+        results = _Results()
         place.stage("fetching the images")
-        runnable = dict(self._fetch_runnable_modules(work, place, found))
+        runnable = dict(self._fetch_runnable_modules(work, place, results))
         if runnable:
             place.stage("connecting to the board")
-            with self._turn, self._connect_and_self_test() as board:
-                self._time_all_modules(board, runnable, place, found)
-        for outcome, modules in (("skipped", found.skipped), ("broken", found.broken)):
+            with self._lock, self._connect_and_self_test() as board:
+                self._time_all_modules(board, runnable, place, results)
+        for outcome, modules in (("skipped", results.skipped), ("broken", results.broken)):
             for _ in modules:
                 place.count(outcome)
-        return found
+        return results
 
     def _fetch_runnable_modules(
-        self, work: MeasureTask, place: TimingContext, found: _Results
+        self, work: MeasureTask, place: TimingContext, results: _Results
     ) -> Iterator[tuple[str, Runnable]]:
         """Fetch and yield the modules that can run on this board, before its firmware is halted."""
         for module in work.modules:
@@ -188,16 +194,16 @@ class OwnedBoard:
             try:
                 each = place.images(module)
             except (ObjectNotFound, ObjectDamaged):
-                found.skipped[module] = "the module or its image is missing from the store"
+                results.skipped[module] = "the module or its image is missing from the store"
             except StoreError:
                 raise
             except TinymlaasError as error:
-                found.skipped[module] = _format_error_reason(error)
+                results.skipped[module] = _format_error_reason(error)
             else:
                 if each.archive.manifest.target == self._profile.capability_class():
                     yield module, each
                 else:
-                    found.skipped[module] = (
+                    results.skipped[module] = (
                         "the module was built for another profile than the board's"
                     )
 
@@ -235,19 +241,24 @@ class OwnedBoard:
         return _round_two_digits(measured)
 
     def _time_all_modules(
-        self, board: Board, runnable: Mapping[str, Runnable], place: TimingContext, found: _Results
+        self,
+        board: Board,
+        runnable: Mapping[str, Runnable],
+        place: TimingContext,
+        results: _Results,
     ) -> None:
+        """Add each module's stored or newly measured time to `results`, or why it has none."""
         conditions = self.offer.conditions
         if conditions is None:
-            found.skipped |= dict.fromkeys(runnable, _NO_COUNTER)
+            results.skipped |= dict.fromkeys(runnable, _NO_COUNTER)
             return
         conditions, known = self._load_stored_times(conditions, runnable, place)
         self._clock_hz = conditions.clock_hz
-        found.stored = tuple(known)
+        results.stored = tuple(known)
         counted: dict[str, int] = {}
         for number, (module, each) in enumerate(runnable.items(), 1):
             if module in known:
-                found.timed[module] = known[module]
+                results.timed[module] = known[module]
                 place.count("known")
                 continue
             self._raise_if_cancelled(place)
@@ -255,13 +266,13 @@ class OwnedBoard:
             try:
                 counted[module] = self._verify_and_count_cycles(board, each, place)
             except WrongBoard as error:
-                found.skipped[module] = _format_error_reason(error)
+                results.skipped[module] = _format_error_reason(error)
             except (ModuleFailed, VerificationError) as error:
                 board.self_test()  # if this fails too, the module is not to blame
-                found.broken[module] = _format_error_reason(error)
+                results.broken[module] = _format_error_reason(error)
         for module, cycles in counted.items():  # only now, when all have proved to be steady
             taken = BoardTime(**dict(conditions), cycles=cycles)
-            found.timed[module] = store_board_time(place.store, place.pool, module, taken)
+            results.timed[module] = store_board_time(place.store, place.pool, module, taken)
             place.count("timed")
 
     def _load_stored_times(

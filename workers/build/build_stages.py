@@ -151,9 +151,9 @@ class Stages:
         self._classes: tuple[str, ...] = ()
         self._columns: tuple[InputColumn, ...] = ()
         self._readings: Readings | None = None
-        self._names: dict[str, str] = {}  # the user's, of inputs and outputs
-        self._scales: dict[str, Quantization] = {}  # those that the summary lacks
-        self._model: dict[str, bytes] = {}  # the members, if the module holds its model
+        self._user_tensor_names: dict[str, str] = {}
+        self._scales: dict[str, Quantization] = {}  # of tensors whose summary has none
+        self._model_members: dict[str, bytes] = {}  # empty unless the model is compressed
         self._updatable: UpdatableParts | None = None
         self._calibration: list[list[Array]] = []  # the samples that the compiler is given
 
@@ -196,14 +196,14 @@ class Stages:
         check_installed(task.target.core)
         self._from_float = was_quantised_from_float(data)
         if self._job.compressed_from is not None:
-            self._model = {MODEL_PATH: files.source or data}
-        self._names = user_names.read_embedded(data) or self._job.signature_names
+            self._model_members = {MODEL_PATH: files.source or data}
+        self._user_tensor_names = user_names.read_embedded(data) or self._job.signature_names
         self._columns = input_columns.read_embedded(data)
         self._readings = find_readings(task.summary, data, self._job.sensor)
         own = class_names.read_embedded(data)
         self._classes = class_names.UserClassNames.from_names(self._job.classes, own)
-        if most := self._description.can.calibration_samples:
-            self._load_calibration(files, calibration, most)
+        if max_samples := self._description.can.calibration_samples:
+            self._load_calibration(files, calibration, max_samples)
         self._announce("compiling")
         output, self._updatable = split_off_weights(self._compile(data), self._job, data)
         self._scales = read_graph_scales(task.summary, data)
@@ -212,7 +212,8 @@ class Stages:
         if not unlinkable:
             self._verification.run_reference_early(files)
         self._announce("building the library")
-        # Of the classes 1, 2 and 3, NAME_CLASS_2 would be 1, while the module's label is 2.
+        # Class names that are the label numbers themselves would give misleading constants: with
+        # the classes 1, 2 and 3, NAME_CLASS_2 would be 1, while the module's label is 2.
         numbered = class_names.are_output_numbers(self._classes, task.summary.outputs)
         classes = self._job.classes if numbered else self._classes
         scored = find_classification_output(task.summary, len(classes))
@@ -227,10 +228,10 @@ class Stages:
             scored=scored,
         )
         check_static_data(library, compiled)
-        proof = self._verification.run(files, compiled, library, unlinkable, self._classes)
+        evidence = self._verification.run(files, compiled, library, unlinkable, self._classes)
         threshold = self._job.anomaly.known if self._job.anomaly else None
         if normal is not None:
-            threshold = self._compute_anomaly_threshold(files, normal, compiled, library, proof)
+            threshold = self._compute_anomaly_threshold(files, normal, compiled, library, evidence)
         sensor = self._readings or self._job.sensor
         labels = (
             class_names.find_label_numbers(self._classes, task.summary.outputs) if classes else ()
@@ -247,7 +248,7 @@ class Stages:
             detector=self._job.detector,
             logit=self._job.logit,
             decision=decision,
-            user_names=self._names,
+            user_names=self._user_tensor_names,
             labels=labels,
             columns=self._columns,
             code_id=self._updatable.code.code_id if self._updatable else None,
@@ -255,16 +256,16 @@ class Stages:
             graph_scale=graph_scale,
         )
         library = replace(library, header=header.encode())
-        return self._pack_module(output, library, proof, threshold)
+        return self._pack_module(output, library, evidence, threshold)
 
-    def _load_calibration(self, files: ModelFiles, file: UserFile | None, most: int) -> None:
+    def _load_calibration(self, files: ModelFiles, file: UserFile | None, max_samples: int) -> None:
         """Select the compiler's samples, and run the reference on those that check its module."""
         from tinymlaas.workers.build.compiling.calibration_samples import select_calibration
 
         if file is None:
             raise UnsupportedModel(Code.NEEDS_CALIBRATION())
         self._announce("reading the calibration samples")
-        self._calibration = select_calibration(file, self._job, files.static, most)
+        self._calibration = select_calibration(file, self._job, files.static, max_samples)
         self._verification.use_calibration(files, self._calibration)
 
     def _compute_anomaly_threshold(
@@ -273,17 +274,17 @@ class Stages:
         normal: UserFile,
         compiled: Compiled,
         library: Library,
-        proof: Evidence,
+        evidence: Evidence,
     ) -> AnomalyThreshold:
         from tinymlaas.workers.build.evaluation.anomaly_threshold import compute_threshold
 
         task = self._task
-        found = proof.verification
+        verification = evidence.verification
         runner = self._compiler
-        simulated = found is not None and found.level is not Level.HOST
+        simulated = verification is not None and verification.level is not Level.HOST
 
         def run(samples: list[list[Array]]) -> Sequence[Sequence[Array]]:
-            if proof.by_vendor and isinstance(runner, VendorRunner):
+            if evidence.by_vendor and isinstance(runner, VendorRunner):
                 members = archive_members(library, task)
                 return run_on_chip(
                     runner=runner,
@@ -312,30 +313,34 @@ class Stages:
             file=normal,
             run=run if simulated else None,
             sensor=self._job.sensor,
-            own_arithmetic=proof.own_arithmetic is not None,
+            own_arithmetic=evidence.own_arithmetic is not None,
         )
 
     def _pack_module(
-        self, output: Output, library: Library, proof: Evidence, threshold: AnomalyThreshold | None
+        self,
+        output: Output,
+        library: Library,
+        evidence: Evidence,
+        threshold: AnomalyThreshold | None,
     ) -> BuiltModule:
         """Pack the module, with golden vectors if the reference has run."""
         members = archive_members(library, self._task) | self._other_abi_library(output, library)
         self._announce("packing")
-        manifest = self._manifest(output.compiled, library, proof)
+        manifest = self._manifest(output.compiled, library, evidence)
         if family_of(self._task.target.core) is CoreFamily.WASM and not output.compiled.unlinked:
             members |= webassembly.archive_members(library, manifest)
-        if proof.golden is not None:
+        if evidence.golden is not None:
             summary = self._task.summary
-            members |= encode_golden(proof.golden, summary.inputs, summary.outputs)
-        if proof.work is not None:
-            members[WORK_PATH] = proof.work.model_dump_json().encode()
-        if proof.coverage is not None:
-            members[COVERAGE_PATH] = proof.coverage.to_member()
-        if proof.view is not None:
-            members |= proof.view.to_members()
+            members |= encode_golden(evidence.golden, summary.inputs, summary.outputs)
+        if evidence.work is not None:
+            members[WORK_PATH] = evidence.work.model_dump_json().encode()
+        if evidence.coverage is not None:
+            members[COVERAGE_PATH] = evidence.coverage.to_member()
+        if evidence.view is not None:
+            members |= evidence.view.to_members()
         if self._updatable is not None:
             members |= self._updatable.members
-        members |= self._model | encode_record(self._make_record(proof, threshold))
+        members |= self._model_members | encode_record(self._make_record(evidence, threshold))
         members[NOTICE_PATH] = notice(manifest.front_end)
         members[SBOM_PATH] = make_bill_of_materials(
             manifest, self._task.format, from_float=self._from_float, converted=self._converted
@@ -344,32 +349,34 @@ class Stages:
         converted = ""
         if self._converted:
             converted = f"compiled from the model converted to {self._task.format.other_format}"
-        remarks = (proof.remark, *notes, static_data_remark(library), converted)
+        remarks = (evidence.remark, *notes, static_data_remark(library), converted)
         remark = "; ".join(filter(None, remarks))
         archive = pack(manifest, members)
         memory = output.compiled.own_memory
-        movable = output.compiled.movable_weights if proof.work else None
+        movable = output.compiled.movable_weights if evidence.work else None
         return BuiltModule(
             manifest=manifest,
             archive=archive,
             remark=remark,
-            work=proof.work,
-            coverage=proof.coverage,
+            work=evidence.work,
+            coverage=evidence.coverage,
             own_memory=memory,
             threshold=threshold,
-            own_arithmetic=proof.own_arithmetic,
-            sample_work=proof.sample_work,
+            own_arithmetic=evidence.own_arithmetic,
+            sample_work=evidence.sample_work,
             movable_weights=movable,
         )
 
-    def _make_record(self, proof: Evidence, threshold: AnomalyThreshold | None) -> ModuleRecord:
+    def _make_record(self, evidence: Evidence, threshold: AnomalyThreshold | None) -> ModuleRecord:
         job = self._job
         read_by_us = self._converted or self._description.name in WITH_OUR_ONNX_READER
         is_static = any(use.name in STATIC_ROUNDING for use in job.task.summary.operators)
         return ModuleRecord(
             classes=tuple(map(to_utf8, self._classes)),
             own_classes=tuple(map(to_utf8, class_names.find_own_names(self._classes))),
-            tensor_names={to_utf8(own): to_utf8(name) for own, name in self._names.items()},
+            tensor_names={
+                to_utf8(own): to_utf8(name) for own, name in self._user_tensor_names.items()
+            },
             logit=job.logit,
             from_float=self._from_float,
             missing_values=missing_values.model_accepts_nan(self._task.summary),
@@ -377,13 +384,13 @@ class Stages:
             sensor=job.sensor,
             detector=job.detector,
             anomaly_threshold=threshold,
-            own_arithmetic=proof.own_arithmetic,
-            export=proof.coverage.export if proof.coverage else None,
+            own_arithmetic=evidence.own_arithmetic,
+            export=evidence.coverage.export if evidence.coverage else None,
             compressed_from=job.compressed_from,
             columns=self._columns,
             readings=self._readings,
-            stack_is_bound=proof.stack_is_bound,
-            input_costs=proof.input_costs,
+            stack_is_bound=evidence.stack_is_bound,
+            input_costs=evidence.input_costs,
             bounded_sums=read_by_us and is_static,
             updatable=self._updatable.code if self._updatable else None,
         )
@@ -396,8 +403,10 @@ class Stages:
         task = self._task
         compiled = output.compiled
         target = float_abi.with_other_abi(task.target)
-        whole = not compiled.objects and not any("/" in source for source in compiled.sources)
-        if target is None or library.neutral or not whole:
+        is_plain_source = not compiled.objects and not any(
+            "/" in source for source in compiled.sources
+        )
+        if target is None or library.neutral or not is_plain_source:
             return {}
         if library.other:
             return {library_path(task.name, target.float_abi): library.other}
@@ -415,14 +424,19 @@ class Stages:
         self._progress.stage(name, what)
 
     def _compile(self, data: bytes) -> Output:
+        """Run the compiler on the model file `data`, and check its output.
+
+        The model is first converted or unrolled if the compiler needs that. If the compiler takes
+        only a plain network, features, stream and state are added around its output.
+        """
         if reason := why_toolchain_declines(self._description.name, self._task.target.core):
             raise UnsupportedModel(reason)
         if (self._job.compiler, self._task.kernels) == (TFLM, TFLM_ARM):
             decline_lost_state(self._task.summary)
         wraps = self._description.can.needs_wrapper(self._task.summary)
         task = network_only_task(self._task) if wraps else self._task
-        own = task.summary
-        given = data
+        original_summary = task.summary
+        original_data = data
         if self._description.needs_converted(task.summary):
             self._announce(f"converting the model to {task.format.other_format}")
             task, data = convert_format(task, data)
@@ -443,8 +457,9 @@ class Stages:
         if self._converted:
             if output.compiled.unlinked:
                 raise UnsupportedModel(f"does not read {self._task.format} models")
-            output = Output(restore_tensor_names(output.compiled, own), output.files)
-        if wraps or data is not given:  # they are of another model, or will move in the arena
+            output = Output(restore_tensor_names(output.compiled, original_summary), output.files)
+        # The visible tensors are those of a rewritten model, or the wrapper will move them.
+        if wraps or data is not original_data:
             output = Output(output.compiled.model_copy(update={"visible": ()}), output.files)
         output = place_weights(output, self._task)
         if wraps:
@@ -471,7 +486,7 @@ class Stages:
         task, samples = attach_calibration(task, self._calibration)
         return compiler.compile_with_files(task, data, samples)
 
-    def _manifest(self, compiled: Compiled, library: Library, proof: Evidence) -> ModuleManifest:
+    def _manifest(self, compiled: Compiled, library: Library, evidence: Evidence) -> ModuleManifest:
         return ModuleManifest(
             name=self._task.name,
             action_digest=self._job.action_digest,
@@ -489,13 +504,13 @@ class Stages:
                 toolchain=library.toolchain,
                 cflags=library.cflags,
             ),
-            footprint=proof.footprint,
-            verification=proof.verification,
+            footprint=evidence.footprint,
+            verification=evidence.verification,
             files=(),
             stateful=compiled.stateful,
             stream=self._task.summary.stream,
             front_end=self._task.summary.front_end,
-            chip=find_chip(self._task, compiled, proof.by_vendor),
+            chip=find_chip(self._task, compiled, evidence.by_vendor),
         )
 
 

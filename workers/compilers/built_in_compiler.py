@@ -82,7 +82,8 @@ class BuiltInCompiler:
         self._module = module
         self._preload = preload
         self._compiles_ahead = False
-        self._compiled: tuple[CompileTask, bytes, Files | None] | None = None
+        # The task, the model, and the files that the job of its estimate has compiled from them.
+        self._compiled_ahead: tuple[CompileTask, bytes, Files | None] | None = None
 
     def for_one_build(self) -> Self:
         """Return a copy that compiles a task in the job that estimates it, and keeps the files.
@@ -148,7 +149,7 @@ class BuiltInCompiler:
             self._compiles_ahead = False  # after a failure, estimate and compile are tried apart
             made = self._generate(tasks[0], model, [each.options for each in tasks[1:]])
             found = made.estimates
-            self._compiled = (tasks[0], model, made.files)
+            self._compiled_ahead = (tasks[0], model, made.files)
         else:
             found = self._estimate_in_sandbox(tasks, model)
         if len(found) != len(tasks):
@@ -177,7 +178,7 @@ class BuiltInCompiler:
 
     def compile(self, task: CompileTask, model: bytes) -> Output:
         """Compile `task` in a job of the sandbox, unless its estimate's job has done that."""
-        ahead = self._compiled
+        ahead = self._compiled_ahead
         description = self.describe()
         files = ahead[2] if ahead is not None and ahead[:2] == (task, model) else None
         files = files or self._generate(task, model).files or {}
@@ -194,10 +195,11 @@ class BuiltInCompiler:
         description = self.describe()
         needs = getattr(self._import_plugin(), "needs_preload", None)
         heavy = self._preload if needs is None or needs(task) else ()
-        # A process of their own pays off from the second job on; the first imports them itself.
+        # A fork server with the heavy modules pays off from the second job on. The first job
+        # imports them itself.
         # A plain process is never used again after a job with `preload`, as these libraries need.
-        ours = sandbox.settings()
-        again = heavy in _IMPORTED or ours.folder is not None or ours.plain
+        settings = sandbox.settings()
+        uses_fork_server = heavy in _IMPORTED or settings.folder is not None or settings.plain
         _IMPORTED.add(heavy)
         job = CompileJob(self._module, task, model, self._job_environment(), heavy, variants)
         xtensa_tools = ["xtensa"] if xtensa.runs_on_xtensa(task.target) else []  # other kernels
@@ -216,7 +218,7 @@ class BuiltInCompiler:
             step=WorkKind.COMPILE,
             what=f"{description.name} compile",
             readable=self._folders_to_mount(),
-            preload=heavy if again else (),
+            preload=heavy if uses_fork_server else (),
             imports=self._modules_to_preload(task),
         )
 
@@ -226,8 +228,9 @@ class BuiltInCompiler:
         Raises:
             Failure: there is no sandbox.
         """
-        rarely = hasattr(self._import_plugin(), "needs_preload")  # and they may not be installed
-        preload = () if rarely else self._preload
+        # Such a plugin seldom needs its heavy modules, and they may not be installed.
+        preloads_per_task = hasattr(self._import_plugin(), "needs_preload")
+        preload = () if preloads_per_task else self._preload
         sandbox.start_fork_server(preload=preload, readable=self._folders_to_mount())
 
     def _modules_to_preload(self, task: CompileTask) -> tuple[str, ...]:

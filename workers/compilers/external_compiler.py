@@ -66,8 +66,9 @@ class CommandCompiler:
         self._config = config
         self._compile_seconds = compile_seconds
         self._described: CompilerDescription | None = None
-        self._files = ""  # the folder's digest at that time, if it counts
-        self._closed: tuple[bytes, bytes | None] | None = None  # the last model, before and after
+        self._described_digest = ""  # of the folder when described; empty if edits are ignored
+        # The last TFLite model, and what `strip` made of it: None if it needed no change.
+        self._last_stripped: tuple[bytes, bytes | None] | None = None
 
     @property
     def origin(self) -> str:
@@ -87,15 +88,16 @@ class CommandCompiler:
         if self._described is None:
             digest = self._folder_digest()
             found = self._query_description()
-            # Without the sandbox it may write into its folder: then its own word is better.
-            self._files = "" if found.build and sandbox.settings().unsafe else digest
-            build = "+".join(filter(None, (found.build, self._files[:16])))
+            # Without the sandbox, a compiler may write into its folder and so change the digest.
+            # Then the build ID that it states itself is used alone.
+            self._described_digest = "" if found.build and sandbox.settings().unsafe else digest
+            build = "+".join(filter(None, (found.build, self._described_digest[:16])))
             self._described = found.model_copy(update={"build": build})
         return self._described
 
     def is_edited(self) -> bool:
         """Return whether the folder has changed since the compiler was described."""
-        return bool(self._files) and self._files != self._folder_digest()
+        return bool(self._described_digest) and self._described_digest != self._folder_digest()
 
     def reload(self) -> None:
         """Re-read the external compiler's compiler.toml, and drop its cached description.
@@ -123,10 +125,10 @@ class CommandCompiler:
         """Return the files to give an external compiler, with all model dimensions fixed."""
         if task.format is not ModelFormat.TFLITE:
             return task_files(task, model)
-        last = self._closed
+        last = self._last_stripped
         if last is None or last[0] != model:
             found = sandbox.call(strip, model, step=WorkKind.INSPECT, what="preparing the model")
-            last = self._closed = model, found
+            last = self._last_stripped = model, found
         if (changed := last[1]) is None:
             return task_files(task, model)
         summary = task.summary.model_copy(update={"digest": sha256(changed)})

@@ -22,7 +22,7 @@ TASK = Path("task")
 OUT = Path("out")
 MAX_OUTPUT_BYTES = 512 << 20
 MAX_OUTPUT_FILES = 20_000
-_TAIL = 400
+_MAX_LINE_CHARS = 400
 _DRAIN_SECONDS = 1.0
 
 
@@ -46,8 +46,8 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
     if task is not None:
         write_task(task)
         paths.append(str((TASK / (RUN_FILE if verb == "run" else TASK_FILE)).resolve()))
-    answers = verb not in ("compile", "run")  # else what it prints belongs in the log
-    if not answers:
+    answers_on_stdout = verb not in ("compile", "run")  # else what it prints belongs in the log
+    if not answers_on_stdout:
         paths.append(str(OUT.resolve()))
     answer = Path("stdout")
     with answer.open("wb") as output:
@@ -57,7 +57,7 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
                 cwd=folder,
                 env=_minimal_environment(),
                 stdin=subprocess.DEVNULL,
-                stdout=output if answers else sys.stderr.fileno(),
+                stdout=output if answers_on_stdout else sys.stderr.fileno(),
                 stderr=subprocess.PIPE,
                 start_new_session=True,
             )
@@ -73,7 +73,7 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
     complaint = tail.last_line()
     with answer.open("rb") as file:
         output_bytes = read_at_most(file, MAX_JSON_BYTES + 1)
-    return JobEnd(status, output_bytes, complaint, {} if answers else read_output_files())
+    return JobEnd(status, output_bytes, complaint, {} if answers_on_stdout else read_output_files())
 
 
 class _StderrForwarder:
@@ -91,7 +91,7 @@ class _StderrForwarder:
 
     def _forward_output(self) -> None:
         while chunk := os.read(self._pipe.fileno(), 1 << 16):
-            self._end = (self._end + chunk)[-2 * _TAIL :]
+            self._end = (self._end + chunk)[-2 * _MAX_LINE_CHARS :]
             sys.stderr.buffer.write(chunk)
             sys.stderr.buffer.flush()
 
@@ -99,7 +99,9 @@ class _StderrForwarder:
         """Return the last line that is not blank, shortened, or a remark if there is none."""
         self._thread.join(_DRAIN_SECONDS)
         lines = [line.strip() for line in self._end.decode(errors="replace").split("\n")]
-        return next((line[-_TAIL:] for line in reversed(lines) if line), "it printed nothing")
+        return next(
+            (line[-_MAX_LINE_CHARS:] for line in reversed(lines) if line), "it printed nothing"
+        )
 
 
 def write_task(task: Files) -> None:

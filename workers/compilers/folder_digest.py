@@ -15,7 +15,7 @@ from tinymlaas.system import files
 
 # What appears beside a compiler while its author works, and changes no module.
 _IGNORED = (".git", "__pycache__", ".*_cache", "*.log", "*.intoto.jsonl", "*~", ".*.swp")
-_REMEMBERED_BYTES = 8 << 20
+_MIN_CACHED_FOLDER_BYTES = 8 << 20
 
 
 def folder_digest(folder: Path, ignored: Sequence[str] = ()) -> str:
@@ -27,20 +27,20 @@ def folder_digest(folder: Path, ignored: Sequence[str] = ()) -> str:
     cache = settings.cache_folder(os.environ)
     ours = (cache, os.environ.get(settings.STORE_VARIABLE))
     skipped = {os.path.realpath(each) for each in ours if each}
-    found = list(_walk_files(str(folder), "", (*_IGNORED, *ignored), skipped))
-    if cache is None or sum(facts.st_size for _, facts in found) < _REMEMBERED_BYTES:
-        return _hash_file_contents(folder, found)
-    stamps = [(path, each.st_size, each.st_mtime_ns, each.st_ctime_ns) for path, each in found]
+    entries = list(_walk_files(str(folder), "", (*_IGNORED, *ignored), skipped))
+    if cache is None or sum(status.st_size for _, status in entries) < _MIN_CACHED_FOLDER_BYTES:
+        return _hash_file_contents(folder, entries)
+    stamps = [(path, each.st_size, each.st_mtime_ns, each.st_ctime_ns) for path, each in entries]
     stamp = hashlib.sha256(ascii(stamps).encode()).hexdigest()
-    note = cache / "compilers" / hashlib.sha256(os.fsencode(folder)).hexdigest()
+    cache_file = cache / "compilers" / hashlib.sha256(os.fsencode(folder)).hexdigest()
     with contextlib.suppress(OSError, ValueError):
-        known, digest = note.read_text().split()
-        if known == stamp and len(digest) == len(stamp):  # else the note was cut short
+        cached_stamp, digest = cache_file.read_text().split()
+        if cached_stamp == stamp and len(digest) == len(stamp):  # else the file was cut short
             return digest
-    digest = _hash_file_contents(folder, found)
+    digest = _hash_file_contents(folder, entries)
     with contextlib.suppress(OSError):  # only a cache
-        note.parent.mkdir(parents=True, exist_ok=True)
-        files.replace(note, f"{stamp} {digest}".encode(), note.parent)
+        cache_file.parent.mkdir(parents=True, exist_ok=True)
+        files.replace(cache_file, f"{stamp} {digest}".encode(), cache_file.parent)
     return digest
 
 
@@ -56,8 +56,10 @@ def _walk_files(
         return
     for name in sorted(names):
         path = below + name
-        module = f"{name}.intoto.jsonl" in names
-        if module or any(fnmatchcase(name, each) or fnmatchcase(path, each) for each in ignored):
+        is_signed_module = f"{name}.intoto.jsonl" in names
+        if is_signed_module or any(
+            fnmatchcase(name, each) or fnmatchcase(path, each) for each in ignored
+        ):
             continue
         with contextlib.suppress(OSError):  # a link to nothing
             facts = os.stat(inner := os.path.join(folder, name))

@@ -9,7 +9,7 @@ from contextvars import ContextVar
 from tinymlaas.contract.errors import one_line
 
 PREFIX = "progress: "
-# on a farm, each line becomes a message
+# Progress lines are limited in length and number, since on a farm each becomes a message.
 _MAX_CHARACTERS = 100
 _MAX_LINES = 200
 _listener: ContextVar[Callable[[str], None]] = ContextVar("listener", default=lambda _: None)
@@ -31,16 +31,17 @@ class ProgressParser:
     def __init__(self) -> None:
         """Create a parser that reports progress lines to the current context's listener."""
         self._listener = _listener.get()
-        self._begun = b""
-        self._left = _MAX_LINES
+        self._partial_line = b""
+        self._lines_left = _MAX_LINES
 
     def feed(self, output: bytes) -> None:
         """Parse the next chunk of a compiler's output, and report any complete progress lines."""
-        *lines, rest = (self._begun + output).split(b"\n")
-        self._begun = rest[: len(PREFIX) + 4 * _MAX_CHARACTERS]
+        *lines, rest = (self._partial_line + output).split(b"\n")
+        # A character takes up to 4 bytes in UTF-8.
+        self._partial_line = rest[: len(PREFIX) + 4 * _MAX_CHARACTERS]
         for line in lines:
-            if self._left and line.startswith(PREFIX.encode()):
-                self._left -= 1
+            if self._lines_left and line.startswith(PREFIX.encode()):
+                self._lines_left -= 1
                 self._listener(
                     one_line(line[len(PREFIX) :].decode(errors="replace")[:_MAX_CHARACTERS])
                 )

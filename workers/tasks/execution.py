@@ -24,7 +24,7 @@ from tinymlaas.workers.tasks.handlers import run_handler
 from tinymlaas.workers.tasks.stored_results import overlap_requests
 from tinymlaas.workers.tasks.task_end import make_end, retry_fields
 
-# Faults of the store itself, after which another try may succeed. A damaged object is none.
+# Faults of the store itself, after which another try may succeed. A damaged object is not one.
 _STORE_AWAY = {*AWAY, "refused"}
 
 
@@ -40,24 +40,31 @@ def execute_task(
     tools = replace(tools, store=watched)
     try:
         with overlap_requests(task, tools) if is_store_distant else nullcontext(tools) as used:
-            facts = run_handler(task, used)
+            end_fields = run_handler(task, used)
     except Rejection as error:
-        lacks = isinstance(error, UnsupportedModel)
-        facts = {"refused": True, "unsupported": lacks, "reasons": error.reasons}
-        facts |= refusal_fields(task.work)
+        is_unsupported = isinstance(error, UnsupportedModel)
+        end_fields = {"refused": True, "unsupported": is_unsupported, "reasons": error.reasons}
+        end_fields |= refusal_fields(task.work)
     except CompilerVersionChanged as error:
-        facts = {"status": TaskStatus.STALE, "reasons": error.reasons}
+        end_fields = {"status": TaskStatus.STALE, "reasons": error.reasons}
     except ObjectUnusable as error:  # by this code, the scheduler has the object made again
         report_unusable(error)
-        facts = {"status": TaskStatus.FAILED, "reasons": (Code.UNUSABLE_OBJECT(why=str(error)),)}
+        end_fields = {
+            "status": TaskStatus.FAILED,
+            "reasons": (Code.UNUSABLE_OBJECT(why=str(error)),),
+        }
     except TinymlaasError as error:
         failed = {"status": TaskStatus.FAILED, "reasons": error.reasons}
-        facts = retry_fields(error, task.pool) if error.retryable else {**failed}
+        end_fields = retry_fields(error, task.pool) if error.retryable else {**failed}
     except OSError as error:  # for example a full disk
-        facts = {"status": TaskStatus.FAILED, "reasons": MachineFault.from_os_error(error).reasons}
-    if facts.get("status") is TaskStatus.FAILED and refusals:
-        facts |= retry_fields(refusals[-1], task.pool)
-    elif facts.get("status") is TaskStatus.FAILED and store_faults & _STORE_AWAY:
-        facts["status"] = TaskStatus.RETRY
-        facts["waits_for"] = next((AWAY[each] for each in AWAY if each in store_faults), None)
-    return make_end(task, worker, **facts)
+        end_fields = {
+            "status": TaskStatus.FAILED,
+            "reasons": MachineFault.from_os_error(error).reasons,
+        }
+    # The store may be the real cause of a failure, whichever error came out. Then ask for a retry.
+    if end_fields.get("status") is TaskStatus.FAILED and refusals:
+        end_fields |= retry_fields(refusals[-1], task.pool)
+    elif end_fields.get("status") is TaskStatus.FAILED and store_faults & _STORE_AWAY:
+        end_fields["status"] = TaskStatus.RETRY
+        end_fields["waits_for"] = next((AWAY[each] for each in AWAY if each in store_faults), None)
+    return make_end(task, worker, **end_fields)

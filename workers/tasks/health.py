@@ -52,7 +52,7 @@ class MachineHealth:
         self._tool_stamps: dict[str, tuple[int, int]] = {}
         for name in _list_tool_names() if needs_tools else ():
             if found := tool_paths.find_tool(name):
-                # Jobs run the first, but use it only while our own PATH has the second.
+                # Jobs run the tool at `found`, but only while it is also on this process's PATH.
                 for path in (found, shutil.which(name) or found):
                     self._tool_stamps[path] = _read_stamp(path)
         compilers = [path for path in self._tool_stamps if path.endswith(("gcc", "g++"))]

@@ -76,7 +76,7 @@ def count_open_requests(before: int, note: TaskEvent) -> int:
 
 
 def instrument_context(tools: BuildTools, note: Notes) -> BuildTools:
-    """Instrument a workbench: report store requests, signatures and sandbox stops to `note`."""
+    """Return `tools` that report store requests, signatures and sandbox stops to `note`."""
 
     def stored(operation: str, fault: str | None, seconds: float) -> None:
         note(TaskEvent(EventKind.STORE, operation, fault or "", seconds))

@@ -65,9 +65,10 @@ from tinymlaas.workers.tasks.task_trace import TaskTrace, Tracer, no_op_trace
 
 DELIVERIES = 2  # attempts per task; a suspect task has one
 _KILLS_REMEMBERED = 1000
-_ENDS_BYTES = 32 << 20  # an end may have up to 8 MiB
+_RECENT_RESULTS_BYTES = 32 << 20  # one task's result may have up to 8 MiB
 _NO_BROKER_SECONDS = 60.0  # longer than a restart of the broker, which must not cost every build
-_LINE = 400
+_MAX_LINE_CHARS = 400
+# The name under which `StoreHealth` tracks the store requests of the running task.
 _TASK = "the task's process"
 _TAIL_SECONDS = 1.0  # between two reads of a running task's log
 
@@ -151,12 +152,13 @@ class BaseWorker(ABC):
         self._store_health = store_health or StoreHealth()
         watched = self._store_health.wrap_store(store, lambda *_: None)
         self._store: ObjectStore = InterruptibleStore(watched, self._raise_if_cut_off)
-        self._given_back: deque[str] = deque(maxlen=_KILLS_REMEMBERED)  # actions
+        # The action of each task that was returned because this worker was cut off from the store.
+        self._given_back: deque[str] = deque(maxlen=_KILLS_REMEMBERED)
         self._outbox = outbox
         self._limits = limits
         self._signer = signer
         self._authenticate = authenticate
-        self._key: str | None = None
+        self._key: str | None = None  # the fingerprint of the signing key
         self._description_key: PublicKey | None = None
         self._description_signature: str | None = None
         self._note = note
@@ -167,13 +169,14 @@ class BaseWorker(ABC):
         self._disconnected_at: float | None = None  # during the present task
         self._drop_reason: str | None = None  # why the present task is left to a peer
         # A task comes again if its connection is lost, often to the same worker.
-        self._ends: RecentValues[str, TaskEnd] = RecentValues(_ENDS_BYTES)
-        self._beat_at = 0.0
+        self._recent_results: RecentValues[str, TaskEnd] = RecentValues(_RECENT_RESULTS_BYTES)
+        self._beat_at = 0.0  # when the last heartbeat was sent
         self._open_requests = 0  # of the task's process, to the store
-        self._reported: WorkerStanding | None = None
+        self._reported: WorkerStanding | None = None  # in the last heartbeat
         about = identity.description
         self._digest = None if about is None else sha256(about.model_dump_json().encode())
-        self._short_until = 0.0
+        # Until this time, heartbeats leave out the description, since the scheduler knows it.
+        self._short_heartbeats_until = 0.0
         self._leaving = False
         self._giving_up = False
         self.module_bytes = 0  # of the module that a task has made last
@@ -196,7 +199,7 @@ class BaseWorker(ABC):
         is_done = False
         try:
             with self._trace(message, deliveries) as trace:
-                end = self._ends.get(task.task_id) or self._add_signer_fingerprint(
+                end = self._recent_results.get(task.task_id) or self._add_signer_fingerprint(
                     self._get_task_result(task, deliveries, trace)
                 )
                 if self._drop_reason and end.status is TaskStatus.KILLED:
@@ -209,7 +212,7 @@ class BaseWorker(ABC):
                     rest = {"seconds": end.seconds, "log": end.log}
                     end = self._make_end(task, TaskStatus.FAILED, reason, **rest)
                     encoded = self._encode_task_ended(end, trace.start_publish_span(end))
-                self._ends.put(task.task_id, end, len(encoded))
+                self._recent_results.put(task.task_id, end, len(encoded))
                 if end.status is TaskStatus.RETRY and self._store_health.is_cut_off:
                     self._given_back.append(task.action)
                 self._outbox.tell(encoded)
@@ -307,7 +310,9 @@ class BaseWorker(ABC):
                 self._store_health.on_peer_report(call.peer_has_store)
                 return
             is_known = self._digest in call.known
-            self._short_until = time.monotonic() + SHORT_HEARTBEAT_SECONDS if is_known else 0.0
+            self._short_heartbeats_until = (
+                time.monotonic() + SHORT_HEARTBEAT_SECONDS if is_known else 0.0
+            )
             self.send_heartbeat()
             return
         task_id = parse(body, TaskKilled).data.task_id
@@ -332,7 +337,7 @@ class BaseWorker(ABC):
         if has_probed_store and not (heartbeat.leaving or self._leaving):
             heartbeat = heartbeat.model_copy(update={"has_store": True})
         # A scheduler that lacks the description could not ask for it after the last heartbeat.
-        if self._beat_at < self._short_until and not heartbeat.leaving:
+        if self._beat_at < self._short_heartbeats_until and not heartbeat.leaving:
             short = heartbeat.model_copy(update={"description": None})
             self._try_send(WorkerAlive(id=name, source=source, data=short))
         else:
@@ -340,7 +345,7 @@ class BaseWorker(ABC):
 
     def forget_roll_call(self) -> None:
         """Send full heartbeats again, since another scheduler's roll call may have been missed."""
-        self._short_until = 0.0
+        self._short_heartbeats_until = 0.0
 
     def _status(self, task: PoolTask | None) -> WorkerStanding:
         lacks_store = self._store_health.lacks_store
@@ -407,7 +412,8 @@ class BaseWorker(ABC):
         pool = candidate.compiler
         # Asked first, because a build could not be stored while the signer is away.
         signer = None if self._signer is None else self._signer()
-        if task.is_new_model and deliveries == 1:  # its process looks too
+        # A new model is unlikely to have an outcome, and the task's process looks for one anyway.
+        if task.is_new_model and deliveries == 1:
             return None
         try:
             data = self._authenticate(self._store).get(keys.action_outcome(pool, task.action))
@@ -566,7 +572,8 @@ class PoolWorker(BaseWorker):
         self._opener = opener
         self._try_write = try_write
         self._health = health or MachineHealth()
-        self._unwritten: tuple[keys.Key, int] | None = None
+        # The key and size in bytes of the largest write that the store failed in the last task.
+        self._failed_write: tuple[keys.Key, int] | None = None
 
     def _status(self, task: PoolTask | None) -> WorkerStanding:
         """Return the heartbeat. A paused worker is `leaving`, so no scheduler counts on it."""
@@ -601,13 +608,13 @@ class PoolWorker(BaseWorker):
         Such a task is sent again every few seconds until the store is mended, and each time its
         work would be lost.
         """
-        if self._unwritten is not None:
+        if self._failed_write is not None:
             try:
-                call_interruptibly(self._raise_if_cut_off, self._try_write, *self._unwritten)
+                call_interruptibly(self._raise_if_cut_off, self._try_write, *self._failed_write)
             except StoreError as error:
                 if retry_fields(error, task.pool)["waits_for"]:
                     raise
-        self._unwritten = None
+        self._failed_write = None
         opener = self._opener
         if not isinstance(opener, ToolsFactory):
             self._store_health.on_request_started(_TASK)  # it may renew the credentials
@@ -615,17 +622,19 @@ class PoolWorker(BaseWorker):
             self._store_health.forget_request(_TASK)
         end, log = run_task(task, self._who.worker, opener, watch)
         if end.waits_for is None:
-            self._unwritten = None
+            self._failed_write = None
         return end, log
 
     def _on_event(self, note: TaskEvent) -> None:
         if note.what is EventKind.STORE_WRITE_FAILED:
-            if self._unwritten is None or int(note.detail) > self._unwritten[1]:  # the largest
-                self._unwritten = keys.Key(note.name), int(note.detail)
+            if (
+                self._failed_write is None or int(note.detail) > self._failed_write[1]
+            ):  # the largest
+                self._failed_write = keys.Key(note.name), int(note.detail)
         else:
             super()._on_event(note)
 
 
 def _last_line(tail: str | None) -> str | None:
     lines = [line.strip() for line in (tail or "").split("\n") if line.strip()]
-    return lines[-1][-_LINE:] if lines else None
+    return lines[-1][-_MAX_LINE_CHARS:] if lines else None

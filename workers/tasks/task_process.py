@@ -56,7 +56,7 @@ class ToolsFactory:
     argument: Any = None
 
     def open(self) -> BuildTools:
-        """Open the task's workbench (store, signer and compilers) in the current process."""
+        """Open the task's store, signer and compilers in the current process."""
         return self.function(self.argument)
 
 
@@ -65,14 +65,14 @@ class _Reporter(Silent):
 
     def __init__(self, pipe: Connection) -> None:
         self._pipe = pipe
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
 
     def stage(self, who: str, what: str) -> None:
         self.send_to_parent(what)
 
     def send_to_parent(self, what: str | TaskEvent) -> None:
         """Send a task's current stage or a metrics event to the parent worker process."""
-        with contextlib.suppress(OSError), self._turn:  # without a parent we are killed too
+        with contextlib.suppress(OSError), self._lock:  # without a parent we are killed too
             self._pipe.send(what)
 
 
@@ -80,11 +80,12 @@ def _task_process_main(
     opener: ToolsFactory,
     task: bytes,
     worker: str,
-    contained: sandbox.Settings,
+    sandbox_settings: sandbox.Settings,
     folder: str,
     pipe: Connection,
     versions: tool_versions.Versions,
 ) -> None:
+    """Run one task in the child process, with its output in the log, and send its result."""
     os.setsid()  # a session of its own, so that the parent can kill all its children
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_DFL)
@@ -98,7 +99,7 @@ def _task_process_main(
         os.dup2(sink.fileno(), 2)
     fork_server.redirect_process_logs(log)
     _log_kernel_objects()
-    sandbox.configure(contained)
+    sandbox.configure(sandbox_settings)
     tool_versions.add_known(versions)
     reporter = _Reporter(pipe)
     tools = replace(instrument_context(opener.open(), reporter.send_to_parent), progress=reporter)
@@ -169,6 +170,11 @@ def run_task(
 def _wait_for_task(
     task: PoolTask, worker: str, receiver: Connection, process: Any, log: Path, watch: Monitor
 ) -> TaskEnd:
+    """Relay the messages of a task's process until it ends, is cancelled or runs out of time.
+
+    The process sends a `TaskEvent` for metrics, a string when a stage begins, a dict of the tool
+    versions that it has found, and finally its `TaskEnd`.
+    """
     began = time.monotonic()
 
     def ended(status: TaskStatus, *reasons: str) -> TaskEnd:
@@ -177,16 +183,16 @@ def _wait_for_task(
     def spent() -> float:
         return time.monotonic() - began
 
-    follow = _ProgressTracker(log, watch)
-    waiting = _StoreWaitTimer()
+    progress = _ProgressTracker(log, watch)
+    store_wait = _StoreWaitTimer()
     while True:
         if not watch.wanted():
             return ended(TaskStatus.KILLED)
-        if spent() - waiting.seconds() > task.seconds:
+        if spent() - store_wait.seconds() > task.seconds:
             reason = f"the task took longer than {task.seconds:g} s and was stopped"
             return ended(TaskStatus.FAILED, reason)
         watch.beat()
-        follow.poll_log(spent())
+        progress.poll_log(spent())
         if not receiver.poll(POLL_SECONDS):
             continue
         try:
@@ -195,34 +201,36 @@ def _wait_for_task(
             process.join(2.0)
             return ended(TaskStatus.FAILED, _describe_crash(process.exitcode, log))
         if isinstance(message, TaskEvent):
-            waiting.record_event(message)
+            store_wait.record_event(message)
             watch.note(message)
             continue
         if isinstance(message, dict):
             tool_versions.add_known(message)
             continue
         if isinstance(message, TaskEnd):
-            follow.end_stage()
+            progress.end_stage()
             return message.model_copy(update={"seconds": spent()})
-        follow.begin_stage(message)
+        progress.begin_stage(message)
 
 
 class _StoreWaitTimer:
     """How long a task has waited for the store, which does not count against its time limit."""
 
     def __init__(self) -> None:
-        self._before = 0.0
+        self._finished_seconds = 0.0
         self._open_requests = 0
         self._since: float | None = None
 
     def record_event(self, note: TaskEvent) -> None:
         if note.what in (EventKind.STORE_CALL, EventKind.STORE):
-            self._before = self.seconds()
+            self._finished_seconds = self.seconds()
             self._open_requests = count_open_requests(self._open_requests, note)
             self._since = time.monotonic() if self._open_requests else None
 
     def seconds(self) -> float:
-        return self._before + (0.0 if self._since is None else time.monotonic() - self._since)
+        return self._finished_seconds + (
+            0.0 if self._since is None else time.monotonic() - self._since
+        )
 
 
 class _ProgressTracker:
@@ -233,7 +241,7 @@ class _ProgressTracker:
         self._watch = watch
         self._stage = "starting"
         self._size = 0
-        self._next = 0.0
+        self._next_poll = 0.0
         self._since = self._reported = time.monotonic()
 
     def begin_stage(self, what: str) -> None:
@@ -249,9 +257,9 @@ class _ProgressTracker:
 
     def poll_log(self, now: float) -> None:
         """Report the end of the log if it has grown, at most every `tail_seconds`."""
-        if now < self._next:
+        if now < self._next_poll:
             return
-        self._next = now + self._watch.tail_seconds
+        self._next_poll = now + self._watch.tail_seconds
         with contextlib.suppress(OSError):
             due = time.monotonic() - self._reported >= REPEAT_SECONDS
             if due or self._log.stat().st_size != self._size:

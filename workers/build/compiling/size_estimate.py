@@ -18,7 +18,7 @@ from tinymlaas.verify.machines import too_large_to_run
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler, Hint
 from tinymlaas.workers.compilers.interface import Compiler
 
-_CLEARLY_SMALLER = 0.95
+_CLEARLY_SMALLER = 0.95  # a variant's code or constants, as a share of the module's
 
 
 def check_estimate_fits(estimate: Estimate, target: CapabilityClass) -> None:
@@ -82,14 +82,14 @@ def estimate_with_variants(
     """
     variants = variants_to_estimate(compiler.describe(), task)
     others = (task.model_copy(update={"options": options}) for options in variants)
-    own, *found = estimate_each([task, *others], model, compiler)
+    own, *variant_estimates = estimate_each([task, *others], model, compiler)
     if variants and isinstance(own, Rejection):  # a batch loses the error's type, so ask again
         own = _estimate_or_rejection(task, model, compiler)
     if isinstance(own, Rejection):
         raise own
     return own, tuple(
         compare_variant(each, options, own, task.target)
-        for options, each in zip(variants, found, strict=True)
+        for options, each in zip(variants, variant_estimates, strict=True)
         if isinstance(each, Estimate)
     )
 
@@ -98,13 +98,13 @@ def compare_variant(
     variant: Estimate, options: dict[str, str], own: Estimate | None, target: CapabilityClass
 ) -> VariantEstimate:
     """Return how the `variant` with `options` differs from the module that is being built."""
-    found = VariantEstimate(
+    comparison = VariantEstimate(
         options=options,
         cycles_at_least=variant.cycles_at_least,
         too_large_to_run=too_large_to_run(variant, target),
     )
     if own is None:
-        return found
+        return comparison
     differences: dict[str, object] = {
         "same_code": bool(own.code_digest) and variant.code_digest == own.code_digest
     }
@@ -113,10 +113,11 @@ def compare_variant(
         smaller = any(size < _CLEARLY_SMALLER * other for size, other in pairs)
         differences |= {"extra_cycles": extra, "may_wait_less": smaller}
         differences |= {"flash_bytes": variant.flash_bytes, "ram_bytes": variant.ram_bytes}
-    return found.model_copy(update=differences)
+    return comparison.model_copy(update=differences)
 
 
 def _code_and_constants(estimate: Estimate) -> tuple[int, int]:
+    """Return the flash bytes of code and of constants, taking the lower bound as the constants."""
     return estimate.flash_bytes - estimate.flash_at_least, estimate.flash_at_least
 
 
@@ -125,16 +126,18 @@ def checked_estimates(tasks: Sequence[CompileTask], model: bytes, compiler: Comp
 
     An unsupported task gets an `UnsupportedModel`, and one whose check fails gets None.
     """
-    found: dict[int, Hint] = {}
+    hints: dict[int, Hint] = {}
     describe = cache(compiler.describe)
     for number, task in enumerate(tasks):
         try:
             if reason := why_toolchain_declines(describe().name, task.target.core):
-                found[number] = UnsupportedModel(reason)
+                hints[number] = UnsupportedModel(reason)
             elif reasons := compiler.supports(task, model).reasons:
-                found[number] = UnsupportedModel(*reasons)
+                hints[number] = UnsupportedModel(*reasons)
         except Failure:
-            found[number] = None
-    taken = [number for number in range(len(tasks)) if number not in found]
-    found.update(zip(taken, estimate_each([tasks[n] for n in taken], model, compiler), strict=True))
-    return [found[number] for number in range(len(tasks))]
+            hints[number] = None
+    supported = [number for number in range(len(tasks)) if number not in hints]
+    hints.update(
+        zip(supported, estimate_each([tasks[n] for n in supported], model, compiler), strict=True)
+    )
+    return [hints[number] for number in range(len(tasks))]

@@ -81,7 +81,7 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
     steps = graph_scales.list_axis_steps(archive)
     tensors = image.encode_tensor_table(graph_scales.io_tensors_with_scales(archive), steps)
     setup, run = (image.HEADER_BYTES + entry for entry in linked.entries)
-    bare = Image(
+    without_self_test = Image(
         name=name,
         target=target,
         version=0,
@@ -99,34 +99,42 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
         model_digest=manifest.model_digest,
         content=linked.content + tensors,
     )
-    _check_address(target, address, bare.selftest)
+    _check_address(target, address, without_self_test.selftest)
     golden = decode_golden(archive.members)
-    own = generate_self_test_inputs(first_seed(manifest), [each.spec for each in manifest.inputs])
+    self_test_inputs = generate_self_test_inputs(
+        first_seed(manifest), [each.spec for each in manifest.inputs]
+    )
     samples = split_samples(golden.inputs, golden.samples)
     interface = manifest.model_copy(update={"stateful": may_keep_state(archive)})
     if interface.stateful:  # the self-test and the golden samples each begin after a setup
-        first, ran = (_simulate(bare, manifest, each, cache) for each in ([own], samples))
+        first, ran = (
+            _simulate(without_self_test, manifest, each, cache)
+            for each in ([self_test_inputs], samples)
+        )
         ran = replace(ran, outputs=first.outputs + ran.outputs)
     else:
-        ran = _simulate(bare, manifest, [own, *samples], cache)
+        ran = _simulate(without_self_test, manifest, [self_test_inputs, *samples], cache)
+    # The first outputs are those for the self-test's inputs, and the rest for the golden samples.
     verify_golden(archive, golden, replace(ran, outputs=ran.outputs[1:]))
     selftest = make_self_test(
         manifest,
         ran.outputs[0],
-        lambda tried: _simulate(bare, interface, tried, cache, sequence=False).outputs,
+        lambda tried: _simulate(without_self_test, interface, tried, cache, sequence=False).outputs,
     )
-    _check_address(target, address, bare.selftest + len(selftest))
+    _check_address(target, address, without_self_test.selftest + len(selftest))
     functions = {
         function: [image.HEADER_BYTES + offset for offset in offsets]
         for function, offsets in linked.functions.items()
     }
     meaning = image_meaning.infer_meaning_code(manifest, golden)
-    whole = replace(bare, content=bare.content + selftest, meaning=meaning)
+    finished = replace(
+        without_self_test, content=without_self_test.content + selftest, meaning=meaning
+    )
     if linked.stack_bound is None:
-        whole = replace(whole, stack_bytes=max(whole.stack_bytes, ran.stack_bytes or 0))
+        finished = replace(finished, stack_bytes=max(finished.stack_bytes, ran.stack_bytes or 0))
     if address is None:  # the agent does not run on an AVR
-        whole = add_test_sequence(whole, manifest, samples, ran.outputs[1:])
-    return UnsignedImage(whole, ran, layer_entries(archive, functions))
+        finished = add_test_sequence(finished, manifest, samples, ran.outputs[1:])
+    return UnsignedImage(finished, ran, layer_entries(archive, functions))
 
 
 def link_image(
@@ -220,6 +228,7 @@ def _stub_library_sources(made: Image) -> dict[str, str]:
     if made.address == image.ANYWHERE:
         calls = _CALLS.format(name=made.name, setup=made.setup, run=made.run)
         return {"image.S": Path(__file__).with_name("image.S").read_text(), "calls.c": calls}
+    # The largest power of two that is not above the address.
     aligned = 1 << made.address.bit_length() - 1
     names = {
         "ALIGNED": aligned,

@@ -29,11 +29,13 @@ _FLOAT_TOLERANCE = 1e-5
 _OWN_BUILD_TOLERANCE = 1e-3
 _OWN_BUILD_STEPS_TOLERANCE = 1 / 32
 _MAX_CALLS = 32  # a device may run them without a pause
-_ROUNDS = (16, 1000)  # of seeds; most classifiers are unsure of one of the first few
-# for one round
-_INSTRUCTIONS = 100_000_000
-_ELEMENTS = 1 << 18
-_STRIDE = 0x9E3779BA  # even, so that all seeds are odd: xorshift never leaves 0
+# How many seeds each round of the search tries. A good seed leaves a classifier unsure of its
+# answer, and usually one of the first few does.
+_SEEDS_PER_ROUND = (16, 1000)
+# Limits on what one round simulates: instructions, and elements of inputs and outputs.
+_MAX_INSTRUCTIONS = 100_000_000
+_MAX_ELEMENTS = 1 << 18
+_SEED_STRIDE = 0x9E3779BA  # even, so that all seeds are odd: xorshift never leaves 0
 
 
 def first_seed(manifest: ModuleManifest) -> int:
@@ -56,21 +58,23 @@ def make_self_test(
     inputs, specs = ([each.spec for each in side] for side in (manifest.inputs, manifest.outputs))
 
     def rate(tried: tuple[int, Outputs]) -> float:
-        return _rate(specs, tried[1])
+        return _rate_sensitivity(specs, tried[1])
 
     seed = first_seed(manifest)
-    best = usual = seed, first
-    for wanted in _ROUNDS:
+    # Each is a pair of a seed and the module's outputs for it.
+    best = default = seed, first
+    for wanted in _SEEDS_PER_ROUND:
         count = min(wanted, _count_affordable_seeds(manifest))
         if rate(best) >= SENSITIVE or not count:
             break
-        seeds = [seed := (seed + _STRIDE) % (1 << 32) for _ in range(count)]
+        # This advances `seed`, so that the next round continues where this one ends.
+        seeds = [seed := (seed + _SEED_STRIDE) % (1 << 32) for _ in range(count)]
         try:
             outputs = run([generate_self_test_inputs(each, inputs) for each in seeds])
         except RunFailed:  # it refuses some inputs, such as an index beyond a table
             break
         best = max(best, *zip(seeds, outputs, strict=True), key=rate)
-    tests = [best] if best is usual else [best, usual]
+    tests = [best] if best is default else [best, default]
     return b"".join(_encode(*each, rounds_otherwise=rounds_otherwise) for each in tests)
 
 
@@ -95,7 +99,7 @@ def make_seeded_calls_test(
     """
     specs = [each.spec for each in manifest.outputs]
     count = len(answers)
-    last = max(range(count // 2, count), key=lambda at: (_rate(specs, answers[at]), at))
+    last = max(range(count // 2, count), key=lambda at: (_rate_sensitivity(specs, answers[at]), at))
     return last + 1, _encode(first_seed(manifest), answers[last], rounds_otherwise=rounds_otherwise)
 
 
@@ -146,7 +150,8 @@ def _to_bytes(array: Array) -> bytes:
     return array.astype(array.dtype.newbyteorder("<")).tobytes()
 
 
-def _rate(specs: Sequence[TensorSpec], outputs: Outputs) -> float:
+def _rate_sensitivity(specs: Sequence[TensorSpec], outputs: Outputs) -> float:
+    """Return how well `outputs` would show damage to a module; -1 if they are not finite."""
     if not _is_finite(outputs):
         return -1.0
     return measure_sensitivity(specs, [np.unique(each).tolist() for each in outputs])
@@ -157,7 +162,7 @@ def _count_affordable_seeds(manifest: ModuleManifest) -> int:
     elements = sum(each.spec.size for each in (*manifest.inputs, *manifest.outputs))
     measured = manifest.verification.instructions if manifest.verification else None
     cost = (measured or manifest.footprint.flash_bytes) * record_of(manifest.target.core).slowness
-    return min(_INSTRUCTIONS // max(cost, 1), _ELEMENTS // max(elements, 1))
+    return min(_MAX_INSTRUCTIONS // max(cost, 1), _MAX_ELEMENTS // max(elements, 1))
 
 
 def _encode(seed: int, outputs: Outputs, *, rounds_otherwise: bool) -> bytes:

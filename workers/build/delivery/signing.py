@@ -51,9 +51,13 @@ def _says_less(statement: Statement, outcome: Outcome, image: StoredImage | None
 
 
 def _sign(
-    archive: bytes, contained: str | None, image: StoredImage, job: CandidateJob, tools: BuildTools
+    archive: bytes,
+    sandbox_kind: str | None,
+    image: StoredImage,
+    job: CandidateJob,
+    tools: BuildTools,
 ) -> bytes:
-    asked = ExternalParameters(
+    parameters = ExternalParameters(
         model=job.source_digest,
         name=job.task.name,
         target=job.task.target,
@@ -62,7 +66,7 @@ def _sign(
         signature=job.signature,
         stream=stream.asked if (stream := job.task.summary.stream) else None,
         classes=job.classes,
-        features=end.features if (end := job.task.summary.front_end) else None,
+        features=front_end.features if (front_end := job.task.summary.front_end) else None,
         options=job.task.options,
         normal_samples=job.anomaly and job.anomaly.samples,
         **job.task.build_options(),
@@ -70,10 +74,10 @@ def _sign(
     builder = Builder(id=tools.builder)
     return sign_module(
         archive,
-        asked,
+        parameters,
         tools.signer,
         builder,
-        sandbox=contained,
+        sandbox=sandbox_kind,
         image=image.digest,
         image_layers=image.layers,
         micropython_glue=image.micropython_glue,

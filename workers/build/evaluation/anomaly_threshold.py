@@ -66,11 +66,11 @@ def compute_threshold(
         Failure: the module crashed, or a tool failed.
     """
     summary = task.summary
-    number = find_reconstruction_output(task.summary)
+    output_index = find_reconstruction_output(task.summary)
     real, left_out = _normal_samples(model, file, sensor)
-    runs = budget.user_count(task)
-    most = runs if own_arithmetic else _SCORED_PER_RUN * runs
-    count = min(len(real), max(most, ENOUGH_SAMPLES), _MAX_SAMPLES_SCORED)
+    max_simulated = budget.user_count(task)
+    max_scored = max_simulated if own_arithmetic else _SCORED_PER_RUN * max_simulated
+    count = min(len(real), max(max_scored, ENOUGH_SAMPLES), _MAX_SAMPLES_SCORED)
     real = real[np.arange(count) * len(real) // count]  # from all over the file: it may be sorted
     samples = [[each] for each in quantised(real, summary.inputs[0])]
     vectors = reference_for_user_samples(model, samples).vectors
@@ -79,17 +79,19 @@ def compute_threshold(
             f"{file.name}: the model has no finite outputs for {count - vectors.samples:,} of "
             f"{count:,} samples, so they cannot be normal: remove them"
         )
-    scores = anomaly_scores(to_real_values(vectors.outputs[number], summary.outputs[number]), real)
+    scores = anomaly_scores(
+        to_real_values(vectors.outputs[output_index], summary.outputs[output_index]), real
+    )
     if run is not None:
-        rescored = count if own_arithmetic else min(runs, count // _SCORED_PER_RUN + 2)
+        rescored = count if own_arithmetic else min(max_simulated, count // _SCORED_PER_RUN + 2)
         highest = np.argsort(-scores, kind="stable")[:rescored]
-        outputs = np.stack([each[number] for each in run([samples[at] for at in highest])])
-        reconstructed = to_real_values(outputs, summary.outputs[number])
+        outputs = np.stack([each[output_index] for each in run([samples[at] for at in highest])])
+        reconstructed = to_real_values(outputs, summary.outputs[output_index])
         scores[highest] = anomaly_scores(reconstructed, real[highest])
     value = min(threshold_for_false_alarms(scores), MAX_ANOMALY_SCORE)
     return AnomalyThreshold(
         value=value,
-        output=number,
+        output=output_index,
         samples=count,
         false_alarms=intervals.wilson(int((scores > value).sum()), count),
         left_out=left_out,
@@ -110,18 +112,19 @@ def _normal_samples(model: ModelFiles, file: UserFile, sensor: Sensor | None) ->
         columns=input_columns.read_embedded(model.static),
     )
     read = read_samples(file, tensors, limit, spread=True)
-    taken = np.stack([sample[0] for sample in read.samples])
-    real = to_real_values(taken, spec).astype(np.float32)
+    model_inputs = np.stack([sample[0] for sample in read.samples])
+    real = to_real_values(model_inputs, spec).astype(np.float32)
     if spec.quantization is not None:
         # The score includes what quantising rounds and clips, unless the file is quantised too.
-        plain = spec.model_copy(update={"dtype": DType.FLOAT32, "quantization": None})
+        float_spec = spec.model_copy(update={"dtype": DType.FLOAT32, "quantization": None})
         with suppress(UsageError):  # the file says that it is quantised
             again = read_samples(
-                file, ModelTensors.of([plain], outputs, sensor=sensor), limit, spread=True
+                file, ModelTensors.of([float_spec], outputs, sensor=sensor), limit, spread=True
             )
-            given = np.stack([sample[0] for sample in again.samples])
-            if np.abs(quantised(given, spec).astype(np.int32) - taken).max() <= 1:
-                real = given
+            unquantised = np.stack([sample[0] for sample in again.samples])
+            # Use the file's own values only if they quantise to the same inputs, within a step.
+            if np.abs(quantised(unquantised, spec).astype(np.int32) - model_inputs).max() <= 1:
+                real = unquantised
     normal = real if read.labels is None else real[read.labels == 0]
     if not len(normal):
         raise UsageError(f"{file.name}: no sample has the label 0, which marks the normal ones")

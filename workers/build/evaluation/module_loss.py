@@ -43,13 +43,14 @@ from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.compiling.calibration_samples import find_unseen
 from tinymlaas.workers.build.evaluation.task_loss import list_seen_samples
 
-_RUNS = 150  # of `budget.user_count` samples each: a few minutes of simulation
+_MAX_RUNS = 150  # of `budget.user_count` samples each: a few minutes of simulation
 _RUNS_AT_ONCE = 6
-_MIN_SAMPLES = 8  # samples are simulated, however long that takes
-_MAX_CROSS_CHECKED = 50  # samples that both the module's C here and the simulator run
-# half a minute in QEMU, and in the simulators of small cores
-_FEW_RUNS = 30
-_FEW_SLOW_RUNS = 1
+_MIN_SAMPLES = 8  # at least this many are simulated, however long that takes
+_MAX_CROSS_CHECKED = 50  # samples on which the host build must match the simulator
+# Above this many runs, a host build is tried instead of the simulator. They take about half a
+# minute: the first number in QEMU, and the second in the slow simulators of small cores.
+_HOST_BUILD_ABOVE_RUNS = 30
+_HOST_BUILD_ABOVE_SLOW_RUNS = 1
 
 Tensors = Sequence[Sequence[Array]]
 
@@ -68,7 +69,8 @@ class _OutputInterpretation(Model):
 def encode_original_outputs(checking: HeldOutSet) -> bytes:
     """Serialise the original model's outputs and the sample indices as an .npz file.
 
-    Older workers ignore `understanding`, `signal` and `groups`; only they need the measure.
+    Older workers ignore the arrays `understanding`, `signal` and `groups`. Only those workers read
+    the measure, which is the second number of the array `facts`.
     """
     context = checking.context
     measure = list(Measure).index(checking.original_loss.measure)
@@ -111,20 +113,24 @@ def decode_outputs(data: bytes, outputs: Sequence[str], criteria: Criteria) -> H
     """
     with np.load(io.BytesIO(data), allow_pickle=False) as arrays:
         of_data, _, labelled = arrays["facts"].tolist()
-        known = _OutputInterpretation(overlap=float(arrays.get("overlap", 1)))
+        interpretation = _OutputInterpretation(overlap=float(arrays.get("overlap", 1)))
         if (stored := arrays.get("understanding")) is not None:
-            known = _OutputInterpretation.model_validate_json(stored.tobytes(), extra="ignore")
+            interpretation = _OutputInterpretation.model_validate_json(
+                stored.tobytes(), extra="ignore"
+            )
         context = Context(
             outputs=outputs,
             stated=criteria.meanings,
             labels=arrays.get("labels"),
             labelled_output=labelled,
-            classes=known.classes,
+            classes=interpretation.classes,
             signal=arrays.get("signal"),
-            overlap=known.overlap,
+            overlap=interpretation.overlap,
             groups=arrays.get("groups"),
-            original_threshold=known.threshold,
-            truth=Truth(known.truth, arrays["truth"], known.frame) if known.truth else None,
+            original_threshold=interpretation.threshold,
+            truth=Truth(interpretation.truth, arrays["truth"], interpretation.frame)
+            if interpretation.truth
+            else None,
         )
         spec = arrays.get("spec")
         return HeldOutSet(
@@ -132,7 +138,7 @@ def decode_outputs(data: bytes, outputs: Sequence[str], criteria: Criteria) -> H
             indices=arrays["indices"],
             expected=[arrays[f"output{number}"] for number in range(len(outputs))],
             context=context,
-            meanings=known.meanings,
+            meanings=interpretation.meanings,
             spec=None if spec is None else TensorSpec.model_validate_json(spec.tobytes()),
         )
 
@@ -162,14 +168,14 @@ def plan_loss(
     def measure() -> MeasuredLoss:
         archive = read_archive(tools.store.get(keys.module_archive(module)))
         names = [spec.name for spec in get_io_tensors(archive).outputs]
-        checking = decode_outputs(tools.store.get(keys.blob(asked.checking)), names, criteria)
+        held_out = decode_outputs(tools.store.get(keys.blob(asked.checking)), names, criteria)
         if (threshold := read_record(archive).anomaly_threshold) is not None:
-            context = replace(checking.context, header_threshold=threshold.value)
-            checking = replace(checking, context=context)
-        file = files[0 if checking.of_data else -1]
+            context = replace(held_out.context, header_threshold=threshold.value)
+            held_out = replace(held_out, context=context)
+        file = files[0 if held_out.of_data else -1]
         if seen := list_seen_samples(job, files[-1], tools):
-            checking = _without_seen_samples(checking, archive, file, seen)
-        return _measure_loss(module, archive, job, file, checking, service, tools, criteria)
+            held_out = _without_seen_samples(held_out, archive, file, seen)
+        return _measure_loss(module, archive, job, file, held_out, service, tools, criteria)
 
     def add_remarks(found: MeasuredLoss) -> MeasuredLoss:
         doubts = judging.check_limits(found.loss, criteria).doubts
@@ -181,19 +187,19 @@ def plan_loss(
 
 
 def _without_seen_samples(
-    checking: HeldOutSet, archive: Archive, file: UserFile, seen: Tensors
+    held_out: HeldOutSet, archive: Archive, file: UserFile, seen: Tensors
 ) -> HeldOutSet:
     """Leave out the samples with which the module's compiler has calibrated."""
     tensors = get_io_tensors(archive)
     unseen = find_unseen(
         load_samples(archive.manifest, file, tensors).samples, seen, tensors.inputs
     )
-    if not (kept := np.flatnonzero(np.isin(checking.indices, unseen))).size:
+    if not (kept := np.flatnonzero(np.isin(held_out.indices, unseen))).size:
         raise UsageError(
             f"{archive.manifest.compiler.name} has calibrated with all samples, so none is left to "
             "measure its loss: give others as --data"
         )
-    return checking.select_subset(kept)
+    return held_out.select_subset(kept)
 
 
 def _measure_loss(
@@ -201,49 +207,59 @@ def _measure_loss(
     archive: Archive,
     job: CandidateJob,
     file: UserFile,
-    whole: HeldOutSet,
+    all_held_out: HeldOutSet,
     service: str,
     tools: BuildTools,
     criteria: Criteria,
 ) -> MeasuredLoss:
+    """Run the module on the held-out samples of `file`, and compare it with the original model.
+
+    If the simulator would take long, a host build of the module runs them. If there is none that
+    matches the simulator, only as many samples are used as the simulator has time for.
+    """
     manifest = archive.manifest
     tensors = get_io_tensors(archive)
-    each = budget.user_count(job.task)
+    samples_per_run = budget.user_count(job.task)
     loaded = load_samples(manifest, file, tensors)
-    if len(loaded.samples) <= whole.indices.max():
+    if len(loaded.samples) <= all_held_out.indices.max():
         raise Failure(f"{file.name} has fewer samples for the module than for the original")
-    player = _SampleRunner(archive, loaded.samples, each, tools, loaded.starts)
+    runner = _SampleRunner(archive, loaded.samples, samples_per_run, tools, loaded.starts)
     slow = record_of(job.task.target.core).slowness > 1
-    checking = whole
+    held_out = all_held_out
     outputs = None
     remarks = tuple[str, ...]()
-    if len(player.calls_for(whole.indices)) > (_FEW_SLOW_RUNS if slow else _FEW_RUNS) * each:
-        outputs = player.run_host_build(whole.indices)
+    if (
+        len(runner.calls_for(all_held_out.indices))
+        > (_HOST_BUILD_ABOVE_SLOW_RUNS if slow else _HOST_BUILD_ABOVE_RUNS) * samples_per_run
+    ):
+        outputs = runner.run_host_build(all_held_out.indices)
     if outputs is not None:
         remarks = (
             f"the loss was measured with the module's C on the machine that compiled; on "
-            f"{len(player.cross_check_samples):,} of the samples the simulator gave the same bytes",
+            f"{len(runner.cross_check_samples):,} of the samples the simulator gave the same bytes",
         )
     else:
-        checking = whole.select_subset(player.select_within_time_budget(whole.indices))
-        outputs = player.run_in_simulator(checking.indices)
-        if len(outputs) < len(whole.indices):
+        held_out = all_held_out.select_subset(
+            runner.select_within_time_budget(all_held_out.indices)
+        )
+        outputs = runner.run_in_simulator(held_out.indices)
+        if len(outputs) < len(all_held_out.indices):
             remarks = (
                 f"to keep the simulation short, the loss was measured on {len(outputs):,} of "
-                f"{len(whole.indices):,} samples",
+                f"{len(all_held_out.indices):,} samples",
             )
     got = [list(map(to_real_values, sample, tensors.outputs)) for sample in outputs]
-    loss = judging.measure_loss(checking, got, criteria.limits)
+    loss = judging.measure_loss(held_out, got, criteria.limits)
     if loss.accuracy is not None and loaded.labels is not None and len(got) == len(loaded.labels):
         # For the report's confusion matrix, as a job without a limit on the loss stores it.
         scores = [sample[loaded.output] for sample in outputs]
         logit = is_logit(loss.evaluation, loaded.output)
         matrix = confusion_counts(
-            scores, checking.context.labels, tensors.outputs[loaded.output], logit=logit
+            scores, held_out.context.labels, tensors.outputs[loaded.output], logit=logit
         )
-        known = {"module": module, "data": file.digest, "samples": len(got)}
-        found = Accuracy(
-            **known, accuracy=loss.accuracy, confusion=matrix, evaluation=loss.evaluation
+        identity = {"module": module, "data": file.digest, "samples": len(got)}
+        accuracy = Accuracy(
+            **identity, accuracy=loss.accuracy, confusion=matrix, evaluation=loss.evaluation
         )
         key = accuracy_key(
             module,
@@ -253,18 +269,20 @@ def _measure_loss(
             meanings=criteria.meanings,
             limits=criteria.limits,
         )
-        tools.store.put_if_absent(key, found.model_dump_json().encode())
-    error = _max_relative_error(loss, checking.expected, got)
+        tools.store.put_if_absent(key, accuracy.model_dump_json().encode())
+    error = _max_relative_error(loss, held_out.expected, got)
     played = manifest.stream is not None or manifest.front_end is not None
     return MeasuredLoss(loss=loss, max_error=error, remarks=remarks, played=played)
 
 
 @dataclass(frozen=True)
 class _SampleRunner:
-    """Runs a module on chosen samples (`calls`); one simulator run has time for `each`.
+    """Runs a module on chosen samples, and on the earlier calls that a stream needs for them.
 
-    A stream is also given the earlier calls that those outputs depend on. It is reset before the
-    calls in `starts`.
+    Attributes:
+        calls: The inputs of every inference, in order.
+        each: How many inferences one run of the simulator has time for.
+        starts: The indices of the calls before which the module is reset.
     """
 
     archive: Archive
@@ -288,10 +306,10 @@ class _SampleRunner:
         if self._history_size is None:  # its state cannot be carried from one run to the next
             count = max(int((wanted < _RUNS_AT_ONCE * self.each).sum()), _MIN_SAMPLES)
             return np.arange(min(count, len(wanted)))
-        if len(self.calls_for(wanted)) <= _RUNS * self.each:
+        if len(self.calls_for(wanted)) <= _MAX_RUNS * self.each:
             return np.arange(len(wanted))
         return _even_indices(
-            len(wanted), max(_RUNS * self.each // self._history_size, _MIN_SAMPLES)
+            len(wanted), max(_MAX_RUNS * self.each // self._history_size, _MIN_SAMPLES)
         )
 
     @property
@@ -328,11 +346,11 @@ class _SampleRunner:
             if (built := HostLibrary.of(self.archive)) is None:
                 return None
             run = partial(built.run, cache=self.tools.toolchain_cache)
-            here = self._run_in_batches(run, self.cross_check_samples, _RUNS * self.each)
-            outputs = self._run_in_batches(run, wanted, _RUNS * self.each)
-        except MachineFault:  # or a loss on the simulator's fewer samples would be stored
+            here = self._run_in_batches(run, self.cross_check_samples, _MAX_RUNS * self.each)
+            outputs = self._run_in_batches(run, wanted, _MAX_RUNS * self.each)
+        except MachineFault:  # falling back would store a loss measured on fewer samples
             raise
-        except Failure:  # its C is for its own core alone
+        except Failure:  # the module's C works only on its own core
             return None
         pairs = zip(here, self.run_in_simulator(self.cross_check_samples), strict=True)
         return outputs if all(all(map(np.array_equal, *pair)) for pair in pairs) else None

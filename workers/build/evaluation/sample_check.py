@@ -50,7 +50,7 @@ from tinymlaas.workers.build.verification.weak_checks import flat_outputs, list_
 
 _READ_BYTES = 64 << 20
 _MAX_SAMPLES_READ = 50_000
-_FEATURES = (
+_HOLDS_FEATURES_REASON = (
     "{}, since that holds features and the module computes its own: give the recordings as --data "
     "to test it with its front end"
 )
@@ -97,8 +97,13 @@ def compare_on_samples(
     for file in files:
         try:
             samples += _pick_samples(file, archive, job, model, remarks)
-        except Rejection as error:  # where that is an error, quantising or the accuracy says so
-            why = _FEATURES.format(file.name) if _holds_features(file, archive) else error
+        except Rejection as error:
+            # Only a remark: where such a file is an error, quantising or the accuracy reports it.
+            why = (
+                _HOLDS_FEATURES_REASON.format(file.name)
+                if _holds_features(file, archive)
+                else error
+            )
             remarks.append(f"the module was not compared on {why}")
     try:
         reference = tools.sample_answers.get_or_compute(model, samples) if samples else None
@@ -126,7 +131,7 @@ def compare_on_samples(
         runners=tools.compilers.get,
     )
     exact = promises_exactness(compiler.describe(), model.summary, job.task.kernels)
-    judge = Verifier(
+    verifier = Verifier(
         job,
         model,
         compiler if shows_layers else None,
@@ -138,8 +143,8 @@ def compare_on_samples(
     )
     golden = decode_golden(archive.members)
     try:
-        found = judge.verify_user_data(reference, ran.outputs, golden)
-        judge.verify_arenas(reference, view, ran.arenas)
+        comparison = verifier.verify_user_data(reference, ran.outputs, golden)
+        verifier.verify_arenas(reference, view, ran.arenas)
     except Rejection as error:  # no fault of the samples, so only this candidate is lost
         raise Failure(*error.reasons) from error
     if is_its_own_reference(job, reference):
@@ -153,11 +158,11 @@ def compare_on_samples(
     pairs = zip(golden.outputs, reference.vectors.outputs, strict=True)
     return SampleCheck(
         samples=reference.vectors.samples,
-        inconclusive=found.inconclusive,
-        numerics=found.numerics,
-        rms_error=find_rms_error(reference, ran.outputs, found.numerics),
+        inconclusive=comparison.inconclusive,
+        numerics=comparison.numerics,
+        rms_error=find_rms_error(reference, ran.outputs, comparison.numerics),
         unvaried=flat_outputs(model.summary, [np.concatenate(pair) for pair in pairs], exact=exact),
-        remarks=(*remarks, *filter(None, [reference.facts.remark, *found.remarks])),
+        remarks=(*remarks, *filter(None, [reference.facts.remark, *comparison.remarks])),
         work=measure_sample_work(
             first=first.total if first else None,
             samples=reference.samples,
@@ -193,15 +198,15 @@ def _pick_samples(
     summary = job.task.summary
     size = max(sum(spec.nbytes for spec in summary.inputs), 1)
     limit = max(min(_READ_BYTES // size, _MAX_SAMPLES_READ), 1)
-    most = count_user_samples(job.task)
+    max_samples = count_user_samples(job.task)
     if summary.streams:  # hops continue each other
-        samples = load_samples(archive.manifest, file, get_io_tensors(archive), most).samples
-        picked = samples[:most]
-        is_cut = len(samples) >= most
+        samples = load_samples(archive.manifest, file, get_io_tensors(archive), max_samples).samples
+        picked = samples[:max_samples]
+        is_cut = len(samples) >= max_samples
     else:
         samples = read_samples(file, get_io_tensors(archive), limit).samples
-        picked = select_samples(model, samples, most)
-        is_cut = len(samples) > most
-    if is_cut and most < MAX_USER_SAMPLES:
+        picked = select_samples(model, samples, max_samples)
+        is_cut = len(samples) > max_samples
+    if is_cut and max_samples < MAX_USER_SAMPLES:
         remarks.append(Code.FEWER_SAMPLES_COMPARED(source=file.name, samples=len(picked)))
     return picked

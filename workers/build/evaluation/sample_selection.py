@@ -10,11 +10,12 @@ from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.reference_outputs import classify_samples, rank_samples
 
-# samples; so few are worth choosing by their channels too
-_FEW = 200
+# If at most this many samples are selected, up to half are chosen by the channels they activate.
+_MAX_PICKED_BY_ACTIVITY = 200
 _MAX_RANKED = 1000
-_PARTS = 16  # of a recording that is too long to be run whole
-_SEARCHED = 10  # times as many samples as are selected, since a fast interpreter runs them
+_RECORDING_CHUNKS = 16  # taken from a recording that is too long to be run whole
+# This many times more samples are searched than selected, since a fast interpreter runs them.
+_SEARCH_FACTOR = 10
 
 
 def count_user_samples(task: CompileTask) -> int:
@@ -31,22 +32,27 @@ def select_samples(files: ModelFiles, samples: list[list[Array]], most: int) -> 
     """
     if len(samples) <= most:
         return samples
-    length = max(most // _PARTS, 1) if files.summary.stateful else 1
-    parts = [samples[at : at + length] for at in range(0, len(samples), length)]
-    parts = [parts[number] for number in _spread(len(parts), _SEARCHED * most // length)]
-    chosen = _spread(len(parts), most // length)
-    searched = [sample for part in parts for sample in part]
+    # A chunk is a run of consecutive samples. Without state, each sample is a chunk of its own.
+    chunk_length = max(most // _RECORDING_CHUNKS, 1) if files.summary.stateful else 1
+    chunks = [samples[at : at + chunk_length] for at in range(0, len(samples), chunk_length)]
+    chunks = [
+        chunks[number] for number in _spread(len(chunks), _SEARCH_FACTOR * most // chunk_length)
+    ]
+    evenly_spread = _spread(len(chunks), most // chunk_length)
+    searched = [sample for chunk in chunks for sample in chunk]
     if files.summary.trees is not None:  # their samples also give the mean time
         needed = []
-    elif most <= _FEW and not files.summary.stateful:
+    elif most <= _MAX_PICKED_BY_ACTIVITY and not files.summary.stateful:
         needed = _pick_by_activity(files, searched, most // 2)
     else:
         classes = classify_samples(files, searched)
-        won = [set(classes[at : at + length]) for at in range(0, len(classes), length)]
-        needed = _find_rare_classes(chosen, won, with_previous=length > 1)[: len(chosen)]
-    rest = sorted(set(chosen) - set(needed))
-    needed += [rest[number] for number in _spread(len(rest), len(chosen) - len(needed))]
-    return [sample for number in sorted(needed) for sample in parts[number]]
+        won = [set(classes[at : at + chunk_length]) for at in range(0, len(classes), chunk_length)]
+        needed = _find_rare_classes(evenly_spread, won, with_previous=chunk_length > 1)[
+            : len(evenly_spread)
+        ]
+    rest = sorted(set(evenly_spread) - set(needed))
+    needed += [rest[number] for number in _spread(len(rest), len(evenly_spread) - len(needed))]
+    return [sample for number in sorted(needed) for sample in chunks[number]]
 
 
 def _pick_by_activity(files: ModelFiles, samples: list[list[Array]], count: int) -> list[int]:
@@ -55,6 +61,7 @@ def _pick_by_activity(files: ModelFiles, samples: list[list[Array]], count: int)
 
 
 def _spread(total: int, most: int) -> list[int]:
+    """Return up to `most` evenly spaced indices below `total`."""
     count = min(total, most)
     return [number * total // count for number in range(count)]
 

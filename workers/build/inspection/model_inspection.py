@@ -100,39 +100,42 @@ def _inspect(
     signature: str | None,
     stream: StreamRequest | None,
 ) -> Inspection:
+    """Inspect a model in the sandbox, plan its stream if it has one, and store its files."""
     data = model.read()
     function, job = _pick_reader(data)
     progress.stage("model", "inspecting")
     with guardian.scratch_folder("inspect") as scratch:
         job["log"] = scratch / "log"
-        found = sandbox.call(function, data, model.name, dict(shapes), signature, **job)
-        _validate_inspection(found)
-        if state_pairs.find_declared_pairs(found.summary.inputs, found.summary.outputs):
+        inspected = sandbox.call(function, data, model.name, dict(shapes), signature, **job)
+        _validate_inspection(inspected)
+        if state_pairs.find_declared_pairs(inspected.summary.inputs, inspected.summary.outputs):
             stream = stream or StreamRequest()
         if stream is None:
-            found = replace(found, notes=(*found.notes, *state_pairs.suggest_option(found.summary)))
+            inspected = replace(
+                inspected, notes=(*inspected.notes, *state_pairs.suggest_option(inspected.summary))
+            )
         else:
             job = JobOptions(
                 step=sandbox.WorkKind.INSPECT, what="planning the stream", log=job["log"]
             )
-            found = sandbox.call(inspect_as_stream, found, stream, **job)
-            _validate_inspection(found)
+            inspected = sandbox.call(inspect_as_stream, inspected, stream, **job)
+            _validate_inspection(inspected)
     progress.end("model", "inspected")
-    notes = (*found.notes, *user_names.describe_names(found.summary, found.model))
-    store.put(keys.blob_of(found.model), found.model)
-    if found.model != data:
+    notes = (*inspected.notes, *user_names.describe_names(inspected.summary, inspected.model))
+    store.put(keys.blob_of(inspected.model), inspected.model)
+    if inspected.model != data:
         store.put(keys.blob_of(data), data)  # the reference runs it
-    score = find_binary_score(found.summary, len(class_names.read_embedded(found.model)))
+    score = find_binary_score(inspected.summary, len(class_names.read_embedded(inspected.model)))
     return Inspection(
         source_digest=model.digest,
-        static_digest=sha256(found.model),
-        summary=found.summary,
+        static_digest=sha256(inspected.model),
+        summary=inspected.summary,
         notes=with_default_code(notes, "model-note"),
         signature=signature,
-        packable=found.packable or None,
+        packable=inspected.packable or None,
         binary=score is not None or None,
         converted=is_tensorflow_model(data) or None,
-        signature_names=dict(found.signature_names),
+        signature_names=dict(inspected.signature_names),
     )
 
 
@@ -168,6 +171,7 @@ def _pick_reader(
             step=sandbox.WorkKind.QUANTISE, what=what, preload=warm
         )
     imports: tuple[str, ...] = READER_MODULES
+    # A TFLite file, which has its identifier at these bytes, needs none of ONNX's modules.
     if data[4:8] == IDENTIFIER:
         imports = (*(name for name in imports if "onnx" not in name.split(".")), "tflite")
         imports += ("tinymlaas.graph.accumulators", "tinymlaas.graph.from_tflite")

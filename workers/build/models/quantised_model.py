@@ -87,7 +87,8 @@ from tinymlaas.workers.build.models.task_keys import make_result_key
 SECONDS = 1800.0
 WHO = "quantise"
 _SILENT = Silent()
-_NOTABLE_ERROR_RATIO = 0.7
+# The user is advised to calibrate if that would cut the error of int8 weights below this share.
+_HINT_ERROR_RATIO = 0.7
 
 
 _SOURCES: Mapping[FloatFormat, Callable[..., FloatModel]] = {
@@ -106,7 +107,7 @@ class Request:
     The samples may be a file that is read in parts; in the sandbox they are the parts needed.
     `classes` are the user's names for the model's classes, which replace its own.
     The result is evaluated on `data` if there is any, and otherwise on the calibration samples.
-    `precisions` prescribe the type of each layer, or if empty that all have the plain one.
+    `precisions` prescribe the type of each layer. An empty tuple gives all layers the plain type.
     `options` are those of the `QUANTISER_OPTIONS` that are set.
     For `input_factors`, see `QuantiseTask`.
     If `calibration_is_test_data`, those samples only measure the loss, and do not shape the model.
@@ -200,54 +201,64 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     model = load(data, request.model_name, request.shapes or {}, scratch)
     model.boundary = model.boundary.with_classes(request.classes)
     module = _summarise_module_with_state(model, request, scratch)
-    known, playback = _read_calibration(model, module, request)
+    calibration, playback = _read_calibration(model, module, request)
     outputs = model.boundary.outputs
-    expected = deviation.run_each(known.samples.samples, model.run)
-    reject_non_finite_outputs(expected, outputs, request.calibration_name, known.places)
+    expected = deviation.run_each(calibration.samples.samples, model.run)
+    reject_non_finite_outputs(expected, outputs, request.calibration_name, calibration.places)
     if not request.int8_weights:
-        known, expected = known.without_glitches(expected, [spec.name for spec in outputs])
+        calibration, expected = calibration.without_glitches(
+            expected, [spec.name for spec in outputs]
+        )
+    # A model with state has a playback: it is evaluated on a recording, one call after another.
     if playback is None:
-        judged = known.samples
-        evaluator = Evaluator.from_float_model(model, judged, request.criteria, expected)
-        play: deviation.Play = partial(deviation.run_each, judged.samples)
+        test_samples = calibration.samples
+        evaluator = Evaluator.from_float_model(model, test_samples, request.criteria, expected)
+        play: deviation.Play = partial(deviation.run_each, test_samples.samples)
     else:
         evaluator = Evaluator.from_playback(model, playback, request.criteria)
         notes += _note_shortened(playback, evaluator, request.calibration_name)
-        judged = (evaluator.playback or playback).judged
+        test_samples = (evaluator.playback or playback).judged
         outputs = tuple(outputs[at] for at in playback.stream.shown)
         expected = [list(each) for each in zip(*evaluator.original, strict=True)]
         play = evaluator.play
-    on_data, data_remarks = _data_evaluator(model, module, request, judged.columns)
-    if on_data and on_data.context.truth and judged.answers is None:
-        evaluator = replace(evaluator, meanings=on_data.meanings)  # the truth shows the task
-    scales = [*warn_of_other_scale(judged.samples, on_data.samples)] if on_data else []
-    if on_data is not None:
-        on_data = on_data.with_threshold_of(evaluator)
-    judges = Judges(play, evaluator, on_data)
+    data_evaluator, data_remarks = _data_evaluator(model, module, request, test_samples.columns)
+    if data_evaluator and data_evaluator.context.truth and test_samples.answers is None:
+        evaluator = replace(evaluator, meanings=data_evaluator.meanings)  # the truth shows the task
+    scale_warnings = (
+        [*warn_of_other_scale(test_samples.samples, data_evaluator.samples)]
+        if data_evaluator
+        else []
+    )
+    if data_evaluator is not None:
+        data_evaluator = data_evaluator.with_threshold_of(evaluator)
+    judges = Judges(play, evaluator, data_evaluator)
+    # Quantise either the weights alone, or the activations too.
     rounded = None
     if request.int8_weights:
-        tested, rounded = _quantise_weights(model, request, known.samples.samples, judges, expected)
+        tested, rounded = _quantise_weights(
+            model, request, calibration.samples.samples, judges, expected
+        )
         origins = rounded.origins
     else:
-        tested, origins = _quantise_activations(model, request, known.samples.samples, judges)
+        tested, origins = _quantise_activations(model, request, calibration.samples.samples, judges)
     summary = tested.summary
     got = tested.outputs
     evaluation = tested.evaluation
-    labelled = evaluator.meanings[judged.output]
+    labelled_meaning = evaluator.meanings[test_samples.output]
     # An anomaly model's labels mean normal and anomalous, not the class that its output gives.
-    is_anomaly = evaluation.outputs[judged.output].task is TaskName.ANOMALY
+    is_anomaly = evaluation.outputs[test_samples.output].task is TaskName.ANOMALY
 
     def measure_accuracy(results: deviation.Outputs) -> float | None:
-        if is_anomaly or labelled.task not in (TaskName.BINARY, TaskName.MULTI_CLASS):
+        if is_anomaly or labelled_meaning.task not in (TaskName.BINARY, TaskName.MULTI_CLASS):
             return None
-        scores = judged.labelled_outputs(results)
-        logit = labelled.meaning is Meaning.LOGITS
-        return accuracy(scores, judged.labels, outputs[judged.output], logit=logit)
+        scores = test_samples.labelled_outputs(results)
+        logit = labelled_meaning.meaning is Meaning.LOGITS
+        return accuracy(scores, test_samples.labels, outputs[test_samples.output], logit=logit)
 
     report = QuantisationReport(
         source=source,
         activations=request.activations,
-        samples=len(judged.samples),
+        samples=len(test_samples.samples),
         inputs=summary.inputs,
         outputs=summary.outputs,
         float_bytes=len(request.model),
@@ -262,11 +273,11 @@ def quantise(request: Request, scratch: Path) -> Quantised:
             (
                 *notes,
                 *model.boundary.notes,
-                *(judged.remarks if request.int8_weights else known.warnings),
+                *(test_samples.remarks if request.int8_weights else calibration.warnings),
                 *model.remarks,
                 *tested.remarks,
                 *data_remarks,
-                *scales,
+                *scale_warnings,
                 *_warn_of_unseen_drift(model, tested, judges),
                 *([tested.suspicion] if tested.suspicion else []),
                 *damage_warnings(
@@ -276,13 +287,13 @@ def quantise(request: Request, scratch: Path) -> Quantised:
                     summary.inputs,
                     None if request.int8_weights else request.activations,
                     only_on_data=tested.only_on_data,
-                    other_scale=bool(scales),
+                    other_scale=bool(scale_warnings),
                 ),
             ),
             "quantisation-note",
         ),
         evaluation=evaluation,
-        evaluated_on_data=tested.evaluator is on_data,
+        evaluated_on_data=tested.evaluator is data_evaluator,
         layers=tested.layers,
         origins=origins or None,
         int8_weights=request.int8_weights,
@@ -317,7 +328,7 @@ def _quantise_weights(
     )
     if error < plain_error and not request.calibration_is_test_data:
         return with_samples, fitted
-    if error < _NOTABLE_ERROR_RATIO * plain_error:
+    if error < _HINT_ERROR_RATIO * plain_error:
         hint = Code.CALIBRATION_WOULD_HELP(share=1 - error / plain_error)
         without = replace(without, remarks=(*without.remarks, hint))
     return without, plain
@@ -396,7 +407,7 @@ def _read_calibration(
         return read_playback(file, name, module, boundary.classes, request.sensor, every_call=True)
 
     try:
-        known = load_calibration(
+        calibration = load_calibration(
             ExcerptReader(file),
             name,
             boundary.inputs,
@@ -415,17 +426,17 @@ def _read_calibration(
         playback = read_recording(module)
         return from_recording(playback, name, model.run), playback
     if module is None:
-        return known, None
+        return calibration, None
     if is_whole and not stream_of(module).state:
         with suppress(UsageError):  # the file may hold features, and not the module's signal
-            return known, read_recording(module)
-    rows = known.samples
+            return calibration, read_recording(module)
+    rows = calibration.samples
     if is_whole:
         rows = load_data(file, name, boundary, request.features, request.sensor)
     playback = from_single_calls(rows, module, model.run)
     # The playback has its own remarks on the file, since it may leave the labels out.
-    kept = [each for each in known.warnings if each not in rows.remarks]
-    return replace(known, warnings=(*playback.judged.remarks, *kept)), playback
+    kept = [each for each in calibration.warnings if each not in rows.remarks]
+    return replace(calibration, warnings=(*playback.judged.remarks, *kept)), playback
 
 
 def _summarise_module_with_state(

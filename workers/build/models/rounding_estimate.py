@@ -26,7 +26,7 @@ from tinymlaas.verify.reference.runners import ModelFiles
 _MAX_HARMLESS_ERROR = 0.07  # of the answers' deviation; int8 weights usually cost 1 to 3%
 _MIN_INPUTS = 8
 _MAX_INPUTS = 100
-_MAX_OPERATIONS = 200_000_000
+_MAX_OPERATIONS = 200_000_000  # for all inputs together
 _PERCENTILE = 80  # a few inputs at a classifier's border do not count
 _MIN_DEVIATION = 1e-4  # of the answers' magnitude; less says nothing, as with saturated scores
 
@@ -47,9 +47,10 @@ def warn_of_rounding_loss(original: bytes, rounded: RoundedModel) -> tuple[str, 
 
 
 def _draw_samples(model: bytes, summary: ModelSummary) -> Sequence[Sample]:
-    drawing = InputGenerator(summary, find_input_hints(ModelFiles(summary, model)))
+    """Draw random inputs. Where a first layer's weights suggest the inputs' units, use those."""
+    generator = InputGenerator(summary, find_input_hints(ModelFiles(summary, model)))
     count = min(max(_MAX_OPERATIONS // budget.count_ops(summary), _MIN_INPUTS), _MAX_INPUTS)
-    samples = [drawing.to_sample(drawing.generate_typical_input()) for _ in range(count)]
+    samples = [generator.to_sample(generator.generate_typical_input()) for _ in range(count)]
     for layer in list_input_layers(model, summary.format):
         spec = summary.inputs[layer.source]
         is_rounded = spec.dtype is DType.FLOAT32 and should_round(layer.rows)
@@ -60,7 +61,7 @@ def _draw_samples(model: bytes, summary: ModelSummary) -> Sequence[Sample]:
         axes = [axis for axis, size in enumerate(spec.shape) if size == len(deviations)]
         for sample in samples:
             view = np.moveaxis(sample[layer.source], max(axes, default=-1), -1)
-            noise = drawing.random.standard_normal(spec.size).reshape(-1, len(deviations))
+            noise = generator.random.standard_normal(spec.size).reshape(-1, len(deviations))
             vectors = noise * deviations + (offsets.possible if offsets else 0.0)
             view[...] = vectors.reshape(view.shape)
     return samples

@@ -69,7 +69,7 @@ from tinymlaas.workers.compilers.interface import Compiler
 from tinymlaas.workers.compilers.native.weights_job import encode_weights
 
 WHO = "weights"
-_WAY_ON = "compile it as a new module, which needs a firmware update"
+_ADVICE = "compile it as a new module, which needs a firmware update"
 
 
 @dataclass(frozen=True)
@@ -123,18 +123,18 @@ def make_new_weights(
     )
     record = _describe_model(stored, job, files.static)
     _check_header_still_holds(stored, record, files.summary)
-    module = with_constants(_as_module_of(stored, job, record), constants)
+    module = with_constants(_with_new_metadata(stored, job, record), constants)
     # Only a quantised model that is not promised to be bit-exact needs a second build with taps.
     compiler = tools.compilers.get(job.compiler)
     exact = promises_exactness(compiler.describe(), files.summary, job.task.kernels)
-    prober = compiler if files.quantised and not exact else None
-    verdict, inputs, ran, tested = _verify(module, job, files, prober, tools)
+    probe_compiler = compiler if files.quantised and not exact else None
+    verdict, inputs, ran, self_test_outputs = _verify(module, job, files, probe_compiler, tools)
     module = _with_results(module, verdict, ran)
     run = NewWeightsRun(stored, module, ran, cache, inputs if files.summary.trees else ())
     notes = (*verdict.coverage.notes, *check_cost(run, max_seconds))
     error = verdict.numerics.max_rel_error
     if samples:
-        checked = compare_on_samples(module, job, samples, tools, shows_layers=bool(prober))
+        checked = compare_on_samples(module, job, samples, tools, shows_layers=bool(probe_compiler))
         notes = (*notes, *checked.remarks)
         error = max(error, checked.numerics.max_rel_error if checked.numerics else 0.0)
     if normal is not None:
@@ -143,7 +143,7 @@ def make_new_weights(
         record = record.model_copy(update={"anomaly_threshold": threshold})
         module = replace(module, members={**module.members, **encode_record(record)})
         notes = (*notes, *filter(None, [threshold.doubt]))
-    made = pack_weights(module, cache, ran, tested)
+    made = pack_weights(module, cache, ran, self_test_outputs)
     tools.progress.end(WHO, "verified")
     return NewWeights(made, module, ran, notes, error)
 
@@ -153,11 +153,11 @@ def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleR
 
     Class names, scales, columns, and the sensor's and detector's settings are replaced.
     """
-    first = read_record(stored)
+    old = read_record(stored)
     own = class_names.read_embedded(model)
-    classes = class_names.UserClassNames.from_names(job.classes, own) or class_names_of(first)
+    classes = class_names.UserClassNames.from_names(job.classes, own) or class_names_of(old)
     code = require_updatable(stored)
-    return first.model_copy(
+    return old.model_copy(
         update={
             "classes": tuple(each.encode(errors="replace").decode() for each in classes),
             "own_classes": tuple(class_names.find_own_names(classes)),
@@ -183,41 +183,42 @@ def _check_header_still_holds(stored: Archive, new: ModuleRecord, summary: Model
 
     The firmware was compiled with that header, and new weights cannot change it.
     """
-    first = read_record(stored)
+    old = read_record(stored)
     manifest = stored.manifest
     inputs, outputs = ([x.spec for x in side] for side in (manifest.inputs, manifest.outputs))
     columns = [[split_name(x) for x in side] for side in (summary.inputs, inputs)]
     if not all(map(any, columns)):  # a model may have been fitted without their names
         columns = [[], []]
+    # Each entry is a pair: what the new model has, and what the header states.
     facts = {
         "inputs": (_list_types(summary.inputs), _list_types(inputs)),
         "outputs": (_list_types(summary.outputs), _list_types(outputs)),
         "columns": tuple(columns),
-        "categories": (_list_categories(new), _list_categories(first)),
+        "categories": (_list_categories(new), _list_categories(old)),
         "labels": (
             list(class_names.find_label_numbers(class_names_of(new), summary.outputs)),
-            list(class_names.find_label_numbers(class_names_of(first), outputs)),
+            list(class_names.find_label_numbers(class_names_of(old), outputs)),
         ),
-        "decision": (_describe_decision(new), _describe_decision(first)),
+        "decision": (_describe_decision(new), _describe_decision(old)),
     }
-    if new.readings and first.readings:
-        axes = tuple([*map(to_key, each.names)] for each in (new.readings, first.readings))
+    if new.readings and old.readings:
+        axes = tuple([*map(to_key, each.names)] for each in (new.readings, old.readings))
         if sorted(axes[0]) == sorted(axes[1]):  # other headings may well mean the same axes
             facts["axes"] = axes
         rate = new.readings.rate
-        first_rate = first.readings.rate
-        if rate and first_rate and abs(rate / first_rate - 1) > RATE_TOLERANCE:
-            facts["rate"] = (f"{rate:g} Hz", f"{first_rate:g} Hz")
-    for what, (ours, theirs) in facts.items():
-        if ours != theirs:
+        old_rate = old.readings.rate
+        if rate and old_rate and abs(rate / old_rate - 1) > RATE_TOLERANCE:
+            facts["rate"] = (f"{rate:g} Hz", f"{old_rate:g} Hz")
+    for what, (in_model, in_header) in facts.items():
+        if in_model != in_header:
             raise UnsupportedModel(
                 f"the model does not suit the module's header: it has the {what} "
-                f"{str(ours)[:200]}, and the module {str(theirs)[:200]}; {_WAY_ON}"
+                f"{str(in_model)[:200]}, and the module {str(in_header)[:200]}; {_ADVICE}"
             )
-    most = max(MAX_SMOOTHED, first.detector.smooth if first.detector else 1)
-    if new.detector is not None and new.detector.smooth > most:
+    max_hops = max(MAX_SMOOTHED, old.detector.smooth if old.detector else 1)
+    if new.detector is not None and new.detector.smooth > max_hops:
         raise UnsupportedModel(
-            f"--detector: the firmware can smooth over {most} hops: take fewer, or {_WAY_ON}"
+            f"--detector: the firmware can smooth over {max_hops} hops: take fewer, or {_ADVICE}"
         )
 
 
@@ -238,7 +239,7 @@ def _describe_decision(record: ModuleRecord) -> str:
     return f"'threshold for class {code.decided_class}'"
 
 
-def _as_module_of(stored: Archive, job: CandidateJob, record: ModuleRecord) -> Archive:
+def _with_new_metadata(stored: Archive, job: CandidateJob, record: ModuleRecord) -> Archive:
     """Return a copy of the `stored` module whose metadata describe the job's new model.
 
     It gets that model's digest, inputs and outputs, and `record`. Its code and weights stay.
@@ -269,7 +270,7 @@ def _verify(
     module: Archive,
     job: CandidateJob,
     files: ModelFiles,
-    prober: Compiler | None,
+    probe_compiler: Compiler | None,
     tools: BuildTools,
 ) -> tuple[Verdict, Sequence[Sample], RunResult, Outputs]:
     """Run the module on generated inputs, and compare its outputs and arena with the reference.
@@ -292,17 +293,19 @@ def _verify(
     say("running in the simulator")
     view = ArenaView.from_members(module.members)
     shown = view.samples_to_show(reference.inner, target)
-    ran, tested = run_with_self_test(module, reference.samples, cache, thorough=True, shown=shown)
+    ran, self_test_outputs = run_with_self_test(
+        module, reference.samples, cache, thorough=True, shown=shown
+    )
     # An older module states the stack of its golden inputs, and its devices may refuse more.
     if ran.stack and read_record(module).stack_is_bound is not None:
         ran = replace(ran, stack_bytes=ran.stack.deepest)
     described = tools.compilers.get(job.compiler).describe()
     exact = promises_exactness(described, summary, job.task.kernels)
     record = read_record(module)
-    judge = Verifier(
+    verifier = Verifier(
         job,
         files,
-        prober,
+        probe_compiler,
         exact,
         cache,
         ran.machine,
@@ -311,12 +314,12 @@ def _verify(
         without_clamps=lacks_clamps(record, summary),
     )
     try:
-        verdict = judge.verify_generated_inputs(reference, ran.outputs)
-        judge.verify_arenas(reference, view, ran.arenas)
+        verdict = verifier.verify_generated_inputs(reference, ran.outputs)
+        verifier.verify_arenas(reference, view, ran.arenas)
     except Failure as error:
-        advice = f"the module's code cannot be trusted with these weights: {_WAY_ON}"
+        advice = f"the module's code cannot be trusted with these weights: {_ADVICE}"
         raise type(error)(*error.reasons, advice) from error
-    return verdict, reference.samples, ran, tested
+    return verdict, reference.samples, ran, self_test_outputs
 
 
 def _with_results(module: Archive, verdict: Verdict, ran: RunResult) -> Archive:
@@ -343,6 +346,6 @@ def _compute_threshold(
         job.task,
         files,
         normal,
-        lambda some: run_archive(module, some, tools.toolchain_cache, sequence=False).outputs,
+        lambda samples: run_archive(module, samples, tools.toolchain_cache, sequence=False).outputs,
         job.sensor,
     )

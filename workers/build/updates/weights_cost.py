@@ -27,7 +27,7 @@ from tinymlaas.verify.harness_streams import Sample
 from tinymlaas.verify.replay.archive_run import run_archive
 from tinymlaas.verify.run import RunResult
 
-_NOTABLE = 1.1  # the ratio of times from which the user is told
+_REPORTED_SLOWDOWN = 1.1  # the user is told if the time grows by more than this factor
 _EQUALLY_FAST = 1.02  # up to this ratio: any other weights take a few other branches
 # What earlier versions gave these chips. Any other values in a profile are the user's own.
 _FORMER_TIMINGS = {"RP2040": {"wait_states": 56, "line_bytes": 8, "correction": 1.0}}
@@ -59,14 +59,14 @@ def check_cost(run: NewWeightsRun, max_seconds: float | None = None) -> tuple[st
     Raises:
         Rejection: it no longer meets its limit on time.
     """
-    before = run.stored.manifest.footprint.stack_bytes
-    now = run.ran.stack_bytes
-    deeper = (
-        [Code.MORE_STACK(needed_bytes=now, module_bytes=before)]
-        if (before and now and now > before)
+    old_stack_bytes = run.stored.manifest.footprint.stack_bytes
+    new_stack_bytes = run.ran.stack_bytes
+    stack_notes = (
+        [Code.MORE_STACK(needed_bytes=new_stack_bytes, module_bytes=old_stack_bytes)]
+        if (old_stack_bytes and new_stack_bytes and new_stack_bytes > old_stack_bytes)
         else []
     )
-    return (*_check_time(run, max_seconds), *deeper)
+    return (*_check_time(run, max_seconds), *stack_notes)
 
 
 def _replace_time_limit(record: ModuleRecord, max_seconds: float) -> TimeLimit | None:
@@ -114,34 +114,37 @@ def _compare_time(run: NewWeightsRun, limit: TimeLimit | None, stated: str = "")
     where = ""
     # The instruction count is the maximum over several inputs. A trace of one input gives the
     # cycles per instruction.
-    former = read_cycle_counts(stored) if limit or ratio > _NOTABLE else None
+    stored_trace = read_cycle_counts(stored) if limit or ratio > _REPORTED_SLOWDOWN else None
     correction = 1.0  # the module's own time today, over the recorded one
-    own = _trace(stored, former, cache) if former else None
-    if former and own and (new := _trace(run.bound, former, cache)):
+    own_trace = _trace(stored, stored_trace, cache) if stored_trace else None
+    if stored_trace and own_trace and (new_trace := _trace(run.bound, stored_trace, cache)):
         boards = _find_current_boards(stored, limit) if limit else []
         was_measured = record.limits is not None and record.limits.milliseconds is None
         if limit and not was_measured:
-            correction = _estimate_timing_change(run, limit, boards, former.total, own.total)
+            correction = _estimate_timing_change(
+                run, limit, boards, stored_trace.total, own_trace.total
+            )
         # The runtime library that the module is linked with may have changed too.
-        ratio *= (former.total.instructions or 1) / (own.total.instructions or 1)
+        ratio *= (stored_trace.total.instructions or 1) / (own_trace.total.instructions or 1)
         ratio *= max(
-            _cycles_each(new.total, board) / _cycles_each(own.total, board)
+            _cycles_per_instruction(new_trace.total, board)
+            / _cycles_per_instruction(own_trace.total, board)
             for board in boards or (None,)
         )
-        where = _name_slowest(own, new)
-    if limit and (took := ratio * correction * limit.milliseconds) > limit.most_milliseconds:
-        most = limit.most_milliseconds
+        where = _name_slowest(own_trace, new_trace)
+    if limit and (took_ms := ratio * correction * limit.milliseconds) > limit.most_milliseconds:
+        limit_ms = limit.most_milliseconds
         own_limit = record.time_limit
-        is_tighter = bool(stated) and (own_limit is None or most < own_limit.most_milliseconds)
-        if not is_tighter and ratio <= _EQUALLY_FAST and ratio * limit.milliseconds <= most:
-            return [Code.TIME_LIMIT_NOW_MISSED(took_ms=took, limit_ms=most)]
+        is_tighter = bool(stated) and (own_limit is None or limit_ms < own_limit.most_milliseconds)
+        if not is_tighter and ratio <= _EQUALLY_FAST and ratio * limit.milliseconds <= limit_ms:
+            return [Code.TIME_LIMIT_NOW_MISSED(took_ms=took_ms, limit_ms=limit_ms)]
         if stated:
-            why = f"an inference would take {took:.4g} ms{where}"
+            why = f"an inference would take {took_ms:.4g} ms{where}"
             raise Rejection(Code.WEIGHTS_BREAK_LIMIT(limit=stated, why=why))
         raise Rejection(
-            Code.WEIGHTS_TOO_SLOW(took_ms=took, limit_ms=most, ratio=ratio, where=where)
+            Code.WEIGHTS_TOO_SLOW(took_ms=took_ms, limit_ms=limit_ms, ratio=ratio, where=where)
         )
-    return [Code.SLOWER_WEIGHTS(ratio=ratio, where=where)] if ratio > _NOTABLE else []
+    return [Code.SLOWER_WEIGHTS(ratio=ratio, where=where)] if ratio > _REPORTED_SLOWDOWN else []
 
 
 def _estimate_timing_change(
@@ -232,7 +235,7 @@ def _count_cycles(work: Work, board: DeviceProfile | None) -> int:
     return max(estimate_cycles(work, board) if board else work.cycles, 1)
 
 
-def _cycles_each(work: Work, board: DeviceProfile | None) -> float:
+def _cycles_per_instruction(work: Work, board: DeviceProfile | None) -> float:
     """Return the mean cycles per instruction."""
     return _count_cycles(work, board) / work.instructions if work.instructions else 1.0
 

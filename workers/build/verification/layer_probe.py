@@ -153,7 +153,8 @@ class LayerProbe:
         task = self.job.task
         stepped = self._is_stepped
         if (stream := task.summary.stream) is not None:
-            # Sliding layers keep only their newest results. Behind them, ONNX has no strict rule.
+            # Sliding layers keep only their newest results, and ONNX has no strict tolerance for
+            # the layers after them. So an ONNX stream is compared only if it has no window.
             onnx_shows = stream.window is None and is_mixed(task.summary)
             if not stepped or (task.format is ModelFormat.ONNX and not onnx_shows):
                 raise CannotProbe(
@@ -190,23 +191,29 @@ class LayerProbe:
         restarts = task.summary.stateful and len(batches) > 1
         if restarts:
             self._check_second_build(link(compiled.outputs)(samples), outputs, on_host=on_host)
-        count = len(compiled.outputs)
+        output_count = len(compiled.outputs)
         results = []
         for batch in batches:
             parts = zip(*(run(samples[batch]) for run in runs), strict=True)
             ran = [[*chain.from_iterable(each)] for each in parts]
-            ends: Outputs = [each[:count] for each in ran]
+            final_outputs: Outputs = [each[:output_count] for each in ran]
             if not restarts:
-                self._check_second_build(ends, outputs[batch], on_host=on_host)
-                ends = outputs[batch]
-            tensors = [each[count:] for each in ran]
-            results.append(self._compare_batch(compiled, vectors.select(batch), ends, tensors))
-        found = replace(join_results(results), on_host=on_host)
-        if restarts and (stepwise := found.stepwise):
+                self._check_second_build(final_outputs, outputs[batch], on_host=on_host)
+                final_outputs = outputs[batch]
+            tensors = [each[output_count:] for each in ran]
+            results.append(
+                self._compare_batch(compiled, vectors.select(batch), final_outputs, tensors)
+            )
+        result = replace(join_results(results), on_host=on_host)
+        # The batches began from resets, so their outputs are not those of the whole sequence.
+        if restarts and (stepwise := result.stepwise):
             choices = zip(stepwise.loose, vectors.outputs, stack(outputs), strict=False)
-            expected = [theirs if loose else ours for loose, theirs, ours in choices]
-            found = replace(found, stepwise=replace(stepwise, outputs=expected))
-        return found
+            expected = [
+                from_reference if loose else from_module
+                for loose, from_reference, from_module in choices
+            ]
+            result = replace(result, stepwise=replace(stepwise, outputs=expected))
+        return result
 
     def _build(
         self, target: CapabilityClass
@@ -226,6 +233,11 @@ class LayerProbe:
         return output.compiled, link
 
     def _check_second_build(self, probe: Outputs, module: Outputs, *, on_host: bool) -> None:
+        """Raise unless the layer-recording build gave the `module`'s outputs.
+
+        A difference that float rounding may explain raises a plain `CannotProbe`, and any other an
+        `OutputMismatch`.
+        """
         task = self.job.task
         try:
             self._check_same_outputs(probe, module)

@@ -67,10 +67,10 @@ def verify_each_layer(
     Raises:
         Failure: a layer or an output is wrong; names the first.
     """
-    found = _compare_stretches(probe, reference, outputs)
-    if found is None or (stepwise := found.stepwise) is None:
+    probed = _compare_stretches(probe, reference, outputs)
+    if probed is None or (stepwise := probed.stepwise) is None:
         return None
-    if (layer := found.layers.beyond) is not None:
+    if (layer := probed.layers.beyond) is not None:
         errors = layer.numerics
         is_float = bool(errors.tolerance)
         share = f"{errors.max_rel_error:.2g} of its range"
@@ -90,19 +90,19 @@ def verify_each_layer(
         results.append(compare(first, outputs[:GOLDEN_SAMPLES], wide))
     for each in results:
         if not is_within(each):
-            what = "after its last quantised layer it" if found.rows else "an output"
+            what = "after its last quantised layer it" if probed.rows else "an output"
             how = f"{each.max_rel_error:.2g} of the range, allowed {each.tolerance:.2g}"
             raise _mismatch_error(probe, reference, f"{what} is off by {how}")
     bounds = tolerances(specs, [stepwise.outputs, golden.outputs], stepped=True)
-    if found.rows:  # after a rounding that the module hides, the predicted class may differ
+    if probed.rows:  # after a rounding that the module hides, the predicted class may differ
         bounds = [inf if is_discrete(s) else each for s, each in zip(specs, bounds, strict=True)]
     return LayerwiseResult(
-        layers=found.layers if found.rows else None,
+        layers=probed.layers if probed.rows else None,
         outputs=expected,
         bounds=bounds,
         whole=not any(stepwise.loose),
         inconclusive=stepwise.inconclusive,
-        on_host=found.on_host,
+        on_host=probed.on_host,
     )
 
 

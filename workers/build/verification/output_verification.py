@@ -96,12 +96,12 @@ from tinymlaas.workers.build.verification.weak_checks import (
 )
 from tinymlaas.workers.compilers.interface import Compiler
 
-_SHOWN = 5  # wrong samples whose layers are compared
+_MAX_DIAGNOSED_SAMPLES = 5  # wrong samples whose layers are compared
 _MIN_GOLDEN_SAMPLES = 2  # so that a self-test notices a constant output
 # Noise on sums counts only if it moves outputs this many times as far as noise on inputs does.
 # Where both reach a sum, the wider allowance would excuse a loop that loses digits.
-_UNREACHED = 8
-_AMPLIFIED = 0.01  # of the range: an error of float32 itself that is worth a remark
+_MIN_SUM_NOISE_RATIO = 8
+_AMPLIFIED_ERROR_SHARE = 0.01  # of the range: an error of float32 itself that is worth a remark
 
 
 class OutputMismatch(Failure):
@@ -154,6 +154,9 @@ class Verifier:
     Without the `compiler`, no layers can be compared. `say` reports progress. `classes` are the
     names of the model's classes, if it has any. A difference is inconclusive if the input has the
     singularity `excused`, or a worse one. For `without_clamps`, see `lacks_clamps`.
+
+    `exact` says that the compiler promises the reference's bits. A stretch is a part of the model
+    that is compared by itself; see `layerwise_verification`.
     """
 
     job: CandidateJob
@@ -177,8 +180,8 @@ class Verifier:
         Raises:
             Failure: they are wrong; names the layer where that can be found.
         """
-        whole = self._accept_ties(reference, outputs)
-        defined = self._keep_defined(whole, outputs, generated=True)
+        full_reference = self._accept_ties(reference, outputs)
+        defined = self._keep_defined(full_reference, outputs, generated=True)
         reference = defined.reference
         outputs = defined.outputs
         golden = self._golden_to_store(reference, outputs)
@@ -189,28 +192,34 @@ class Verifier:
         name = _name_with_export(reference.name, export)
         layers: Layers | None
         if stepwise is not None:
-            further, proof = stepwise
-            layers = proof.layers
-            golden, numerics = self._prepare_reruns(reference, outputs, golden, further, proof)
-            name += _describe_method(self._summary, proof)
+            all_inputs, layerwise = stepwise
+            layers = layerwise.layers
+            golden, numerics = self._prepare_reruns(
+                reference, outputs, golden, all_inputs, layerwise
+            )
+            name += _describe_method(self._summary, layerwise)
         else:
             self.say("comparing with the reference")
             bounds = self._tolerances(reference, expected)
-            decided, remark = self._choose_expected_outputs(reference, golden, got, bounds)
-            vectors = _replace_leading_outputs(reference.vectors, decided)
-            by_float64 = decided is not golden
-            golden, got, bounds = self._allow_for_rounding(reference, decided, outputs, bounds)
+            expected_golden, remark = self._choose_expected_outputs(reference, golden, got, bounds)
+            vectors = _replace_leading_outputs(reference.vectors, expected_golden)
+            by_float64 = expected_golden is not golden
+            golden, got, bounds = self._allow_for_rounding(
+                reference, expected_golden, outputs, bounds
+            )
             numerics, layers = self._check_golden_outputs(reference, golden, got, bounds, remark)
-            further = self._check_each(reference, vectors, outputs, decided, sequence=True)
-            numerics = _worse_numerics(numerics, further.numerics, self._summary.outputs)
-            if by_float64 or further.by_float64:
-                further = replace(further, by_float64=True)
+            all_inputs = self._check_each(
+                reference, vectors, outputs, expected_golden, sequence=True
+            )
+            numerics = _worse_numerics(numerics, all_inputs.numerics, self._summary.outputs)
+            if by_float64 or all_inputs.by_float64:
+                all_inputs = replace(all_inputs, by_float64=True)
                 name += f" and {FLOAT64}"
         by_outputs = is_mixed(self._summary) and (stepwise is None or layers is None)
         rms_error = find_rms_error(reference, outputs, numerics)
-        found = {"export": export, "outputs_only": by_outputs, "rms_error": rms_error}
-        coverage = self._build_coverage(whole, further.with_left_out(defined))
-        coverage = coverage.model_copy(update=found)
+        coverage_fields = {"export": export, "outputs_only": by_outputs, "rms_error": rms_error}
+        coverage = self._build_coverage(full_reference, all_inputs.with_left_out(defined))
+        coverage = coverage.model_copy(update=coverage_fields)
         numerics = _with_differences(numerics, defined)
         return Verdict(name + BY_OUTPUTS * by_outputs, numerics, golden, coverage, layers)
 
@@ -220,7 +229,7 @@ class Verifier:
         outputs: Outputs,
         golden: Vectors,
         total: ComparisonResult,
-        proof: LayerwiseResult,
+        layerwise: LayerwiseResult,
     ) -> tuple[Vectors, Numerics]:
         """Return the golden vectors of a module that was verified in stretches, and its errors.
 
@@ -234,14 +243,19 @@ class Verifier:
         if self._summary.format is ModelFormat.ONNX and not is_mixed(self._summary):
             # Integers are the same with every C compiler.
             in_integers = self.job.task.options.get("integer-onnx") != "off"
-            return proven if proof.whole and in_integers else golden, numerics
-        room = measure_rerun_tolerance(self.files, reference.vectors, stack(outputs), golden)
+            return proven if layerwise.whole and in_integers else golden, numerics
+        rerun_tolerance = measure_rerun_tolerance(
+            self.files, reference.vectors, stack(outputs), golden
+        )
         # A manifest has one tolerance, and a measured one cannot serve outputs of different types.
-        serves_all = len(specs) == 1 or has_only_float32(specs) or room <= FLOAT32_TOLERANCE
-        if serves_all and room < QUANTIZED_TOLERANCE:
-            numerics = numerics.model_copy(update={"tolerance": room})
-        usual = tolerances(specs, expected, stepped=True)
-        bounds = [each and numerics.tolerance for each in usual]
+        serves_all = (
+            len(specs) == 1 or has_only_float32(specs) or rerun_tolerance <= FLOAT32_TOLERANCE
+        )
+        if serves_all and rerun_tolerance < QUANTIZED_TOLERANCE:
+            numerics = numerics.model_copy(update={"tolerance": rerun_tolerance})
+        default_bounds = tolerances(specs, expected, stepped=True)
+        # An output whose tolerance is 0 stays exact.
+        bounds = [each and numerics.tolerance for each in default_bounds]
         # No tolerance covers a class number that differs at a tie.
         return golden if is_within(compare(expected, got, bounds)) else proven, numerics
 
@@ -465,6 +479,9 @@ class Verifier:
 
         For samples that fail, a float64 evaluation is tried, and then an allowance for how far
         rounding alone moves the reference.
+
+        `vectors` has the inputs and the expected outputs. `sequence` says that the samples were run
+        one after another, without a reset.
         """
         got = stack(outputs)
         if bounds is None:
@@ -475,56 +492,61 @@ class Verifier:
         by_float64 = False
         remark = ""
         if beyond.any() and self._can_use_float64_reference(reference):
-            asked = _outliers(beyond, linked=linked)
-            exact = [y.copy() for y in vectors.outputs]
-            computed = run_in_float64(self.files, vectors.select(asked), sequence=sequence)
-            for every, some in zip(exact, computed, strict=True):
-                every[asked] = some
-            decided = pick_nearer(vectors.outputs, exact, got)
+            rechecked = _outliers(beyond, linked=linked)
+            in_float64 = [y.copy() for y in vectors.outputs]
+            computed = run_in_float64(self.files, vectors.select(rechecked), sequence=sequence)
+            for all_values, recomputed in zip(in_float64, computed, strict=True):
+                all_values[rechecked] = recomputed
+            nearer = pick_nearer(vectors.outputs, in_float64, got)
             # The ranges stay those of the reference, so that float64 cannot widen a tolerance.
-            second = sample_errors(decided, got, golden.outputs, stepped=False)
-            errors = replace(second, scale=errors.scale)
+            nearer_errors = sample_errors(nearer, got, golden.outputs, stepped=False)
+            errors = replace(nearer_errors, scale=errors.scale)
             before = beyond
             beyond = errors.exceeding(bounds)
             by_float64 = bool((before & ~beyond).any())
-            remark = _sensitivity_warning(reference, vectors.outputs, exact, beyond)
+            remark = _sensitivity_warning(reference, vectors.outputs, in_float64, beyond)
         if beyond.any():
             measured = measure_golden_tolerance(
                 self.files, reference.name, golden, only_dynamic_range=True
             )
             bounds = widen_tolerances(self._summary.outputs, bounds, measured)
             beyond = errors.exceeding(bounds)
+        # `beyond` and `wrong` have a row for each sample and a column for each output. A sample
+        # that is beyond its bound, but within what rounding does to the reference, is inconclusive
+        # and not wrong.
         wrong = beyond.copy()
         doubtful = np.flatnonzero(beyond.any(axis=1))
         if doubtful.size and not (self.exact and reference.facts.exact):
-            asked = _outliers(beyond, linked=linked)
-            leeway = np.zeros(beyond.shape)
-            part = vectors.select(asked)
-            leeway[asked] = measure_tolerance(self.files, reference.name, part, sequence=sequence)
-            wrong = errors.exceeding(bounds, leeway)
+            rechecked = _outliers(beyond, linked=linked)
+            allowance = np.zeros(beyond.shape)
+            part = vectors.select(rechecked)
+            allowance[rechecked] = measure_tolerance(
+                self.files, reference.name, part, sequence=sequence
+            )
+            wrong = errors.exceeding(bounds, allowance)
             if wrong.any() and not self.files.quantised and self._summary.trees is None:
-                inside = measure_summation_tolerance(self.files, part)
-                unreached = inside > _UNREACHED * leeway[asked]
-                leeway[asked] = np.where(unreached, inside, leeway[asked])
-                wrong = errors.exceeding(bounds, leeway)
+                sum_allowance = measure_summation_tolerance(self.files, part)
+                sums_dominate = sum_allowance > _MIN_SUM_NOISE_RATIO * allowance[rechecked]
+                allowance[rechecked] = np.where(sums_dominate, sum_allowance, allowance[rechecked])
+                wrong = errors.exceeding(bounds, allowance)
         if wrong.any():
             failed = np.flatnonzero(wrong.any(axis=1))
-            shown = np.arange(failed[0] + 1) if linked else failed[:_SHOWN]
+            diagnosed = np.arange(failed[0] + 1) if linked else failed[:_MAX_DIAGNOSED_SAMPLES]
             finding = ""
             if not needs_probe(self._summary) and (sequence or not self._summary.stateful):
-                ran = [outputs[n] for n in shown]
-                finding = self._find_bad_layer(reference, vectors.select(shown), ran, failed=True)[
-                    1
-                ]
+                ran = [outputs[n] for n in diagnosed]
+                finding = self._find_bad_layer(
+                    reference, vectors.select(diagnosed), ran, failed=True
+                )[1]
             worst = np.where(wrong, errors.relative, -1).max(axis=0)
             where = f" for {failed.size} of {len(outputs)} {'inputs' if sequence else 'samples'}"
             raise self._mismatch_error(
                 reference, worst.max(), bounds[worst.argmax()], where, finding, remark
             )
-        same = compare([vectors.outputs], [got], bounds).bit_exact
+        is_bit_exact = compare([vectors.outputs], [got], bounds).bit_exact
         counted = Errors(np.where(beyond, 0.0, errors.absolute), errors.scale)
         return ComparisonResult(
-            _worst_case_numerics(counted, bounds, bit_exact=same),
+            _worst_case_numerics(counted, bounds, bit_exact=is_bit_exact),
             doubtful.size,
             by_float64,
             (remark,),
@@ -555,14 +577,18 @@ class Verifier:
         if proof is None:
             return None
         got = stack(outputs)
-        last = replace(reference.vectors, outputs=stack(proof.outputs))
+        from_stretches = replace(reference.vectors, outputs=stack(proof.outputs))
         linked = sequence or self._summary.stateful
         rest = self._check_each(
-            reference, last, outputs, golden, sequence=linked, bounds=proof.bounds
+            reference, from_stretches, outputs, golden, sequence=linked, bounds=proof.bounds
         )
         total = compare([reference.vectors.outputs], [got], [1.0] * len(got))
-        apart = max_differences(last.outputs, got)[:, np.isinf(proof.bounds)].any(axis=1)
-        inconclusive = min(proof.inconclusive + rest.inconclusive + int(apart.sum()), len(outputs))
+        other_class = max_differences(from_stretches.outputs, got)[:, np.isinf(proof.bounds)].any(
+            axis=1
+        )
+        inconclusive = min(
+            proof.inconclusive + rest.inconclusive + int(other_class.sum()), len(outputs)
+        )
         return ComparisonResult(total, inconclusive, layers_on_host=proof.on_host), proof
 
     def _needs_stretches(
@@ -722,10 +748,10 @@ def _sensitivity_warning(
     It does so if the reference is also far from float64 on outputs that the module `missed`. An
     output that only the reference misses shows an inexact operator, not a fault of the model.
     """
-    real = [each.dtype.kind == "f" for each in expected]
-    off = sample_errors(exact, expected, exact, stepped=False).relative
-    worst = np.where(missed & real, off, 0.0).max(axis=1)
-    if not (count := int((worst > _AMPLIFIED).sum())):
+    is_float = [each.dtype.kind == "f" for each in expected]
+    reference_errors = sample_errors(exact, expected, exact, stepped=False).relative
+    worst = np.where(missed & is_float, reference_errors, 0.0).max(axis=1)
+    if not (count := int((worst > _AMPLIFIED_ERROR_SHARE).sum())):
         return ""
     return (
         f"the model amplifies rounding: for {count:,} of {len(worst):,} inputs, {reference.name} "

@@ -61,8 +61,8 @@ def _describe_mismatch(spec: TensorSpec, wanted: Array, actual: Array) -> str:
         return "is not finite"
     wanted = np.where(finite, wanted, 0.0)
     actual = np.where(finite, actual, 0.0)
-    usual = wanted.mean(axis=0) if len(wanted) >= GOLDEN_SAMPLES else wanted.mean()
-    error, spread = (float(np.sqrt(np.mean(each**2))) for each in (actual - wanted, wanted - usual))
+    mean = wanted.mean(axis=0) if len(wanted) >= GOLDEN_SAMPLES else wanted.mean()
+    error, spread = (float(np.sqrt(np.mean(each**2))) for each in (actual - wanted, wanted - mean))
     if error <= MAX_NOISE * spread:
         return ""
     return f"is off by {error:.3g} (RMS) where the reference varies by {spread:.3g}"

@@ -41,9 +41,8 @@ from tinymlaas.verify.reference.singularities import find_singularities
 from tinymlaas.workers.build.size_limits import check_size_limits
 
 _FACTS = "facts"
-_OVERHEAD_BYTES = (
-    2048  # for each array: its header, its directory entries, and all of `ReferenceInfo`
-)
+# An allowance for each stored array: its header, its directory entries, and all of `ReferenceInfo`.
+_OVERHEAD_BYTES = 2048
 _LIBRARIES = ("onnx", "onnxruntime", "ai-edge-litert", "tflite-micro", "numpy")
 
 _Line = Annotated[str, Field(max_length=400, pattern=r"^[ -~]*$")]
@@ -301,19 +300,19 @@ def _find_fault(reference: Reference, summary: ModelSummary, counts: range) -> s
     if reference.facts.second is not None:
         sides.append((second, summary.outputs))
     for arrays, specs in sides:
-        forms = [(each.dtype, each.shape[1:]) for each in arrays if each.ndim]
-        if len(arrays) != len(specs) or forms != [
+        types_and_shapes = [(each.dtype, each.shape[1:]) for each in arrays if each.ndim]
+        if len(arrays) != len(specs) or types_and_shapes != [
             (np.dtype(s.dtype.value), s.shape) for s in specs
         ]:
             return "tensors that are not the model's"
     lengths = {len(each) for each in (*vectors.inputs, *vectors.outputs)}
-    seconds = {len(each) for each in second}
-    if len(lengths) != 1 or vectors.samples not in counts or len(seconds) > 1:
+    second_lengths = {len(each) for each in second}
+    if len(lengths) != 1 or vectors.samples not in counts or len(second_lengths) > 1:
         return "the wrong samples"
     inner = InnerTensors(facts.inner_places, facts.inner_samples, reference.inner_arrays)
     if not inner.is_consistent(vectors.samples):
         return "the wrong intermediate tensors"
-    return None if all(0 < n <= vectors.samples for n in seconds) else "too many samples"
+    return None if all(0 < n <= vectors.samples for n in second_lengths) else "too many samples"
 
 
 def load_or_make_reference(
@@ -368,6 +367,7 @@ def _load_cached_reference(key: keys.Key, summary: ModelSummary, store: ObjectSt
         ObjectNotFound: there is none.
         ValueError: it is damaged, or belongs to another model.
     """
+    # The outputs count twice, since a second runtime's are stored too.
     specs = (*summary.inputs, *summary.outputs, *summary.outputs)
     members = len(specs) + 1
     bound = _max_samples(summary) * sum(spec.nbytes for spec in specs)

@@ -44,7 +44,8 @@ _WITHOUT_CLAMPS = {
     "cause": "the code of an earlier release does not stop at the largest float",
     "advice": "compile a new module, which needs a firmware update",
 }
-_ENOUGH_DEFINED = 16  # generated inputs; half of them are enough too
+# Generated inputs are excused only if this many, or half of all, have a defined answer.
+_ENOUGH_DEFINED = 16
 _MIN_KEPT = 2  # for a self-test
 
 
@@ -92,6 +93,7 @@ def keep_defined_answers(
     got = stack(outputs)
     if [each.shape for each in got] != [each.shape for each in vectors.outputs]:
         return DefinedAnswers(reference, outputs)  # the comparison reports that
+    # This mask and the following ones have an element for each sample.
     lost = find_lost_numbers(vectors.outputs, got).any(axis=1)
     if not lost.any() and not has_singular_operators(files.summary):
         return DefinedAnswers(reference, outputs)
@@ -147,8 +149,8 @@ def _match_without_clamps(
     expected = [each.copy() for each in vectors.outputs]
     unclamped = replace(files, saturates=False)
     computed = run_in_float64(unclamped, vectors.select(chosen), sequence=stateful)
-    for every, some in zip(expected, computed, strict=True):
-        every[chosen] = some
+    for all_values, recomputed in zip(expected, computed, strict=True):
+        all_values[chosen] = recomputed
     return np.asarray(asked & ~_find_differing(files.summary, expected, got))
 
 
@@ -164,8 +166,8 @@ def _leave_out(
     kept = np.flatnonzero(~left_out)
     if summary.stateful or kept.size < _MIN_KEPT:
         expected = tuple(each.copy() for each in vectors.outputs)
-        for theirs, ours in zip(expected, stack(outputs), strict=True):
-            theirs[left_out] = ours[left_out]
+        for from_reference, from_module in zip(expected, stack(outputs), strict=True):
+            from_reference[left_out] = from_module[left_out]
         vectors = replace(vectors, outputs=expected)
     else:
         vectors = vectors.select(kept)

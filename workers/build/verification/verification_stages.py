@@ -81,6 +81,7 @@ from tinymlaas.workers.compilers.plugin_progress import relay_progress_to
 
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
 _ONLY_ITSELF = "its outputs are not verified: only its own interpreter runs this model"
+# A lock for each pool and model digest. It exists only while a build of that model holds on to it.
 _REFERENCE_LOCKS: WeakValueDictionary[tuple[str, str], threading.Lock] = WeakValueDictionary()
 
 
@@ -133,7 +134,7 @@ class VerificationStages:
         # On a laptop, candidates are built in threads. One of them runs the reference for all.
         own = threading.Lock()
         self._reference_lock = _REFERENCE_LOCKS.setdefault((pool, job.static_digest), own)
-        self._joined = self._reference_lock is not own
+        self._shares_reference = self._reference_lock is not own
 
     def use_calibration(self, files: ModelFiles, samples: list[list[Array]]) -> None:
         """Compute reference outputs for some calibration `samples`, for `run` to verify on."""
@@ -155,7 +156,7 @@ class VerificationStages:
 
         Both candidates need these outputs, so later one thread would have to wait for the other.
         """
-        if self._joined and not self._reference_lock.locked():
+        if self._shares_reference and not self._reference_lock.locked():
             with suppress(Rejection, CompilerCrashed):  # raised again if the outputs are needed
                 self._get_reference_outputs(files)
 
@@ -237,11 +238,11 @@ class VerificationStages:
                 samples=samples,
             )
         footprint = footprint or reported_footprint(library, compiled, task.target, ran)
-        proof = Evidence(footprint, golden=reference.golden, by_vendor=ran)
-        proof = self._compare_with_reference(proof, files, reference, result)
+        evidence = Evidence(footprint, golden=reference.golden, by_vendor=ran)
+        evidence = self._compare_with_reference(evidence, files, reference, result)
         if ran.stack_bytes is None:
-            return proof
-        return replace(proof, footprint=with_stack(footprint, ran.stack_bytes, task.target))
+            return evidence
+        return replace(evidence, footprint=with_stack(footprint, ran.stack_bytes, task.target))
 
     def _verify_on_host(self, files: ModelFiles, compiled: Compiled, library: Library) -> Evidence:
         """Verify a module that stays source code by running its interpreter on the host."""
@@ -268,8 +269,8 @@ class VerificationStages:
             level=Level.HOST,
         )
         footprint = object_footprint(library, compiled, self._task.target)
-        proof = Evidence(footprint, golden=reference.golden, remark=unlinked.reason)
-        return self._compare_with_reference(proof, files, reference, ran)
+        evidence = Evidence(footprint, golden=reference.golden, remark=unlinked.reason)
+        return self._compare_with_reference(evidence, files, reference, ran)
 
     def _simulate_and_verify(
         self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint
@@ -310,21 +311,23 @@ class VerificationStages:
             )
             return ran.sample_work
 
-        varied = measure_sample_work(
+        sample_work = measure_sample_work(
             first=work.total if work else None,
             samples=reference.samples,
             costs=ran.costs,
             tracer=trace if files.summary.trees else None,
             given=False,
         )
-        proof = Evidence(footprint, None, reference.golden, remark, work, sample_work=varied)
-        proof = replace(proof, view=view if shown else None)
-        proof = self._compare_with_reference(proof, files, reference, ran)
-        proof = replace(proof, input_costs=summarise_costs(work, ran.costs, varied))
+        evidence = Evidence(
+            footprint, None, reference.golden, remark, work, sample_work=sample_work
+        )
+        evidence = replace(evidence, view=view if shown else None)
+        evidence = self._compare_with_reference(evidence, files, reference, ran)
+        evidence = replace(evidence, input_costs=summarise_costs(work, ran.costs, sample_work))
         if ran.stack is None:
-            return proof
+            return evidence
         return replace(
-            proof,
+            evidence,
             footprint=with_stack(footprint, ran.stack.stated, target),
             stack_is_bound=ran.stack.bound is not None,
         )
@@ -369,13 +372,13 @@ class VerificationStages:
         )
 
     def _compare_with_reference(
-        self, proof: Evidence, files: ModelFiles, reference: Reference, ran: RunResult
+        self, evidence: Evidence, files: ModelFiles, reference: Reference, ran: RunResult
     ) -> Evidence:
         """Compare a simulator run with the reference, and record the result; raise if wrong."""
         job = self._job
         exact = promises_exactness(self._description, files.summary, job.task.kernels)
         names = tuple(map(to_utf8, self._classes))
-        judge = Verifier(
+        verifier = Verifier(
             job, files, self._compiler, exact, self._cache, ran.machine, self._announce, names
         )
         verdict: Verdict | None
@@ -388,16 +391,18 @@ class VerificationStages:
                 "calibration_samples": self._calibration_samples,
             }
             own = OwnArithmetic.model_validate({"reference": tried.name, **seen})
-            proof = replace(proof, own_arithmetic=own)
+            evidence = replace(evidence, own_arithmetic=own)
         else:
-            verdict = judge.verify_generated_inputs(reference, ran.outputs)
-            if proof.view is not None:
-                compared = {"tensors": judge.verify_arenas(reference, proof.view, ran.arenas)}
+            verdict = verifier.verify_generated_inputs(reference, ran.outputs)
+            if evidence.view is not None:
+                compared = {"tensors": verifier.verify_arenas(reference, evidence.view, ran.arenas)}
                 verdict = replace(verdict, coverage=verdict.coverage.model_copy(update=compared))
             if is_its_own_reference(job, reference):
                 verdict = recheck_with_second(verdict, reference, ran.outputs)
         if verdict is None:
-            return replace(proof, remark="; ".join(filter(None, (proof.remark, _ONLY_ITSELF))))
+            return replace(
+                evidence, remark="; ".join(filter(None, (evidence.remark, _ONLY_ITSELF)))
+            )
         verification = Verification(
             level=ran.level,
             machine=ran.machine,
@@ -410,7 +415,7 @@ class VerificationStages:
             layers=verdict.layers,
         )
         return replace(
-            proof, verification=verification, golden=verdict.golden, coverage=verdict.coverage
+            evidence, verification=verification, golden=verdict.golden, coverage=verdict.coverage
         )
 
 

@@ -79,10 +79,11 @@ def generate(
         except NoKernel as lack:
             codes[number] = _fallback(layer, site, context, lack)
             ours[site.function] = str(lack)
-    wanted = [Buffer(size, c.structs) for c in calls.values() for size in c.buffers.values()]
-    found = iter(compute_sizes(wanted, tree))
+    buffers = [Buffer(size, c.structs) for c in calls.values() for size in c.buffers.values()]
+    # All sizes are computed in one run. Each call then takes its own from the iterator, in order.
+    sizes = iter(compute_sizes(buffers, tree))
     for number, call in calls.items():
-        codes[number] = call.to_kernel_code(sites[number], list(islice(found, len(call.buffers))))
+        codes[number] = call.to_kernel_code(sites[number], list(islice(sizes, len(call.buffers))))
     return Kernels([codes[number] for number in range(len(each))], ours)
 
 

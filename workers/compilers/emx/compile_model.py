@@ -16,7 +16,7 @@ from tinymlaas.models.onnx.large_biases import avoid_bias_overflow
 from tinymlaas.workers.compilers.plugin_program import Arena
 
 _ALIGNMENT = 16
-_ON_THE_STACK = 1024  # bytes; emx's default, above which a tensor is allocated
+_MAX_STACK_TENSOR_BYTES = 1024  # emx's default; it calls malloc for larger tensors
 # Operators with subgraphs, randomness or data-dependent shapes.
 _LEFT_OUT = frozenset(
     [
@@ -105,7 +105,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     options = CompilerOptions(
         model_name=name,
         large_weight_threshold=0,  # else they go into a file
-        large_temp_threshold_bytes=_ON_THE_STACK,
+        large_temp_threshold_bytes=_MAX_STACK_TENSOR_BYTES,
         restrict_arrays=False,  # `alloc` reaches the whole arena through an input
     )
     try:
@@ -119,7 +119,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     state = arena.alloc(_ALIGNMENT)
     start = arena.size
     for size in (_tensor_bytes(t["inferred"]) for t in tensors.values() if t["kind"] == "internal"):
-        arena.alloc(size if size > _ON_THE_STACK else 0)
+        arena.alloc(size if size > _MAX_STACK_TENSOR_BYTES else 0)
     arguments = ", ".join(f"(void *)(arena + {each.offset})" for each in (*inputs, *outputs))
     places = {"state": state, "start": start, "size": arena.size - start, "alignment": _ALIGNMENT}
     (out / "model.c").write_text(

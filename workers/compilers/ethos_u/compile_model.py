@@ -88,15 +88,15 @@ def build(
     Raises:
         UnsupportedModel: neither takes an operator, or the NPU takes none.
     """
-    given = to_graph(data, ModelFormat.TFLITE, placed.SWITCHES)
-    on_core, switches = _lower_for_cpu(given)
+    graph = to_graph(data, ModelFormat.TFLITE, placed.SWITCHES)
+    on_core, switches = _lower_for_cpu(graph)
     folds = switches.is_on("constant-folding")
-    shown = mask_operators(data, given, cpu_operators(given, target.accelerator, folds=folds))
+    masked = mask_operators(data, graph, cpu_operators(graph, target.accelerator, folds=folds))
     room = _available_ram(on_core, summary, target)
-    optimised = vela.optimise(shown, target.accelerator, room, least_ram=least_ram)
+    optimised = vela.optimise(masked, target.accelerator, room, least_ram=least_ram)
     if not optimised.npu_operators:
         raise UnsupportedModel(f"none of its operators runs on an {target.accelerator}")
-    optimised = replace(optimised, graph=unmask_operators(optimised.graph, given))
+    optimised = replace(optimised, graph=unmask_operators(optimised.graph, graph))
     network = _lower_vela_graph(optimised, name, switches)
     offsets = {n: at for n, at in optimised.offsets.items() if n in network.values}
     program = add_stream_and_features(network, summary, placed=True)
@@ -107,8 +107,10 @@ def build(
         if number not in network.values and not program.values[number].last:
             taken = (*network.inputs, *program.inputs, *program.outputs)
             offsets[number] = placed.first_free_offset(program, offsets, number, taken)
-    ends = [each.inputs[2].shape[0] for each in optimised.npu_operators]
-    shared = placed.round_up_to_cache_lines(max(*ends, placed.placed_end_offset(program, offsets)))
+    npu_arena_sizes = [each.inputs[2].shape[0] for each in optimised.npu_operators]
+    shared = placed.round_up_to_cache_lines(
+        max(*npu_arena_sizes, placed.placed_end_offset(program, offsets))
+    )
     reserved = shared + placed.CACHE_LINE  # the driver's failure flag has a line of its own
     built = placed.build_around_placed_tensors(
         program, f"{name}_cpu_run", target, offsets, reserved, overlap=overlap
@@ -136,12 +138,12 @@ def _available_ram(network: Program, summary: ModelSummary | None, target: Capab
     whole = add_stream_and_features(network, summary, placed=True)
     borrowing = {number for number in whole.inputs if not whole.values[number].last}
     added = whole.values.keys() - network.values.keys() - borrowing
-    kept = sum(whole.values[n].nbytes for n in added if whole.values[n].data is None)
-    own = replace(whole, steps=tuple(step for step in whole.steps if step.operator is None))
-    codes = generic_kernels(own, "own", target, placed.SWITCHES)
+    added_bytes = sum(whole.values[n].nbytes for n in added if whole.values[n].data is None)
+    added_steps = replace(whole, steps=tuple(step for step in whole.steps if step.operator is None))
+    codes = generic_kernels(added_steps, "own", target, placed.SWITCHES)
     scratch = max((code.scratch_bytes for code in codes), default=0)
     rams = [region.length for region in target.memory if region.kind is MemoryKind.RAM]
-    return max(min(max(rams, default=1 << 30), 1 << 30) - _BESIDE_ARENA - kept - scratch, 1)
+    return max(min(max(rams, default=1 << 30), 1 << 30) - _BESIDE_ARENA - added_bytes - scratch, 1)
 
 
 def _function_name(name: str, index: int) -> str:

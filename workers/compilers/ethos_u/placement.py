@@ -34,12 +34,17 @@ _TESTED = {
     *("SPLIT", "SQUEEZE", "STRIDED_SLICE", "TRANSPOSE", "UNPACK", "DEQUANTIZE", "QUANTIZE"),
     *("ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE"),
 }
-_AS_INT16 = {"LEAKY_RELU", "PRELU", "RELU", "TRANSPOSE_CONV"}  # some differ, or are refused
+_CPU_ONLY_AS_INT16 = {
+    "LEAKY_RELU",
+    "PRELU",
+    "RELU",
+    "TRANSPOSE_CONV",
+}  # some differ, or are refused
 # The interpreter lacks the U85's products of two tensors, its resizing unit and reversed outputs.
-_ON_U85 = {"BATCH_MATMUL", "RESIZE_NEAREST_NEIGHBOR", "REVERSE_V2"}
+_CPU_ONLY_ON_U85 = {"BATCH_MATMUL", "RESIZE_NEAREST_NEIGHBOR", "REVERSE_V2"}
 # Of TensorFlow 1's uint8 operators, those whose results on the NPU equal LiteRT's.
-_AS_UINT8 = {"ADD", "CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED", "MAX_POOL_2D"}
-_MAX_DEPTH = 1 << 16  # of what one output sums: for more, Vela refuses the whole model
+_TESTED_AS_UINT8 = {"ADD", "CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED", "MAX_POOL_2D"}
+_MAX_DEPTH = 1 << 16  # input channels of a layer; for more, Vela refuses the whole model
 # Vela's results for LEAKY_RELU were right down to a slope of 1.3 * 2**-32, and wrong at half of it.
 _MIN_SLOPE = 2.0**-31
 # The operators whose encoded weights Vela caches, and reuses for a layer with identical weights.
@@ -130,10 +135,11 @@ def _computed_from_constants(graph: Graph) -> set[Tensor]:
 
 
 def _must_stay_on_cpu(operator: Operator, *, u85: bool) -> bool:
+    """Return whether this form of a tested operator is wrong on the NPU, or cannot be verified."""
     name = operator.name
     inputs = [x for x in operator.inputs if x is not ABSENT]
     types = {tensor.element_type for tensor in inputs}
-    if (DType.INT16 in types and name in _AS_INT16) or (u85 and name in _ON_U85):
+    if (DType.INT16 in types and name in _CPU_ONLY_AS_INT16) or (u85 and name in _CPU_ONLY_ON_U85):
         return True
     if name in WEIGHTED and inputs[1].data is None:
         return True  # a U85 takes computed weights, but the interpreter does not
@@ -202,7 +208,7 @@ def _is_tested(operator: Operator) -> bool:
     if dtype is DType.UINT8 and name in ("CONCATENATION", "RESHAPE"):
         # TensorFlow 1 lets these change the scale, which Vela refuses or rounds differently.
         return all(x.affine.equals(operator.outputs[0].affine) for x in operator.inputs if x.affine)
-    if dtype is DType.UINT8 and name in _AS_UINT8:
+    if dtype is DType.UINT8 and name in _TESTED_AS_UINT8:
         return True
     return name in _TESTED and name in OPERATORS.get(dtype, ())
 

@@ -21,9 +21,9 @@ from tinymlaas.workers.compilers.fpga.tools import BLOCK_RAMS, resources_fit
 from tinymlaas.workers.compilers.plugin_program import print_progress
 
 CLOCK_FILE = "clock.json"
-_ROUTINGS = 3
-_MARGIN = 0.97  # another routing reaches another clock
-_IN_LUTS_BITS = 1 << 14  # yosys may make a smaller memory of LUTs
+_MAX_ROUTINGS = 3
+_CLOCK_MARGIN = 0.97  # share of the clock reached, since the next routing may be slower
+_MAX_LUT_MEMORY_BITS = 1 << 14  # yosys may make a smaller memory of LUTs
 
 
 @dataclass(frozen=True)
@@ -73,7 +73,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
 
 def _min_block_rams(tables: Tables, board: Board) -> int:
     """Return the block RAMs that the memories need even if synthesis wastes none."""
-    large = (bits for bits in tables.memory_bits if bits > _IN_LUTS_BITS)
+    large = (bits for bits in tables.memory_bits if bits > _MAX_LUT_MEMORY_BITS)
     return sum(-(-bits // board.has.block_ram_bits) for bits in large)
 
 
@@ -92,11 +92,15 @@ def _block_ram_use(tables: Tables, board: Board, resources: Sequence[Resource]) 
 
 
 def _build_design(driver: Driver, tables: Tables, board: Board, until: str) -> _Design:
+    """Generate the design, and run the tools as far as `until` says and the design fits.
+
+    If the routed design is too slow for its clock, it is generated again for a slower one.
+    """
     least = _min_block_rams(tables, board)
     if least > board.has.block_rams:
         return _Design({}, (Resource(name=BLOCK_RAMS, used=least, available=board.has.block_rams),))
     most_hz = inf
-    for _ in range(_ROUTINGS):
+    for _ in range(_MAX_ROUTINGS):
         pll = board.choose_pll(most_hz)
         clock_hz = board.design_clock_hz(pll)
         files, flow = render_design(driver, tables, board, pll)
@@ -122,7 +126,7 @@ def _build_design(driver: Driver, tables: Tables, board: Board, until: str) -> _
                 routed[flow.bitstream] = flow.pack(folder)
                 note = f"nextpnr allows up to {fastest / 1e6:.1f} MHz; it has not run on hardware"
                 return _Design(routed, resources, note)
-        most_hz = _MARGIN * fastest
+        most_hz = _CLOCK_MARGIN * fastest
         slower = board.design_clock_hz(board.choose_pll(most_hz))
         if slower >= clock_hz or not board.supports_uart_at(slower):
             break

@@ -34,10 +34,13 @@ def make_driver_step(operator: Operator) -> Step:
     if (output.scale, output.zero) != (1 / 256, -128):
         raise Refusal("its output must have scale 1/256 and zero point -128")
     if name == "LOGISTIC":
+        # The input becomes a fixed-point number with 4 integer and 27 fractional bits. The last
+        # argument is the largest input magnitude that fits.
         multiplier, shift = to_fixed_point(source.scale * 2**27)
         if shift < 0:
             raise Refusal(f"its input scale {source.scale:g} is too small")
         return Step(name, (size, source.zero, multiplier, shift, (15 << 27) >> shift))
+    # SOFTMAX: likewise, but with 5 integer and 26 fractional bits.
     real = operator.options.beta * source.scale * 2**26
     classes = (1, *source.shape)[-1]
     if not real > 1 or classes > _MAX_CLASSES:

@@ -70,6 +70,8 @@ def lower(graph: Graph, lanes: int) -> Network:
 
 
 class _Lowering:
+    """Turns operators into engine `layers`, in order; `views` says where each tensor lies."""
+
     def __init__(self, graph: Graph, lanes: int) -> None:
         self._graph = graph
         self._lanes = lanes
@@ -150,7 +152,8 @@ class _Lowering:
         buffer = image.buffer
         if strides(image.index) is None:
             raise Refusal("it reads a tensor that is transposed in more than three dimensions")
-        if strides(buffer.offsets(image.index, self._lanes)) is None:  # another reader's words
+        # Another reader may have aligned the buffer to words in a way that breaks these strides.
+        if strides(buffer.offsets(image.index, self._lanes)) is None:
             own = np.arange(buffer.size).reshape(1, -1, buffer.run)
             image = View(self._copy_view(View(buffer, own)).buffer, image.index)
         image.buffer.read.append(image.index)
@@ -160,10 +163,10 @@ class _Lowering:
         """Lay out `image` so that each pixel starts an FPGA memory word, copying it if needed."""
         buffer = image.buffer
         run = image.index.shape[2]
-        free = (buffer.run == run or not buffer.settled) and not any(
+        can_change_run = (buffer.run == run or not buffer.settled) and not any(
             strides(buffer.offsets(each, self._lanes, run)) is None for each in buffer.read
         )
-        if not (image.in_order and free):
+        if not (image.in_order and can_change_run):
             image = self._copy_view(image)
         image.buffer.run = run
         image.buffer.settled = True
@@ -269,6 +272,7 @@ class _Lowering:
         source = operator.input()
         output = operator.output
         rank = len(source.shape)
+        # Counted from the last axis: 0 is the channels, 1 the columns and 2 the rows.
         axes = {rank - 1 - int(axis) % rank for axis in operator.input(1).constant_values.flat}
         layer = self._identity_layer(source)
         height, width, channels = layer.output
@@ -328,8 +332,10 @@ class _Lowering:
             raise Refusal("on the FPGA, its second input must be one constant number")
         bound = int(other.constant_values.flat[0])
         limits = (-128, bound) if operator.name == "MINIMUM" else (bound, 127)
-        private = len(self._consumers_of(source)) == 1 and source not in self._graph.outputs
-        if private and self._last == (source, len(self.layers)):
+        has_no_other_reader = (
+            len(self._consumers_of(source)) == 1 and source not in self._graph.outputs
+        )
+        if has_no_other_reader and self._last == (source, len(self.layers)):
             low, high = np.clip(self.layers[-1].limits, *limits).tolist()
             self.layers[-1] = replace(self.layers[-1], limits=(low, high))
             self.views[operator.output] = self.views[source]

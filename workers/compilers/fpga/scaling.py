@@ -10,7 +10,8 @@ import numpy as np
 from tinymlaas.workers.compilers.fpga.tflite_file import Refusal, Tensor
 
 _ADD_SHIFT = 20  # TFLite's, for int8
-_LIMITS = {0: (-math.inf, math.inf), 1: (0, math.inf), 2: (-1, 1), 3: (0, 6)}  # by the schema
+# By the codes of TFLite's schema: NONE, RELU, RELU_N1_TO_1 and RELU6.
+_ACTIVATION_RANGES = {0: (-math.inf, math.inf), 1: (0, math.inf), 2: (-1, 1), 3: (0, 6)}
 RELU = 1
 RELU6 = 3
 ADD_WEIGHTS = ((1, 0, 0, 0), (64, 64, 64, 64))
@@ -29,7 +30,7 @@ class RequantParams(NamedTuple):
     right: int
 
 
-SAME = RequantParams(0, 1 << 30, 1, 0)
+SAME = RequantParams(0, 1 << 30, 1, 0)  # leaves a sum unchanged
 
 
 def to_fixed_point(real: float, most: int = 30) -> tuple[int, int]:
@@ -52,11 +53,15 @@ def make_scale(bias: int, multiplier: int, shift: int) -> RequantParams:
 
 def clamp_range(activation: int, output: Tensor) -> tuple[int, int]:
     """Return the int8 range to which a TFLite fused activation clamps the tensor `output`."""
-    if activation not in _LIMITS:
+    if activation not in _ACTIVATION_RANGES:
         raise Refusal("its fused activation is not supported")
-    steps = [float(np.float32(real) / np.float32(output.scale)) for real in _LIMITS[activation]]
-    away = (math.copysign(math.floor(min(abs(each), 512) + 0.5), each) for each in steps)
-    low, high = (int(min(max(output.zero + each, -128), 127)) for each in away)
+    steps = [
+        float(np.float32(real) / np.float32(output.scale))
+        for real in _ACTIVATION_RANGES[activation]
+    ]
+    # Halves round away from zero. 512 is beyond any int8 range, and keeps infinity from `floor`.
+    rounded = (math.copysign(math.floor(min(abs(each), 512) + 0.5), each) for each in steps)
+    low, high = (int(min(max(output.zero + each, -128), 127)) for each in rounded)
     return low, high
 
 
@@ -90,12 +95,15 @@ def addition_params(coarser: Tensor, finer: Tensor, output: Tensor) -> list[Requ
     """
     twice = 2 * coarser.scale
     multiplier, shift = to_fixed_point(finer.scale / twice)
-    last, last_shift = to_fixed_point(twice / (output.scale * (1 << _ADD_SHIFT)), most=0)
+    output_multiplier, output_shift = to_fixed_point(
+        twice / (output.scale * (1 << _ADD_SHIFT)), most=0
+    )
+    # The coarser input is halved (1 bit), and the sum already has it times 256 (8 bits).
     left = _ADD_SHIFT - 1 - 8
     scales = []
     for value in np.arange(256).astype(np.int8).tolist():
         high = (((value - finer.zero) << _ADD_SHIFT) * multiplier + (1 << 30)) >> 31
         rescaled = (abs(high) + (1 << -shift >> 1)) >> -shift
         bias = (rescaled if high >= 0 else -rescaled) - ((256 * coarser.zero + value) << left)
-        scales.append(RequantParams(bias, last, left, -last_shift))
+        scales.append(RequantParams(bias, output_multiplier, left, -output_shift))
     return scales

@@ -20,8 +20,8 @@ from tinymlaas.workers.compilers.plugin_program import Arena
 FOLDER = "fpga"
 VERILOG = ("lane.v", "requantiser.v", "engine.v", "top.v")
 _ALIGNMENT = 16
-_OF_REQUANTISER = 4  # multipliers
-_BITS_A_BYTE = 10  # on the UART
+_REQUANTISER_MULTIPLIERS = 4
+_UART_BITS_PER_BYTE = 10  # with the start and stop bits
 
 
 def _signed_verilog_literal(value: int, bits: int) -> str:
@@ -63,12 +63,16 @@ class Driver:
 
     def uart_seconds(self, board: Board) -> float:
         """Return how long the inputs and outputs take on the UART."""
-        return _BITS_A_BYTE * (self.bytes_in + self.bytes_out) / board.baud
+        return _UART_BITS_PER_BYTE * (self.bytes_in + self.bytes_out) / board.baud
 
 
 def _io_calls(
     ends: Sequence[InputOrOutput], tensors: Sequence[ArenaTensor], stream: int, *, sending: bool
 ) -> Iterator[str]:
+    """Yield the C calls that move tensors to or from the transfer buffer at offset `stream`.
+
+    A tensor's steps work in place, except for the last, which writes to the destination.
+    """
     for end, tensor in zip(ends, tensors, strict=True):
         source, target = (tensor.offset, stream) if sending else (stream, tensor.offset)
         if not end.steps:
@@ -97,7 +101,7 @@ def render_design(
         "pll": pll,
         "clock_hz": clock_hz,
         "bit_cycles": round(clock_hz / board.baud),
-        "hard_lanes": min(board.has.multipliers - _OF_REQUANTISER, tables.lanes),
+        "hard_lanes": min(board.has.multipliers - _REQUANTISER_MULTIPLIERS, tables.lanes),
         "has_maximum": any(row.layer.kind is Kind.MAXIMUM for row in tables.rows),
         "most_cycles": most_cycles,
         "patience_ms": 2000 + round(1000 * (driver.uart_seconds(board) + most_cycles / clock_hz)),
@@ -105,6 +109,9 @@ def render_design(
         "pins": flow.pins,
         "bitstream": flow.bitstream,
         "commands": map(shlex.join, flow.commands),
+        # Widths in bits of: a lane's number (L), a tensor byte's address (A), a weight word's
+        # address (W), a scale's address (S), a position (P), a loop counter (C), and a layer's
+        # number (N).
         "L": lane_bits,
         "A": lane_bits + _index_bit_width(tables.words),
         "W": _index_bit_width(len(tables.weights)),
@@ -118,6 +125,7 @@ def render_design(
     files |= {each: _render(each, facts) for each in ("Makefile", "README.md")}
     files[flow.pins] = _render("pins", facts)
     files[f"{name}_weights.hex"] = "".join(f"{w[::-1].tobytes().hex()}\n" for w in tables.weights)
+    # From the highest bit down: bias (32 bits), multiplier (31), left shift (5), right shift (5).
     files[f"{name}_scales.hex"] = "".join(
         f"{(each.bias % 2**32) << 41 | each.multiplier << 10 | each.left << 5 | each.right:019x}\n"
         for each in tables.scales

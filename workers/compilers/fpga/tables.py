@@ -12,8 +12,8 @@ from tinymlaas.workers.compilers.fpga.layers import Buffer, Kind, Layer, strides
 from tinymlaas.workers.compilers.fpga.scaling import RequantParams
 from tinymlaas.workers.compilers.fpga.tflite_file import Array
 
-SCALE_BITS = 32 + 31 + 5 + 5
-_ONE_BYTE = (Kind.LOAD, Kind.SEND, Kind.COPY)
+SCALE_BITS = 32 + 31 + 5 + 5  # bias, multiplier, left shift and right shift
+_ONE_LANE_KINDS = (Kind.LOAD, Kind.SEND, Kind.COPY)
 Loops = tuple[int, ...]  # innermost first: tap, window's column and row, channels, column, row
 
 
@@ -50,6 +50,9 @@ class Tables:
     """The FPGA engine's configuration for one model: layer table, weights and scales.
 
     `weights` has a row for each memory word.
+
+    `words` is the size of the tensors' memory. `sum_bits` is the width of an accumulator, and
+    `position_bits` that of a signed row or column in a padded image.
     """
 
     lanes: int
@@ -79,11 +82,11 @@ def build_tables(layers: Sequence[Layer], lanes: int) -> Tables:
             scales += layer.scales
     weights.append(np.zeros((max(2 - sum(map(len, weights)), 0), lanes), np.int8))
     scales += [RequantParams(0, 0, 0, 0)] * (2 - len(scales))  # an address has at least one bit
-    largest = max(
+    largest_sum = max(
         128 * int(np.abs(each.weights.astype(np.int16)).sum(axis=(1, 2, 3)).max())
         for each in layers
     )
-    sum_bits = min(max(largest.bit_length() + 1, 17), 32)
+    sum_bits = min(max(largest_sum.bit_length() + 1, 17), 32)
     padded = [each for each in layers if _is_padded(each)]
     reach = max(
         (size for each in padded for size in (*_input_span(each), *_input_size(each))), default=1
@@ -101,18 +104,19 @@ def build_tables(layers: Sequence[Layer], lanes: int) -> Tables:
 
 def _allocate_buffers(layers: Sequence[Layer], lanes: int) -> tuple[dict[Buffer, int], int]:
     """Allocate FPGA memory to buffers, largest first; return their addresses and total words."""
-    lives: dict[Buffer, tuple[int, int]] = {}
+    # The first and the last layer that uses each buffer.
+    lifetimes: dict[Buffer, tuple[int, int]] = {}
     for time, layer in enumerate(layers):
         for buffer in (layer.source.buffer, layer.other and layer.other.buffer, layer.target):
             if buffer:
-                lives[buffer] = lives.get(buffer, (time,))[0], time
+                lifetimes[buffer] = lifetimes.get(buffer, (time,))[0], time
     starts: dict[Buffer, int] = {}
-    for buffer in sorted(lives, key=lambda each: -each.words(lanes)):
-        first, last = lives[buffer]
+    for buffer in sorted(lifetimes, key=lambda each: -each.words(lanes)):
+        first, last = lifetimes[buffer]
         start = 0
         for other in sorted(starts, key=starts.__getitem__):
-            meanwhile = lives[other][0] <= last and first <= lives[other][1]
-            if meanwhile and starts[other] < start + buffer.words(lanes):
+            is_live_too = lifetimes[other][0] <= last and first <= lifetimes[other][1]
+            if is_live_too and starts[other] < start + buffer.words(lanes):
                 start = max(start, starts[other] + other.words(lanes))
         starts[buffer] = start
     words = max(start + buffer.words(lanes) for buffer, start in starts.items())
@@ -160,8 +164,9 @@ def _make_cursor(start: int, steps: Loops, counts: Loops) -> AddressCounter:
 def _make_row(
     layer: Layer, lanes: int, places: dict[Buffer, int], weight: int, scale: int
 ) -> LayerRow:
+    """Return a layer's table entry; `weight` and `scale` are the addresses of its first ones."""
     rows, columns, channels = layer.output
-    at_once = 1 if layer.kind in _ONE_BYTE else min(lanes, channels)
+    at_once = 1 if layer.kind in _ONE_LANE_KINDS else min(lanes, channels)
     window, start, steps = _read_pattern(layer, lanes, places)
     counts = (*window, -(-channels // at_once), columns, rows)
     taps = prod(window)

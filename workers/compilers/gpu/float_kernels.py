@@ -97,13 +97,13 @@ def reduce(k: Kernel, layer: layers.ReduceF32Layer, x: Tensor, y: Tensor) -> Non
 def softmax(k: Kernel, layer: layers.SoftmaxF32Layer, x: Tensor, y: Tensor) -> None:
     """Generate the GPU kernel for a float softmax, with one thread per row."""
     first = k.set_thread_count(layer.rows) * layer.size
-    most = k.declare(x[first])
+    maximum = k.declare(x[first])
     total = k.declare(0.0)
     beta = k.float_constant(layer.beta)
     with k.loop(layer.size) as i:
-        most.value = tirx.max(most.value, k.let(x[first + i]))
+        maximum.value = tirx.max(maximum.value, k.let(x[first + i]))
     with k.loop(layer.size) as i:
-        y[first + i] = power = k.let(tirx.exp((x[first + i] - most.value) * beta))
+        y[first + i] = power = k.let(tirx.exp((x[first + i] - maximum.value) * beta))
         total.value += power
     with k.loop(layer.size) as i:
         y[first + i] /= total.value
@@ -115,6 +115,7 @@ def quantize(k: Kernel, layer: QuantizeLayer, x: Tensor, y: Tensor) -> None:
     exact = _clamp(k, x[item] / k.float_constant(layer.scale), (-(1 << 17), 1 << 17))
     value = _round_half_away(k, exact)
     if layer.halves_to_even:
+        # This is ±1 exactly at a half, and 0 elsewhere. An odd result there moves to the even one.
         twice_off = k.let(((value.astype("float32") - exact) * 2.0).astype("int32"))
         value -= twice_off * (value & 1)
     y[item] = clamp(value + layer.zero_point, *RANGES[layer.target])

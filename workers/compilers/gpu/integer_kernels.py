@@ -15,9 +15,9 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.gpu.kernel import Expr, Kernel, Tensor, clamp, offset, select
 from tinymlaas.workers.compilers.gpu.windows import emit_convolution_loops, emit_pool, emit_sum
 
-_HALF = 0xFFFF
+_LOW_16_BITS = 0xFFFF
 _MAX_INT32 = (1 << 31) - 1
-# Q2.29
+# The first estimate of Newton's division is 48/17 - 32/17 × d. These are in fixed point, Q2.29.
 _48_OVER_17 = 1515870810
 _MINUS_32_OVER_17 = -1010580540
 
@@ -26,14 +26,17 @@ def _high_mul(k: Kernel, a: Expr, b: Expr) -> Expr:
     """Return a × b / 2^31 with halves rounded up, from four products of 16 bits."""
     a = k.let(a)
     b = k.let(b)
-    lowest = (a & _HALF).astype("uint32") * (b & _HALF).astype("uint32")
-    one = k.let((a >> 16) * (b & _HALF) + (lowest >> tirx.const(16, "uint32")).astype("int32"))
-    two = k.let((a & _HALF) * (b >> 16) + (one & _HALF))
+    lowest = (a & _LOW_16_BITS).astype("uint32") * (b & _LOW_16_BITS).astype("uint32")
+    one = k.let(
+        (a >> 16) * (b & _LOW_16_BITS) + (lowest >> tirx.const(16, "uint32")).astype("int32")
+    )
+    two = k.let((a & _LOW_16_BITS) * (b >> 16) + (one & _LOW_16_BITS))
     high = (a >> 16) * (b >> 16) + (one >> 16) + (two >> 16)
-    return k.let(high * 2 + ((two & _HALF) + 0x4000 >> 15))
+    return k.let(high * 2 + ((two & _LOW_16_BITS) + 0x4000 >> 15))
 
 
 def _rounding_shift(k: Kernel, value: Expr, bits: Expr) -> Expr:
+    """Return `value` / 2^`bits`, with halves rounded away from zero."""
     value = k.let(value)
     bits = k.let(bits)
     mask = k.let(k.let(_MAX_INT32) >> 31 - bits)
@@ -41,6 +44,7 @@ def _rounding_shift(k: Kernel, value: Expr, bits: Expr) -> Expr:
 
 
 def _rescale(k: Kernel, value: Expr, multiplier: Expr, shift: Expr) -> Expr:
+    """Return `value` × `multiplier` / 2^31 × 2^`shift`, rounded twice as in TFLite."""
     shift = k.let(shift)
     product = _high_mul(k, value << tirx.max(shift, 0), multiplier)
     return _rounding_shift(k, product, tirx.max(0 - shift, 0))
@@ -150,16 +154,18 @@ def softmax(k: Kernel, layer: layers.SoftmaxLayer, x: Tensor, y: Tensor) -> None
         powers[below] = exp_negative(doubling_high_mul(-below << layer.shift, layer.multiplier), 5)
     first = k.set_thread_count(layer.rows) * layer.size
     exponential = k.constant(powers)
-    most = k.declare(-128)
+    maximum = k.declare(-128)
     total = k.declare(0)
     with k.loop(layer.size) as i:
-        most.value = tirx.max(most.value, x[first + i])
+        maximum.value = tirx.max(maximum.value, x[first + i])
     with k.loop(layer.size) as i:
-        total.value += _rounding_shift(k, exponential[most.value - x[first + i]], 12)
+        total.value += _rounding_shift(k, exponential[maximum.value - x[first + i]], 12)
+    # The sum has 19 fractional bits. `bits` is its integer logarithm to the base 2, by which it is
+    # normalised for the reciprocal.
     bits = k.let(sum(select(total.value >= 1 << n, 1, 0) for n in range(20, 31)))
     scale = _reciprocal(k, k.let(total.value << 11 - bits))
     with k.loop(layer.size) as i:
-        product = _high_mul(k, scale, exponential[most.value - x[first + i]])
+        product = _high_mul(k, scale, exponential[maximum.value - x[first + i]])
         share = select(bits > 8, 0, _rounding_shift(k, product, tirx.min(bits, 8) + 23))
         y[first + i] = clamp(share - 128, -128, 127)
 

@@ -20,7 +20,7 @@ from tinymlaas.models.arrays import Array
 
 Expr: TypeAlias = Any
 BLOCK = 128  # threads: the most that every WebGPU device allows
-_WORDS = 1 << 29
+_WORDS = 1 << 29  # the declared length of both arrays, which is more than any model uses
 _DEVICE_KERNEL = 2  # TVM's calling convention
 
 
@@ -57,6 +57,7 @@ class Tensor:
         place, part = self.kernel.unravel_index(index, (0, 32 // bits))
         word = tirx.BufferLoad(self.buffer, [self.start + place])
         sign = 1 << bits - 1 if self.dtype.kind == "i" else 0
+        # Take the element out of its word. XOR and subtraction of the sign bit extend the sign.
         return ((word >> part * bits & (1 << bits) - 1) ^ sign) - sign
 
     def __setitem__(self, index: Expr, value: Expr) -> None:

@@ -137,6 +137,7 @@ class LaunchPlan:
         self._get_tensor(k, number)[item] = k.tensor_at(start, self._values[number].dtype)[item]
 
     def _add_output_pack_kernel(self, number: int, start: int) -> None:
+        """Add a kernel that packs a tensor, with a word for each element, densely at `start`."""
         k = self._new_kernel("output")
         size = self._element_count(number)
         bits = 8 * self._values[number].dtype.itemsize
@@ -185,11 +186,14 @@ def _check_no_live_overlap(program: Program, places: dict[int, int], words: int)
 
 def _plan_memory(program: Program, start: int) -> tuple[dict[int, int], int]:
     """Plan GPU memory from word `start`; return each tensor's word offset, and the total words."""
-    lives: dict[int, tuple[int, int]] = {}
+    # The first and the last moment at which each tensor is used.
+    lifetimes: dict[int, tuple[int, int]] = {}
     moments = [program.inputs, *((*s.inputs, *s.outputs) for s in program.steps), program.outputs]
     for moment, numbers in enumerate(moments):
         for number in numbers:
             if program.values[number].data is None:
-                lives[number] = lives.get(number, (moment,))[0], moment
-    found = plan([Buffer(prod(program.values[n].shape), *life) for n, life in lives.items()])
-    return {n: start + at for n, at in zip(lives, found.offsets, strict=True)}, start + found.size
+                lifetimes[number] = lifetimes.get(number, (moment,))[0], moment
+    found = plan([Buffer(prod(program.values[n].shape), *life) for n, life in lifetimes.items()])
+    return {
+        n: start + at for n, at in zip(lifetimes, found.offsets, strict=True)
+    }, start + found.size

@@ -65,14 +65,15 @@ static inline void fill(uint8_t *to, size_t length, uint64_t pattern, size_t wid
     for (size_t at = 0; at < length; at += width) memcpy(to + at, &pattern, width);
 }
 """
-# Of C23: LLVM calls them on cores that have no such instruction, and C libraries lack them.
-_EXTREME = """
+# C23's fmaximumf and fminimumf. LLVM calls them on cores that have no such instruction, and C
+# libraries lack them.
+_MIN_MAX_SOURCE = """
 float {symbol}(float a, float b);
 float {symbol}(float a, float b)
 {{
     return a != a || a {beyond} b ? a : b;
 }}"""
-_EXTREMES = {"fmaximumf": ">", "fminimumf": "<"}
+_MIN_MAX_COMPARISONS = {"fmaximumf": ">", "fminimumf": "<"}
 
 
 class HostProgram:
@@ -84,7 +85,7 @@ class HostProgram:
 
     def __init__(self, hal: Any, entry: str, arena: Arena, inputs: Sequence[ArenaTensor]) -> None:
         self.kernels: dict[str, str] = {}
-        self.supplied = {name: f"{entry}_{name}" for name in _EXTREMES}
+        self.supplied = {name: f"{entry}_{name}" for name in _MIN_MAX_COMPARISONS}
         self.output_offsets: list[int] = []
         self._entry = entry
         self._arena = arena
@@ -119,7 +120,7 @@ class HostProgram:
         """Return the C source that calls IREE's kernels in order, with the `weights` embedded."""
         parts = [_HEAD, *(f"kernel {symbol};" for symbol in self.kernels.values())]
         for name, symbol in self.supplied.items():
-            parts.append(_EXTREME.format(symbol=symbol, beyond=_EXTREMES[name]))
+            parts.append(_MIN_MAX_SOURCE.format(symbol=symbol, beyond=_MIN_MAX_COMPARISONS[name]))
         if self._reads_weights:
             rows = (",".join(map(str, weights[at : at + 24])) for at in range(0, len(weights), 24))
             array = f"static _Alignas({ALIGNMENT}) const uint8_t {_WEIGHTS}[]"
@@ -172,6 +173,7 @@ class HostProgram:
         self._lines.append(f"memmove({places}, {_constant_value(length)});")
 
     def _emit_kernel_dispatch(self, op: Any) -> None:
+        # MLIR has the operands in one flat list, and the length of each group in an attribute.
         operands = iter(op.operands)
         _, function, x, y, z, constants, buffers, offsets, _ = (
             [next(operands) for _ in range(size)] for size in op.attributes["operandSegmentSizes"]

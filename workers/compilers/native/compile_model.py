@@ -26,6 +26,7 @@ from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.contract.module.weights_layout import WeightsLayout
 
+# None outside `reuse_programs`. Inside, a cache of at most one pair: a key, and its program.
 _last_program: ContextVar[list[tuple[object, Program]] | None] = ContextVar("program", default=None)
 
 
@@ -58,15 +59,15 @@ def build(
         InvalidModel: the file is damaged.
         UnsupportedModel: operators or options that are not supported, one reason each.
     """
-    asked = (data, fmt, switches, summary)
-    last = _last_program.get()
-    if last is None:
+    key = (data, fmt, switches, summary)
+    cached = _last_program.get()
+    if cached is None:
         program = _make_program(data, fmt, switches, summary)
     else:
-        if not last or last[0][0] != asked:
-            last.clear()  # first, so that there is only one in memory
-            last.append((asked, _make_program(data, fmt, switches, summary)))
-        program = last[0][1]
+        if not cached or cached[0][0] != key:
+            cached.clear()  # first, so that there is only one in memory
+            cached.append((key, _make_program(data, fmt, switches, summary)))
+        program = cached[0][1]
     return to_c(program, entry, target, switches, tapped=tapped)
 
 

@@ -31,8 +31,8 @@ from tinymlaas.workers.compilers.tvm.supported_operators import names_for
 if TYPE_CHECKING:
     from tinymlaas.workers.compilers.tvm.supplied_steps import TvmPartCompiler
 
-# Beside a foreign layer these are left to TVM too, which fuses them with it.
-_Light = (
+# Next to a layer that TVM compiles, these are left to TVM too, which fuses them with that layer.
+_CheapLayer = (
     ActivationF32Layer
     | BinaryF32Layer
     | MinMaxLayer
@@ -129,15 +129,16 @@ def _lower_native_layers(parts: Parts) -> Program | None:
             program = parts.lower_with_placeholders(between)
     except UnsupportedModel:
         return None
-    # TVM would compute such a layer at compile time. Here its result, often weights, takes RAM.
-    constant = any(_is_tvm_layer(step) and not step.inputs for step in program.steps)
-    only_ours = any(isinstance(step.layer, QuantizeRowsLayer) for step in program.steps)
-    return None if constant and not only_ours else program
+    # Given the whole model, TVM computes a layer without inputs at compile time. As a separate
+    # part, its result, often weights, would take RAM.
+    has_constant_tvm_layer = any(_is_tvm_layer(step) and not step.inputs for step in program.steps)
+    needs_our_kernels = any(isinstance(step.layer, QuantizeRowsLayer) for step in program.steps)
+    return None if has_constant_tvm_layer and not needs_our_kernels else program
 
 
 def _can_join_tvm(program: Program, step: Step) -> bool:
     quantised = program.values[step.outputs[0]].dtype in (DType.INT8, DType.INT16)
-    return _is_tvm_layer(step) or (isinstance(step.layer, _Light) and not quantised)
+    return _is_tvm_layer(step) or (isinstance(step.layer, _CheapLayer) and not quantised)
 
 
 def _tvm_operator_span(run: Sequence[Step]) -> list[int]:
@@ -157,7 +158,7 @@ def _fill_with_tvm(program: Program, parts: Parts, supplier: TvmPartCompiler) ->
         if not foreign:
             steps += run
             continue
-        later = {*program.outputs, *(n for step in program.steps[done:] for n in step.inputs)}
+        read_later = {*program.outputs, *(n for step in program.steps[done:] for n in step.inputs)}
         reads: dict[int | str, int] = {}
         writes: dict[int | str, int] = {}
         for step in run:
@@ -167,7 +168,7 @@ def _fill_with_tvm(program: Program, parts: Parts, supplier: TvmPartCompiler) ->
         # By number: behind an operator that changes nothing, one value has a second name.
         made = set(writes.values())
         inputs = {key: number for key, number in reads.items() if number not in made}
-        outputs = {key: number for key, number in writes.items() if number in later}
+        outputs = {key: number for key, number in writes.items() if number in read_later}
         part = parts.compile_part(parts.subgraph(list(inputs), list(outputs)), supplier)
         steps += _renumber_steps(part, [*inputs.values(), *outputs.values()], values, run[0].origin)
     return replace(program, values=values, steps=tuple(steps))

@@ -33,7 +33,7 @@ PRELU RANGE REDUCE_MAX REDUCE_MIN REDUCE_PROD RELU RELU6 RESHAPE RESIZE_BILINEAR
 RESIZE_NEAREST_NEIGHBOR ROUND RSQRT SHAPE SIN SLICE SOFTMAX SPACE_TO_BATCH_ND SPLIT SQRT SQUARE
 SQUARED_DIFFERENCE SQUEEZE STRIDED_SLICE SUB SUM TANH TILE TRANSPOSE TRANSPOSE_CONV WHERE
 """
-_TYPES = ("float32", "int32", "int64", "bool")  # the others are those of shapes and conditions
+_TYPES = ("float32", "int32", "int64", "bool")  # all but float32 are for shapes and conditions
 
 
 def describe() -> CompilerDescription:

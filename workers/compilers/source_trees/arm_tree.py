@@ -14,6 +14,7 @@ from tinymlaas.module.source_digest import files_digest
 from tinymlaas.workers.compilers.source_trees import search
 
 _COMMENT = re.compile(r"/\*.*?\*/|//[^\n]*", re.DOTALL)
+# These match the definitions of C functions and constant arrays that are not static.
 _FUNCTION = re.compile(
     r"^(?!.*\bstatic\b)[\w *]+?\b(\w+)\s*\((?:[^;{}()]|\([^()]*\))*\)\s*\{", re.MULTILINE
 )

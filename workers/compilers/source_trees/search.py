@@ -62,6 +62,7 @@ def _has_file(folder: Path, name: str) -> bool:
 
 
 def _release_sort_key(release: str) -> tuple[list[int], bool, bool]:
+    """Return a key that sorts by number, and then ``7.0.0-rc1`` < ``7.0.0`` < ``7.0.0+later``."""
     numbers, rest = re.split(r"(?![\d.])", release, maxsplit=1)
     return [int(n) for n in numbers.split(".") if n], not rest.startswith("-"), bool(rest)
 

@@ -21,10 +21,10 @@ from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 
 INTEGERS = (DType.INT8, DType.INT16)
 _ALIGNMENT = 16
-_REQUESTS = 64  # bytes for the records and the alignment of an operator's buffers
-_LSTM_PARAMS = 512  # a cmsis_nn_lstm_params, and the alignment of eight arrays of sums
+_BUFFER_OVERHEAD_BYTES = 64  # bytes for the records and the alignment of an operator's buffers
+_LSTM_PARAMS_BYTES = 512  # a cmsis_nn_lstm_params, and the alignment of eight arrays of sums
 _LSTM = "UNIDIRECTIONAL_SEQUENCE_LSTM"
-_WINDOWS = "(&params, &input, &filter, &output)"
+_SIZE_ARGUMENTS = "(&params, &input, &filter, &output)"
 
 
 def extra_arena_bytes(model: bytes, target: CapabilityClass, tree: CmsisNnTree) -> int:
@@ -33,17 +33,20 @@ def extra_arena_bytes(model: bytes, target: CapabilityClass, tree: CmsisNnTree) 
     Raises:
         ToolchainError: the tree's size functions do not compile or run here.
     """
-    kept = 0
+    total_persistent = 0
     buffers = []
     for graph in from_tflite.read(model).iter_with_subgraphs():
         for operator in graph.operators:
             if operator.outputs and operator.outputs[0].element_type in INTEGERS:
-                lasting = _persistent_bytes(operator, target)
+                persistent = _persistent_bytes(operator, target)
                 scratch = _plan_scratch(operator, target, tree)
-                if lasting or scratch:
-                    kept += lasting + _REQUESTS
+                if persistent or scratch:
+                    total_persistent += persistent + _BUFFER_OVERHEAD_BYTES
                 buffers += [scratch] if scratch else []
-    return -(-(kept + max(compute_sizes(buffers, tree), default=0)) // _ALIGNMENT) * _ALIGNMENT
+    return (
+        -(-(total_persistent + max(compute_sizes(buffers, tree), default=0)) // _ALIGNMENT)
+        * _ALIGNMENT
+    )
 
 
 def _persistent_bytes(operator: Operator, target: CapabilityClass) -> int:
@@ -53,22 +56,23 @@ def _persistent_bytes(operator: Operator, target: CapabilityClass) -> int:
     rows = operator.inputs[2 if operator.name == _LSTM else 1].shape[0]
     wide = operator.outputs[0].element_type is DType.INT16
     if operator.name == _LSTM:
-        return _LSTM_PARAMS + 8 * rows * (8 if wide else 4)
+        return _LSTM_PARAMS_BYTES + 8 * rows * (8 if wide else 4)
     return 4 * rows if target.mve is not Mve.NONE and not wide else 0
 
 
 def _plan_scratch(operator: Operator, target: CapabilityClass, tree: CmsisNnTree) -> Buffer | None:
+    """Return the scratch buffer that an operator's CMSIS-NN kernel requests, if any."""
     result = operator.outputs[0]
     suffix = size_function_suffix(target)
     bits = 16 if result.element_type is DType.INT16 else 8
     depth = (1, *result.shape)[-1]
     match operator.name, bits:
         case "CONV_2D", _:
-            size = f"arm_convolve_wrapper_s{bits}_get_buffer_size{suffix}{_WINDOWS}"
+            size = f"arm_convolve_wrapper_s{bits}_get_buffer_size{suffix}{_SIZE_ARGUMENTS}"
             return Buffer(size, _convolution_structs(operator, "conv"))
         case "DEPTHWISE_CONV_2D", 8:
             bits = 4 if operator.inputs[1].type_name == "INT4" else 8
-            size = f"arm_depthwise_conv_wrapper_s{bits}_get_buffer_size{suffix}{_WINDOWS}"
+            size = f"arm_depthwise_conv_wrapper_s{bits}_get_buffer_size{suffix}{_SIZE_ARGUMENTS}"
             return Buffer(size, _convolution_structs(operator, "dw_conv"))
         case "TRANSPOSE_CONV", 8 if tree.defines("arm_transpose_conv_s8"):
             return Buffer(_transposed_size(tree), _convolution_structs(operator, "transpose_conv"))
@@ -84,7 +88,7 @@ def _transposed_size(tree: CmsisNnTree) -> str:
     if not tree.defines(f"{name}_reverse_conv_buffer_size"):
         return f"{name}_buffer_size(&input, &filter, &output)"
     turned = f"{name}_reverse_conv_buffer_size(&params, &input, &filter)"
-    return f"{pad_for_helium(f'{name}_buffer_size{_WINDOWS}')} + {turned}"
+    return f"{pad_for_helium(f'{name}_buffer_size{_SIZE_ARGUMENTS}')} + {turned}"
 
 
 def _convolution_structs(operator: Operator, kind: str) -> list[str]:

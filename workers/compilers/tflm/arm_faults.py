@@ -14,9 +14,9 @@ from tinymlaas.graph import Operator, from_tflite
 
 _INSTEAD = "use --compiler native or tflm/reference"
 _LSTM = "UNIDIRECTIONAL_SEQUENCE_LSTM"
-# its position among an LSTM's inputs, and its scale
-_CELL = 19
-_FINEST_CELL = 2.0**-15
+# The position of the cell state among an LSTM's inputs, and its smallest scale that is safe.
+_CELL_STATE_INPUT = 19
+_MIN_CELL_SCALE = 2.0**-15
 _INTEGERS = (DType.INT8, DType.INT16)
 
 
@@ -41,8 +41,8 @@ def _find_fault(operator: Operator) -> str | None:
         return None
     if operator.name == _LSTM:
         # It also forgets its state, which the build declines unless a stream resets that.
-        cell = operator.inputs[_CELL].affine
-        fine = cell is not None and cell.scale < _FINEST_CELL
+        cell = operator.inputs[_CELL_STATE_INPUT].affine
+        fine = cell is not None and cell.scale < _MIN_CELL_SCALE
         return "does not saturate what it adds to a cell with so small a scale" if fine else None
     if operator.name != "SVDF":
         return None

@@ -58,13 +58,13 @@ _DOWNLOADS = "tensorflow/lite/micro/tools/make/downloads"
 # Where they are after create_tflm_tree.py, after `make third_party_downloads`, and in Zephyr.
 _THIRD_PARTY_ROOTS = ("third_party", _DOWNLOADS, "third_party_static")
 _SUFFIXES = (".cc", ".cpp")  # the CMSIS pack renames the sources
-_NOT_OURS = ("_test", "_test_common", "_benchmark", "test_helpers", "test_helper")
+_TEST_FILE_ENDINGS = ("_test", "_test_common", "_benchmark", "test_helpers", "test_helper")
 _HEADERS = (".h", ".hpp", ".inc", ".c")  # some of the signal library's files include a .c
 _RESOLVER = "tensorflow/lite/micro/micro_mutable_op_resolver.h"
 # These declare the registration of every operator, so their includes do not show what is needed.
-_LISTS = (_RESOLVER, "tensorflow/lite/micro/kernels/micro_ops.h")
+_OPERATOR_LIST_HEADERS = (_RESOLVER, "tensorflow/lite/micro/kernels/micro_ops.h")
 # The headers that the module's own source includes; see `cpp_source`.
-_MODULE = (
+_MODULE_HEADERS = (
     "tensorflow/lite/micro/micro_allocator.h",
     "tensorflow/lite/micro/micro_interpreter.h",
     _RESOLVER,
@@ -138,7 +138,7 @@ class TflmTree:
         sources and the include folders there.
         """
         needed = self._needed_sources(methods, optimised=arm is not None)
-        starts = [*(self.root / name for name in _MODULE), *needed]
+        starts = [*(self.root / name for name in _MODULE_HEADERS), *needed]
         tops = [self.root, *(p.parent if p.name == "include" else p for p in self.third_party)]
         files = self._include_closure(starts)
         licences = [path for top in tops for path in search.licences(top) if _has_any(top, files)]
@@ -178,18 +178,21 @@ class TflmTree:
         to the rest.
         """
         root = self.root
-        arms = _find_sources(root, (_ARM_KERNELS,)) if optimised else []
-        instead = {root / _KERNELS / path.name: path for path in arms}
-        kernels = self._files_defining(methods, (*_find_sources(root, _SOURCES), *arms))
-        todo = [*(root / name for name in _MODULE if name not in _LISTS), *kernels]
+        arm_kernels = _find_sources(root, (_ARM_KERNELS,)) if optimised else []
+        replacements = {root / _KERNELS / path.name: path for path in arm_kernels}
+        kernels = self._files_defining(methods, (*_find_sources(root, _SOURCES), *arm_kernels))
+        todo = [
+            *(root / name for name in _MODULE_HEADERS if name not in _OPERATOR_LIST_HEADERS),
+            *kernels,
+        ]
         seen: set[Path] = set()
         while todo:
             path = todo.pop()
-            path = instead.get(path, path)
+            path = replacements.get(path, path)
             if path in seen or not path.is_file() or _is_test(path):
                 continue
             seen.add(path)
-            if path.relative_to(root).as_posix() in _LISTS:
+            if path.relative_to(root).as_posix() in _OPERATOR_LIST_HEADERS:
                 continue
             todo += [root / name for name in _INCLUDED.findall(_read(path))]
             if path.suffix == ".h":
@@ -283,7 +286,7 @@ def _find_sources(root: Path, folders: Iterable[str]) -> list[Path]:
 
 
 def _is_test(path: Path) -> bool:
-    return path.suffix in _SUFFIXES and path.stem.endswith(_NOT_OURS)
+    return path.suffix in _SUFFIXES and path.stem.endswith(_TEST_FILE_ENDINGS)
 
 
 def _has_any(folder: Path, files: Iterable[Path]) -> bool:

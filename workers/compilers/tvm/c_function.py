@@ -52,7 +52,8 @@ class FunctionWriter:
         self._func = func
         self._taken: set[str] = set(_RESERVED)
         self._lines: list[Line] = []
-        self._times: int | None = 1
+        # How often the current line runs; None inside a loop of unknown length.
+        self._repetitions: int | None = 1
         self._roots: dict[str, str] = {}  # the buffers that others are views of
         self._expr = ExprPrinter(avr=avr)
         self._buffers = {self._declare_parameter(buffer): buffer for buffer in func.params}
@@ -69,10 +70,12 @@ class FunctionWriter:
         written = {line.target for line in lines}
         used = written.union(*(line.reads for line in lines))
         read = [name for name in names[:inputs] if name in used]
+        # The inputs that may share memory with the first result, and then that result too.
         shared = {n for x in read if self._can_alias(lines, x, results[0]) for n in (x, results[0])}
         sources, targets = parameter_names(len(read), outputs)
         pointers = dict(zip((*read, *results), (*sources, *targets), strict=True))
         declared = []
+        # For each parameter: its C type, the pointer that the caller passes, and an offset from it.
         arguments = []
         scratch = 0
         for name in filter(used.__contains__, names):
@@ -129,7 +132,9 @@ class FunctionWriter:
         store = Access(root, index) if index else None
         loads = frozenset(Access(self._roots.get(name, name), at) for name, at in self._expr.loads)
         self._expr.loads.clear()
-        self._lines.append(Line(f"{'  ' * depth}{text}\n", root or None, store, loads, self._times))
+        self._lines.append(
+            Line(f"{'  ' * depth}{text}\n", root or None, store, loads, self._repetitions)
+        )
 
     def _emit_statements(self, stmt: Stmt, depth: int) -> None:
         for s in flatten(stmt):
@@ -189,10 +194,10 @@ class FunctionWriter:
             self._emit(depth, f"{c} *{name} = ({c} *){origin};", name)
 
     def _emit_loop_body(self, body: Stmt, depth: int, times: int | None) -> None:
-        outer = self._times
-        self._times = None if outer is None or times is None else outer * int(times)
+        outer = self._repetitions
+        self._repetitions = None if outer is None or times is None else outer * int(times)
         self._emit_statements(body, depth + 1)
-        self._times = outer
+        self._repetitions = outer
         self._emit(depth, "}")
 
 

@@ -39,9 +39,9 @@ class _CodeSizeCoefficients:
     quantised: int
 
 
-_STACK = 150
-_STACK_HARD = 100
-_STACK_CONVOLUTION = 264
+_STACK_BYTES_SOFT_FLOAT = 150
+_STACK_BYTES_WITH_FPU = 100
+_STACK_BYTES_CONVOLUTION = 264
 # Floating-point arithmetic by an FPU, or in software on Thumb-1, on Thumb-2 and on other cores.
 _HARD = {
     "latency": _CodeSizeCoefficients(1100, 580, 130, 220, 640),
@@ -64,16 +64,16 @@ _BY_THUMB = {1: _THUMB1, 2: _THUMB2}
 
 def sizes(task: CompileTask) -> Estimate:
     """Return the flash and RAM that the module of `task` will need."""
-    hard = task.target.fpu is not Fpu.NONE or task.target.core.hosted
+    has_fpu = task.target.fpu is not Fpu.NONE or task.target.core.hosted
     core = record_of(task.target.core)
     soft = _THUMB2 if core.family is CoreFamily.AVR else _BY_THUMB.get(core.thumb, _SOFT)
-    table = _HARD if hard else soft
+    table = _HARD if has_fpu else soft
     code = table[parse(task.options).objective]
     summary = task.summary
     convolutions = _count_operators(summary, lambda name: "conv" in name.lower())
     dense = _count_operators(summary, _DENSE.__contains__)
     quantised = convolutions + dense if _is_quantised(summary) else 0
-    text = (
+    code_bytes = (
         code.base
         + code.convolution * convolutions
         + code.dense * dense
@@ -82,18 +82,24 @@ def sizes(task: CompileTask) -> Estimate:
     )
     activations = summary.estimated_fused_ram_bytes or summary.estimated_ram_bytes
     constants = summary.weight_bytes
-    stack = _STACK_CONVOLUTION if convolutions else _STACK_HARD if hard else _STACK
-    ends = _min_io_ram_bytes(summary, overlap=parse(task.options).overlap)
-    flash = constants + text
-    ram = max(activations - STACK_BYTES, ends) + stack
+    stack = (
+        _STACK_BYTES_CONVOLUTION
+        if convolutions
+        else _STACK_BYTES_WITH_FPU
+        if has_fpu
+        else _STACK_BYTES_SOFT_FLOAT
+    )
+    io_bytes = _min_io_ram_bytes(summary, overlap=parse(task.options).overlap)
+    flash = constants + code_bytes
+    ram = max(activations - STACK_BYTES, io_bytes) + stack
     # Integer layers lose the weights of channels that are constant or never read.
     integer = any(use.dtype in (DType.INT8, DType.UINT8) for use in summary.operators)
-    certain = 0 if integer else summary.multiplied_bytes
+    min_flash = 0 if integer else summary.multiplied_bytes
     return Estimate(
         flash_bytes=flash,
         ram_bytes=ram,
-        flash_at_least=certain,
-        ram_at_least=ends,
+        flash_at_least=min_flash,
+        ram_at_least=io_bytes,
     )
 
 

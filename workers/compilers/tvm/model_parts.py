@@ -47,6 +47,7 @@ class OnnxParts:
         program = to_program(graph, switches, foreign={})
         # An operator that was read but then refused has tensors in a form that TVM does not expect.
         layers = [step.layer for step in program.steps if isinstance(step.layer, DelegatedLayer)]
+        # Its tensors are known by number, while those of a node that was left unread have names.
         late = {n.index: n.reason for n in layers if not isinstance(n.writes[0], str)}
         if late.keys() & foreign.keys():
             raise UnsupportedModel(*late.values())
@@ -77,20 +78,20 @@ class OnnxParts:
 
 def _find_failing_operators(rewriter: Rewriter, attempt: _Attempt) -> list[str]:
     """Return the operators that TVM fails on individually, or all if only together they fail."""
-    found = list[str]()
+    failing = list[str]()
     seen = set[str]()
     for node in rewriter.nodes:
         name = operator_name(node)
         types = {n: rewriter.types.get(n) for n in node.input if n and rewriter.constant(n) is None}
         kind = f"{name} {node.attribute} {[*types.values()]}"
-        if name in found or kind in seen or len(seen) >= _MAX_ATTEMPTS or None in types.values():
+        if name in failing or kind in seen or len(seen) >= _MAX_ATTEMPTS or None in types.values():
             continue
         seen.add(kind)
         try:
             attempt(types, [*filter(None, node.output)])
         except Exception:
-            found.append(name)
-    return found or sorted(set(map(operator_name, rewriter.nodes)))
+            failing.append(name)
+    return failing or sorted(set(map(operator_name, rewriter.nodes)))
 
 
 class TfliteParts:

@@ -17,9 +17,9 @@ from tinymlaas.models.onnx.graph_walk import Rewrite, Rewriter
 from tinymlaas.models.onnx.node_evaluation import RANDOM
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
-# Operators whose results are elements of these inputs, and how many in a row are followed.
+# Operators that only select elements, each with the positions of the inputs that it selects from.
 _PICKED_FROM = {"Gather": (0,), "Where": (1, 2)}
-_MAX_DEPTH = 3
+_MAX_DEPTH = 3  # an index is traced back through at most this many such operators
 
 
 def as_reshape(node: Node, rewriter: Rewriter) -> None:

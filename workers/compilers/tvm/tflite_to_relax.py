@@ -119,7 +119,7 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
         expr = None
         operand = partial(self.get_tensor_expr, source)
         match context.operator.name:
-            # TVM 0.27 fails at the first, and does not support computed shapes for the second.
+            # TVM 0.27 fails at EXPAND_DIMS, and does not support computed shapes for RESHAPE.
             case "EXPAND_DIMS" | "RESHAPE" | "SQUEEZE":
                 expr = relax.op.reshape(operand(), context.output().shape)
             case "SHAPE":
@@ -128,7 +128,9 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
                 if self.is_quantized(op):
                     raise OpNotImplemented("quantised GELU")
                 expr = relax.op.nn.gelu_tanh(operand())
-            case "SOFTMAX" if context.operator.options.get("beta", 1) != 1:  # which TVM assumes
+            case "SOFTMAX" if (
+                context.operator.options.get("beta", 1) != 1
+            ):  # TVM assumes a beta of 1
                 expr = self.dequantize(operand(), source) if source.qnn_params else operand()
                 scaled = relax.op.multiply(expr, relax.const(options.beta, "float32"))
                 expr = relax.op.nn.softmax(scaled, axis=-1)
@@ -165,6 +167,7 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
     def _convert_fully_connected(self, context: Context, op: Any) -> Any:
         """Convert FULLY_CONNECTED, first reshaping its input to rows of the weights' length."""
         number = context.numbering.of(context.input())
+        # TVM's converter looks its input up in this table, so the entry is swapped for that call.
         table = self.exp_tab.exprs
         name = get_tensor_name(self.subgraph, number)
         whole = self.get_expr(number)

@@ -42,8 +42,10 @@ def depthwise(layer: layers.DepthwiseLayer, site: CallSite) -> Call:
         call = depthwise_s8(layer, site.function)
         return Call.of(call, site.buffer_size(call.kernel))
     kernel = "arm_depthwise_conv_s8"
-    times = layer.output_shape[3] // layer.input_shape[3]
-    return Call.of(conv_call(layer, site.function, site.require(kernel), "dw_conv", times), "0")
+    depth_multiplier = layer.output_shape[3] // layer.input_shape[3]
+    return Call.of(
+        conv_call(layer, site.function, site.require(kernel), "dw_conv", depth_multiplier), "0"
+    )
 
 
 def _wrapper_handles_padding(layer: layers.Convolution, site: CallSite) -> bool:
@@ -53,13 +55,26 @@ def _wrapper_handles_padding(layer: layers.Convolution, site: CallSite) -> bool:
     most half a window on each side. With Helium, arm_convolve_1_x_n_s8.c (99f736a) is only reliable
     for an unpadded row that is read to its end, or for SAME with a stride of 1.
     """
-    reach = [(layer.weights.shape[1 + axis] - 1) * layer.dilation[axis] + 1 for axis in (0, 1)]
-    if any(pad > reach[side % 2] // 2 for side, pad in enumerate(layer.padding)):
+    window_span = [
+        (layer.weights.shape[1 + axis] - 1) * layer.dilation[axis] + 1 for axis in (0, 1)
+    ]
+    if any(pad > window_span[side % 2] // 2 for side, pad in enumerate(layer.padding)):
         return False
-    total = (layer.output_shape[2] - 1) * layer.stride[1] + reach[1] - layer.input_shape[2]
-    row = isinstance(layer, layers.ConvLayer) and layer.input_shape[1] == reach[0] == 1 < reach[1]
-    usual = total == 0 or (layer.stride[1] == 1 and total == reach[1] - 1)
-    return not row or not site.vectors or (usual and layer.padding[1] == total // 2)
+    row_padding = (
+        (layer.output_shape[2] - 1) * layer.stride[1] + window_span[1] - layer.input_shape[2]
+    )
+    is_one_row = (
+        isinstance(layer, layers.ConvLayer)
+        and layer.input_shape[1] == window_span[0] == 1 < window_span[1]
+    )
+    is_unpadded_or_same = row_padding == 0 or (
+        layer.stride[1] == 1 and row_padding == window_span[1] - 1
+    )
+    return (
+        not is_one_row
+        or not site.vectors
+        or (is_unpadded_or_same and layer.padding[1] == row_padding // 2)
+    )
 
 
 def dense(layer: layers.DenseLayer, site: CallSite) -> Call:
@@ -98,8 +113,8 @@ def transpose_conv(layer: layers.TransposeConvLayer, site: CallSite) -> Call:
     kernel = site.require("arm_transpose_conv_s8")
     quant = layer.quant
     axes = zip(layer.input_shape[1:3], layer.weights.shape[1:3], layer.stride, strict=True)
-    whole = [(size - 1) * stride + window for size, window, stride in axes]
-    cut = [whole[axis] - layer.output_shape[1 + axis] - layer.padding[axis] for axis in (0, 1)]
+    uncropped = [(size - 1) * stride + window for size, window, stride in axes]
+    cut = [uncropped[axis] - layer.output_shape[1 + axis] - layer.padding[axis] for axis in (0, 1)]
     if site.tree.defines("arm_transpose_conv_wrapper_s8"):
         kernel = "arm_transpose_conv_wrapper_s8"
         buffers = _rolling_buffer_sizes(layer, cut, site)

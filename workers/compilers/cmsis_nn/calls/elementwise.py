@@ -33,6 +33,8 @@ def binary(layer: layers.ElementwiseLayer, site: CallSite) -> Call:
     """Generate CMSIS-NN calls for a binary element-wise operator, one per contiguous run."""
     wide = layer.dtypes[0] is DType.INT16
     counts, strides = merge(layer.shape, *layer.strides, contiguous(layer.shape))
+    # One call handles the `run` elements of the last axis, and C loops handle the other axes.
+    # `steps` has that axis's stride in both inputs and in the output; 0 means broadcast.
     run, steps = (counts[-1], [each[-1] for each in strides]) if counts else (1, [1, 1, 1])
     pointers = (IN_S16, f"{IN_S16}2", OUT_S16) if wide else ("in", "in2", "out")
     one, other, out = (pointer_at(p, each[:-1]) for p, each in zip(pointers, strides, strict=True))

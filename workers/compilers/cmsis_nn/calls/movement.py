@@ -14,7 +14,8 @@ from tinymlaas.workers.compilers.cmsis_nn.calls.call import Call, CallSite, NoKe
 
 _RANK = 4
 _MAX_CONCAT_SIZE = 65_535  # sizes of a concatenation have 16 bits
-_MAX_GATHER_SIZE = _MAX_CONCAT_SIZE // 7  # so have the offsets of the eight lanes of a transpose
+# A transpose gathers eight lanes by 16-bit offsets, of which the last is 7 times the size.
+_MAX_GATHER_SIZE = _MAX_CONCAT_SIZE // 7
 
 
 def reshape(layer: layers.ReshapeLayer, site: CallSite) -> Call:
@@ -26,16 +27,19 @@ def pad_concat_or_transpose(layer: layers.MoveLayer, site: CallSite) -> Call:
     """Generate CMSIS-NN calls for an 8-bit pad, concatenation or transpose; it has no slice."""
     if layer.itemsize != 1 or any(region.source_offset for region in layer.regions):
         raise NoKernel
-    whole = all(merge(r.counts, r.source_strides)[1][0] in ((), (1,)) for r in layer.regions)
-    if whole and layer.fill is None:
+    reads_in_order = all(
+        merge(r.counts, r.source_strides)[1][0] in ((), (1,)) for r in layer.regions
+    )
+    if reads_in_order and layer.fill is None:
         calls = [_concatenation_call(region, site) for region in layer.regions]
         return Call(calls, inputs=len(calls))
-    if len(layer.regions) > 1 or (layer.fill is not None and not whole):
+    if len(layer.regions) > 1 or (layer.fill is not None and not reads_in_order):
         raise NoKernel
     return _transpose(layer.regions[0], site) if layer.fill is None else _pad(layer, site)
 
 
 def _concatenation_call(region: layers.Region, site: CallSite) -> str:
+    """Return the call that copies one input into the output, as `rows` runs of equal length."""
     counts, (strides,) = merge(region.counts, region.target_strides)
     if not strides or strides[-1] != 1:
         counts = (*counts, 1)
@@ -52,14 +56,19 @@ def _concatenation_call(region: layers.Region, site: CallSite) -> str:
 
 
 def _pad(layer: layers.MoveLayer, site: CallSite) -> Call:
+    """Return the call that pads a tensor. The padding is recovered from the region's strides."""
     kernel = site.require("arm_pad_s8")
     (region,) = layer.regions
     strides = region.target_strides
-    outer = tuple(a // b for a, b in zip((layer.size, *strides), strides, strict=False))
-    if len(outer) > _RANK or contiguous(outer) != strides or prod(outer) != layer.size:
+    padded_shape = tuple(a // b for a, b in zip((layer.size, *strides), strides, strict=False))
+    if (
+        len(padded_shape) > _RANK
+        or contiguous(padded_shape) != strides
+        or prod(padded_shape) != layer.size
+    ):
         raise NoKernel(f"{kernel} takes at most {_RANK} dimensions")
-    before = tuple(map(int, np.unravel_index(region.target_offset, outer)))
-    after = tuple(o - b - n for o, b, n in zip(outer, before, region.counts, strict=True))
+    before = tuple(map(int, np.unravel_index(region.target_offset, padded_shape)))
+    after = tuple(o - b - n for o, b, n in zip(padded_shape, before, region.counts, strict=True))
     structs = dims_structs(
         input=_pad_left(region.counts, 1), before=_pad_left(before, 0), after=_pad_left(after, 0)
     )
@@ -72,24 +81,30 @@ def _pad_left(numbers: Shape, filler: int) -> Shape:
 
 
 def _transpose(region: layers.Region, site: CallSite) -> Call:
-    counts, (strides, written) = merge(region.counts, region.source_strides, region.target_strides)
-    stored = tuple(sorted(range(len(counts)), key=lambda axis: -strides[axis]))
-    shape = permute_axes(counts, stored)
-    order = tuple(map(stored.index, range(len(counts))))
-    if contiguous(shape) != permute_axes(strides, stored) or contiguous(counts) != written:
+    """Return the call that transposes a tensor, whose axes are recovered from the strides."""
+    counts, (strides, target_strides) = merge(
+        region.counts, region.source_strides, region.target_strides
+    )
+    source_axes = tuple(sorted(range(len(counts)), key=lambda axis: -strides[axis]))
+    shape = permute_axes(counts, source_axes)
+    order = tuple(map(source_axes.index, range(len(counts))))
+    if (
+        contiguous(shape) != permute_axes(strides, source_axes)
+        or contiguous(counts) != target_strides
+    ):
         raise NoKernel
     kernel = site.require("arm_transpose_s8")
-    spare = _RANK - len(counts)
-    if spare < 0:
+    missing_axes = _RANK - len(counts)
+    if missing_axes < 0:
         raise NoKernel(f"{kernel} takes at most {_RANK} dimensions")
     # Its quick loops are for a matrix, and on Helium for the last two of four axes.
     quick = max(counts) <= _MAX_GATHER_SIZE
     rank = 2 if quick and len(counts) == 2 else _RANK
     if quick and rank == _RANK:
         shape = _pad_left(shape, 1)
-        order = (*range(spare), *(axis + spare for axis in order))
+        order = (*range(missing_axes), *(axis + missing_axes for axis in order))
     else:
-        shape = shape + (1,) * spare
+        shape = shape + (1,) * missing_axes
         order = (*order, *range(len(counts), _RANK))
     structs = [
         f"static const uint32_t order[] = {braces(*order)};",

@@ -14,7 +14,7 @@ from tinymlaas.workers.compilers.cmsis_nn.calls.convolution import row_sums
 from tinymlaas.workers.compilers.cmsis_nn.calls.convolution_s16 import widen_multiplier
 
 _GATES = ("input", "forget", "cell", "output")
-_SHORT_SUM = 512  # MAX_COL_COUNT: so many products of int16 are added to a bias in 32 bits
+_MAX_INT32_SUM_TERMS = 512  # MAX_COL_COUNT: int16 products that are added to a bias in 32 bits
 _STEP = """\
 /* A step of an LSTM from Arm's kernels that saturates as TensorFlow Lite Micro does. */
 static void nn_lstm_gate_s{bits}(const int{bits}_t *input, const int{bits}_t *hidden,
@@ -99,27 +99,27 @@ def lstm(layer: layers.LstmLayer, site: CallSite) -> Call:
     """
     bits = 8 * layer.dtype.itemsize
     (size, depth) = layer.gates[0].input_weights.shape
-    whole = site.require(f"arm_lstm_unidirectional_s{bits}")
+    kernel = site.require(f"arm_lstm_unidirectional_s{bits}")
     step = f"arm_nn_lstm_step_s{bits}"
     if layer.dtype is DType.INT16 and not all(map(_sums_fit_int32, layer.gates)):
-        raise NoKernel(f"the 32-bit sums of {whole} could overflow")
+        raise NoKernel(f"the 32-bit sums of {kernel} could overflow")
     if layer.cell_power < -15:  # then the product of two gates may exceed int16
         raise NoKernel(
-            f"{whole} does not saturate additions to an LSTM cell state with so small a scale"
+            f"{kernel} does not saturate additions to an LSTM cell state with so small a scale"
         )
     kind = f"int{bits}_t"
     cells = layer.batch * size
     exact = _saturates_like_tflm(layer)
-    parts = dict.fromkeys(("one", "two") if exact else ("one", "two", "three"), str(2 * cells))
+    buffers = dict.fromkeys(("one", "two") if exact else ("one", "two", "three"), str(2 * cells))
     statements = [
         *_lstm_params(layer, site.function),
         "cmsis_nn_lstm_context buffers = {.temp1 = one.buf, .temp2 = two.buf, .cell_state = out3};",
     ]
     snippets: tuple[Snippet, ...] = ()
-    if exact and site.tree.source_contains(whole, "buffers->hidden_state"):
+    if exact and site.tree.source_contains(kernel, "buffers->hidden_state"):
         statements += [
             "buffers.hidden_state = out2;",
-            f"{whole}((const {kind} *)in, ({kind} *)out, &params, &buffers);",
+            f"{kernel}((const {kind} *)in, ({kind} *)out, &params, &buffers);",
         ]
     else:
         if not exact:
@@ -140,19 +140,22 @@ def lstm(layer: layers.LstmLayer, site: CallSite) -> Call:
         arrays |= {f"w{number}": gate.input_weights, f"r{number}": gate.recurrent_weights}
         arrays |= {f"b{number}": gate.bias, f"s{number}": gate.recurrent_bias}
     includes = ('"arm_nnsupportfunctions.h"',)
-    return Call(statements, (), parts, arrays, outputs=3, includes=includes, snippets=snippets)
+    return Call(statements, (), buffers, arrays, outputs=3, includes=includes, snippets=snippets)
 
 
 def _lstm_params(layer: layers.LstmLayer, prefix: str) -> list[str]:
+    """Return the C lines that define an LSTM's ``cmsis_nn_lstm_params``."""
     size, depth = layer.gates[0].input_weights.shape
     factors = *layer.forget_factor, *layer.update_factor
     numbers = (1, layer.batch, layer.steps, depth, size, 0, *factors, layer.clip, layer.cell_power)
     ending = *layer.output_factor, layer.output_zero_point
+    # The closing brace is cut off, since the four gates follow.
     lines = [f"static const cmsis_nn_lstm_params params = {braces(*numbers, *ending)[:-1]},"]
     for name in ("forget", "input", "cell", "output"):
         number = _GATES.index(name)
         gate = layer.gates[number]
         own, recurrent = (_requant(layer, f) for f in (gate.input_factor, gate.recurrent_factor))
+        # The arrays that `lstm` defines: input weights, recurrent weights, and the bias of each.
         w, r, b, s = (f"{prefix}_{array}{number}" for array in "wrbs")
         activation = "ARM_TANH" if name == "cell" else "ARM_SIGMOID"
         lines.append(f"  {braces(*own, w, b, *recurrent, r, s, 0, activation)},")
@@ -171,7 +174,9 @@ def _max_dot(weights: Array, bits: int) -> Array:
 
 def _sums_fit_int32(gate: layers.LstmGate) -> bool:
     halves = (gate.input_weights, gate.bias), (gate.recurrent_weights, gate.recurrent_bias)
-    return all((_max_dot(w[:, :_SHORT_SUM], 16) + abs(b) < 1 << 31).all() for w, b in halves)
+    return all(
+        (_max_dot(w[:, :_MAX_INT32_SUM_TERMS], 16) + abs(b) < 1 << 31).all() for w, b in halves
+    )
 
 
 def _saturates_like_tflm(layer: layers.LstmLayer) -> bool:

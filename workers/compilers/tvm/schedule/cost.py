@@ -16,9 +16,9 @@ from tinymlaas.workers.compilers.tvm.schedule.profile import Access, NestProfile
 from tinymlaas.workers.compilers.tvm.schedule.terms import Axis
 from tinymlaas.workers.compilers.tvm.schedule.tiling import Tiling, split_axis
 
-_SETUP = 8
-_OUTER_LOOP = 6
-_CLOSE_LOOP = 2
+_TILE_SETUP_INSTRUCTIONS = 8
+_OUTER_LOOP_INSTRUCTIONS = 6
+_CLOSE_LOOP_INSTRUCTIONS = 2
 
 
 def estimate_tiling_cost(known: NestProfile, tiling: Tiling, machine: CpuModel) -> float:
@@ -47,7 +47,11 @@ def estimate_tiling_cost(known: NestProfile, tiling: Tiling, machine: CpuModel) 
 
 
 class _TileCost:
-    """The estimated instruction counts for one loop tile: run `once`, and `repeated` in loops."""
+    """The estimated instruction counts for one loop tile: run `once`, and `repeated` in loops.
+
+    `code` is the number of instructions in the tile's code. `fits` says whether its accumulators
+    and operands fit the registers. `sizes` has its points along each tiled axis.
+    """
 
     def __init__(
         self, known: NestProfile, tiling: Tiling, machine: CpuModel, sizes: Sequence[int]
@@ -55,24 +59,36 @@ class _TileCost:
         looped = tiling.looped_reduction_axes(known.nest)
         results = prod(sizes)
         spans = _axis_spans_per_iteration(known, tiling, sizes, looped)
-        counts = [_count_distinct_loads(access, spans) for access in known.operands]
+        loads = [_count_distinct_loads(access, spans) for access in known.operands]
         pointers = sum(_count_pointers(access, spans, machine) for access in known.operands)
         updates = results * prod(axis.extent for axis in tiling.unrolled) * tiling.step
-        inside = sum(counts) + updates * known.operation
-        close = _CLOSE_LOOP + pointers if looped else 0
-        inner = prod(axis.extent for axis in looped) // tiling.step
-        outer = sum(prod(a.extent for a in looped[:n]) for n in range(1, len(looped)))
-        tail = results * known.result_work
-        tail += sum(_count_distinct_loads(access, spans) for access in known.result_loads)
-        self.code = inside + close + results + tail + _OUTER_LOOP * len(looped)
-        self.repeated = inner * (inside + close)
-        self.once = outer * (_OUTER_LOOP + pointers) + results + tail + _SETUP + pointers
+        body = sum(loads) + updates * known.operation
+        loop_overhead = _CLOSE_LOOP_INSTRUCTIONS + pointers if looped else 0
+        inner_iterations = prod(axis.extent for axis in looped) // tiling.step
+        outer_iterations = sum(prod(a.extent for a in looped[:n]) for n in range(1, len(looped)))
+        write_back = results * known.result_work
+        write_back += sum(_count_distinct_loads(access, spans) for access in known.result_loads)
+        self.code = (
+            body + loop_overhead + results + write_back + _OUTER_LOOP_INSTRUCTIONS * len(looped)
+        )
+        self.repeated = inner_iterations * (body + loop_overhead)
+        self.once = (
+            outer_iterations * (_OUTER_LOOP_INSTRUCTIONS + pointers)
+            + results
+            + write_back
+            + _TILE_SETUP_INSTRUCTIONS
+            + pointers
+        )
         # The operand with most values passes through one register; all values of the others stay.
-        live = (sum(counts) - max(counts, default=0)) // tiling.step + (1 if counts else 0)
+        operand_registers = (sum(loads) - max(loads, default=0)) // tiling.step + (
+            1 if loads else 0
+        )
         if known.on_fpu:
-            self.fits = results + live <= machine.float_registers
+            self.fits = results + operand_registers <= machine.float_registers
         else:
-            self.fits = results == 1 or results + live + pointers + 1 <= machine.int_registers
+            self.fits = (
+                results == 1 or results + operand_registers + pointers + 1 <= machine.int_registers
+            )
 
 
 def _axis_spans_per_iteration(

@@ -24,8 +24,8 @@ from tinymlaas.workers.compilers.tvm.schedule.terms import (
 )
 from tinymlaas.workers.compilers.tvm.schedule.tiling import GuardMap
 
-_CALL = 40
-_SELECT = 4
+_CALL_INSTRUCTIONS = 40
+_SELECT_INSTRUCTIONS = 4
 _SAMPLED_POINTS = 8
 
 
@@ -92,6 +92,7 @@ def _collect_loads(expr: Expr, axes: Sequence[Axis], machine: CpuModel) -> tuple
     found: list[Access] = []
     for load in find_loads(expr):
         dtype = str(load.source.ty.dtype)
+        # The bytes of an element, from the bits in its type's name. ``bool`` has no digits.
         size = max(1, int("".join(filter(str.isdigit, dtype)) or 8) // 8)
         form = element_offset(load.source, load.indices, simplify)
         on_fpu = dtype.startswith("float") and machine.float_registers > 0
@@ -105,12 +106,15 @@ def _count_instructions(expr: Expr, unit: int, soft: bool) -> int:
     flat = without_indices(expr)
     kinds = (tirx.Mul, (tirx.Add, tirx.Sub), (Call, tirx.Div), (tirx.Max, tirx.Min, tirx.Select))
     products, sums, calls, choices = (len(find_nodes(flat, each)) for each in kinds)
-    return max(products, sums) * unit + (calls * _CALL + choices * _SELECT) * (unit if soft else 1)
+    return max(products, sums) * unit + (
+        calls * _CALL_INSTRUCTIONS + choices * _SELECT_INSTRUCTIONS
+    ) * (unit if soft else 1)
 
 
-def _compute_unpadded_fraction(known: NestProfile, axis: Axis, segment: Segment) -> float:
-    forms = [guard.affine_form for guard in known.guards.by_axis[axis]]
-    others = [a for a in known.nest.reduce if any(a.var in form.coefs for form in forms)]
+def _compute_unpadded_fraction(profile: NestProfile, axis: Axis, segment: Segment) -> float:
+    """Estimate the share of updates that pass the guards, from the segment's first few points."""
+    forms = [guard.affine_form for guard in profile.guards.by_axis[axis]]
+    others = [a for a in profile.nest.reduce if any(a.var in form.coefs for form in forms)]
     points = [
         segment.start + tile * segment.stride + i
         for tile in range(segment.count)

@@ -19,12 +19,12 @@ from tinymlaas.workers.compilers.tvm.schedule.tiling import (
     split_axis,
 )
 
-_SIZES = (1, 2, 3, 4, 5, 6, 8, 12, 16)
-_STEPS = (1, 2, 4)
-_MAX_UPDATES = 128
-_MAX_UNROLLED = 16
-_MAX_FIXED = 2
-_FINALISTS = 6
+_TILE_SIZES = (1, 2, 3, 4, 5, 6, 8, 12, 16)
+_UNROLL_FACTORS = (1, 2, 4)
+_MAX_UPDATES = 128  # of accumulators, in one iteration of the innermost loop
+_MAX_UNROLLED = 16  # points of all unrolled reduction axes together
+_MAX_BORDER_TILES = 2  # with code of their own
+_FINALISTS = 6  # the cheapest tilings, which also try the unroll factors
 
 
 def best_tiling(nest: LoopNest, machine: CpuModel) -> Tiling:
@@ -32,24 +32,26 @@ def best_tiling(nest: LoopNest, machine: CpuModel) -> Tiling:
 
     Larger steps of the innermost loop only save loop overhead, so only the best tilings try them.
     """
-    known = profile_nest(nest, group_guards_by_axis(nest), machine)
-    limit = machine.float_registers if known.on_fpu else machine.int_registers
-    ranked = _sort_by_cost(known, _candidate_tilings(known, limit), machine)[:_FINALISTS]
+    profile = profile_nest(nest, group_guards_by_axis(nest), machine)
+    registers = machine.float_registers if profile.on_fpu else machine.int_registers
+    ranked = _sort_by_cost(profile, _candidate_tilings(profile, registers), machine)[:_FINALISTS]
     stepped = (replace(t, step=n) for t in ranked for n in _candidate_unroll_factors(nest, t))
-    return _sort_by_cost(known, (t for t in stepped if _tile_work(t) <= _MAX_UPDATES), machine)[0]
+    return _sort_by_cost(profile, (t for t in stepped if _tile_work(t) <= _MAX_UPDATES), machine)[0]
 
 
-def _sort_by_cost(known: NestProfile, tilings: Iterable[Tiling], machine: CpuModel) -> list[Tiling]:
+def _sort_by_cost(
+    profile: NestProfile, tilings: Iterable[Tiling], machine: CpuModel
+) -> list[Tiling]:
     """Return `tilings` by cost, the cheapest first. Equal ones keep their order."""
-    priced = [(estimate_tiling_cost(known, tiling, machine), tiling) for tiling in tilings]
+    priced = [(estimate_tiling_cost(profile, tiling, machine), tiling) for tiling in tilings]
     return [tiling for _, tiling in sorted(priced, key=lambda pair: pair[0])]
 
 
-def _candidate_tilings(known: NestProfile, limit: int) -> Iterator[Tiling]:
-    nest = known.nest
-    guards = known.guards
+def _candidate_tilings(profile: NestProfile, registers: int) -> Iterator[Tiling]:
+    nest = profile.nest
+    guards = profile.guards
     for unrolled in _candidate_unrolled_axes(nest):
-        for tile in _candidate_tile_shapes(guards, limit):
+        for tile in _candidate_tile_shapes(guards, registers):
             for fixed in _border_code_options(nest, Tiling(tile, unrolled), guards):
                 tiling = Tiling(tile, unrolled, fixed_borders=fixed)
                 if _tile_work(tiling) <= _MAX_UPDATES:
@@ -64,17 +66,19 @@ def _tile_work(tiling: Tiling) -> int:
     )
 
 
-def _candidate_tile_shapes(guards: GuardMap, limit: int) -> Iterator[tuple[tuple[Axis, int], ...]]:
+def _candidate_tile_shapes(
+    guards: GuardMap, registers: int
+) -> Iterator[tuple[tuple[Axis, int], ...]]:
     yield ()
     for axis in guards.tileable:
-        yield from (((axis, n),) for n in _SIZES if 1 < n <= min(axis.extent, limit))
+        yield from (((axis, n),) for n in _TILE_SIZES if 1 < n <= min(axis.extent, registers))
     for pair in combinations(guards.tileable, 2):
         if all(guards.by_axis[axis] for axis in pair):
             continue  # at most one guarded axis, since the borders of two would multiply the code
         a, b = pair
-        for n in _SIZES:
-            for m in _SIZES:
-                if 1 < n <= a.extent and 1 < m <= b.extent and n * m <= limit:
+        for n in _TILE_SIZES:
+            for m in _TILE_SIZES:
+                if 1 < n <= a.extent and 1 < m <= b.extent and n * m <= registers:
                     yield ((a, n), (b, m))
 
 
@@ -96,7 +100,7 @@ def _candidate_unroll_factors(nest: LoopNest, tiling: Tiling) -> Iterator[int]:
         return
     inner = looped[-1]
     guarded = any(inner.var in guard.variables for guard in nest.guards)
-    yield from (n for n in _STEPS if n == 1 or (not guarded and inner.extent % n == 0))
+    yield from (n for n in _UNROLL_FACTORS if n == 1 or (not guarded and inner.extent % n == 0))
 
 
 def _border_code_options(nest: LoopNest, tiling: Tiling, guards: GuardMap) -> Iterator[bool]:
@@ -115,7 +119,7 @@ def _border_code_options(nest: LoopNest, tiling: Tiling, guards: GuardMap) -> It
     if all(guard.variables - {axis.var} <= unrolled for guard in on_axis):
         fixed = Tiling(tiling.tile, tiling.unrolled, fixed_borders=True)
         pieces = split_axis(axis, size, fixed, guards)
-        if sum(not piece.free for piece in pieces) <= _MAX_FIXED:
+        if sum(not piece.free for piece in pieces) <= _MAX_BORDER_TILES:
             yield True
     if not any(guard.variables & unrolled for guard in on_axis):
         yield False

@@ -53,6 +53,7 @@ def split_loop(extent: int, size: int, free: range, *, fixed_borders: bool) -> l
         return _segments_with_fixed_borders(extent, size, free)
     segments = _unguarded_segments(free.start, len(free), size)
     left, right = (free.start, extent - free.stop) if free else (extent, 0)
+    # The first and the last point share one loop of two iterations, and so their code.
     if left == right == 1:
         return [Segment(0, 2, extent - 1, 1, free=False), *segments]
     borders = [(0, left), (free.stop, right)]

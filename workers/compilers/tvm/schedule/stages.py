@@ -60,6 +60,7 @@ def _parse(stmt: Any, reads: frozenset[Any]) -> Stage | None:
         return None
     block = realize.block
     zeros = {v.var: const(0, v.var) for v in block.iter_vars if int(v.dom.extent.value) == 1}
+    # By TVM's `iter_type`: 0 is a spatial axis (DataPar), and 2 a reduction axis (CommReduce).
     axes = {0: list[Axis](), 2: list[Axis]()}
     for v in block.iter_vars:
         if v.iter_type not in axes:

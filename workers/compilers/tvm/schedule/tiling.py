@@ -30,7 +30,10 @@ class Tiling:
 
 @dataclass(frozen=True)
 class GuardMap:
-    """A loop nest's padding conditions by spatial axis, and the axes that may be tiled."""
+    """A loop nest's padding conditions by spatial axis, and the axes that may be tiled.
+
+    `free` has, for each such axis, the range in which none of its conditions can fail.
+    """
 
     by_axis: dict[Axis, tuple[Guard, ...]]
     tileable: tuple[Axis, ...]

@@ -111,6 +111,8 @@ class _TileEmitter:
     def _emit_reduction_loops(self, cells: list[Any], points: list[dict[Any, Expr]]) -> Statements:
         """Generate a tile's TIR loops over the reduction axes that are not unrolled."""
         looped = self.tiling.looped_reduction_axes(self.nest)
+        # A guard is tested once in the innermost loop that it depends on, or under None before all
+        # loops. Those in `tested` differ among the unrolled updates, so each update tests them.
         levels: dict[Axis | None, list[Guard]] = {axis: [] for axis in (None, *looped)}
         tested: list[Guard] = []
         for guard in self._remaining_guards():
@@ -182,7 +184,8 @@ class _TileEmitter:
         for guard in guards:
             slope = guard.affine_form.coefs[axis.var]
             rest = guard.affine_form.without(axis.var)
-            value = const(0, axis.var)  # of the rest if the slope is -1, less the rest if it is 1
+            # The guard is slope × axis + rest ≥ 0, so the axis's bound is -slope × rest.
+            value = const(0, axis.var)
             for var, coef in rest.coefs.items():
                 value = value + self.place[var] * const(-slope * coef, axis.var)
             value = value + const(-slope * rest.const, axis.var)
