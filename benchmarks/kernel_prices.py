@@ -38,7 +38,7 @@ from tinymlaas.workers.compilers.native.compile_model import build
 
 BOARDS = (
     *("rpi-pico", "mps2-an385", "nucleo-l4r5zi", "nucleo-u575zi-q", "nucleo-h7a3zi-q"),
-    *("mps3-an547", "esp32-c3-devkitm-1", "esp32-s3-devkitc-1"),
+    *("mps3-an547", "esp32-c3-devkitm-1", "esp32-s3-devkitc-1", "ESP32-P4NRW32"),
 )
 _HEAD = """\
 # Written by `python benchmarks/kernel_prices.py --fit`; see cycle_estimate.py.

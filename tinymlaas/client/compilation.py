@@ -23,7 +23,7 @@ from tinymlaas.client.orders import Source, collect_samples_for, load_job_model,
 from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.codes import Code, fields_of, with_text
 from tinymlaas.contract.compiler_names import VECTOR_UNIT
-from tinymlaas.contract.device import DeviceProfile, MemoryKind
+from tinymlaas.contract.device import ESP32_P4, DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageError, one_line
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
@@ -212,8 +212,8 @@ def compile_anywhere(
     """Compile `model` on `farm`, or on this machine if that is None, and return the outcome.
 
     Without a farm, the best candidates are timed on the board that is `attached`. The PSRAM of a
-    part number is used only if the model does not fit without it. An ESP32-S3 gets scalar kernels
-    if its profile, or one of the `systems` that the module is for, rules out its vector unit.
+    part number is used only if the model does not fit without it. An ESP32-S3 or P4 gets scalar
+    kernels if its profile, or one of the module's `systems`, rules out its vector unit.
 
     Raises:
         TinymlaasError: see `compile_here`; or the farm cannot be used, or its module not trusted.
@@ -233,8 +233,10 @@ def compile_anywhere(
 
 
 def _find_scalar_system(board: DeviceProfile | None, systems: Sequence[BuildSystem]) -> str | None:
-    """Return the name of an RTOS or build system under which an ESP32-S3 runs without ESP-IDF."""
-    if board is None or not record_of(board.core).without_pie:
+    """Return the name of an RTOS or build system under which an S3 or P4 runs without ESP-IDF."""
+    if board is None:
+        return None
+    if not record_of(board.core).without_pie and board.capability_class().cpu != ESP32_P4:
         return None
     rtoses = () if "freertos" in board.rtoses else board.rtoses
     return next(iter([*rtoses, *(s.name for s in systems if not s.uses_esp_idf)]), None)

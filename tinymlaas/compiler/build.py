@@ -13,7 +13,7 @@ from tinymlaas.compiler.kernels.chain.rows import fuse_into_row_chains
 from tinymlaas.compiler.kernels.choice.table import generic_kernel
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.kernels.common.isa import without_vector_unit
+from tinymlaas.compiler.kernels.common.isa import choose_kernel_target
 from tinymlaas.compiler.kernels.convolution import small_cores
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.finite_checks import find_checked_inputs
@@ -106,7 +106,7 @@ def _assemble(
     check_steps(program)
     own = codes is None
     core = target.core  # without its vector unit, an ESP32-S3 gets the kernels of another core
-    target = target if switches.vector_unit else without_vector_unit(target)
+    target = choose_kernel_target(target, switches)
     small = own and record_of(target.core).small
     if codes is None:
         context = KernelContext(target, switches)

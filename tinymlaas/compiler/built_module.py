@@ -9,10 +9,17 @@ from pathlib import Path
 
 from tinymlaas.compiler.emit.layer_list import layer_list
 from tinymlaas.compiler.emit.source import Module, emit, emit_weights
+from tinymlaas.compiler.kernels.common.isa import isa_of
 from tinymlaas.compiler.kernels.common.pie.assembly import uses_vector_unit
 from tinymlaas.compiler.kernels.common.vectors import simd_set_for_core
 from tinymlaas.compiler.kernels.convolution import esp_nn
-from tinymlaas.compiler.layers import DepthwiseLayer, ExternalCallLayer, Layer
+from tinymlaas.compiler.layers import (
+    ConvLayer,
+    DenseLayer,
+    DepthwiseLayer,
+    ExternalCallLayer,
+    Layer,
+)
 from tinymlaas.compiler.layers.features import FrontEndLayer
 from tinymlaas.compiler.layers.finite_checks import find_checked_inputs, find_checked_states
 from tinymlaas.compiler.layers.float32 import FloatLayer, QuantizeRowsLayer
@@ -25,7 +32,7 @@ from tinymlaas.compiler.memory.resident_constants import describe_movable
 from tinymlaas.compiler.memory.visible import find_visible_tensors
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.compiler_names import ALIGNED_ONLY_FLAG, FAST_SECTION
-from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.device import ESP32_P4, CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import (
@@ -54,6 +61,19 @@ _ON_OUR_MODEL = (
     "its kernels for the ESP32-S3's vector unit ran on tinymlaas's own model of those "
     "instructions, not on Espressif's simulator: the export's example tests them on your board, "
     "and --option vector-unit=off gives scalar ones"
+)
+_ON_OUR_P4_MODEL = (
+    "its kernels for the ESP32-P4's vector unit ran on tinymlaas's own model of those "
+    "instructions, not on Espressif's simulator: the export's example tests them on your board, "
+    "and --option vector-unit=off gives scalar ones",
+    "the stated time holds for a build of its sources with ESP-IDF or Arduino (--export esp-idf or "
+    "--export arduino), which know the chip's revision; the library in lib/ and a device image run "
+    "plain C instead, which takes several times as long",
+)
+_P4_WITHOUT_QEMU = (
+    "it has no kernels for the ESP32-P4's vector unit, which make int8 convolutions several times "
+    "as fast, because only QEMU can check them: install qemu-system-riscv32 on the machine that "
+    "compiles (on Debian: apt-get install qemu-system-misc), and unset TINYMLAAS_SIMULATOR"
 )
 _UNVERIFIED_KERNELS = (
     "another processor may select kernels that this job did not run: 'tinymlaas verify MODULE "
@@ -257,8 +277,18 @@ class BuiltModule:
 
     def _kernel_notes(self) -> tuple[str, ...]:
         codes = [code for _, _, code in self.module.live_steps()]
-        modelled = [_ON_OUR_MODEL] if any(map(uses_vector_unit, codes)) else []
-        return (*modelled, *dict.fromkeys(note for code in codes for note in code.notes))
+        own = dict.fromkeys(note for code in codes for note in code.notes)
+        return (*self._vector_unit_notes(used=any(map(uses_vector_unit, codes))), *own)
+
+    def _vector_unit_notes(self, *, used: bool) -> tuple[str, ...]:
+        target = self.chosen_for
+        if target is None or target.cpu != ESP32_P4:
+            return (_ON_OUR_MODEL,) if used else ()
+        if isa_of(target).p4_pie:
+            return _ON_OUR_P4_MODEL if used else ()
+        weighted = ConvLayer | DepthwiseLayer | DenseLayer
+        would_gain = any(isinstance(layer, weighted) for layer in all_layers(self.program))
+        return (_P4_WITHOUT_QEMU,) if would_gain else ()
 
     def _fast_ram_note(self) -> tuple[str, ...]:
         if self.layout.fast:

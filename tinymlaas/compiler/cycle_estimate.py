@@ -20,7 +20,7 @@ from tinymlaas.compiler.estimate import sizes
 from tinymlaas.compiler.kernels.choice.cycles import cycles_of
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
-from tinymlaas.compiler.kernels.common.isa import Family, isa_of, without_vector_unit
+from tinymlaas.compiler.kernels.common.isa import Family, choose_kernel_target, isa_of
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.convolution.grouped import count_groups
 from tinymlaas.compiler.layers.classical import TreesLayer
@@ -119,7 +119,7 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
     """Estimate the cycles of an inference; with a board's `timing`, also its waits for flash."""
     cycles = waits = 0.0
     timing = timing or Timing()
-    target = target if built.switches.vector_unit else without_vector_unit(target)
+    target = choose_kernel_target(target, built.switches)
     for each in list_priced_layers(built):
         counts = each.counts
         prices = find_prices(target, each.kind, each.tier)
@@ -237,7 +237,8 @@ def list_priced_layers(built: BuiltModule) -> Iterator[PricedLayer]:
 def name_core_kind(target: CapabilityClass) -> str:
     """Return the name under which the prices of `target` are fitted."""
     isa = isa_of(target)
-    return f"{record_of(target.core).pipeline.__name__}/{'pie' if isa.pie else isa.family}"
+    kernels = "pie" if isa.has_vector_unit else isa.family
+    return f"{record_of(target.core).pipeline.__name__}/{kernels}"
 
 
 def _describe_layer(

@@ -93,7 +93,7 @@ class Switches:
 
     @property
     def vector_unit(self) -> bool:
-        """Whether an ESP32-S3 gets its vector kernels, and not those of an ESP32."""
+        """Whether an ESP32-S3 or P4 may get its vector kernels."""
         return self.is_on(VECTOR_UNIT)
 
     @property

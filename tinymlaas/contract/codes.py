@@ -163,11 +163,11 @@ class Code(Enum):
         "tensors: the module is compared with that rewritten model, and not with your file"
     )
     SCALAR_KERNELS = (
-        "{system} may not save the registers of the ESP32-S3's vector unit, so the model was "
+        "{system} may not save the registers of the chip's vector unit, so the model was "
         "compiled with --option vector-unit=off"
     )
     VECTOR_UNIT_UNUSED = (
-        "outside ESP-IDF and Arduino this module cannot use the ESP32-S3's vector unit, and is "
+        "outside ESP-IDF and Arduino this module cannot use the chip's vector unit, and is "
         "slower than stated: for {system}, compile the model with --option vector-unit=off"
     )
     AXES_HAVE_OWN_STEPS = (

@@ -11,6 +11,9 @@ from tinymlaas.contract.accelerators import ETHOS_U, GPU
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.core_names import Core as Core  # noqa: PLC0414 - programs import it here
 
+ESP32_P4 = "esp32p4"
+"""The `cpu` of the one chip with the core rv32imafc that has a vector unit."""
+
 
 class Fpu(StrEnum):
     """Floating-point hardware: none, single precision, or double precision."""
@@ -85,7 +88,7 @@ class CapabilityClass(Model):
 
     Boards with equal capability classes share one compile: the class, not the board's name, goes
     into the action digest. `cpu` is the gcc -mmcu name where the core alone does not say enough
-    (AVR, MSP430), and the name of a custom core.
+    (AVR, MSP430), the name of a custom core, or ``esp32p4``.
     An empty `memory` means memory is not limited (Linux, WebAssembly).
     """
 
@@ -115,6 +118,11 @@ class CapabilityClass(Model):
     def without_memory(self) -> CapabilityClass:
         """Return this class without its memory map, for work that all such boards share."""
         return self.model_copy(update={"memory": ()})
+
+    def describes(self, recorded: CapabilityClass) -> bool:
+        """Return whether a module has `recorded` this class; older ones name no ESP32-P4."""
+        unnamed = self.model_copy(update={"cpu": ""}) if self.cpu == ESP32_P4 else self
+        return recorded in (self, unnamed)
 
     def capacity(self, kind: MemoryKind) -> int | None:
         """Return the bytes of all regions of `kind`, or None if memory is not limited."""
@@ -224,9 +232,11 @@ class DeviceProfile(Model):
 
     def capability_class(self) -> CapabilityClass:
         """Return the part of this board's profile that compilers see: core and memory."""
+        chip = self.mcu.upper().replace("-", "")
+        is_p4 = self.core is Core.RV32IMAFC and chip.startswith("ESP32P4")
         return CapabilityClass(
             core=self.core,
-            cpu=self.cpu,
+            cpu=ESP32_P4 if is_p4 else self.cpu,
             fpu=self.fpu,
             dsp=self.dsp,
             mve=self.mve,

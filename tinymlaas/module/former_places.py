@@ -117,7 +117,7 @@ def read_side_files(archive: Archive, path: Path) -> dict[str, Any]:
         from tinymlaas.targets import check
 
         board = check.load_file(_beside(path, _BOARD))
-        if board.capability_class() == archive.manifest.target:
+        if board.capability_class().describes(archive.manifest.target):
             facts["board"] = board
     return facts
 

@@ -27,7 +27,7 @@ BUILDING = tuple(
         *("compression", "evaluate", "graph", "quantise", "training", "targets.pipelines"),
         *("targets.simulator_choice", "targets.xtensa_instructions"),
         "system.template_cache",
-        "targets.pie_instructions",
+        *("targets.pie_instructions", "targets.p4_pie_instructions", "targets.esp32_p4"),
         "workers.tasks.execution",
         "workers.tasks.handlers",
         "workers.tasks.stored_results",

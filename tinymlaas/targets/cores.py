@@ -154,6 +154,8 @@ _RV32IMAFC = replace(
     _RV32IMAC,
     name="rv32imafc",
     flags=("-march=rv32imafc", "-mabi=ilp32f"),
+    # An image cannot ask the firmware which encoding an ESP32-P4's vector unit has.
+    image_flags=(*_RV32IMAC.image_flags, "-DTK_NO_PIE"),
     zig_target=("riscv32-freestanding-none", "generic_rv32+m+c+f"),
     fpus={Fpu.SINGLE: ""},
     always_fpu=True,

@@ -79,6 +79,8 @@ _VECTOR = (
     (Kind.VECTOR, r""),
 )
 _RISCV = (
+    (Kind.VECTOR, r"esp\.zero"),
+    (Kind.VECTOR_MEMORY, r"esp\."),  # the ESP32-P4's products also load a vector
     (Kind.BRANCH, r"b|j|ret"),
     (Kind.LOAD, r"f?l[bhw]u?$"),
     (Kind.STORE, r"f?s[bhw]$"),

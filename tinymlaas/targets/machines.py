@@ -147,6 +147,12 @@ VIRT_WITH_FPU = replace(
     arguments=tuple(each.replace("sifive-e31", "sifive-e34") for each in VIRT.arguments),
     unicorn_cpu="UC_CPU_RISCV32_SIFIVE_U34",
 )
+# An ESP32-P4, whose vector instructions trap into our model of them.
+VIRT_WITH_PIE = replace(
+    VIRT_WITH_FPU,
+    clock=replace(VIRT.clock, defines=("P4_PIE_MODEL",)),
+    support=("traps_riscv.S", "p4_pie_model.c"),
+)
 # Of QEMU's Xtensa cores this one is nearest to an ESP32: it has the FPU, MAC16 and loops.
 XTENSA_SIM = Machine(
     name=XTENSA_MACHINE,

@@ -314,9 +314,17 @@ class Rv32WithFpu(Rv32):
 
     The times of esp-dsp's assembly show that a float operation can start in every cycle, and takes
     three. A division of floats is assumed to cost as on a Cortex-M4.
+
+    In esp-dsp's vector dot products, a load and a product that also loads take four cycles. They
+    may wait for each other or for the memory. The second is assumed, which is worse for our
+    kernels: each instruction that loads or stores a vector takes two cycles.
     """
 
-    CYCLES: ClassVar[Mapping[Kind, int]] = {**Rv32.CYCLES, Kind.FLOAT_DIVIDE: 14}
+    CYCLES: ClassVar[Mapping[Kind, int]] = {
+        **Rv32.CYCLES,
+        Kind.FLOAT_DIVIDE: 14,
+        Kind.VECTOR_MEMORY: 2,
+    }
 
     def branch_penalty_cycles(self, branch: Instruction, taken: int, executed: int) -> int:
         """Return the cycles that a branch loses, if its more frequent direction is predicted."""

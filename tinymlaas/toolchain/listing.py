@@ -18,6 +18,7 @@ from tinymlaas.system import tool_paths, tools
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.targets.instructions import Instruction, decode_riscv, decode_thumb
+from tinymlaas.targets.p4_pie_instructions import disassemble_p4_pie
 from tinymlaas.targets.xtensa_instructions import decode_xtensa
 
 _TIMEOUT = 120.0
@@ -131,9 +132,17 @@ class ObjdumpListing(Listing):
         self.sections = {name: _to_range(at, size) for name, size, at in _SECTION.findall(tables)}
         self.symbols = tuple(_parse_symbols(tables))
         self._lines = {int(at, 16): tuple(rest) for at, *rest in _LINE.findall(code)}
+        if family_of(core) is CoreFamily.RV32:
+            self._name_vector_instructions()
         self._decode = decode_riscv if family_of(core) is CoreFamily.RV32 else decode_thumb
         self._code = _read_code(program, tables) if xtensa else None
         self._decoded: dict[tuple[str, ...], Instruction] = {}
+
+    def _name_vector_instructions(self) -> None:
+        """Give the ESP32-P4's vector instructions their text; objdump takes them for data."""
+        for address, (digits, mnemonic, _) in self._lines.items():
+            if mnemonic == ".word" and (text := disassemble_p4_pie(int(digits, 16))):
+                self._lines[address] = (digits, *text)
 
     def instruction_at(self, address: int) -> Instruction:
         """Decode the instruction at `address`. Bytes that objdump takes for data count as a nop."""
@@ -207,8 +216,10 @@ class CapstoneListing(Listing):
     def line_at(self, address: int) -> Line | None:
         """Return the text of the instruction at `address`; None for data."""
         marks = bisect_right(self._marks, (address, True))
-        if address not in self._place or (marks and not self._marks[marks - 1][1]):
+        if address not in self._place:
             return None
+        if marks and not self._marks[marks - 1][1]:
+            return self._find_vector_instruction(address)
         return self._disassemble(address) or Line(address, 2, "", "")
 
     def word_at(self, address: int) -> int:
@@ -216,8 +227,15 @@ class CapstoneListing(Listing):
         at = address - self._place.start
         return int.from_bytes(self._code[at : at + 4], "little")
 
+    def _find_vector_instruction(self, address: int) -> Line | None:
+        """Return the ESP32-P4's vector instruction at `address`, which is marked as data."""
+        text = disassemble_p4_pie(self.word_at(address)) if self._riscv else None
+        return Line(address, 4, *text) if text else None
+
     def _disassemble(self, address: int) -> Line | None:
         """Read the instruction at `address`, and with an IT the instructions that it governs."""
+        if vector := self._find_vector_instruction(address):
+            return vector
         if address not in self._lines:
             at = address - self._place.start
             found = self._capstone.disasm_lite(self._code[at : at + _IT_BLOCK_BYTES], address)

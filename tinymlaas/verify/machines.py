@@ -10,7 +10,8 @@ from tinymlaas.system import tool_paths
 from tinymlaas.targets import simulator_choice as choice
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import record_of
-from tinymlaas.targets.machines import Machine
+from tinymlaas.targets.esp32_p4 import can_verify_vector_unit
+from tinymlaas.targets.machines import VIRT_WITH_PIE, Machine
 from tinymlaas.verify.avr_chips import Chip, chips_for
 
 
@@ -31,6 +32,8 @@ def machines_for(target: CapabilityClass) -> tuple[Machine | Chip, ...]:
     record = record_of(target.core)
     if record.family is CoreFamily.AVR:
         return chips_for(target.cpu)
+    if can_verify_vector_unit(target):
+        return (VIRT_WITH_PIE,)
     return tuple(_choose_simulator(machine, target) for machine in record.machines)
 
 

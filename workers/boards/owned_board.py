@@ -200,7 +200,7 @@ class OwnedBoard:
             except TinymlaasError as error:
                 results.skipped[module] = _format_error_reason(error)
             else:
-                if each.archive.manifest.target == self._profile.capability_class():
+                if self._profile.capability_class().describes(each.archive.manifest.target):
                     yield module, each
                 else:
                     results.skipped[module] = (

@@ -20,7 +20,7 @@ from tinymlaas.module.source_digest import source_digest
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.sandbox.shared_calls import PartialKey, call_shared
-from tinymlaas.targets import xtensa
+from tinymlaas.targets import esp32_p4, simulator_choice, xtensa
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output
 from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported, trim_reasons
@@ -202,7 +202,9 @@ class BuiltInCompiler:
         uses_fork_server = heavy in _IMPORTED or settings.folder is not None or settings.plain
         _IMPORTED.add(heavy)
         job = CompileJob(self._module, task, model, self._job_environment(), heavy, variants)
-        xtensa_tools = ["xtensa"] if xtensa.runs_on_xtensa(task.target) else []  # other kernels
+        # With these tools a module gets other kernels.
+        chip_tools = ["xtensa"] if xtensa.runs_on_xtensa(task.target) else []
+        chip_tools += ["p4-pie"] if esp32_p4.can_verify_vector_unit(task.target) else []
         for_any_board = task.model_copy(update={"target": task.target.without_memory()})
 
         def applies(made: GeneratedCode) -> bool:
@@ -213,7 +215,7 @@ class BuiltInCompiler:
         return call_shared(
             compile_built_in,
             job,
-            tools=(description.version, description.build, *xtensa_tools),
+            tools=(description.version, description.build, *chip_tools),
             key=PartialKey([replace(job, task=for_any_board)], applies),
             step=WorkKind.COMPILE,
             what=f"{description.name} compile",
@@ -242,8 +244,11 @@ class BuiltInCompiler:
         return self._module, _FORMAT_LIBRARIES[task.format], *own
 
     def _job_environment(self) -> dict[str, str]:
-        """Return the environment variables that a job needs: where the kernel sources are."""
-        return {use.variable: str(use.root) for use in self.trees() if use.root}
+        """Return the environment variables that a job needs: kernel sources, and the simulator."""
+        variables = {use.variable: str(use.root) for use in self.trees() if use.root}
+        if forced := simulator_choice.forced_simulator():  # it decides an ESP32-P4's kernels
+            variables[simulator_choice.VARIABLE] = forced
+        return variables
 
     def _folders_to_mount(self) -> tuple[Path, ...]:
         """Return the vendor source folders to mount in the sandbox, without the SDK around them."""

@@ -1,6 +1,6 @@
-"""Random int8 networks for the ESP32-S3's vector kernels, and their comparison with TFLM.
+"""Random int8 networks for the ESP32-S3's and P4's vector kernels, and a comparison with TFLM.
 
-    python -m tests.integration.compiler.int8_graphs [--graphs 500] [--first 0]
+    python -m tests.integration.compiler.int8_graphs [--graphs 500] [--first 0] [--chip p4]
 
 A number always gives the same graph. Several graphs share a module, since building takes longest.
 """
@@ -31,10 +31,11 @@ from tests.unit.compiler.operators.options import (
 from tests.unit.compiler.operators.random_cases import merged, values
 from tests.unit.compiler.operators.running import Oracle
 from tests.unit.compiler.operators.schema import Model, T
-from tinymlaas.contract.device import CapabilityClass, Core, Fpu
+from tinymlaas.contract.device import ESP32_P4, CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.module.stand_in import XTENSA_MACHINE
 
 S3 = CapabilityClass(core=Core.XTENSA_LX7, fpu=Fpu.SINGLE)
+P4 = CapabilityClass(core=Core.RV32IMAFC, cpu=ESP32_P4, fpu=Fpu.SINGLE, float_abi=FloatAbi.HARD)
 _CHANNELS = (1, 3, 4, 5, 8, 8, 12, 16, 16, 20, 24, 32, 33, 48, 64, 80, 100, 112)
 _MAX_MACS = 60_000  # of a layer
 _GRAPHS_A_MODULE = 10
@@ -181,18 +182,26 @@ def run_on_s3(model: Model, folder: Path, options: Mapping[str, str] | None = No
     return find_wrong_outputs(model, ran.outputs)
 
 
+def run_on_p4(model: Model, folder: Path, options: Mapping[str, str] | None = None) -> list[int]:
+    """Like `run_on_s3`. The samples take turns with the two encodings."""
+    _, ran = simulate(model.to_bytes(), P4, folder, draw_samples(model), options)
+    return find_wrong_outputs(model, ran.outputs)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--graphs", type=int, default=500)
     parser.add_argument("--first", type=int, default=0)
+    parser.add_argument("--chip", choices=("s3", "p4"), default="s3")
     given, failed = parser.parse_args(), False
+    run = run_on_p4 if given.chip == "p4" else run_on_s3
     end = given.first + given.graphs
     for first, options in zip(range(given.first, end, _GRAPHS_A_MODULE), cycle(_OPTIONS)):
         seeds = range(first, min(first + _GRAPHS_A_MODULE, end))
         graphs = [random_graph(seed) for seed in seeds]
         owners = [seed for seed, each in zip(seeds, graphs, strict=True) for _ in each.outputs]
         with tempfile.TemporaryDirectory() as folder:
-            wrong = {owners[n] for n in run_on_s3(merged(graphs), Path(folder), options)}
+            wrong = {owners[n] for n in run(merged(graphs), Path(folder), options)}
             layers = Path(folder, "out/model.c").read_text().count("TK_PIE_SHARED")
         print(
             f"to {seeds[-1]} {options}: {layers} vector kernels, wrong: {wrong or 'none'}",

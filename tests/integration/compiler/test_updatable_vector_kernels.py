@@ -1,4 +1,4 @@
-"""In an updatable module, Xtensa's kernels and those for SIMD compute any later weights exactly."""
+"""In an updatable module, the ESP32s' kernels and those for SIMD compute any weights exactly."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.integration.compiler.int8_graphs import S3
+from tests.integration.compiler.int8_graphs import P4, S3
 from tests.integration.compiler.test_xtensa import ESP32, with_tools
 from tests.support.updatable import build_updatable, program_of, run_with_weights_of
 from tests.unit.compiler.kernels import random_layers, reference, windows
@@ -18,11 +18,12 @@ from tinymlaas.compiler.kernels.choice import worth
 from tinymlaas.compiler.layers import PoolLayer
 from tinymlaas.compiler.memory import kernel_choice
 
-CHIPS = {"esp32": ESP32, "s3": S3, "host": HOST}
-XTENSA = ("esp32", "s3")
+CHIPS = {"esp32": ESP32, "s3": S3, "p4": P4, "host": HOST}
+ESPRESSIF = ("esp32", "s3", "p4")
 MARKS = {
     "esp32": ("tk_mac16_widen(", "if (relu)", "acchi"),
     "s3": ("tk_pie_dot_", "tk_pie_depthwise_", "tk_pie_add(in", "ee.vmin.s8"),
+    "p4": ("tk_pie_dot_", "tk_pie_depthwise_"),
     "host": ("_quads(", "_KERNEL(depthwise_", "VEC_KERNEL(net_first_run_l"),
 }
 
@@ -108,7 +109,7 @@ def test_the_fast_kernels_are_used_and_take_other_weights(chip, monkeypatch):
 
 @with_tools
 @pytest.mark.slow
-@pytest.mark.parametrize("chip", XTENSA)
+@pytest.mark.parametrize("chip", ESPRESSIF)
 @pytest.mark.parametrize("runner", [None, HOST], ids=["simulated", "plain-c"])
 def test_they_take_extreme_weights_scales_and_bounds(chip, runner, monkeypatch):
     check(chip, (*USUAL, add, *OTHERS, *COMPOSED), TRAININGS, 1 + bool(runner), monkeypatch, runner)

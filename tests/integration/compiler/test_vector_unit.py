@@ -116,9 +116,9 @@ def test_strips_use_the_vector_unit(tmp_path: Path) -> None:
     assert all(name in source_of(tmp_path) for name in ("_strips(", "tk_pie_dot", "tk_pie_depth"))
 
 
-def run_on_host(model: Model, folder: Path) -> list[int]:
-    """Run the S3's module as plain C with sanitizers; return the numbers of its wrong outputs."""
-    _, compiled = compile_for(model.to_bytes(), S3, folder, {})
+def run_on_host(model: Model, folder: Path, target: CapabilityClass = S3) -> list[int]:
+    """Run a module as plain C with sanitizers; return the numbers of its wrong outputs."""
+    _, compiled = compile_for(model.to_bytes(), target, folder, {})
     (folder / "main.c").write_text(
         '#include <stdio.h>\n#include "out/model.c"\n'
         f"static _Alignas(16) uint8_t arena[{compiled.arena.size}];\n"

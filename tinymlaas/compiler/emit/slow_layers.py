@@ -78,10 +78,10 @@ def explain_slow_layers(
         layer = kernel.step.layer
         reason = ""
         large = is_worth_fast_kernel(layer, context, size_factor)
-        has_best_kernel = isa.pie and kernel.vector  # nothing beats Espressif's vector unit, PIE
+        has_best_kernel = isa.has_vector_unit and kernel.vector  # nothing beats Espressif's PIE
         if large and isinstance(layer, _WEIGHTED) and not has_best_kernel:
             reason = _explain_weighted(kernel.part, context, fast=kernel.tier in _FAST)
-        scalar = (isa.pie or isa.family is Family.MVE) and not kernel.vector
+        scalar = (isa.has_vector_unit or isa.family is Family.MVE) and not kernel.vector
         if scalar and not reason and _computes_much(module, kernel.step):
             reason = f"no vector kernel: {_explain_scalar(kernel, context, large=large)}"
         if reason:
@@ -143,7 +143,7 @@ def _explain_weighted(layer: Layer, context: KernelContext, *, fast: bool) -> st
         return f"no fast kernel: {_NO_RAM}" if code and not fast else ""
     # With PIE, only layers without vector code get here, and even a `fast` one needs a reason.
     # Other cores have no kernels of this family, and so give none.
-    if why := _explain_absence(layer, context, KernelFamily.VECTOR_UNIT):
+    if why := _explain_absence(layer, context, KernelFamily.of_vector_unit(context)):
         return f"no vector kernel: {why}"
     if fast:
         return ""

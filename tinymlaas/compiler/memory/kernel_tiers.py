@@ -35,7 +35,7 @@ _CRAMPED = 1.08
 _SPECIALISED = 1.35
 _GENERIC = 3.0
 _SMALLER_TILE = 1.25
-# of the ESP32-S3
+# of the ESP32-S3 and P4
 _VECTOR_UNIT = 0.2
 _CRAMPED_VECTOR_UNIT = 0.5
 # The vector kernels of other layers would add stack and flash to a module that is to be small.
@@ -112,7 +112,7 @@ class KernelTiers:
     def _vector_unit_tiers(
         self, layer: Layer, function: str, *, strip: bool
     ) -> Iterator[KernelTier]:
-        """Yield the ESP32-S3's kernels. They only add to the others, so the least RAM stays."""
+        """Yield the vector unit's kernels. They only add to the others, so the least RAM stays."""
 
         def within(most: int) -> KernelCode | None:
             context = self.context.with_budget(ScratchBudget(max_bytes=most))
@@ -122,7 +122,7 @@ class KernelTiers:
                 return None
             return replace(code, alignment=4) if strip else code  # more only makes it faster
 
-        family = KernelFamily.VECTOR_UNIT
+        family = KernelFamily.of_vector_unit(self.context)
         wanted = family.is_wanted(self.context.switches) and family.runs_on(self.context)
         wanted = wanted and is_worth_fast_kernel(layer, self.context)
         wanted = wanted and (

@@ -34,4 +34,4 @@ ON_XTENSA = (
 ESP_NN_MACRO = "TK_ESP_NN"
 """The C macro that makes a module compiled with ``library=esp-nn`` call ESP-NN's kernels."""
 VECTOR_UNIT_MACRO = "TK_PIE_ASSEMBLY"
-"""The C macro that only modules with kernels for the ESP32-S3's vector unit have."""
+"""The C macro that only modules with kernels for the vector unit of an ESP32-S3 or P4 have."""

@@ -12,6 +12,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from tinymlaas.contract.accelerators import ETHOS_U, FPGA, GPU
 from tinymlaas.contract.compiler_names import ALIGNED_ONLY_FLAG, FAST_SECTION, INSTEAD_OF_TFLM
+from tinymlaas.contract.device import ESP32_P4
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import differing_steps
 from tinymlaas.contract.module.manifest import Level, ModuleManifest
@@ -146,6 +147,7 @@ def make_files(
         "ethos_u": manifest.target.accelerator in ETHOS_U,
         "esp_nn": ESP_NN_MACRO if calls_esp_nn else None,
         "vector_unit": has_vector_kernels(archive),
+        "vector_chip": "ESP32-P4" if manifest.target.cpu == ESP32_P4 else "ESP32-S3",
         "uses_esp_idf": system.uses_esp_idf,
         "other_abi": next((path.partition("/")[0] for path in libraries if "/" in path), None),
         "level": level,

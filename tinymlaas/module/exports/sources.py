@@ -38,7 +38,7 @@ def non_code_files(archive: Archive) -> dict[str, bytes]:
 
 
 def has_vector_kernels(archive: Archive) -> bool:
-    """Return whether a module has kernels for the ESP32-S3's vector unit."""
+    """Return whether a module has kernels for the vector unit of an ESP32-S3 or P4."""
     return any(VECTOR_UNIT_MACRO.encode() in each for each in files_under(archive, "src/").values())
 
 

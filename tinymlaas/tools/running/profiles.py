@@ -104,6 +104,6 @@ def board_of(archive: Archive, file: str | Path, name: str | None = None) -> Dev
     part = re.fullmatch(rf"{archive.manifest.name}-([a-z0-9-]+)\.zip", file_name)
     if part is not None:
         with contextlib.suppress(Rejection):  # it is no part number
-            if (board := catalog.get(part[1])).capability_class() == target:
+            if (board := catalog.get(part[1])).capability_class().describes(target):
                 return board
     return alike[0] if len(alike) == 1 else None

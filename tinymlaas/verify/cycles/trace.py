@@ -28,7 +28,7 @@ from tinymlaas.toolchain.listing import read_listing
 
 TRACE_FILE = "trace.out"
 _CALLER = "measure"  # in harness/measure.c
-# In harness/traps_xtensa.S and pie_model.c. A real core has the instructions that they emulate.
+# In harness/traps_*.S and *pie_model.c. A real core has the instructions that they emulate.
 _EMULATORS = ("tinymlaas_traps", "tinymlaas_run_pie")
 _END = "end\n"
 _LONG_STEPS = 3  # how many steps `_slowest_steps` keeps for each kind of cost

@@ -25,8 +25,8 @@ int qemu_plugin_version = API_VERSION;
 
 static plugin_id self;
 static FILE *out;
-/* On Xtensa, the code that computes the instructions which QEMU lacks. It is not traced, but
- * harness/pie_model.c reports what it does, with loads of a byte at these offsets. */
+/* On an ESP32, the code that computes the instructions which QEMU lacks. It is not traced, but
+ * pie_model.c and p4_pie_model.c report what they do, with loads of a byte at these offsets. */
 enum { EMULATORS = 2, RAN_3_BYTES = 253, RAN_4_BYTES = 254, ACCESSED = 255 };
 static struct range emulators[EMULATORS];
 static struct block **emulated; /* by offset in the code */
@@ -67,24 +67,30 @@ static void on_report(unsigned cpu, uint32_t info, uint64_t wide, void *kind) {
   }
 }
 
+static int is_thumb, is_xtensa;
+
+/* Returns the offset of a report: of L8UI on Xtensa, or of LBU into x0 on RISC-V. Else it is 0. */
+static uintptr_t kind_of_report(const uint8_t *bytes) {
+  if (is_xtensa) return (bytes[0] & 15) == 2 && bytes[1] >> 4 == 0 ? bytes[2] : 0;
+  return bytes[0] == 0x03 && (bytes[1] & 0x7F) == 0x40 ? bytes[3] << 4 | bytes[2] >> 4 : 0;
+}
+
 static void listen_to_reports(void *translated, size_t count) {
   for (size_t i = 0; i < count; i++) {
     void *instruction = qemu_plugin_tb_get_insn(translated, i);
     const uint8_t *bytes = qemu_plugin_insn_haddr(instruction);
-    if (bytes && (bytes[0] & 15) == 2 && bytes[1] >> 4 == 0 && bytes[2] >= RAN_3_BYTES) { /* L8UI */
-      void *kind = (void *)(uintptr_t)bytes[2];
+    if (bytes && kind_of_report(bytes) >= RAN_3_BYTES) {
+      void *kind = (void *)kind_of_report(bytes);
       qemu_plugin_register_vcpu_mem_cb(instruction, on_report, NO_REGISTERS, LOADS_AND_STORES, kind);
     }
   }
 }
 
-static int is_thumb;
-
 /* QEMU's Xtensa core does not know that some vector instructions have four bytes. Its Arm core
    gives a wrong size for the instruction before one that crosses a page, which would look like a jump.
    A Thumb instruction has four bytes if its first five bits are 11101 or more (Arm DDI 0406, A6.1). */
 static size_t size_of(void *instruction) {
-  const uint8_t *bytes = emulated || is_thumb ? qemu_plugin_insn_haddr(instruction) : NULL;
+  const uint8_t *bytes = is_xtensa || is_thumb ? qemu_plugin_insn_haddr(instruction) : NULL;
   if (bytes && is_thumb) return bytes[1] >= 0xE8 ? 4 : 2;
   return bytes && (bytes[0] & 14) == 14 ? 4 : qemu_plugin_insn_size(instruction);
 }
@@ -126,6 +132,7 @@ int qemu_plugin_install(plugin_id id, const void *info, int argc, char **argv) {
   start_tracer(settings, count);
   if (length(emulators[0])) emulated = zeroed(length(code), sizeof *emulated);
   is_thumb = strcmp(*(const char *const *)info, "arm") == 0; /* qemu_info_t.target_name */
+  is_xtensa = strcmp(*(const char *const *)info, "xtensa") == 0;
   self = id;
   qemu_plugin_register_vcpu_tb_trans_cb(id, on_translation);
   return 0;

@@ -45,6 +45,9 @@ __attribute__((noinline)) void measure(measured_call call, struct measurement *r
   for (word = tinymlaas_stack_limit; word < top; word++) {
     *word = PAINT;
   }
+#ifdef P4_PIE_MODEL
+  pie_switch_version(); /* so samples take turns, and both are verified */
+#endif
   before = ticks_now();
   result->status = call();
   after = ticks_now();

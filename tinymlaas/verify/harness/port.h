@@ -27,6 +27,9 @@ void ticks_start(void);
 struct ticks ticks_now(void);
 struct ticks ticks_between(struct ticks from, struct ticks to);
 
+/* Starts p4_pie_model.c, or gives it the other of the two encodings. */
+void pie_switch_version(void);
+
 /* One call on a painted stack. `stack` is the depth in bytes below the caller's stack pointer. */
 struct measurement {
   int32_t status;

@@ -16,6 +16,11 @@ struct ticks ticks_now(void) {
       : "=&r"(now.coarse), "=&r"(now.fine)
       :
       : "t0");
+#ifdef P4_PIE_MODEL
+  extern volatile uint32_t tinymlaas_emulating_instructions[2]; /* of traps_riscv.S */
+  const struct ticks emulating = {tinymlaas_emulating_instructions[0], tinymlaas_emulating_instructions[1]};
+  now = ticks_between(emulating, now);
+#endif
   return now;
 }
 

@@ -36,6 +36,7 @@ M0, M4, M7, M55 = "rpi-pico", "mps2-an386", "mps2-an500", "mps3-an547"
 RV32, ESP32, S3 = "esp32-c3-devkitm-1", "esp32-devkitc", "esp32-s3-devkitc-1"
 AVR, MSP430 = "arduino-mega2560", "msp-exp430fr5994"
 X86, RVV = "x86-64", "banana-pi-f3"
+P4 = "ESP32-P4NRW32"
 _MICROCONTROLLERS = (M0, M4, M55, RV32, ESP32, S3)
 
 _VALID = 1
@@ -84,6 +85,7 @@ def _whole_networks() -> Iterator[Case]:
         builds = _fixed_and_updatable(boards, options)
         if name == "mixed":
             builds += product([ESP32, S3], ["", _UPDATABLE, "library=esp-nn", "vector-unit=off"])
+            builds += _fixed_and_updatable([P4])
             builds += product([M0, M4, RV32], ["flash-cache=16k", "weights=ram", _LEAST_FLASH])
         if name == "digits":
             builds += product([AVR, MSP430], [_LEAST_RAM])

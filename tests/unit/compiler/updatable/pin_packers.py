@@ -42,7 +42,13 @@ from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summ
 from tinymlaas.workers.compilers.native.compile_model import build
 
 _BOARDS = ("nucleo-l4r5zi", "rpi-pico", "mps3-an547", "esp32-c3-devkitm-1", "esp32-devkitc")
-_BOARDS += ("esp32-s3-devkitc-1", "msp-exp430f5529lp", "x86-64", "beaglebone-black")
+_BOARDS += (
+    "esp32-s3-devkitc-1",
+    "msp-exp430f5529lp",
+    "x86-64",
+    "beaglebone-black",
+    "ESP32-P4NRW32",
+)
 # In a loop of many turns, even small layers get fast kernels.
 _FAST = Switches(updatable=True, turns=1000)
 _SWITCHES = (replace(_FAST, winograd=True), Switches("flash", updatable=True))

@@ -56,6 +56,7 @@ from tinymlaas.compiler.kernels.convolution import float32 as convolution_float3
 from tinymlaas.compiler.kernels.convolution import generic as convolution_generic
 from tinymlaas.compiler.kernels.convolution import grouped as convolution_grouped
 from tinymlaas.compiler.kernels.convolution import mac16 as convolution_mac16
+from tinymlaas.compiler.kernels.convolution import p4_pie as convolution_p4_pie
 from tinymlaas.compiler.kernels.convolution import pie as convolution_pie
 from tinymlaas.compiler.kernels.convolution import pie_int16 as convolution_pie_int16
 from tinymlaas.compiler.kernels.convolution import small_cores as convolution_small_cores
@@ -71,6 +72,7 @@ from tinymlaas.compiler.kernels.depthwise import fast as depthwise_fast
 from tinymlaas.compiler.kernels.depthwise import float32 as depthwise_float32
 from tinymlaas.compiler.kernels.depthwise import generic as depthwise_generic
 from tinymlaas.compiler.kernels.depthwise import helium as depthwise_helium
+from tinymlaas.compiler.kernels.depthwise import p4_pie as depthwise_p4_pie
 from tinymlaas.compiler.kernels.depthwise import pie as depthwise_pie
 from tinymlaas.compiler.kernels.depthwise import tiles as depthwise_tiles
 from tinymlaas.compiler.kernels.elementwise import fast as elementwise_fast
@@ -120,6 +122,7 @@ ESP_NN = KernelFamily.ESP_NN
 SOFT_FLOAT = KernelFamily.SOFT_FLOAT
 SIMD = KernelFamily.SIMD
 VECTOR_UNIT = KernelFamily.VECTOR_UNIT
+P4_VECTOR_UNIT = KernelFamily.P4_VECTOR_UNIT
 FAST = KernelFamily.FAST
 SPECIALISED = KernelFamily.SPECIALISED
 GENERIC = KernelFamily.GENERIC
@@ -178,7 +181,7 @@ def _finish(
     if family is SPECIALISED:
         tier = Tier.SMALL if context.saves_flash else Tier.COMPACT
         return replace(code, tier=tier) if is_usable(code, layer, context) else None
-    if family in (VECTOR_UNIT, FAST) and code.tier is Tier.GENERIC:
+    if family in (VECTOR_UNIT, P4_VECTOR_UNIT, FAST) and code.tier is Tier.GENERIC:
         code = replace(code, tier=Tier.FAST)
     return if_usable(code, layer, context)
 
@@ -200,11 +203,12 @@ def specialised_kernels(
 
 def fast_kernel(layer: Layer, function: str, context: KernelContext) -> KernelCode | None:
     """Return the kernel of `layer` for the vector unit, or else its fast one, within the budget."""
-    if code := find_kernel(layer, function, context, VECTOR_UNIT):
+    vector_unit = KernelFamily.of_vector_unit(context)
+    if code := find_kernel(layer, function, context, vector_unit):
         return code
     if not context.budget.final:
         ample = ScratchBudget(max_bytes=context.budget.max_bytes + _AMPLE_BYTES)
-        if find_kernel(layer, function, context.with_budget(ample), VECTOR_UNIT):
+        if find_kernel(layer, function, context.with_budget(ample), vector_unit):
             return None  # a scalar kernel would fit now, but takes five times as long
     return find_kernel(layer, function, context, FAST)
 
@@ -308,6 +312,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(SIMD, convolution_vector_quads.kernel),
         Kernel(SIMD, convolution_vector.weighted_kernel),
         Kernel(VECTOR_UNIT, convolution_pie.conv, when=[is_plain]),
+        Kernel(P4_VECTOR_UNIT, convolution_p4_pie.conv, when=[is_plain]),
         Kernel(FAST, _fast_groups, when=[has_groups]),
         Kernel(FAST, convolution_winograd.conv, when=[is_plain, wants_winograd]),
         Kernel(FAST, convolution_mac16.conv, when=[is_plain, has_mac16, wants_no_winograd]),
@@ -321,6 +326,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(ESP_NN, _with_esp_nn),
         Kernel(SIMD, convolution_vector.weighted_kernel),
         Kernel(VECTOR_UNIT, depthwise_pie.kernel, when=[is_plain]),
+        Kernel(P4_VECTOR_UNIT, depthwise_p4_pie.kernel, when=[is_plain]),
         Kernel(FAST, depthwise_fast.dsp_3x3_kernel, when=[is_plain, repays_a_copy, has_dual_mac]),
         Kernel(FAST, depthwise_helium.kernel, when=[is_plain, repays_a_copy, has_helium]),
         Kernel(FAST, depthwise_tiles.kernel, when=[is_plain, repays_a_copy, gains_from_tiles]),
@@ -332,6 +338,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(SIMD, convolution_vector_quads.kernel),
         Kernel(SIMD, convolution_vector.weighted_kernel),
         Kernel(VECTOR_UNIT, as_convolution(convolution_pie.conv)),
+        Kernel(P4_VECTOR_UNIT, as_convolution(convolution_p4_pie.conv)),
         Kernel(FAST, dense_fast.dense, when=[has_one_row, has_dual_mac]),
         Kernel(FAST, as_convolution(convolution_mac16.conv), when=[has_mac16]),
         Kernel(FAST, as_convolution(convolution_fast.conv), when=[has_several_rows]),

@@ -58,7 +58,8 @@ def is_worth_fast_kernel(layer: Layer, context: KernelContext, times: int = 1) -
     The layer counts as if it were so many `times` as large.
     """
     family = context.isa.family
-    if context.isa.pie and _is_worth_vector_unit(layer, times * _count_macs(layer)):
+    on_p4 = context.isa.p4_pie and isinstance(layer, ConvLayer | DepthwiseLayer | DenseLayer)
+    if (context.isa.pie or on_p4) and _is_worth_vector_unit(layer, times * _count_macs(layer)):
         return True
     if isinstance(layer, _Image):
         return _is_large_convolution(layer, family, times)

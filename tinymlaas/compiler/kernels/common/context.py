@@ -111,7 +111,7 @@ class KernelContext:
         return replace(self, reasons=[])
 
     def without_vector_unit(self) -> KernelContext:
-        """Return the context in which an ESP32-S3 gets the scalar kernels of an ESP32."""
+        """Return the context in which an ESP32-S3 or P4 gets scalar kernels."""
         return replace(self, target=without_vector_unit(self.target))
 
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from tinymlaas.contract.device import CapabilityClass, Core, Mve
+from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.device import ESP32_P4, CapabilityClass, Core, Mve
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import record_of
+from tinymlaas.targets.esp32_p4 import can_verify_vector_unit
 from tinymlaas.targets.xtensa import runs_on_xtensa
 
 
@@ -31,6 +33,12 @@ class Isa:
     mac16: bool = False  # Xtensa's MAC16 unit; set only if this machine can verify its assembly
     rv32: bool = False  # 32-bit RISC-V, which has many registers but no multiply-accumulate
     pie: bool = False  # the ESP32-S3's vector unit; set only together with `mac16`
+    p4_pie: bool = False  # the ESP32-P4's vector unit; set only if this machine can verify it
+
+    @property
+    def has_vector_unit(self) -> bool:
+        """Whether kernels may use the vector unit of an ESP32-S3 or P4."""
+        return self.pie or self.p4_pie
 
 
 def isa_of(target: CapabilityClass) -> Isa:
@@ -52,11 +60,23 @@ def isa_of(target: CapabilityClass) -> Isa:
         mac16=mac16,
         rv32=rv32,
         pie=pie,
+        p4_pie=can_verify_vector_unit(target),
     )
 
 
 def without_vector_unit(target: CapabilityClass) -> CapabilityClass:
-    """Return the target whose kernels an ESP32-S3 takes if it may not use its vector unit."""
+    """Return the target whose kernels an ESP32-S3 or P4 takes if it may not use its vector unit."""
+    if target.cpu == ESP32_P4:
+        return target.model_copy(update={"cpu": ""})
     if not isa_of(target).pie:
         return target
     return target.model_copy(update={"core": Core(record_of(target.core).without_pie)})
+
+
+def choose_kernel_target(target: CapabilityClass, switches: Switches) -> CapabilityClass:
+    """Return `target`, without its vector unit if the options rule that out.
+
+    The ESP32-P4's vector kernels have three ways each, so they are not for a small module.
+    """
+    wanted = switches.vector_unit and (switches.for_speed or target.cpu != ESP32_P4)
+    return target if wanted else without_vector_unit(target)

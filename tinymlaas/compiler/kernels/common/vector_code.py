@@ -1,4 +1,4 @@
-"""Finds out whether a kernel's C uses Helium or the ESP32-S3's vector unit."""
+"""Finds out whether a kernel's C uses Helium, or the vector unit of an ESP32-S3 or P4."""
 
 from __future__ import annotations
 

@@ -14,6 +14,7 @@ from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.pie.assembly import (
     base_snippets,
+    copy_snippet,
     repeat,
     vector_constants,
     write_statement,
@@ -49,7 +50,7 @@ def conv(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCo
     )
     windows_at = max(0, tile * sums - window)
     in_bytes = replace(g, channels=2 * g.channels)
-    copies, gather = plan_gather(in_bytes)
+    copies, gather = plan_gather(in_bytes, copy_snippet())
     dots = dot_snippets(row)
     body = render_body(
         "convolution/fast_pie_layer_s16.c.j2",

@@ -1,1 +1,1 @@
-"""What the kernels for the ESP32-S3's vector unit (PIE) share: assembly, copies and rescaling."""
+"""What the kernels for Espressif's vector units (PIE) share: assembly, copies and rescaling."""

@@ -15,19 +15,19 @@ from tinymlaas.compiler.packers.pie import VECTOR_BYTES
 from tinymlaas.compiler.packers.registry import Packer
 from tinymlaas.targets.pie_instructions import PREFIX, encode_pie
 
-_SWITCH = "tk_pie"
+SWITCH = "tk_pie"
 _MAX_LOOP_BYTES = 240  # a hardware loop reaches 256, and the assembler may align its parts
 
 
 @cache
 def base_snippets() -> tuple[Snippet, ...]:
     """Return the C that all vector kernels need: types, and macros that enable the assembly."""
-    return types_snippet(), render_shared("common/pie/fast_switch.c.j2", _SWITCH)
+    return types_snippet(), render_shared("common/pie/fast_switch.c.j2", SWITCH)
 
 
 def uses_vector_unit(code: KernelCode) -> bool:
     """Return whether a kernel contains instructions for the vector unit."""
-    return any(each.name == _SWITCH for each in code.snippets)
+    return any(each.name == SWITCH for each in code.snippets)
 
 
 def vector_constants(

@@ -15,7 +15,7 @@ from tinymlaas.compiler.layers import Requantisation
 from tinymlaas.compiler.packers.pie import LANES, PLAIN_SHIFT
 
 SUM_BYTES = 4 * LANES  # of a pixel, in scratch
-_RESCALE = "tk_pie_rescale"
+RESCALE = "tk_pie_rescale"
 
 
 def rescale_snippets(quant: Requantisation, context: KernelContext) -> tuple[Snippet, ...]:
@@ -34,7 +34,7 @@ def _render_rescale(signs: tuple[bool, ...]) -> tuple[Snippet, ...]:
     registers = {"a2": "sums", "a3": "group", "a4": "shared", "a5": "to", "a6": "pixels"}
     ways = ([*setup, *repeat("a6", _rescale_pixel(signed=signed))] for signed in signs)
     statements = [write_statement(lines, **registers, a8="step", a9=16, a10=0) for lines in ways]
-    name = _RESCALE + ("_any" if len(signs) > 1 else "" if signs[0] else "_relu")
+    name = RESCALE + ("_any" if len(signs) > 1 else "" if signs[0] else "_relu")
     return (
         render_shared(
             "common/pie/fast_rescale_plain.c.j2", "tk_pie_rescale_plain", plain=PLAIN_SHIFT
@@ -48,7 +48,7 @@ def name_rounding(rescale: Snippet) -> str:
 
     C functions that call it get the same suffix.
     """
-    return rescale.name.removeprefix(_RESCALE)
+    return rescale.name.removeprefix(RESCALE)
 
 
 def _rescale_pixel(*, signed: bool) -> list[str]:

@@ -1,0 +1,47 @@
+"""A module for the ESP32-P4 has vector kernels only where they can run, and says so."""
+
+from __future__ import annotations
+
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.runner import Cli
+from tests.integration.module.exports.test_systems import exported
+
+DIGITS = Path(__file__).parents[4] / "examples/digits/digits_int8.tflite"
+ASKED = ("--board", "ESP32-P4NRW32", "--compiler", "native", "--first", "--json")
+
+pytestmark = pytest.mark.slow
+
+
+def has_vector_kernels(module: Path) -> bool:
+    with zipfile.ZipFile(module) as archive:
+        sources = [archive.read(name) for name in archive.namelist() if name.startswith("src/")]
+    return any(b"tk_pie_dot" in each for each in sources)
+
+
+def test_a_vector_module_is_verified_exported_and_made_an_image(user: Cli, tmp_path: Path) -> None:
+    ran = user("compile", DIGITS, *ASKED, "-o", tmp_path)
+    assert ran.status == 0, ran.err
+    chosen = ran.json["candidates"][ran.json["chosen"]]
+    module = user.home / ran.json["module"]
+    assert (chosen["status"], chosen["bit_exact"]) == ("verified", True)
+    assert "own model of those instructions" in " ".join(chosen["reasons"])
+    assert has_vector_kernels(module)
+    readme = (exported(module, "esp-idf", tmp_path) / "README.md").read_text()
+    assert "ESP32-P4's vector unit ran on tinymlaas's own model" in readme
+    assert "vector-unit=off" in user("export", module, "--as", "zephyr", "-o", tmp_path).err
+    for command in (("verify", module, "--rerun"), ("image", module)):
+        done = user(*command)
+        assert done.status == 0, done.err
+
+
+def test_a_compile_for_a_system_other_than_esp_idf_keeps_the_scalar_kernels(
+    user: Cli, tmp_path: Path
+) -> None:
+    ran = user("compile", DIGITS, *ASKED, "--export", "cmake", "-o", tmp_path)
+    assert ran.status == 0, ran.err
+    assert not has_vector_kernels(user.home / ran.json["module"])
+    assert "was compiled with --option vector-unit=off" in ran.err
