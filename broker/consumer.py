@@ -76,8 +76,8 @@ class Consumer(Reconnector):
         self._inbox: queue.SimpleQueue[Delivery | None] = queue.SimpleQueue()
         self._unsent_acks: deque[AckToken] = deque()
         self._has_ack_timer = False
-        self._backlog = 0
-        self._waited = False  # in this turn of the loop; used by the link's thread only
+        self._backlog = 0  # bytes of the bodies in `_inbox`; `_room` guards it
+        self._has_waited = False  # in this iteration of the I/O loop; for its thread only
         self._room = threading.Condition()
         self._deliver: Callable[[Delivery], None] | None = None
         self._stopped = threading.Event()
@@ -209,6 +209,7 @@ class Consumer(Reconnector):
         go_on()
 
     def _subscribe(self, wanted: Subscription) -> list[SetupStep]:
+        # RabbitMQ names a private queue, so `declare` replaces this name before `consume` reads it.
         names = {"queue": wanted.queue}
 
         def limit(channel: Any, go_on: Callable[..., None]) -> None:
@@ -233,9 +234,10 @@ class Consumer(Reconnector):
     ) -> None:
         headers = properties.headers or {}
         # On a first delivery the client has set this header, so it may hold anything.
-        counted = headers.get("x-delivery-count", 0)
-        wanted = next(each for each in self._subscriptions if each.queue == source)
-        if wanted.exchange is None:  # a private queue delivers without the majority
+        delivery_count = headers.get("x-delivery-count", 0)
+        subscription = next(each for each in self._subscriptions if each.queue == source)
+        # Only a quorum queue's delivery shows that the node has its cluster's majority.
+        if subscription.exchange is None:
             self._on_work_done()
         delivery = Delivery(
             AckToken(source, self.epoch, method.delivery_tag),
@@ -243,12 +245,17 @@ class Consumer(Reconnector):
             properties.reply_to,
             _decode_name(method.routing_key),
             _decode_correlation_id(properties.correlation_id),
-            max(counted if isinstance(counted, int) else 0, 1) if method.redelivered else 0,
-            bool(wanted.sources) and _is_forwarded(method.exchange, headers, wanted.sources),
+            max(delivery_count if isinstance(delivery_count, int) else 0, 1)
+            if method.redelivered
+            else 0,
+            bool(subscription.sources)
+            and _is_forwarded(method.exchange, headers, subscription.sources),
             expires=properties.expiration is not None,
         )
-        if wanted.dead_letters:
-            delivery = _as_first_sent(delivery, headers, wanted.sources, self._broker_version())
+        if subscription.dead_letters:
+            delivery = _as_first_sent(
+                delivery, headers, subscription.sources, self._broker_version()
+            )
         self._wait_for_buffer_space(len(body))
         self._inbox.put(delivery)
 
@@ -265,18 +272,18 @@ class Consumer(Reconnector):
         iterations.
         """
         with self._room:
-            if not self._waited and not self._room.wait_for(
+            if not self._has_waited and not self._room.wait_for(
                 lambda: self._backlog < _BACKLOG_BYTES, _BACKLOG_SECONDS
             ):
-                self._waited = True
+                self._has_waited = True
                 self._connection.ioloop.call_later(0, self._reset_waited_flag)
             self._backlog += size
 
     def _reset_waited_flag(self) -> None:
-        self._waited = False
+        self._has_waited = False
 
     def _on_connection_lost(self) -> None:
-        self._waited = False
+        self._has_waited = False
         self._has_ack_timer = False
         self._end()
 

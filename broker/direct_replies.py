@@ -32,8 +32,9 @@ class DirectReplies(Publisher):
         """Check the URL. Raises BrokerError if it is malformed."""
         super().__init__(url, "direct replies")
         self._turns_guard = threading.Lock()
-        self._turns: dict[str | None, deque[tuple[Message, Confirmed]]] = {}  # the next is first
-        self._bytes_of: dict[str | None, int] = {}
+        # The waiting replies by tenant. The first key is the tenant whose turn is next.
+        self._turns: dict[str | None, deque[tuple[Message, Confirmed]]] = {}
+        self._waiting_bytes: dict[str | None, int] = {}
         self._suspended_until: dict[str | None, float] = {}
         self._opened = self._sending = False
         self._tries = 0
@@ -48,9 +49,9 @@ class DirectReplies(Publisher):
             if not self._opened:
                 self._opened = True
                 self.open()
-            waiting = self._bytes_of.get(tenant, 0)
+            waiting = self._waiting_bytes.get(tenant, 0)
             if waiting < _MAX_WAITING_BYTES:
-                self._bytes_of[tenant] = waiting + len(message.body)
+                self._waiting_bytes[tenant] = waiting + len(message.body)
                 self._turns.setdefault(tenant, deque()).append((message, confirmed))
         if waiting >= _MAX_WAITING_BYTES:
             confirmed(BrokerUnavailable("too many direct replies are waiting for RabbitMQ"))
@@ -72,10 +73,10 @@ class DirectReplies(Publisher):
             tenant = next(iter(self._turns))
             waiting = self._turns.pop(tenant)
             message, confirmed = waiting.popleft()
-            left = self._bytes_of.pop(tenant) - len(message.body)
-            if waiting:
+            left = self._waiting_bytes.pop(tenant) - len(message.body)
+            if waiting:  # inserting it again moves the tenant to the end of the line
                 self._turns[tenant] = waiting
-                self._bytes_of[tenant] = left
+                self._waiting_bytes[tenant] = left
             self._sending = True
             self._tries = 0
         return tenant, message, confirmed

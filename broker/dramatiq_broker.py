@@ -67,6 +67,7 @@ class QuorumBroker(RabbitmqBroker):  # type: ignore[misc]
             middleware=[retries, ShutdownNotifications(), *(middleware or [])],
         )
         self.nodes = Nodes(url, name)
+        # By queue: when its consumer last ran its loop.
         self.turned_at: dict[str, float] = {}
         self.is_limited = limited
 
@@ -130,7 +131,7 @@ class _QuorumConsumer(_RabbitmqConsumer):  # type: ignore[misc]
         self.queue_name = queue_name
         self.logger = get_logger(RabbitmqBroker.__module__, type(self))
         self.known_tags: set[int] = set()
-        self._counted = 0
+        self._last_delivery_count = 0
         try:
             self.connection = broker.nodes.open_blocking()
             with wrap_errors("ask for tasks"):
@@ -148,14 +149,14 @@ class _QuorumConsumer(_RabbitmqConsumer):  # type: ignore[misc]
     def _record_delivery_count(self, item: tuple[Any, Any, Any]) -> tuple[Any, Any, Any]:
         method, properties, _ = item
         if method is not None:
-            self._counted = int((properties.headers or {}).get("x-delivery-count", 0))
+            self._last_delivery_count = int((properties.headers or {}).get("x-delivery-count", 0))
         return item
 
     def __next__(self) -> Any:
         self.broker.turned_at[self.queue_name] = time.monotonic()
         message = super().__next__()
         if message is not None:
-            message.options[DELIVERIES] = self._counted
+            message.options[DELIVERIES] = self._last_delivery_count
             message.delivered_by = self
         return message
 

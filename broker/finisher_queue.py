@@ -72,8 +72,8 @@ class FinisherQueue(Reconnector):
         self._consumer_tag: str | None = None
         self._numbers = itertools.count()
         self._waiting: dict[str, queue.SimpleQueue[bytes]] = {}  # by correlation id
-        self._send_from = 0.0
-        self._take_from = 0.0
+        self._sending_paused_until = 0.0
+        self._taking_paused_until = 0.0
 
     def delegate(self, encode: Callable[[], bytes]) -> bytes | None:
         """Send work to a standby scheduler, and wait for its answer.
@@ -81,19 +81,25 @@ class FinisherQueue(Reconnector):
         `encode` returns the work as bytes. A result of None means that the caller must do the work
         itself, although a standby may have done it too.
         """
-        if not self.finishers or self.alarm is not None or time.monotonic() < self._send_from:
+        if (
+            not self.finishers
+            or self.alarm is not None
+            or time.monotonic() < self._sending_paused_until
+        ):
             return None
         body = encode()
         if len(body) > _MAX_WORK_BYTES:
             return None
-        name = str(next(self._numbers))
-        answers = self._waiting[name] = queue.SimpleQueue[bytes]()
+        correlation_id = str(next(self._numbers))
+        answers = self._waiting[correlation_id] = queue.SimpleQueue[bytes]()
         try:
-            if not self.call_on_io_thread(partial(self._publish, self._queue.name, name, body)):
+            if not self.call_on_io_thread(
+                partial(self._publish, self._queue.name, correlation_id, body)
+            ):
                 return None
             return self._await_answer(answers) or None
         finally:
-            del self._waiting[name]
+            del self._waiting[correlation_id]
 
     def _await_answer(self, answers: queue.SimpleQueue[bytes]) -> bytes:
         """Wait about `FINISHER_SECONDS` at most for a standby's answer; empty if none comes.
@@ -105,7 +111,7 @@ class FinisherQueue(Reconnector):
             with contextlib.suppress(queue.Empty):
                 return answers.get(timeout=self._silence_seconds)
             if time.monotonic() - self._answered_at >= self._silence_seconds:
-                self._send_from = time.monotonic() + _PAUSE_SECONDS
+                self._sending_paused_until = time.monotonic() + _PAUSE_SECONDS
                 break
         _log.warning("no standby scheduler has answered in time; this scheduler does the work")
         return _NO_ANSWER
@@ -153,12 +159,13 @@ class FinisherQueue(Reconnector):
             return
         is_standby = self._is_standby()
         is_taking = self._consumer_tag is not None
-        should_take = is_standby and time.monotonic() >= self._take_from
+        should_take = is_standby and time.monotonic() >= self._taking_paused_until
         if should_take and not is_taking:
             self._consumer_tag = self._channel.basic_consume(self._queue.name, self._on_work)
         elif is_taking and not should_take:
             self._channel.basic_cancel(self._consumer_tag)
             self._consumer_tag = None
+        # The count includes this scheduler if it was still taking work when it asked.
         self._set_finishers(0 if is_standby else max(0, frame.method.consumer_count - is_taking))
         self._connection.ioloop.call_later(_POLL_SECONDS, self._count_consumers)
 
@@ -202,7 +209,7 @@ class FinisherQueue(Reconnector):
             return self._perform(body)
         except StoreError as error:  # perhaps only this replica cannot reach the store
             _log.warning("this finisher pauses", extra={"reason": str(error)})
-            self._take_from = time.monotonic() + _PAUSE_SECONDS
+            self._taking_paused_until = time.monotonic() + _PAUSE_SECONDS
         except Exception:  # also work of a newer version
             _log.exception("this standby scheduler failed at a task; the active one will do it")
         return _NO_ANSWER

@@ -30,8 +30,8 @@ class Limits:
         probe: The timeout of a probe.
         request: The timeout of other requests and of confirms. These may wait while a queue elects
             its leader.
-        majority_every: Only every so many probes need the majority; the others ask the node alone.
-            Each that does is a write to the disks of all nodes, and there may be many clients.
+        majority_every: One probe in this many needs the majority; the others ask the node alone.
+            Such a probe writes to the disks of all nodes, and there may be many clients.
     """
 
     tick: float
@@ -118,6 +118,7 @@ class ConnectionHealth:
             self._confirm_seconds - limits.request,
             self._answer_seconds - limits.request,
         )
+        # Each timeout is extended by the time that a slow link needs for what was sent.
         upload_seconds = min(traffic.unanswered_bytes // _MIN_BYTES_PER_SECOND, _MAX_UPLOAD_SECONDS)
         if overdue_seconds >= upload_seconds:
             return Verdict.RECONNECT

@@ -11,7 +11,7 @@ from tinymlaas.broker.connection import connect
 from tinymlaas.broker.errors import BrokerError, NotAllowed, wrap_errors
 from tinymlaas.broker.topology import Names
 
-_LETTERS = 10_000  # read at a time; each time counts as a delivery of the letter
+_MAX_LETTERS_READ = 10_000  # in one pass; each read counts as a delivery of the letter
 
 
 @dataclass(frozen=True)
@@ -85,7 +85,7 @@ class DeadLetters:
         self._queue = queue
 
     def __iter__(self) -> Iterator[DeadLetterMessage]:
-        for _ in range(_LETTERS):
+        for _ in range(_MAX_LETTERS_READ):
             method, properties, body = self._channel.basic_get(self._queue)
             if method is None:
                 return

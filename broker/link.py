@@ -1,7 +1,7 @@
 """Keeps one connection to RabbitMQ on a thread of its own, and reconnects when it is lost.
 
 The thread does only the connection's work, so heartbeats and acknowledgements are sent however long
-other threads compute.
+other threads compute. Such a connection with its thread is called a link.
 """
 
 from __future__ import annotations
@@ -22,7 +22,9 @@ _POLL_SECONDS = 0.1
 _LOG_AGAIN_SECONDS = 30.0
 _log = logging.getLogger(__name__)
 
-SetupStep = Callable[[Any, Callable[..., None]], None]  # (channel, next step)
+# One request in the setup of a channel. It takes the channel and a callback, `go_on`, which it
+# calls once RabbitMQ has answered, to start the next step.
+SetupStep = Callable[[Any, Callable[..., None]], None]
 
 
 class Alarm(NamedTuple):
@@ -63,7 +65,7 @@ class Reconnector(ABC):
         self._channel: Any = None
         self._calls: list[Callable[[], None]] = []  # for the link's thread
         self._logged_at = -_LOG_AGAIN_SECONDS
-        self.epoch = 0
+        self.epoch = 0  # counts attempts to connect, and so identifies the current connection
         self._open = False
         self._times_open = 0
         self._is_suspended = False
@@ -147,7 +149,7 @@ class Reconnector(ABC):
         """React to the loss of the RabbitMQ connection. The connection's thread calls this hook."""
 
     def _run(self) -> None:
-        wait = reconnect_delays()
+        delays = reconnect_delays()
         while not self._ending.is_set():
             if not self._may_connect():
                 self._ending.wait(_POLL_SECONDS)
@@ -162,8 +164,8 @@ class Reconnector(ABC):
                 was_ready = False
                 self._reset_connection_state()
             if was_ready:
-                wait = reconnect_delays()
-            self._ending.wait(next(wait))
+                delays = reconnect_delays()
+            self._ending.wait(next(delays))
 
     def _connect_and_serve(self) -> bool:
         """Connect and serve until the connection is gone; return whether it became ready."""

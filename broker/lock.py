@@ -26,7 +26,7 @@ class LockQueues:
     `token` holds the message. Schedulers up to version 0.1 declare the exclusive queue `former`
     instead, and consume `consumed` while they hold it. So it is declared here too, to keep them
     out. If its node is lost, a RabbitMQ cluster with Khepri keeps it locked
-    (`rabbit_amqqueue:on_node_down/1`), but then nobody consumes.
+    (`rabbit_amqqueue:on_node_down/1`). That case is recognised by `consumed` having no consumer.
     """
 
     token: str
@@ -43,10 +43,10 @@ class LockAttempt:
         self._connection = connection
         self._lose = lose
         self._held: Callable[[], None] = lambda: None
-        self._returned = 0
+        self._returned = 0  # how often the lock's message has been delivered
         self._had_no_consumer = False
-        self._looking: Any = None
-        self._waits = True
+        self._holder_check_channel: Any = None
+        self._is_waiting = True
 
     def acquire(self, held: Callable[[], None]) -> None:
         """Call `held` once this connection has the lock, however long that takes."""
@@ -60,6 +60,7 @@ class LockAttempt:
         channel.basic_consume(self._lock.token, self._on_token)
 
     def _on_token(self, channel: Any, method: Any, properties: Any, body: bytes) -> None:
+        """Hold the lock's message, put it back later, and give up if it does not come again."""
         self._returned += 1
         if self._returned == 1:
             self._acquire_legacy_lock()
@@ -89,25 +90,26 @@ class LockAttempt:
             self._connection.channel(on_open_callback=ask)
 
     def _on_legacy_lock_refused(self, _: Any, reason: Any) -> None:
-        if not self._waits or not self._connection.is_open:
+        if not self._is_waiting or not self._connection.is_open:
             return
         if getattr(reason, "reply_code", None) != _RESOURCE_LOCKED:
             self._lose()
-        elif self._looking is None:
+        elif self._holder_check_channel is None:
             self._connection.channel(on_open_callback=self._check_legacy_lock_holder)
         else:
-            self._check_legacy_lock_holder(self._looking)
+            self._check_legacy_lock_holder(self._holder_check_channel)
 
     def _check_legacy_lock_holder(self, channel: Any) -> None:
         """Check whether the scheduler that holds version 0.1's lock queue is still consuming."""
-        if self._looking is None:
+        if self._holder_check_channel is None:
             channel.add_on_close_callback(lambda *_: self._lose())
-            self._looking = channel
+            self._holder_check_channel = channel
         channel.queue_declare(self._lock.consumed, passive=True, callback=self._on_consumer_count)
 
     def _on_consumer_count(self, frame: Any) -> None:
         no_consumer = frame.method.consumer_count == 0
-        if no_consumer and self._had_no_consumer:  # twice, as it may just start to
+        # It takes two such answers in a row, as a live holder may be just about to consume.
+        if no_consumer and self._had_no_consumer:
             _log.warning("the lock %s was left by a lost node; ignoring it", self._lock.former)
             self._on_acquired()
             return
@@ -115,5 +117,5 @@ class LockAttempt:
         self._connection.ioloop.call_later(_ASK_AGAIN_SECONDS, self._acquire_legacy_lock)
 
     def _on_acquired(self, *_: Any) -> None:
-        self._waits = False
+        self._is_waiting = False
         self._held()

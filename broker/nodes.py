@@ -144,13 +144,13 @@ class Nodes:
                 parameters = node.parameters_at(address, seconds)
                 if outlast_alarms:
                     parameters.blocked_connection_timeout = None
-                found = _log_in(parameters, replace(self._limits, probe=probe_seconds))
-                if not isinstance(found, BaseException):
-                    found.watchdog.health.limits = self._limits
-                    found.add_on_close_callback(partial(_on_close, node, address))
-                    return found
+                result = _log_in(parameters, replace(self._limits, probe=probe_seconds))
+                if not isinstance(result, BaseException):
+                    result.watchdog.health.limits = self._limits
+                    result.add_on_close_callback(partial(_on_close, node, address))
+                    return result
                 _note_failure(address, node)
-                failures[address] = explain_node_failure(found, node)
+                failures[address] = explain_node_failure(result, node)
             addresses = [each for each in addresses if failures[each].lacks_majority]
             if cancelled():
                 break
@@ -173,13 +173,14 @@ def _log_in(parameters: Any, limits: Limits) -> Any:
     from pika.adapters.select_connection import IOLoop
 
     loop = IOLoop()
-    ends = list[Any]()
+    # The last entry is the open connection, or the exception that has ended the attempt.
+    outcomes = list[Any]()
 
-    def on_done(found: Any) -> None:
-        if not isinstance(found, BaseException):
-            found.add_on_close_callback(lambda _, reason: ends.append(reason))
-            found.watchdog = Watchdog(found, limits)
-        ends.append(found)
+    def on_done(result: Any) -> None:
+        if not isinstance(result, BaseException):
+            result.add_on_close_callback(lambda _, reason: outcomes.append(reason))
+            result.watchdog = Watchdog(result, limits)
+        outcomes.append(result)
 
     try:
         loop.activate_poller()
@@ -187,15 +188,16 @@ def _log_in(parameters: Any, limits: Limits) -> Any:
         run_loop_until(
             loop,
             lambda: (
-                ends and (isinstance(ends[-1], BaseException) or ends[-1].watchdog.has_answered)
+                outcomes
+                and (isinstance(outcomes[-1], BaseException) or outcomes[-1].watchdog.has_answered)
             ),
         )
     except OSError as error:  # such as a socket for IPv6 on a machine without it
-        ends.append(error)
+        outcomes.append(error)
     finally:
-        if not ends or isinstance(ends[-1], BaseException):
+        if not outcomes or isinstance(outcomes[-1], BaseException):
             loop.close()
-    return ends[-1]
+    return outcomes[-1]
 
 
 def _resolve(host: str, port: int, seconds: float) -> list[str]:
@@ -215,7 +217,8 @@ def _resolve(host: str, port: int, seconds: float) -> list[str]:
         raise TimeoutError("no name server answers") from None
     if isinstance(found, Exception):
         raise found
-    # A link-local IPv6 address needs its scope.
+    # `at` is (address, port), and for IPv6 also flow info and scope id. A link-local address needs
+    # its scope, written as "address%scope". The dictionary drops duplicates and keeps the order.
     return [*dict.fromkeys(f"{at[0]}%{at[3]}" if at[3:] > (0,) else at[0] for *_, at in found)]
 
 

@@ -13,6 +13,7 @@ from typing import Any
 
 _FLAGS_BYTES = 2
 _LENGTH = struct.Struct(">I")
+# The size of each fixed-size value, by the letter that stands for its type.
 _VALUE_BYTES = {
     kind: size
     for kinds, size in {b"V": 0, b"tbB": 1, b"sUu": 2, b"Iif": 4, b"D": 5, b"lLdT": 8}.items()
@@ -30,6 +31,7 @@ def decode_properties(encoded: bytes) -> Any:
     start = _FLAGS_BYTES
     if not flags & BasicProperties.FLAG_HEADERS:
         return BasicProperties().decode(encoded)
+    # Skip the two properties that may precede the headers: each is a length byte and a text.
     for earlier in (BasicProperties.FLAG_CONTENT_TYPE, BasicProperties.FLAG_CONTENT_ENCODING):
         start += 1 + encoded[start] if flags & earlier else 0
     end = start + _LENGTH.size + _LENGTH.unpack_from(encoded, start)[0]
@@ -59,11 +61,16 @@ def _split_fields(table: bytes) -> Iterator[bytes]:
     """
     start = 0
     while start < len(table):
-        value = start + table[start] + 2
-        kind = table[value - 1] if value <= len(table) else 0
+        # An entry is a length byte, the name, a type letter, and the value.
+        value_start = start + table[start] + 2
+        kind = table[value_start - 1] if value_start <= len(table) else 0
         if kind in _TYPES_WITH_LENGTH:
-            end = value + _LENGTH.size + int.from_bytes(table[value : value + _LENGTH.size])
+            end = (
+                value_start
+                + _LENGTH.size
+                + int.from_bytes(table[value_start : value_start + _LENGTH.size])
+            )
         else:
-            end = value + _VALUE_BYTES.get(kind, len(table))
+            end = value_start + _VALUE_BYTES.get(kind, len(table))
         yield table[start:end]
         start = end

@@ -23,9 +23,10 @@ from tinymlaas.broker.link import Reconnector, SetupStep
 
 Confirmed = Callable[[Exception | None], None]
 _POLL_SECONDS = 0.1
+# The most unconfirmed messages, and bytes of their bodies. Further messages are refused.
 _WAITING = 20_000
 _WAITING_BYTES = 64 * 1024 * 1024
-_ours = uuid.uuid4().hex
+_message_id_prefix = uuid.uuid4().hex
 _numbers = itertools.count()
 
 
@@ -35,7 +36,8 @@ class Message:
 
     It survives a restart of the broker unless `lasting` is False. A repeated message has the same
     `id`. `is_for_quorum` says that only a quorum queue of the farm takes it, so that its confirm
-    shows whether the connection is well. Others may wait for a listener, or need no majority.
+    shows whether the connection is healthy. The confirm of another message shows nothing: it may
+    wait for a listener, or not need the majority of the cluster.
     """
 
     exchange: str
@@ -48,7 +50,7 @@ class Message:
     headers: Mapping[str, Any] = field(default_factory=dict)
     is_for_quorum: bool = False
     # Counted, not random: random bytes take a system call, during which other threads run.
-    id: str = field(default_factory=lambda: f"{_ours}-{next(_numbers):x}")
+    id: str = field(default_factory=lambda: f"{_message_id_prefix}-{next(_numbers):x}")
 
 
 class Publisher(Reconnector):
@@ -67,9 +69,9 @@ class Publisher(Reconnector):
         self._sent: dict[int, str] = {}  # delivery tag to message id; for the link's thread
         self._on_the_way: set[str] = set()  # the ids in `_sent`
         self._quorum_tags: set[int] = set()  # unconfirmed, with `is_for_quorum`
-        self._returned: dict[str, str] = {}
+        self._returned: dict[str, str] = {}  # by message id: why no queue took it
         self._refused: dict[str, str] = {}  # of the ids in `_waiting`: RabbitMQ's reason
-        self._tag = 0
+        self._tag = 0  # the last delivery tag; RabbitMQ numbers a channel's messages from 1
 
     def publish(self, message: Message, confirmed: Confirmed | None = None) -> None:
         """Publish `message`, and call `confirmed` once with None or an error.
@@ -153,9 +155,9 @@ class Publisher(Reconnector):
     def close(self) -> None:
         """Disconnect; messages that are not confirmed get an error."""
         super().close()
-        for name in list(self._waiting):
+        for message_id in list(self._waiting):
             self._settle(
-                name, BrokerUnavailable("the publisher was closed before RabbitMQ answered")
+                message_id, BrokerUnavailable("the publisher was closed before RabbitMQ answered")
             )
 
     def _channel_setup_steps(self) -> Sequence[SetupStep]:
@@ -186,9 +188,9 @@ class Publisher(Reconnector):
         if getattr(reason, "reply_code", None) == ACCESS_REFUSED:
             refusal = str(getattr(reason, "reply_text", reason))
             with self._state:
-                for name in self._on_the_way & self._waiting.keys():
-                    if _is_refusal_about_message(refusal, self._waiting[name][0]):
-                        self._refused[name] = refusal
+                for message_id in self._on_the_way & self._waiting.keys():
+                    if _is_refusal_about_message(refusal, self._waiting[message_id][0]):
+                        self._refused[message_id] = refusal
         super()._on_channel_closed(channel, reason)
 
     def _on_connection_lost(self) -> None:
@@ -250,22 +252,23 @@ class Publisher(Reconnector):
             self._on_work_done()
         self._quorum_tags.difference_update(tags)
         for tag in tags:
-            name = self._sent.pop(tag, None)
-            if name is None:
+            message_id = self._sent.pop(tag, None)
+            if message_id is None:
                 continue
-            self._on_the_way.discard(name)
-            returned = self._returned.pop(name, None)
+            self._on_the_way.discard(message_id)
+            returned = self._returned.pop(message_id, None)
             error: BrokerError | None = None
             if returned is not None:
                 error = NotRouted(f"no queue is bound for the message: {returned}")
             elif isinstance(method, pika.spec.Basic.Nack):
                 error = QueueRefused("RabbitMQ refused the message (is the queue full?)")
-            self._settle(name, error)
+            self._settle(message_id, error)
 
-    def _settle(self, name: str, error: Exception | None) -> None:
+    def _settle(self, message_id: str, error: Exception | None) -> None:
+        """Stop waiting for a message, and call its `confirmed` callback with `error`."""
         with self._state:
-            found = self._waiting.pop(name, None)
-            self._refused.pop(name, None)
+            found = self._waiting.pop(message_id, None)
+            self._refused.pop(message_id, None)
             self._bytes -= len(found[0].body) if found is not None else 0
         if found is not None:
             found[1](error)

@@ -17,18 +17,19 @@ from tinymlaas.contract.job.delivery import DIRECT_REPLY_TO, AckToken, Delivery
 from tinymlaas.contract.patterns import TENANT
 
 REQUESTS_AT_ONCE = 60_000  # unacknowledged at a time; further ones wait in the queue
-_CONTROL = 200
-_EXPIRED = 200
-# the publisher also has results and tasks to send
+_CONTROL_PREFETCH = 200
+_EXPIRED_PREFETCH = 200
+# Unconfirmed copies of `_replace_by_lasting_copy`. Few, as the publisher also sends results and
+# tasks.
 _COPIES_AT_ONCE = 32
 _COPY_SECONDS = 5.0
-_OUTCOMES = 500
-_HEARTBEATS = 500
+_OUTCOME_PREFETCH = 500
+_HEARTBEAT_PREFETCH = 500
 # Recent bodies are kept to publish dead letters with their reason, but none larger than a request
 # may be: tenants can send as many as the broker takes.
 _BODIES = 256
 _BODIES_BYTES = 32 * 1024 * 1024
-_LETTER_BYTES = 1024 * 1024
+_MAX_BODY_BYTES = 1024 * 1024
 _REQUEST_KEY = re.compile(rf"{COMPILE_KEY}\.{TENANT}")
 
 
@@ -63,9 +64,9 @@ class SchedulerSource:
         self._copies = threading.Semaphore(_COPIES_AT_ONCE)
         of_clients = (self._names.requests,)
         subscriptions = [
-            Subscription(self._names.control_queue, _CONTROL, sources=of_clients),
-            Subscription(self._names.outcome_queue, _OUTCOMES),
-            Subscription(self._names.heartbeat_queue, _HEARTBEATS),
+            Subscription(self._names.control_queue, _CONTROL_PREFETCH, sources=of_clients),
+            Subscription(self._names.outcome_queue, _OUTCOME_PREFETCH),
+            Subscription(self._names.heartbeat_queue, _HEARTBEAT_PREFETCH),
         ]
         self._control = Consumer(
             url,
@@ -78,7 +79,7 @@ class SchedulerSource:
         # results and cancellations must not wait behind them.
         wanted = Subscription(self._names.compile_queue, requests_at_once, sources=of_clients)
         dead = Subscription(
-            self._names.expired_queue, _EXPIRED, sources=of_clients, dead_letters=True
+            self._names.expired_queue, _EXPIRED_PREFETCH, sources=of_clients, dead_letters=True
         )
         self._requests = Consumer(url, "scheduler requests", [wanted, dead], beside=self._control)
 
@@ -112,7 +113,7 @@ class SchedulerSource:
         """
 
         def remembered(delivery: Delivery) -> None:
-            if len(delivery.body) <= _LETTER_BYTES:
+            if len(delivery.body) <= _MAX_BODY_BYTES:
                 self._track_delivery(delivery)
             deliver(delivery)
 
@@ -183,11 +184,12 @@ class SchedulerSource:
         """
         key = request.routing_key or ""
         reply = request.reply_to
-        if request.forwarded or not _REQUEST_KEY.fullmatch(key):  # a copy would vouch for its key
+        # Our copy would look as if RabbitMQ had checked the sender's right to its routing key.
+        if request.forwarded or not _REQUEST_KEY.fullmatch(key):
             return False
         if reply == DIRECT_REPLY_TO.rstrip("."):  # RabbitMQ would close our channel
             return False
-        if len(request.body) > _LETTER_BYTES or not self._copies.acquire(timeout=_COPY_SECONDS):
+        if len(request.body) > _MAX_BODY_BYTES or not self._copies.acquire(timeout=_COPY_SECONDS):
             return False
 
         def confirmed(error: Exception | None) -> None:

@@ -20,11 +20,11 @@ Argument = str | int | bool
 # that workers died before they could return it, which is not the task's fault.
 REQUEST_DELIVERIES = 1000
 TASK_DELIVERIES = 12
-_TOKEN_DELIVERIES = 1_000_000_000  # six a minute
-_WAITING = 100_000  # messages in a queue; further ones are refused, and their publishers know
-_DEAD = 100_000
-_SEEN = 10_000
-_SEEN_MILLISECONDS = 60_000
+_TOKEN_DELIVERIES = 1_000_000_000  # the lock's holder gets its message again six times a minute
+_WAITING = 100_000  # the longest queue; further messages are refused, and publishers are told
+_MAX_DEAD_LETTERS = 100_000
+_MAX_HEARTBEATS = 10_000
+_HEARTBEAT_TTL_MILLISECONDS = 60_000
 FINISHER_SECONDS = 60  # then the active scheduler does the work itself
 _FINISHER_DELIVERIES = 3
 _UNUSED_MILLISECONDS = 600_000
@@ -33,7 +33,7 @@ COMPILE_KEY = "compile"
 CANCEL_KEY = "cancel"
 STATUS_KEY = "status"
 OUTCOME_KEY = "outcome"
-SEEN_KEY = "seen"
+SEEN_KEY = "seen"  # workers' heartbeats and progress
 
 
 def sender_routing_key(who: str, what: str) -> str:
@@ -225,8 +225,8 @@ def topology(pools: Iterable[str], names: Names | None = None) -> Topology:
             names.heartbeat_queue,
             "heartbeats and progress of workers; the oldest are dropped",
             # Not a classic queue: while its node is away, no scheduler could be active.
-            _quorum_queue_arguments(REQUEST_DELIVERIES, _SEEN)
-            | {"x-overflow": "drop-head", "x-message-ttl": _SEEN_MILLISECONDS},
+            _quorum_queue_arguments(REQUEST_DELIVERIES, _MAX_HEARTBEATS)
+            | {"x-overflow": "drop-head", "x-message-ttl": _HEARTBEAT_TTL_MILLISECONDS},
         ),
         Queue(
             names.scheduler_lock.token,
@@ -312,7 +312,7 @@ def task_arguments(dead_queue: str, deliveries: int = TASK_DELIVERIES) -> dict[s
 def dead_queue_args() -> dict[str, Argument]:
     """Return the arguments of a queue that keeps dead letters until they are removed."""
     # Each look at a letter is a delivery, so the limit is high.
-    return _quorum_queue_arguments(REQUEST_DELIVERIES, _DEAD)
+    return _quorum_queue_arguments(REQUEST_DELIVERIES, _MAX_DEAD_LETTERS)
 
 
 def _work_args(queue: str, names: Names, deliveries: int, *, single: bool) -> dict[str, Argument]:

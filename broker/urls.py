@@ -12,13 +12,14 @@ from tinymlaas.broker.errors import BrokerError
 
 HEARTBEAT_SECONDS = 10  # the broker closes a connection that is silent for two intervals
 _BLOCKED_SECONDS = 30.0
-# In such a URL, the part before the sign would be read as the host (RFC 3986, 3.2). A slash after a
-# host or a port starts the virtual host, which may contain an @.
+# Matches a URL with an unescaped #, ? or / in its login. The part before that character would be
+# read as the host (RFC 3986, 3.2). A slash after a host or a port is no such case: it starts the
+# virtual host, which may contain an @.
 _UNESCAPED_CREDENTIALS = re.compile(r"[a-z]+://[^@/?#]*([?#]|:(?![0-9]*/)[^@/?#]*/)[^@]*@")
 _AT_SIGN_AFTER_HOST = re.compile(r"[a-z]+://[^/?#]*[/?#].*@")
-# Only before a scheme, as a password may contain these signs.
+# It separates URLs only before a scheme, as a password may contain these characters.
 _URL_SEPARATOR = re.compile(r"[\s,;]+(?=[A-Za-z]+://)")
-_HOSTS = re.compile(r"[a-z]+://([^/]*@)?[^/@]*[\s,;][^/@]*(/|$)")
+_SEVERAL_HOSTS = re.compile(r"[a-z]+://([^/]*@)?[^/@]*[\s,;][^/@]*(/|$)")
 # https://www.rabbitmq.com/docs/uri-query-parameters
 _MECHANISM = "auth_mechanism"
 _VARIABLE_FOR_PARAMETER = {
@@ -52,15 +53,15 @@ class Node:
         """
         import pika
 
-        found = copy.copy(self.parameters)
-        found.host = address
-        found.connection_attempts = 1
-        found.socket_timeout = found.stack_timeout = seconds
-        if (options := found.ssl_options) is not None:
+        parameters = copy.copy(self.parameters)
+        parameters.host = address
+        parameters.connection_attempts = 1
+        parameters.socket_timeout = parameters.stack_timeout = seconds
+        if (options := parameters.ssl_options) is not None:
             context = options.context if self.has_own_tls else _tls_context()
             name = options.server_hostname or self.parameters.host
-            found.ssl_options = pika.SSLOptions(context, name)
-        return found
+            parameters.ssl_options = pika.SSLOptions(context, name)
+        return parameters
 
 
 def split_node_urls(text: str) -> list[str]:
@@ -86,20 +87,20 @@ def parse_node_urls(text: str, name: str) -> list[Node]:
 def _parse_node(url: str, number: int, name: str) -> Node:
     import ssl
 
-    found = _parse_parameters(url)
-    found.heartbeat = HEARTBEAT_SECONDS
-    found.blocked_connection_timeout = _BLOCKED_SECONDS
-    found.client_properties = {"connection_name": name}
-    has_own_tls = found.ssl_options is not None and "ssl_options" in _query(url)
+    parameters = _parse_parameters(url)
+    parameters.heartbeat = HEARTBEAT_SECONDS
+    parameters.blocked_connection_timeout = _BLOCKED_SECONDS
+    parameters.client_properties = {"connection_name": name}
+    has_own_tls = parameters.ssl_options is not None and "ssl_options" in _query(url)
     if has_own_tls:  # its option `protocol` would turn these checks off
-        found.ssl_options.context.verify_mode = ssl.CERT_REQUIRED
-        found.ssl_options.context.check_hostname = True
-    elif found.ssl_options is not None:
+        parameters.ssl_options.context.verify_mode = ssl.CERT_REQUIRED
+        parameters.ssl_options.context.check_hostname = True
+    elif parameters.ssl_options is not None:
         _tls_context()  # a wrong setting is reported now, and not retried
     if _AT_SIGN_AFTER_HOST.match(url):
-        return Node(f"URL {number}", found, True, has_own_tls)
-    host = f"[{found.host}]" if ":" in found.host else found.host
-    return Node(f"{host}:{found.port}", found, False, has_own_tls)
+        return Node(f"URL {number}", parameters, True, has_own_tls)
+    host = f"[{parameters.host}]" if ":" in parameters.host else parameters.host
+    return Node(f"{host}:{parameters.port}", parameters, False, has_own_tls)
 
 
 def _parse_parameters(url: str) -> Any:
@@ -110,7 +111,7 @@ def _parse_parameters(url: str) -> Any:
             "TINYMLAAS_AMQP_URL: write a #, ? or / in the user's name or password as "
             "%23, %3F or %2F"
         )
-    if _HOSTS.match(url):
+    if _SEVERAL_HOSTS.match(url):
         raise BrokerError(
             "TINYMLAAS_AMQP_URL: write a whole URL for each host, like amqp://…@one,amqp://…@two"
         )
@@ -124,7 +125,7 @@ def _parse_parameters(url: str) -> Any:
     try:
         if not url.startswith(("amqp://", "amqps://")):
             raise ValueError
-        found = pika.URLParameters(f"{url.partition('?')[0]}?{urlencode(query)}")
+        parameters = pika.URLParameters(f"{url.partition('?')[0]}?{urlencode(query)}")
     except OSError as error:
         raise BrokerError(
             f"TINYMLAAS_AMQP_URL: the files of its ssl_options cannot be used ({error.strerror})"
@@ -134,8 +135,8 @@ def _parse_parameters(url: str) -> Any:
         # Without the cause, which quotes the URL.
         raise BrokerError(f"TINYMLAAS_AMQP_URL is not an AMQP URL; write it like {form}") from None
     if mechanism == "external":
-        found.credentials = pika.credentials.ExternalCredentials()
-    return found
+        parameters.credentials = pika.credentials.ExternalCredentials()
+    return parameters
 
 
 def _query(url: str) -> dict[str, str]:

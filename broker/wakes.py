@@ -19,7 +19,7 @@ from tinymlaas.broker.topology import Names
 from tinymlaas.contract.fleets.wake import Wake, WakeSent
 
 _WAIT_SECONDS = 2.0
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 _PAUSE_SECONDS = 30.0  # after a failure, so that a series of changes waits only once
 
 
@@ -57,7 +57,7 @@ class WakeSender:
     def _send(self, publisher: Publisher, tenant: str) -> bool:
         seconds = _WAIT_SECONDS + publisher.nodes.failover_seconds
         deadline = time.monotonic() + seconds
-        while not publisher.await_ready(_LOOK_SECONDS):
+        while not publisher.await_ready(_POLL_SECONDS):
             if publisher.nodes.failure is not None or time.monotonic() > deadline:
                 return False
         event = WakeSent(id=secrets.token_hex(8), source="tinymlaas", data=Wake(tenant=tenant))

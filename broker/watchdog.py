@@ -93,6 +93,7 @@ class Watchdog:
 
     def _measure_traffic(self) -> Traffic:
         connection = self._connection
+        # The frames received, except the answers to probes.
         answers = connection.channel_frames - self._probes
         unsent_bytes = connection._get_write_buffer_size()
         is_downloading = connection.bytes_received - self._received_bytes >= _MIN_DOWNLOAD_BYTES

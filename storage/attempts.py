@@ -14,7 +14,7 @@ from collections.abc import Callable
 ANSWER_SECONDS = (3.0, 6.0, 10.0, 15.0)  # for each attempt, while the store is quick
 MAX_ANSWER_SECONDS = 30.0
 _LATENCY_MARGIN = 2.0
-_LATENCY_DECAY = 0.9  # at each quicker answer
+_LATENCY_DECAY = 0.9  # the remembered latency shrinks by this factor at each quicker answer
 _LATENCY_MEMORY_SECONDS = 300.0
 _FIRST_PAUSE_SECONDS = 0.05
 _FIRST_THROTTLED_PAUSE_SECONDS = 1.0  # both as in botocore's standard mode
@@ -47,8 +47,8 @@ class StoreAttempts:
         """Return how long an attempt waits for the answer to a small request."""
         if self._has_given_up and attempt >= len(ANSWER_SECONDS):
             return MAX_ANSWER_SECONDS  # the store may be slower than any attempt so far
-        usual = ANSWER_SECONDS[min(attempt, len(ANSWER_SECONDS)) - 1]
-        return max(usual, min(_LATENCY_MARGIN * self.latency, MAX_ANSWER_SECONDS))
+        base_seconds = ANSWER_SECONDS[min(attempt, len(ANSWER_SECONDS)) - 1]
+        return max(base_seconds, min(_LATENCY_MARGIN * self.latency, MAX_ANSWER_SECONDS))
 
     def pause_after(
         self, attempt: int, jitter: float, *, is_throttled: bool = False

@@ -104,8 +104,8 @@ def restore(store: ObjectStore, name: str, folder: Path) -> CopyReport:
             f"use another backup, or remove their lines from {folder / CHECKSUMS}"
         )
     # A running farm must not find a document before the content and pages that it names.
-    named = {key for key in digests if _is_content(key) or key.path.endswith(".jsonl")}
-    sizes = dict(_map(write, named)) | dict(_map(write, digests.keys() - named))
+    referenced = {key for key in digests if _is_content(key) or key.path.endswith(".jsonl")}
+    sizes = dict(_map(write, referenced)) | dict(_map(write, digests.keys() - referenced))
     written = [size for size in sizes.values() if size is not None]
     return CopyReport(
         store=name,
@@ -128,21 +128,22 @@ class _Backup:
 
     def copy(self, wanted: Iterable[Key]) -> bool:
         """Copy the `wanted` objects; return False if one of them is gone."""
-        whole = True
+        is_complete = True
         for key, found in _map(self._copy, (each for each in wanted if each not in self.digests)):
             if found is None:
-                whole = False
+                is_complete = False
             else:
                 self.digests[key], size = found
                 self.bytes += size
-        return whole
+        return is_complete
 
     def copy_current_version(self, document: PagedDocument[Any, Any]) -> None:
         """Copy one version of a document with all its pages, which a new version may delete."""
         for _ in range(TRIES):
             try:
                 wanted = document.current_keys()
-                if self.copy(wanted) or wanted == document.current_keys():  # or a page is lost
+                # If a page is missing from an unchanged version, it is lost: a retry cannot help.
+                if self.copy(wanted) or wanted == document.current_keys():
                     return
             except BadDocument:  # it was copied as it is
                 return
@@ -168,7 +169,10 @@ def _is_content(key: Key) -> bool:
 
 
 def _map(work: Callable[[Key], T], wanted: Iterable[Key]) -> Iterator[tuple[Key, T]]:
-    """Yield each key with its result. A pool that is given all at once makes a future for each."""
+    """Yield each key with the result of `work` for it, computed on several threads.
+
+    The keys go in batches, since `pool.map` creates a future for every item at once.
+    """
     rest = iter(wanted)
     with ThreadPoolExecutor(_AT_ONCE) as pool:
         while batch := list(islice(rest, _BATCH)):

@@ -82,7 +82,8 @@ class DirectoryStore:
     def replace(self, key: Key, old: bytes, new: bytes) -> bool:
         """Store `new` in the directory if `key` holds `old`; return whether it was written.
 
-        This takes two steps, which suffices since no write to a folder comes late.
+        Reading and writing are separate steps. That suffices because a folder, unlike a server,
+        never carries out a write after its caller has given up.
         """
         with contextlib.suppress(ObjectNotFound):
             if self.get(key) == old:

@@ -52,25 +52,28 @@ def plan_erasure(store: S3Store, tenant: str, now: datetime) -> ErasurePlan:
         StoreError: the store cannot be read.
     """
     index = _SharedObjectIndex(store, tenant, now - _UNFINISHED)
+    # `used` is what other tenants need, and must therefore stay.
     used = set(_reachable_digests(index.others, index.refs_of))
-    naming: dict[bytes, _Digests] = defaultdict(set)
+    referrers: dict[bytes, _Digests] = defaultdict(set)
     for digest in index.shared.keys() - used:
         for named in index.refs_of(digest):
-            naming[named].add(digest)
+            referrers[named].add(digest)
     # An unfinished job has no record yet, and may use anything that was made from its files.
-    wanted = {digest for upload in index.unrecorded for digest in naming[upload]}
-    wanted = wanted.union(*(each for each in index.records if each & index.unrecorded))
-    used.update(_reachable_digests(wanted, index.refs_of, used | index.uploads))
+    pending = {digest for upload in index.unrecorded for digest in referrers[upload]}
+    pending = pending.union(*(each for each in index.records if each & index.unrecorded))
+    used.update(_reachable_digests(pending, index.refs_of, used | index.uploads))
     seeds = index.own.union(*index.records)
-    doomed = _reachable_digests(seeds, lambda digest: index.refs_of(digest) | naming[digest], used)
+    to_delete = _reachable_digests(
+        seeds, lambda digest: index.refs_of(digest) | referrers[digest], used
+    )
     common = index.objects(sorted(used.intersection(_reachable_digests(seeds, index.refs_of))))
     steps = tuple(info for info in common if keys.is_step_result(info.key))
     kept = tuple(info for info in common if not keys.is_step_result(info.key))
     own = {
         path: size for prefix in keys.tenant_prefixes(tenant) for path, size in store.paths(prefix)
     }
-    # The last found first: an interrupted run leaves the way to all that remains.
-    return ErasurePlan(tenant, own, steps + index.objects(reversed(doomed)), kept)
+    # Delete in the reverse order of discovery, so that a repeated run can still reach the rest.
+    return ErasurePlan(tenant, own, steps + index.objects(reversed(to_delete)), kept)
 
 
 def erase(store: S3Store, shown: ErasurePlan, now: datetime) -> ErasurePlan:
@@ -137,8 +140,13 @@ def _reachable_digests(
 class _SharedObjectIndex:
     """The bucket's shared objects by digest, and the digests that tenants refer to.
 
-    Of the tenant to erase: its `uploads`, all digests in its `own` keys, and those in each of its
-    `records`. Of the `others`: all of these together, and their recent `unrecorded` uploads.
+    Attributes:
+        shared: The objects that name no tenant, by the first digest in their key.
+        uploads: The digests of the files that the tenant to erase has uploaded.
+        own: The digests in that tenant's keys.
+        records: For each of that tenant's job records, the digests in it.
+        others: The digests in the keys and job records of all other tenants.
+        unrecorded: Other tenants' recent uploads that no later job record names.
     """
 
     def __init__(self, store: S3Store, tenant: str, recent: datetime) -> None:
@@ -158,7 +166,8 @@ class _SharedObjectIndex:
             if key.path.startswith(keys.JOBS):
                 records[key] = written
             elif digest and owner is None:
-                # All races on a core have its digest, and nothing else in common.
+                # The records of races on one core share its digest but are unrelated, so each is
+                # filed under its whole path.
                 self.shared[key.path.encode() if key.path.startswith(_RACES) else digest] += [info]
             elif digest and owner is not None:
                 (self.own if owner == tenant else self.others).add(digest)

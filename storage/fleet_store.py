@@ -106,15 +106,15 @@ def _device_tags(device: DeviceStatus) -> Iterator[str]:
         yield f"{RUNS}{device.facts.version} {device.facts.module}"
 
 
-_OF_ENROLMENT = Format(Enrolment, DeviceEntry, _split_enrolment, _join_enrolment, _entry_tags)
-_OF_IDENTITIES: Format[PskIdentityIndex, IdentityHolders] = Format(
+_ENROLMENT_FORMAT = Format(Enrolment, DeviceEntry, _split_enrolment, _join_enrolment, _entry_tags)
+_IDENTITIES_FORMAT: Format[PskIdentityIndex, IdentityHolders] = Format(
     PskIdentityIndex,
     IdentityHolders,
     lambda whole: (PskIdentityIndex(), whole.devices),
     lambda _, rows: PskIdentityIndex(devices=rows),
     lambda row: [IDENTIFIED] * len(row.names),
 )
-_OF_DEVICES: Format[DeviceList, DeviceStatus] = Format(
+_DEVICES_FORMAT: Format[DeviceList, DeviceStatus] = Format(
     DeviceList,
     DeviceStatus,
     lambda whole: (
@@ -124,7 +124,7 @@ _OF_DEVICES: Format[DeviceList, DeviceStatus] = Format(
     lambda head, rows: head.model_copy(update={"devices": tuple(rows.values())}),
     _device_tags,
 )
-_OF_STATUS: Format[RolloutStatus, DeviceProgress] = Format(
+_STATUS_FORMAT: Format[RolloutStatus, DeviceProgress] = Format(
     RolloutStatus,
     DeviceProgress,
     lambda whole: (whole.model_copy(update={"progress": {}}), whole.progress),
@@ -161,12 +161,14 @@ class FleetStore:
         self._pins = PinStore(store, tenant)
         self._root = root = f"{FLEETS}{tenant}/"
         self.enrolled = PagedDocument(
-            store, root + _ENROLMENT, f"{root}pages/enrolment/", _OF_ENROLMENT
+            store, root + _ENROLMENT, f"{root}pages/enrolment/", _ENROLMENT_FORMAT
         )
         self.identities = PagedDocument(
-            store, f"{root}identities/", f"{root}pages/identities/", _OF_IDENTITIES
+            store, f"{root}identities/", f"{root}pages/identities/", _IDENTITIES_FORMAT
         )
-        self.listed = PagedDocument(store, f"{root}devices/", f"{root}pages/devices/", _OF_DEVICES)
+        self.listed = PagedDocument(
+            store, f"{root}devices/", f"{root}pages/devices/", _DEVICES_FORMAT
+        )
 
     def read_inbox(self) -> DeviceServerInbox:
         """Return the enrolment's version and each rollout's command count, as clients
@@ -211,7 +213,7 @@ class FleetStore:
         """Return all devices that a server has written; none if no server ever did."""
         version = self.listed.current()
         head = version.head if version else DeviceList()
-        return _OF_DEVICES.join(head, dict(self.listed.rows(version)))
+        return _DEVICES_FORMAT.join(head, dict(self.listed.rows(version)))
 
     def read_header(self) -> DeviceList:
         """Return which server wrote the list of devices, and when, without the devices."""
@@ -220,7 +222,7 @@ class FleetStore:
 
     def write_devices(self, devices: DeviceList, gone: Iterable[str] = ()) -> int:
         """Store these devices and remove those `gone`; return the version of the list."""
-        head, rows = _OF_DEVICES.split(devices)
+        head, rows = _DEVICES_FORMAT.split(devices)
         return self.listed.write(head, {**dict.fromkeys(gone), **rows})
 
     def put_image(self, data: bytes) -> str:
@@ -268,9 +270,12 @@ class FleetStore:
     def report_keys(self, after: Key | None = None) -> list[Key]:
         """Return the keys of all stored reports; those of one device are in their order.
 
-        They begin with the device `after` that of an earlier report, and wrap around.
+        The list begins with the device that follows the one of the report `after`, and wraps
+        around, so that devices take turns.
         """
         keys = [info.key for info in self._store.list(f"{self._root}reports/")]
+        # Without its last four parts, a key names only the device. The sort is stable, and moves
+        # the devices up to `last` to the end.
         last = after.path.rsplit(".", 4)[0] if after else ""
         return sorted(keys, key=lambda key: key.path.rsplit(".", 4)[0] <= last)
 
@@ -316,7 +321,7 @@ class FleetStore:
     def status_of(self, rollout: int) -> PagedDocument[RolloutStatus, DeviceProgress]:
         """Return a rollout's status; it has no version until a server has seen its order."""
         folders = (f"{self._root}{part}status/{rollout:010}/" for part in ("", "pages/"))
-        return PagedDocument(self._store, next(folders), next(folders), _OF_STATUS)
+        return PagedDocument(self._store, next(folders), next(folders), _STATUS_FORMAT)
 
     def paged_documents(self) -> list[PagedDocument[Any, Any]]:
         """Return all of the fleet's documents that may have pages."""
@@ -327,13 +332,13 @@ class FleetStore:
         """Return a rollout's status with all devices; None until a server has seen its order."""
         document = self.status_of(rollout)
         version = document.current()
-        return _OF_STATUS.join(version.head, dict(document.rows(version))) if version else None
+        return _STATUS_FORMAT.join(version.head, dict(document.rows(version))) if version else None
 
     def write_status(self, status: RolloutStatus, gone: Iterable[str] = ()) -> None:
         """Store a rollout's state and the given devices' progress, and remove the
         devices `gone`.
         """
-        head, rows = _OF_STATUS.split(status)
+        head, rows = _STATUS_FORMAT.split(status)
         self.status_of(parse_number(status.rollout_id)).write(head, {**dict.fromkeys(gone), **rows})
 
     def delete_rollout(self, order: RolloutOrder) -> None:
@@ -345,7 +350,8 @@ class FleetStore:
             with contextlib.suppress(ObjectNotFound, ObjectDamaged):
                 self._pins.add_image(self.read_image(each.digest), f"rollout {order.rollout_id}")
         number = parse_number(order.rollout_id)
-        spare = order.digests
+        unused_images = order.digests
+        # Keep the highest deleted number, so that `next_rollout_number` never reuses one.
         self._store.put_if_absent(Key(f"{self._root}deleted/{number:010}.json"), b"{}")
         for info in list(self._store.list(f"{self._root}deleted/"))[:-1]:
             self._store.delete(info.key)
@@ -359,8 +365,8 @@ class FleetStore:
         with contextlib.suppress(BadDocument):  # that order may have any of the images
             for other in self.read_inbox().rollouts:
                 with contextlib.suppress(ObjectNotFound):
-                    spare -= self.read_rollout_order(other).digests
-            for digest in spare:
+                    unused_images -= self.read_rollout_order(other).digests
+            for digest in unused_images:
                 self._store.delete(self._image_key(digest))
 
     def _key_lists(self) -> list[ObjectInfo]:
@@ -382,4 +388,5 @@ class FleetStore:
 
 
 def _key_numbers(info: ObjectInfo) -> list[int]:
+    """Return the numbers in an object's file name, such as [3, 1] for ``003.001.json``."""
     return [int(part) for part in info.key.path.rpartition("/")[2].split(".")[:-1]]

@@ -28,7 +28,7 @@ from tinymlaas.storage.outage import AWAY, StoreOutageDetector
 PEER_SECONDS = 10.0  # for which a peer's report counts
 _REPEAT_SECONDS = 2.0  # between two probes or reports; also how long a request hangs before a probe
 _PROBE_SECONDS = 5.0  # allows for one dead connection
-_SECOND_PROBE_SECONDS = 3.0
+_SECOND_PROBE_SECONDS = 3.0  # for the probe after a peer's answer, before we count as cut off
 _MAX_PROBE_SECONDS = 90.0
 _BUSY_PROBE_FACTOR = 3  # a probe may take so much longer while other requests are answered
 _STUCK_SECONDS = 10.0  # how long one request may hang among answered ones before a probe
@@ -61,8 +61,8 @@ class StoreHealth(StoreOutageDetector):
         self._lock = threading.RLock()
         self._fault: str | None = None
         self.was_refused = False  # since the last probe that passed
-        self._has_doubt = False
-        self._is_asked = False
+        self._has_doubt = False  # a request has failed since the last probe began
+        self._is_asked = False  # a peer has said since then that it lacks the store
         self._is_probing = False
         self._probe_seconds = _PROBE_SECONDS
         self._ticked_at = now()
@@ -72,8 +72,11 @@ class StoreHealth(StoreOutageDetector):
         self._answered_at = -math.inf
         self._folders_passed_at = -math.inf
         self._slow_since = math.inf
+        # The start and the latest report of the current run of reports that a peer lacks the store.
+        # A pause of `PEER_SECONDS` ends a run.
         self._first_asked_at = -math.inf
         self._last_asked_at = -math.inf
+        # The same for reports that a peer has the store, while this process lacks it.
         self._first_peer_at = -math.inf
         self._last_peer_at = -math.inf
 
@@ -149,15 +152,21 @@ class StoreHealth(StoreOutageDetector):
         return self._probe_seconds > _PROBE_SECONDS
 
     def _is_probe_overdue(self, now: float) -> bool:
-        """Answers to other requests buy a probe time, but not for ever: they may all be small."""
+        """Return whether the running probe has taken so long that it counts as failed.
+
+        It gets more time while other requests are answered, but only up to a limit: the link may
+        pass only small requests.
+        """
         waited = now - max(self._probed_at, self._resumed_at)
         is_silent = min(waited, now - self._answered_at) > self._probe_seconds
         return is_silent or waited > _BUSY_PROBE_FACTOR * self._probe_seconds
 
     def _offers_slow_store(self, now: float) -> bool:
-        """Return whether a peer has asked for so long that it cannot be just as slow as we are.
+        """Return whether to tell peers that we have the store, although it answers slowly.
 
-        The offer has gaps, in which a peer returns whose link has been mended and is as slow.
+        We do so once a peer has lacked the store for longer than our probe may take, so that it
+        cannot be merely as slow as we are. The offer pauses regularly. That lets a peer take work
+        again whose link has been mended but is slow too.
         """
         if not self._is_slow or now - self._last_asked_at >= PEER_SECONDS:
             return False

@@ -131,9 +131,11 @@ def _new_segments(lines: Iterable[EndLine]) -> Iterator[tuple[str, keys.HistoryS
         labels = (_label_index(*pair) for pair in line.labels.items())
         for name in (_ALL, line.state.value, _board_index(line.board), *labels):
             indexes[name].append(entry)
+    # False sorts before True, so `_ALL` comes last.
     for name in sorted(indexes, key=_ALL.__eq__):
         for part in _split_into_segments(indexes[name]):
             data = b"".join(text for _, text in part)
+            # The entries are (end time, line), the latest first.
             facts = keys.HistorySegment(part[0][0], part[0][0] - part[-1][0], len(part))
             yield name, facts, data
 
@@ -173,45 +175,47 @@ def read_history_page(
     if wanted.until is not None:
         until = Position(_epoch_microseconds(wanted.until), "")
         before = min(until, before or until)
-    found = _PageCollector(wanted, before, most)
-    found.add(recent)
+    collector = _PageCollector(wanted, before, most)
+    collector.add(recent)
     if store is None:
-        return found.to_page()
+        return collector.to_page()
     latest = None if before is None else before.microseconds
     listed = (_segments(store, tenant, name, latest, wanted.since) for name in _indexes_for(wanted))
-    waiting: list[keys.Key] = []
+    to_read: list[keys.Key] = []
     lines = segments = waiting_lines = 0
-    copies: dict[bytes, bytes] = {}
-    unread = None
+    copies: dict[bytes, bytes] = {}  # of earlier segments, from the segment that was read last
+    unread = None  # where the page stops early, if it does
     with ThreadPoolExecutor(_AT_ONCE, "history") as pool:
 
         def read_waiting() -> None:
-            for own, others in pool.map(partial(_read_segment, store), waiting):
-                found.add(_parse_summaries(own))
+            for own, others in pool.map(partial(_read_segment, store), to_read):
+                collector.add(_parse_summaries(own))
                 copies.clear()
                 copies.update(others)
-            waiting.clear()
+            to_read.clear()
 
         # Every segment that is still to come is no later than the present one.
-        for facts, key in merge(*listed, reverse=True):
-            if found.is_full_after(facts.latest):
+        for segment, key in merge(*listed, reverse=True):
+            if collector.is_full_after(segment.latest):
                 break
-            spent = lines >= _MAX_LINES or segments >= _MAX_SEGMENTS
-            if spent and (latest is None or facts.latest < latest):
-                unread = Position(facts.latest, _AFTER_ALL_IDS)
+            is_over_budget = lines >= _MAX_LINES or segments >= _MAX_SEGMENTS
+            if is_over_budget and (latest is None or segment.latest < latest):
+                unread = Position(segment.latest, _AFTER_ALL_IDS)
                 break
-            lines = lines + facts.lines
+            lines = lines + segment.lines
             segments = segments + 1
             if (copy := copies.get(_segment_file_name(key))) is not None:
-                found.add(_parse_summaries(copy))
+                collector.add(_parse_summaries(copy))
                 continue
-            waiting.append(key)
-            waiting_lines += facts.lines
-            if segments == 1 or copies or len(waiting) == _AT_ONCE or waiting_lines > most:
+            to_read.append(key)
+            waiting_lines += segment.lines
+            # Read at once if the segment is likely to hold copies of the next ones. Otherwise
+            # collect several, to read them in parallel.
+            if segments == 1 or copies or len(to_read) == _AT_ONCE or waiting_lines > most:
                 read_waiting()
                 waiting_lines = 0
         read_waiting()
-    return found.to_page(unread)
+    return collector.to_page(unread)
 
 
 class _PageCollector:
@@ -236,13 +240,14 @@ class _PageCollector:
         ]
 
     def is_full_after(self, microseconds: int) -> bool:
+        """Return whether the page is filled with jobs that all ended after this time."""
         return len(self._lines) > self._most and self._lines[-1][0].microseconds > microseconds
 
     def to_page(self, unread: Position | None = None) -> Page:
         """Return the collected jobs as a page. History older than `unread` has not been read."""
-        sure = [pair for pair in self._lines if unread is None or pair[0] > unread]
-        following = sure[self._most - 1][0] if len(sure) > self._most else unread
-        return Page(tuple(line for _, line in sure[: self._most]), following)
+        complete = [pair for pair in self._lines if unread is None or pair[0] > unread]
+        following = complete[self._most - 1][0] if len(complete) > self._most else unread
+        return Page(tuple(line for _, line in complete[: self._most]), following)
 
 
 def _indexes_for(wanted: JobFilter) -> list[str]:

@@ -1,4 +1,4 @@
-"""Shortens one task's way through a distant store."""
+"""Speeds up one task's requests to a distant store, by caching them and overlapping them."""
 
 from __future__ import annotations
 
@@ -35,6 +35,8 @@ class OverlappingStore:
         self._contents = RecentValues[Key, bytes](_CACHE_BYTES)
         self._reads: dict[Key, Future[bytes]] = {}
         self._writes: dict[Key, Future[object]] = {}
+        # Objects that the task has read and then put. Writing them again only resets their age for
+        # `gc`, so it is put off until the next change or `flush`, which moves them to `_renewals`.
         self._unrenewed: dict[Key, bytes] = {}
         self._renewals: dict[Key, Future[object]] = {}
 
@@ -55,7 +57,7 @@ class OverlappingStore:
     def put(self, key: Key, data: bytes) -> None:
         """Start storing `data`, unless this task has written it.
 
-        If the task has read it, the write only renews its age for `gc`, and accompanies the next.
+        If the task has read it, the write only resets its age for `gc`, and is put off.
         """
         if self._contents.get(key) == data:
             if not (self._is_new_model or key in self._writes or key in self._renewals):

@@ -1,8 +1,8 @@
 """Stores a document with many named rows, so that a row is read or changed without the others.
 
 Objects are immutable, so the document is a series of numbered objects, and the highest is current.
-A small document is that object itself, as all versions read it. A large one is an index of pages
-instead, each a run of rows in the order of their names; a change writes only its own pages anew.
+A small document is that object itself, which every release can read. A large one is an index of
+pages instead, each a run of rows in the order of their names; a change rewrites only its own pages.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class _Index(Model):
     pages: list[str]
 
 
-_INDEX = b'{"devices":"paged"'
+_INDEX_START = b'{"devices":"paged"'
 
 
 @dataclass(frozen=True)
@@ -98,7 +98,7 @@ def sort_key(name: str) -> tuple[str, str]:
 
 
 def parse_object(key: Key, data: bytes, kind: type[M]) -> M:
-    """Parse a stored object as the model class `kind`. Raises Unreadable if that fails."""
+    """Parse a stored object as the model class `kind`. Raises BadDocument if that fails."""
     try:
         return wire.parse_stored(data, kind)
     except ValidationError as error:
@@ -215,7 +215,7 @@ class PagedDocument(Generic[M, R]):
 
     def _parse_version(self, key: Key, data: bytes) -> Version[M, R]:
         form = self._form
-        if data.startswith(_INDEX):
+        if data.startswith(_INDEX_START):
             index = parse_object(key, data, _Index)
             head = parse_object(key, json.dumps(index.head).encode(), form.document)
             return Version(_version_of(key), head, index.count, index.tags, index.pages, {})
@@ -272,6 +272,7 @@ class PagedDocument(Generic[M, R]):
         old = old or Version(0, head, 0, {}, [], {})
         document: Model
         pages: list[str] = []
+        # An inline document is written anew from all its rows, as if the old one were empty.
         if not old.pages:
             kept = {name: row for name, row in {**old.inline, **rows}.items() if row is not None}
             old = Version(old.number, head, 0, {}, [], {})
@@ -291,10 +292,11 @@ class PagedDocument(Generic[M, R]):
             # A listing is not a snapshot: one that misses the new version must find the old one.
             for info in list(self._store.list(self._folder))[:-2]:
                 self._store.delete(info.key)
-        spare = [self._page_key(page) for page in {*old.pages} ^ {*pages}]
-        if old.number % _SWEEP_EVERY == 0 and pages:  # those of writers that were killed
-            spare = [info.key for info in self._store.list(self._page_folder)]
-        self._delete_unused_pages(spare)
+        # The replaced pages are unused if this write has won, and the new pages if it has lost.
+        maybe_unused = [self._page_key(page) for page in {*old.pages} ^ {*pages}]
+        if old.number % _SWEEP_EVERY == 0 and pages:  # also find the pages of killed writers
+            maybe_unused = [info.key for info in self._store.list(self._page_folder)]
+        self._delete_unused_pages(maybe_unused)
         return written
 
     def _write_pages(self, old: Version[M, R], head: M, rows: Mapping[str, R | None]) -> _Index:
@@ -305,16 +307,19 @@ class PagedDocument(Generic[M, R]):
             return self._rewrite_page(page, {name: rows[name] for name in item[1]}, old.number + 1)
 
         changes = _group_names_by_page(old.pages, rows)
+        # Each old page has a slot, since it may be replaced by several pages or by none.
         pages = [[page] for page in old.pages] or [[]]
         counts = Counter[str | None](old.tags)
-        for at, (made, more) in zip(changes, _map(rewrite, list(changes.items())), strict=True):
-            pages[at] = made
-            counts.update(more)
+        for at, (new_pages, count_changes) in zip(
+            changes, _map(rewrite, list(changes.items())), strict=True
+        ):
+            pages[at] = new_pages
+            counts.update(count_changes)
         return _Index(
             head=head.model_dump(mode="json"),
             count=old.count + counts[None],
             tags={tag: count for tag, count in counts.items() if tag is not None and count},
-            pages=[page for made in pages for page in made],
+            pages=[page for new_pages in pages for page in new_pages],
         )
 
     def _rewrite_page(
@@ -327,7 +332,7 @@ class PagedDocument(Generic[M, R]):
         key, before = self._fetch(page) if page else (Key(f"{self._folder}{number:010}.json"), b"")
         lines = _parse_page_rows(before)
         counts = Counter[str | None]()
-        grown = False
+        has_new_name = False
         tags = self._form.tags
         size = len(lines)
         for name, row in rows.items():
@@ -337,22 +342,24 @@ class PagedDocument(Generic[M, R]):
             if row is None:
                 lines.pop(quoted, None)
                 continue
-            grown |= quoted not in lines
+            has_new_name |= quoted not in lines
             lines[quoted] = row.model_dump_json(exclude_defaults=True).encode()
             counts.update(tags(row) if tags else ())
         counts[None] = len(lines) - size
         order = (
-            sorted(lines, key=lambda each: sort_key(_decode_name(key, each))) if grown else lines
+            sorted(lines, key=lambda each: sort_key(_decode_name(key, each)))
+            if has_new_name
+            else lines
         )
         whole = [b"%b\t%b\n" % (quoted, lines[quoted]) for quoted in order]
         if page and b"".join(whole) == before:
             return [page], counts
-        made = []
+        new_pages = []
         for data in _split_into_pages(whole):
             first = _decode_name(key, data[: data.index(b"\t")])
-            made.append(f"{number:010}.{secrets.token_hex(6)} {first}")
-            self._store.put_if_absent(self._page_key(made[-1]), data)
-        return made, counts
+            new_pages.append(f"{number:010}.{secrets.token_hex(6)} {first}")
+            self._store.put_if_absent(self._page_key(new_pages[-1]), data)
+        return new_pages, counts
 
     def _delete_unused_pages(self, pages: list[Key]) -> None:
         """Delete those of a document's `pages` that no current or future version can refer to."""
@@ -379,6 +386,7 @@ def _split_into_pages(lines: list[bytes]) -> Iterator[bytes]:
     begin = size = 0
     for at, line in enumerate(lines, 1):
         size += len(line)
+        # The divisor is the number of pages, rounded up.
         if size >= total / -(-total // _PAGE_BYTES) or at == len(lines):
             yield b"".join(lines[begin:at])
             begin = at
@@ -393,15 +401,20 @@ def _find_page_index(pages: list[str], name: str) -> int:
 
 
 def _group_names_by_page(pages: list[str], names: Iterable[str]) -> dict[int, list[str]]:
-    found: dict[int, list[str]] = defaultdict(list)
-    at = 0
-    end = None
+    """Return `names` by the index of the page that each belongs in."""
+    groups: dict[int, list[str]] = defaultdict(list)
+    next_page = 0
+    next_page_start = None
+    # The names are sorted, so a search is needed only when one lies beyond the current page. The
+    # second item of a sort key is the name itself.
     for key in sorted(map(sort_key, names)):
-        if at < len(pages) and (end is None or key >= end):
-            at = _find_page_index(pages, key[1]) + 1
-            end = sort_key(pages[at].partition(" ")[2]) if at < len(pages) else None
-        found[max(at - 1, 0)].append(key[1])
-    return found
+        if next_page < len(pages) and (next_page_start is None or key >= next_page_start):
+            next_page = _find_page_index(pages, key[1]) + 1
+            next_page_start = (
+                sort_key(pages[next_page].partition(" ")[2]) if next_page < len(pages) else None
+            )
+        groups[max(next_page - 1, 0)].append(key[1])
+    return groups
 
 
 def _parse_page_rows(page: bytes) -> dict[bytes, bytes]:

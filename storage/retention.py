@@ -48,7 +48,7 @@ _MODULES = "modules/"
 _QUANTISATIONS = "quantisations/"
 # Objects that are checked and then deleted together. A pin or a write in between comes too late.
 _BATCH = 250
-_RUNNING = timedelta(hours=6)  # the job of a younger upload may not have ended
+_MAX_JOB_DURATION = timedelta(hours=6)  # the job of a younger upload may not have ended
 _UPLOAD = re.compile(rf"{TENANTS}[^/]+/blobs/")
 
 
@@ -98,6 +98,7 @@ def _retention_timestamp(key: Key, written: datetime) -> datetime:
 
 
 def _latest_ledgers(keys: Iterable[Key]) -> set[Key]:
+    """Return each tenant's latest usage record: in the dictionary, the last of a folder wins."""
     versions = sorted(filter(ledger_number, keys), key=ledger_number)
     return set({key.path.rpartition("/")[0]: key for key in versions}.values())
 
@@ -111,7 +112,9 @@ def _keys_to_keep(
     references = _ReferenceCollector(store, ages)
     references.follow(recent - permanent)
     references.follow_pinned(find_pinned(store, ages, images))
-    running = (key for key in recent if _UPLOAD.match(key.path) and now - ages[key] < _RUNNING)
+    running = (
+        key for key in recent if _UPLOAD.match(key.path) and now - ages[key] < _MAX_JOB_DURATION
+    )
     references.follow(_find_derived_objects(store, ages, references.needed, running))
     references.follow_origins(key for key in ages if key.path.startswith(_QUANTISATIONS))
     return references.needed | recent | {key for key in permanent if not _is_webhook_delivery(key)}
@@ -123,8 +126,9 @@ class _ReferenceCollector:
     def __init__(self, store: AgedStore, listed: Iterable[Key]) -> None:
         self._store = store
         self.needed: set[Key] = set()
-        self._visited: dict[str | None, set[Key]] = defaultdict(set)  # by whose pins; None: by age
-        self.under: dict[bytes, set[Key]] = defaultdict(set)
+        # By the tenant whose pins keep them. Under None are those that are kept without a pin.
+        self._visited: dict[str | None, set[Key]] = defaultdict(set)
+        self.under: dict[bytes, set[Key]] = defaultdict(set)  # by the first digest in the key
         self._signed: set[bytes] = set()
         for key in listed:
             if layout.parse_pin_key(key) is None and not layout.is_step_result(key):
@@ -292,25 +296,27 @@ def _remove_all(
 
 
 def _still_old(store: AgedStore, keys: Iterable[Key], limit: datetime) -> Iterator[list[Key]]:
-    """Yield in batches those `keys` that were not rewritten, by a listing that has just got there.
+    """Yield in batches those `keys` that have not been rewritten meanwhile.
 
-    The files of a module are in one batch. Tenants' copies go first: only they can be pinned.
+    A new listing gives their ages, and a batch is yielded soon after its first key was listed, so
+    that the ages are current. The files of a module are in one batch. Tenants' copies go first:
+    only they can be pinned.
     """
     wanted = set(keys)
     size = _BATCH if isinstance(store, BatchStore) else 1
     for folder in sorted({key.path.partition("/")[0] for key in wanted}, reverse=True):
         batch: list[Key] = []
-        waited = 0
+        listed_since_first = 0
         listed = ((info.key, written) for info, written in store.list_dated(f"{folder}/"))
         for _, group in groupby(listed, lambda pair: module_of(pair[0]) or pair[0]):
             for key, written in group:
                 if key in wanted and _retention_timestamp(key, written) < limit:
                     batch.append(key)
-                waited += bool(batch)
-            if waited >= size:
+                listed_since_first += bool(batch)
+            if listed_since_first >= size:
                 yield batch
                 batch = []
-                waited = 0
+                listed_since_first = 0
         if batch:
             yield batch
 

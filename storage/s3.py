@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 PART_BYTES = 16 << 20  # S3 asks for 5 MiB at least in all parts but the last
 _PARTS_AT_ONCE = 4
 _PIECE_BYTES = 64 << 10
-_SECRET = secrets.token_bytes(32)
+_WRITE_ID_KEY = secrets.token_bytes(32)
 _writes = itertools.count()
 _CONFLICT_TRIES = 8
 _CONFLICT_SECONDS = 0.05
@@ -54,8 +54,8 @@ _READ_TRIES = 3
 _FIRST_PAGE_KEYS = 16
 _MAX_PAGE_KEYS = 1000
 _PLAIN_PATH = re.compile("[!-~]+")  # the XML of a batch cannot hold every name
-_WRITER = "writer"
-_HIDDEN = (
+_WRITER = "writer"  # the metadata field that holds the id of a conditional write
+_FORBIDDEN_AS_MISSING = (
     "S3 answered HTTP 403 for %s, which is treated as missing. If the object exists, this "
     "role may not read it; grant it s3:ListBucket, as 'tinymlaas farm roles' prints"
 )
@@ -128,9 +128,8 @@ class S3Store:
         self.bucket = where.bucket
         self.prefix = where.prefix
         self._part_bytes = part_bytes
-        self.lend: Callable[[], TemporaryCredentials | None] = lambda: (
-            None
-        )  # see `S3ClientFactory.credentials_for_child`
+        # `open_s3` sets this to `S3ClientFactory.credentials_for_child`.
+        self.lend: Callable[[], TemporaryCredentials | None] = lambda: None
         self._warned_of_hiding = False
 
     def put(self, key: Key, data: bytes) -> None:
@@ -260,19 +259,19 @@ class S3Store:
 
         Its pages grow, as most callers take few objects.
         """
-        asked = {"Bucket": self.bucket, "Prefix": self.prefix + checked_prefix(prefix)}
-        place = {"StartAfter": self.prefix + after} if after else {}
-        most = _FIRST_PAGE_KEYS
+        request = {"Bucket": self.bucket, "Prefix": self.prefix + checked_prefix(prefix)}
+        position = {"StartAfter": self.prefix + after} if after else {}
+        page_size = _FIRST_PAGE_KEYS
         while True:
             with translate_errors("list", prefix):
-                page = self.client.list_objects_v2(**asked, **place, MaxKeys=most)
+                page = self.client.list_objects_v2(**request, **position, MaxKeys=page_size)
             for found in page.get("Contents", ()):
                 if key := _key_or_none(found["Key"].removeprefix(self.prefix)):
                     yield ObjectInfo(key, int(found["Size"]))
             if not page.get("IsTruncated"):
                 return
-            place = {"ContinuationToken": page["NextContinuationToken"]}
-            most = min(4 * most, _MAX_PAGE_KEYS)
+            position = {"ContinuationToken": page["NextContinuationToken"]}
+            page_size = min(4 * page_size, _MAX_PAGE_KEYS)
 
     def list_dated(self, prefix: str = "") -> Iterator[tuple[ObjectInfo, datetime]]:
         """Yield the objects in the S3 bucket under `prefix`, with their write times."""
@@ -399,7 +398,7 @@ class S3Store:
             raise error
         if not self._warned_of_hiding:
             self._warned_of_hiding = True
-            _log.warning(_HIDDEN, key.path)
+            _log.warning(_FORBIDDEN_AS_MISSING, key.path)
         return True
 
     def _list(self, prefix: str) -> Iterator[tuple[ObjectInfo, datetime]]:
@@ -482,7 +481,7 @@ def _new_write_id() -> str:
     release the interpreter lock to other threads.
     """
     facts = f"{os.getpid()} {time.time_ns()} {next(_writes)}".encode()
-    return hashlib.blake2s(facts, key=_SECRET, digest_size=16).hexdigest()
+    return hashlib.blake2s(facts, key=_WRITE_ID_KEY, digest_size=16).hexdigest()
 
 
 def _key_or_none(path: str) -> Key | None:

@@ -41,13 +41,13 @@ _TRANSIENT_CODES = {"SlowDown", "RequestTimeout", "ConditionalRequestConflict", 
 _TRANSIENT_CODES |= {"Throttling", "ThrottlingException", "RequestLimitExceeded"}
 _TRANSIENT_CODES |= {"IDPCommunicationError", "ExpiredTokenException"}
 _TRANSIENT_STATUS = {408, 425, 429}
-# From the first of these lists too. A wrong clock makes every signature invalid.
+# These are also from S3's list of error responses. A wrong clock makes every signature invalid.
 _WRONG_CREDENTIALS = {"InvalidAccessKeyId", "SignatureDoesNotMatch", "RequestTimeTooSkewed"}
 _WRONG_CREDENTIALS |= {"ExpiredToken", "InvalidToken", "TokenRefreshRequired"}
 _WRONG_BUCKET = {"NoSuchBucket", "PermanentRedirect", "AuthorizationHeaderMalformed"}
 _WRITES = {"PutObject", "CreateMultipartUpload", "UploadPart", "CompleteMultipartUpload"}
-# MinIO's cmd/api-errors.go has the second, and status 507 for a full disk; Ceph's rgw_common.cc has
-# the first.
+# The first code is Ceph's (rgw_common.cc). The second is MinIO's (cmd/api-errors.go), which answers
+# with status 507 when its disk is full.
 _QUOTA_CODES = {"QuotaExceeded", "XMinioAdminBucketQuotaExceeded"}
 _spare_sessions: list[Any] = []  # see `preload_service_model`
 

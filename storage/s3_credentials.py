@@ -26,7 +26,8 @@ class TemporaryCredentials:
         """
         if not hasattr(credentials, "refresh_needed"):
             return None
-        # botocore has no public name for it. Read before the keys, it is never too late for them.
+        # The first call renews the credentials if that is due. The expiry, which has no public name
+        # in botocore, is read before the keys: another renewal then makes it too early, never late.
         credentials.get_frozen_credentials()
         expiry = getattr(credentials, "_expiry_time", None)
         keys = credentials.get_frozen_credentials()

@@ -35,8 +35,8 @@ _DECIDED = re.compile(_DECISION.encode() + rb"(?: class ([01]) from (-?\d\.\d{8}
 class Decision:
     """How a model chooses a label that need not be the class with the highest score.
 
-    It is the class at `place` if that has a probability of at least `threshold`. Without a
-    `threshold`, only the label tells.
+    It chooses the class with the index `place` if its probability is at least `threshold`. Without
+    a `threshold` the rule is unknown, and only the model's label output shows the choice.
     """
 
     place: int = 1
@@ -110,9 +110,9 @@ def are_output_numbers(names: Sequence[str], outputs: Sequence[TensorSpec]) -> b
 
 
 def find_label_numbers(names: Sequence[str], outputs: Sequence[TensorSpec]) -> tuple[int, ...]:
-    """Return the number by which an output tells each class; nothing if that is the class's place.
+    """Return the number that an output gives for each class; nothing if that is its index.
 
-    A classifier for the classes 3, 5 and 7 gives these, whatever the user calls them.
+    For a classifier of the classes 3, 5 and 7 it is (3, 5, 7), whatever the user calls them.
     """
     own = find_own_names(names) or names
     if len(own) != len(names) or not are_output_numbers(own, outputs):
@@ -122,7 +122,10 @@ def find_label_numbers(names: Sequence[str], outputs: Sequence[TensorSpec]) -> t
 
 
 def index_by_output(names: Sequence[str], output: TensorSpec) -> Sequence[str]:
-    """Return class `names` at the numbers by which `output` tells them, if they are no numbers."""
+    """Return a list of class names that can be indexed with what `output` gives.
+
+    It is empty if the output is a single value and the names are numbers themselves.
+    """
     if output.size > 1 or output.name.endswith(PLACE):
         return names
     if all(map(_NUMBER.fullmatch, names)):

@@ -96,7 +96,7 @@ def _decompress_beginning(data: bytes) -> bytes:
     if data.startswith((b"x", b"\x1f\x8b")):
         import zlib
 
-        reader = zlib.decompressobj(32 + zlib.MAX_WBITS)
+        reader = zlib.decompressobj(32 + zlib.MAX_WBITS)  # 32: a zlib or a gzip header
         errors = (zlib.error,)
     elif data.startswith(b"BZh"):
         import bz2

@@ -13,11 +13,11 @@ from tinymlaas.models.reference import open_reference
 from tinymlaas.models.sample_inputs import golden_inputs
 
 _SAMPLES = 4
-_NEAR = 1e-3
+_FLOAT_TOLERANCE = 1e-3
 """The largest allowed difference, relative to an output's range. Sums of floats may be in another
 order, and a division by a small number enlarges the difference.
 """
-_STEPS = 0.1
+_QUANTISED_TOLERANCE = 0.1
 """The same for models that quantise values in between. A tiny difference may round to the next of
 255 steps, and that may grow by a few steps in later layers.
 """
@@ -37,13 +37,13 @@ def check_same_outputs(given: bytes, model: bytes, summary: ModelSummary) -> Non
     except UnsupportedModel:  # an index may lie beyond a short axis, which 0 never does
         samples = [[_zero_if_indices(each) for each in inputs] for inputs in samples]
         wanted = [original.run(inputs) for inputs in samples]
-    bound = _STEPS if has_quantised_activations(summary) else _NEAR
-    found = compare(
+    bound = _QUANTISED_TOLERANCE if has_quantised_activations(summary) else _FLOAT_TOLERANCE
+    numerics = compare(
         wanted,
         [ours.run(inputs) for inputs in samples],
         [bound] * len(summary.outputs),
     )
-    if not found.max_rel_error <= bound:
+    if not numerics.max_rel_error <= bound:
         if any(use.name == "NonMaxSuppression" for use in summary.operators):
             raise UnsupportedModel(
                 "with a fixed number of rows after NonMaxSuppression, the model gives different "
@@ -51,7 +51,7 @@ def check_same_outputs(given: bytes, model: bytes, summary: ModelSummary) -> Non
             )
         raise UnsupportedModel(
             f"converted to the ONNX operators of opset {summary.opset}, the model gives different "
-            f"results (off by {found.max_rel_error:.2g} of the output's range): export it again "
+            f"results (off by {numerics.max_rel_error:.2g} of the output's range): export it again "
             "with that opset or a later one"
         )
 

@@ -21,16 +21,18 @@ _MOVES = {
     *("Cast", "Dropout", "Flatten", "Identity", "Reshape", "Squeeze", "Transpose", "Unsqueeze"),
 }
 _RECURRENT = ("GRU", "LSTM", "RNN", "UNIDIRECTIONAL_SEQUENCE_LSTM")
-_ACTIVATIONS = ("elu", "erf", "logistic", "sigmoid", "softmax", "swish", "tanh")  # also ReLU, GELU
+# Parts of operator names in lower case: "elu" also matches ReLU and GELU.
+_ACTIVATIONS = ("elu", "erf", "logistic", "sigmoid", "softmax", "swish", "tanh")
 _LSTM_GATES = 4
-_LSTM_BIAS_DISTANCE = 11  # from the position of a gate's weights
+_LSTM_BIAS_DISTANCE = 11  # among a TFLite LSTM's inputs, from a gate's weights to its bias
 
 
 @dataclass(frozen=True)
 class InputLayer:
     """A layer that computes ``rows @ x + bias`` from the model's input number `source`.
 
-    If it `is_activated`, a large bias makes sense only as the counterpart of an offset in x.
+    `is_activated` says that an activation function follows. A large bias then makes sense only if
+    it cancels an offset in x.
     """
 
     source: int
@@ -40,6 +42,7 @@ class InputLayer:
 
 
 Shift = Callable[[InputLayer], Array | None]
+"""Returns what to add to a layer's bias, or None to leave it as it is."""
 
 
 def list_input_layers(data: bytes, format: ModelFormat) -> list[InputLayer]:
@@ -111,13 +114,16 @@ def _shift_onnx(data: bytes, shift: Shift) -> bytes:
             continue
         rows = np.moveaxis(weights, axis, -1).reshape(-1, weights.shape[axis])
         is_recurrent = node.op_type in _RECURRENT
+        # The bias is input number `place` of node `owner`: the layer, or an Add after it.
         owner = index
         place = 3 if is_recurrent else 2
         if not input_at(node, place) and not is_recurrent:
             owner, place = next(wiring.list_added_operands(index), (owner, place))
         tensor = stored.get(input_at(nodes[owner], place))
-        whole = numpy_helper.to_array(tensor).copy() if tensor else np.zeros((0, 0))
-        bias = whole[:, : whole.shape[1] // 2] if is_recurrent else whole  # the rest is the state's
+        all_biases = numpy_helper.to_array(tensor).copy() if tensor else np.zeros((0, 0))
+        # A recurrent layer has the input's biases first, then the state's. `bias` is a view, so
+        # changing it changes `all_biases`.
+        bias = all_biases[:, : all_biases.shape[1] // 2] if is_recurrent else all_biases
         is_plain = all(attributes(node).get(name, 1) == 1 for name in ("alpha", "beta"))
         if bias.size != len(rows) or not is_plain:
             shift(InputLayer(source, rows, np.zeros(len(rows)), is_activated=False))
@@ -127,7 +133,7 @@ def _shift_onnx(data: bytes, shift: Shift) -> bytes:
             bias += change.reshape(bias.shape)
             name = f"{nodes[owner].input[place]}_shifted_{index}"  # others may read the old one
             nodes[owner].input[place] = name
-            model.graph.initializer.append(numpy_helper.from_array(whole, name))
+            model.graph.initializer.append(numpy_helper.from_array(all_biases, name))
             is_changed = True
     return bytes(model.SerializeToString(deterministic=True)) if is_changed else data
 
@@ -145,6 +151,7 @@ def _shift_tflite(data: bytes, shift: Shift) -> bytes:
     for index, parts in matrices.items():
         operator = graph.operators[index]
         distance = _LSTM_BIAS_DISTANCE if operator.name in _RECURRENT else 1
+        # Where the biases are, as (operator, input position). Without its own, an ADD may follow.
         places = [(index, position + distance) for position in parts]
         if max(operator.inputs[2:], default=-1) < 0:
             places = list(wiring.list_added_operands(index))

@@ -53,12 +53,15 @@ def round_rows(rows: Array) -> Array:
     """Round each row to multiples of 1/127 of its largest weight, and keep its sum.
 
     Inputs often have a common offset, which multiplies the sum of a row's errors. So the few
-    weights that are nearest to a tie are rounded the other way, until that sum is half a step.
+    weights that are nearest to a tie are rounded the other way, until that sum is at most
+    half a step.
     """
     exact, scales = divide_by_scales(rows)
     steps = np.rint(exact)
     errors = exact - steps
+    # For each row, the signed number of weights to round the other way.
     missing = np.rint(errors.sum(axis=1, keepdims=True))
+    # Sorting twice gives each weight its rank; 0 has the largest error in that direction.
     ranks = np.argsort(-errors * np.sign(missing), axis=1, kind="stable").argsort(axis=1)
     steps += np.sign(missing) * (ranks < np.abs(missing))
     return np.asarray(steps * scales, np.float32)

@@ -79,22 +79,26 @@ def _peak_live_bytes(
     inputs: Sequence[str],
     outputs: Sequence[str],
     nbytes: Mapping[str, int],
-    root: Mapping[str, str],
+    owners: Mapping[str, str],
 ) -> int:
-    first = {root.get(name, name): 0 for name in inputs}
+    """Return the most bytes that are live at one step, plus the stack.
+
+    `owners` maps each tensor without memory of its own to the tensor whose memory it uses.
+    """
+    first = {owners.get(name, name): 0 for name in inputs}
     last = dict(first)
     for time, step in enumerate(steps):
         for name in (*step.reads, *step.writes):
-            own = root.get(name, name)
-            first.setdefault(own, time)
-            last[own] = time
+            owner = owners.get(name, name)
+            first.setdefault(owner, time)
+            last[owner] = time
     for name in outputs:
-        own = root.get(name, name)
-        first.setdefault(own, 0)
-        last[own] = len(steps)
+        owner = owners.get(name, name)
+        first.setdefault(owner, 0)
+        last[owner] = len(steps)
     change = [0] * (len(steps) + 2)
-    for name, born in first.items():
-        change[born] += nbytes.get(name, 0)
+    for name, first_step in first.items():
+        change[first_step] += nbytes.get(name, 0)
         change[last[name] + 1] -= nbytes.get(name, 0)
     peak = live = 0
     for delta in change:
@@ -129,8 +133,8 @@ class _BufferSharing:
         self._kept = frozenset(kept)
         self._nbytes = nbytes
         self._readers = Counter(name for step in steps for name in set(step.reads))
-        self._made = {name: time for time, step in enumerate(steps) for name in step.writes}
-        self._last = {name: time for time, step in enumerate(steps) for name in step.reads}
+        self._written_at = {name: time for time, step in enumerate(steps) for name in step.writes}
+        self._last_read_at = {name: time for time, step in enumerate(steps) for name in step.reads}
         self._parent: dict[str, str] = {}
         for time, step in enumerate(steps):
             operands = [name for name in dict.fromkeys(step.reads) if name in nbytes]
@@ -151,22 +155,26 @@ class _BufferSharing:
         The operand computed last qualifies if it has no other reader, and the other operand if it
         is not needed afterwards.
         """
-        late = max(operands, key=lambda name: self._made.get(name, -1))
-        for name in sorted(operands, key=lambda name: name != late):
-            alone = self._readers[name] == 1 if name == late else self._is_dead_after(name, time)
-            same = self._nbytes[name] == self._nbytes.get(result)
-            if alone and same and name not in self._kept:
+        latest = max(operands, key=lambda name: self._written_at.get(name, -1))
+        for name in sorted(operands, key=lambda name: name != latest):
+            is_free = (
+                self._readers[name] == 1 if name == latest else self._is_dead_after(name, time)
+            )
+            has_same_size = self._nbytes[name] == self._nbytes.get(result)
+            if is_free and has_same_size and name not in self._kept:
                 self._merge_buffers(result, name)
 
     def _is_dead_after(self, name: str, time: int) -> bool:
-        return self._last.get(self._find_buffer_owner(name), -1) <= time
+        return self._last_read_at.get(self._find_buffer_owner(name), -1) <= time
 
     def _merge_buffers(self, name: str, other: str) -> None:
         one = self._find_buffer_owner(name)
         root = self._find_buffer_owner(other)
         if one != root:
             self._parent[one] = root
-            self._last[root] = max(self._last.get(one, -1), self._last.get(root, -1))
+            self._last_read_at[root] = max(
+                self._last_read_at.get(one, -1), self._last_read_at.get(root, -1)
+            )
 
     def _find_buffer_owner(self, name: str) -> str:
         while name in self._parent:

@@ -21,7 +21,7 @@ _SHAPE_ONLY = frozenset(
         *("SHAPE", "RANK", "ZEROS_LIKE"),
     )
 )
-# For each operator, the positions of its weights, each with the position of their factor.
+# For each operator, the positions of its weights, each with that of the values they multiply.
 _WEIGHT_INPUTS = {
     **dict.fromkeys(("CONV_2D", "DEPTHWISE_CONV_2D", "CONV_3D", "FULLY_CONNECTED"), ((1, 0),)),
     **dict.fromkeys(("Conv", "ConvInteger", "ConvTranspose"), ((1, 0),)),
@@ -59,24 +59,25 @@ def needed_weight_bytes(
 
     `uses` are the operators of the main graph in executable order.
     """
-    given = set(inputs)
+    from_inputs = set(inputs)
     constants = dict(data)
     for use in uses:
-        if given.intersection(use.reads):
-            given.update(use.writes)
+        if from_inputs.intersection(use.reads):
+            from_inputs.update(use.writes)
         elif use.name in _PASSING and use.reads[0] in constants:
             constants[use.writes[0]] = constants[use.reads[0]]
     needed = set(outputs)
-    found: dict[tuple[int, bytes], int] = {}
+    sizes: dict[tuple[int, bytes], int] = {}
     for use in reversed(uses):
         if not needed.intersection(use.writes) or not _depends_on_input_values(use, constants):
             continue
         needed.update(use.reads)
         for weights, values in _WEIGHT_INPUTS.get(use.name, ()):
-            if given.intersection(use.reads[values : values + 1]):
+            if from_inputs.intersection(use.reads[values : values + 1]):
+                # The slices are empty if the operator lacks that input.
                 content = b"".join(constants.get(name, b"") for name in use.reads[weights:][:1])
-                found[_order_independent_key(content)] = len(content)
-    return sum(found.values())
+                sizes[_order_independent_key(content)] = len(content)
+    return sum(sizes.values())
 
 
 def _depends_on_input_values(use: OperatorTensors, constants: Mapping[str, bytes]) -> bool:

@@ -97,7 +97,8 @@ def guess_file_kind(data: bytes) -> str | None:
     """Return the kind of file that `data` looks like ("a PNG image"); None if it is unknown."""
     if data.startswith(_OLD_TORCH_SAVE):
         return _PICKLED_MODULE if _MODULE_MARK in data else _STATE_DICT
-    # The first two begin with a length, which may equal any of the short prefixes.
+    # Safetensors and ExecuTorch files are tried first: they begin with a length or an offset,
+    # which may equal any of the short prefixes.
     by_prefix = next((what for prefix, what in _PREFIXES if data.startswith(prefix)), None)
     classical = _CLASSICAL if classical_libraries.is_model_file(data) else None
     if what := _detect_safetensors(data) or _detect_executorch(data) or classical or by_prefix:

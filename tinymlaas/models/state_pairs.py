@@ -27,7 +27,7 @@ _MAX_NAME_CHARS = 40
 _BY_HAND = "name each as --state INPUT=OUTPUT"
 _OLD = ("in", "input", "inputs", "old", "prev", "previous", "past", "init", "initial")
 _NEW = ("out", "output", "outputs", "new", "next", "present", "final", "updated", "n")
-_MARKS = frozenset((*_OLD, *_NEW, "serving", "default"))
+_IGNORED_WORDS = frozenset((*_OLD, *_NEW, "serving", "default"))
 _STATE_WORDS = re.compile(
     r"[hc][nx]?|.*(state|hidden|cell|cache|mem|buf|hist|context|overlap|tail|carry|delay).*"
     r"|lstm|gru|rnn|old|prev|previous|past|last|init|initial"
@@ -139,6 +139,7 @@ def detect_pairs(summary: ModelSummary) -> Pairs:
     pairs = dict(_pair_similar_names(summary))
     onnx = summary.format is ModelFormat.ONNX
     # Exporters put the data first. Only ONNX keeps that order, and so that of the states.
+    # So for ONNX the ranges start at 1 (True), which skips the data.
     inputs = [at for at in range(onnx, len(summary.inputs)) if at not in pairs]
     outputs = [at for at in range(onnx, len(summary.outputs)) if at not in pairs.values()]
     while inputs:
@@ -237,7 +238,7 @@ def _split_name_words(name: str) -> list[str]:
 
 def _name_stem(name: str) -> str:
     """Strip words such as "in", "out" and "prev" from a tensor name; "" if only digits remain."""
-    stem = "".join(word for word in _split_name_words(name) if word not in _MARKS)
+    stem = "".join(word for word in _split_name_words(name) if word not in _IGNORED_WORDS)
     return "" if stem.isdigit() else stem
 
 

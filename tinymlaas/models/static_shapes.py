@@ -82,12 +82,14 @@ def resolve(inputs: Sequence[DeclaredInput], shapes: Shapes) -> ResolvedShapes:
             reasons += _shape_conflict_errors(declared, shapes[declared.name])
             sizes |= zip(declared.dims or (), shapes[declared.name], strict=False)
     sizes.pop(UNNAMED, None)
-    left = [each for each in inputs if each.name not in shapes]
-    batches = {each.dims[0] for each in left if each.dims and _is_batch(each.dims)} - sizes.keys()
+    without_shape = [each for each in inputs if each.name not in shapes]
+    batches = {
+        each.dims[0] for each in without_shape if each.dims and _is_batch(each.dims)
+    } - sizes.keys()
     sizes |= dict.fromkeys(batches - {UNNAMED}, 1)
-    found = dict(shapes)
-    settled = list[str]()
-    for declared in left:
+    resolved = dict(shapes)
+    with_default_batch = list[str]()
+    for declared in without_shape:
         if declared.dims is None:
             reasons.append(_dynamic_shape_message(declared, ()))
             continue
@@ -97,11 +99,11 @@ def resolve(inputs: Sequence[DeclaredInput], shapes: Shapes) -> ResolvedShapes:
         if any(isinstance(dim, str) for dim in dims):
             reasons.append(_dynamic_shape_message(declared, dims))
         elif declared.dims and declared.dims[0] in batches:
-            settled.append(f"{declared.name!r} ({_format_dims(declared.dims)})")
-        found[declared.name] = tuple(dim for dim in dims if isinstance(dim, int))
+            with_default_batch.append(f"{declared.name!r} ({_format_dims(declared.dims)})")
+        resolved[declared.name] = tuple(dim for dim in dims if isinstance(dim, int))
     if reasons:
         raise UsageError(*reasons)
-    return ResolvedShapes(found, _batch_note(settled))
+    return ResolvedShapes(resolved, _batch_note(with_default_batch))
 
 
 _LENGTHS = re.compile(r"seq|len|time|frame|step|height|width|token|word", re.IGNORECASE)
@@ -120,11 +122,11 @@ def _is_batch(dims: Sequence[int | str]) -> bool:
     return len(dims) > 1 and not _LENGTHS.search(first)
 
 
-def _batch_note(settled: list[str]) -> tuple[str, ...]:
-    if not settled:
+def _batch_note(described: list[str]) -> tuple[str, ...]:
+    if not described:
         return ()
-    inputs = f"{'inputs' if len(settled) > 1 else 'input'} {', '.join(settled[:_LISTED])}"
-    more = ", …" if len(settled) > _LISTED else ""
+    inputs = f"{'inputs' if len(described) > 1 else 'input'} {', '.join(described[:_LISTED])}"
+    more = ", …" if len(described) > _LISTED else ""
     return (f"the batch size of {inputs}{more} is dynamic: using 1; --shape sets another",)
 
 

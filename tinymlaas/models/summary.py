@@ -15,7 +15,7 @@ from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.models.onnx.quantised import float_io_notes
 from tinymlaas.models.static_shapes import Shapes, StaticModel
 
-_STATE = (
+_STATEFUL_NOTE = (
     "the model keeps state from one inference to the next: call the module's NAME_reset() between "
     "unrelated samples"
 )
@@ -74,7 +74,7 @@ def inspect(
             needs more memory or work than `limits` allow.
     """
     format = check_format(data, name, limits)
-    chosen, left = select_signature(data, format, signature)
+    chosen, signature_notes = select_signature(data, format, signature)
     model, notes, reference = fix_shapes(chosen, format, shapes or {})
     summary = summarise(model, format)
     check_within_limits(summary, limits)
@@ -83,13 +83,15 @@ def inspect(
 
         check_same_outputs(reference, model, summary)
     if summary.stateful:
-        notes = (*notes, _STATE)
+        notes = (*notes, _STATEFUL_NOTE)
     from tinymlaas.models.weight_entropy import is_worth_packing
 
-    integers = any(use.dtype is not DType.FLOAT32 for use in summary.operators)
-    few = integers and is_worth_packing(model, format)
-    notes = (*left, *notes, *float_io_notes(summary))
-    return InspectedModel(format, model, summary, notes, few, _signature_names(chosen, summary))
+    has_integers = any(use.dtype is not DType.FLOAT32 for use in summary.operators)
+    is_packable = has_integers and is_worth_packing(model, format)
+    notes = (*signature_notes, *notes, *float_io_notes(summary))
+    return InspectedModel(
+        format, model, summary, notes, is_packable, _signature_names(chosen, summary)
+    )
 
 
 def _signature_names(data: bytes, summary: ModelSummary) -> tuple[tuple[str, str], ...]:

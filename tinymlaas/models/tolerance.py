@@ -48,7 +48,7 @@ def widen_tolerances(
 ) -> list[float]:
     """Return `bounds` with at least the tolerance that was `measured` for a model of float32."""
     least = measured if has_only_float32(outputs) else 0.0
-    return [bound and max(bound, least) for bound in bounds]
+    return [bound and max(bound, least) for bound in bounds]  # an exact output keeps its bound of 0
 
 
 def nonzero_range(least: float, most: float) -> float:

@@ -10,7 +10,7 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
 
 PACKABLE_BITS = 5.5
-"""The most entropy of weights that are packed: the code's words have up to 8 bits."""
+"""Weights are packed only up to this entropy, in bits each: a code word has at most 8 bits."""
 _WORTH_BYTES = 512  # about what the code that unpacks takes
 
 

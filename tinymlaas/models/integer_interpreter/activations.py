@@ -24,9 +24,10 @@ _RELU6 = 3
 
 
 def _prepare_table(function: Function, types: tuple[str, ...], node: Node) -> Kernel:
+    """Return a kernel that looks `function` up in a table of all values of the input's type."""
     node.require_types(types, 0)
     x = node.input(0)
-    # In this order, a negative value is its own index from the end.
+    # The cast wraps the upper half to negative values, so a negative index finds its own entry.
     every_value = np.arange(1 << np.iinfo(x.type).bits).astype(x.type)
     steps = x.subtract_zero_point(every_value)
     return np.asarray(function(node, steps)).astype(x.type).take
@@ -65,23 +66,25 @@ def _elu(node: Node, x: Array) -> Any:
 
 def _hard_swish(node: Node, x: Array) -> Any:
     """Compute x · clamp((x + 3) / 6, 0, 1) in 16-bit fixed point, as TFLM's int8 kernel does."""
+    # The input with 7 more fraction bits. `x_over_3` has 15, so it saturates at ±1.
     fine = x << 7
     fine_scale = node.input(0).scale / 128
     to_output = Multiplier.from_real(fine_scale / node.output.scale)
-    to_thirds = Multiplier.from_real(fine_scale / (3 / 2**15))
+    to_x_over_3 = Multiplier.from_real(fine_scale / (3 / 2**15))
     require(to_output.exponent <= 0, "with so fine an output")
-    exponent = int(to_thirds.exponent)
-    thirds = fixed.clamp(fine << max(exponent - 1, 0), -(2**15), 2**15 - 1)
-    thirds = fixed.multiply_high(thirds, to_thirds.short_mantissa, 15)
+    exponent = int(to_x_over_3.exponent)
+    x_over_3 = fixed.clamp(fine << max(exponent - 1, 0), -(2**15), 2**15 - 1)
+    x_over_3 = fixed.multiply_high(x_over_3, to_x_over_3.short_mantissa, 15)
     if exponent > 0:
-        thirds = fixed.clamp(thirds * 2, -(2**15), 2**15 - 1)
-    gate = (fixed.shift_right(thirds, max(-exponent, 0)) + 2**15) >> 1
+        x_over_3 = fixed.clamp(x_over_3 * 2, -(2**15), 2**15 - 1)
+    gate = (fixed.shift_right(x_over_3, max(-exponent, 0)) + 2**15) >> 1
     product = gate * fixed.multiply_high(fine, to_output.short_mantissa, 15)
     steps = fixed.shift_right(fixed.divide_towards_zero(product, 2**15), -to_output.exponent)
     return make_saturator(node.output)(steps)
 
 
 def _logistic(node: Node, x: Array) -> Any:
+    """Compute the sigmoid as TFLM does; int8 uses 1 / (1 + e^-|x|) and its symmetry."""
     if node.output.type == "int16":
         return sigmoid_int16(_rescale_for_table(node, x, exact_exponents=(-12,)))
     require(node.output.zero_point == -128, "with this zero point")
@@ -119,6 +122,7 @@ def _rescale_for_table(node: Node, x: Array, exact_exponents: tuple[int, ...]) -
     for exponent in exact_exponents:
         if abs(math.log2(scale) - exponent) < 1e-3:
             return x * (3 << exponent + 12)
+    # Otherwise multiply by a 15-bit integer, and shift right by `bits` with rounding.
     factor = scale * 3 * 2**12
     bits = 0
     while factor <= 32767 / 2 and bits <= 30:
@@ -128,6 +132,7 @@ def _rescale_for_table(node: Node, x: Array, exact_exponents: tuple[int, ...]) -
 
 
 def _rsqrt(node: Node, x: Array) -> Any:
+    """Compute 1 / √x with 20 fraction bits, then rescale it; 0 gives the largest output."""
     root = fixed.inverse_square_root(x)
     fine = Multiplier(root.mantissa, root.exponent + 20)(1)
     rescale = Multiplier.from_real(1 / (math.sqrt(node.input(0).scale) * node.output.scale))

@@ -21,8 +21,9 @@ from tinymlaas.models.integer_interpreter.fixed_point import (
 )
 from tinymlaas.models.integer_interpreter.reader import QUANTISED, Kernel, Node, Tensor, require
 
-_COUNTERS = ("int32",)
-_INVERSE_OF_ZERO = -1515870788  # where the sums of Newton's method wrap around
+_PLAIN_INTEGERS = ("int32",)
+_INVERSE_OF_ZERO = -1515870788  # what TFLM gets for 1 / 0, as its Newton steps wrap around
+# For each input type of QUANTIZE, the output types that it can have.
 _CONVERSIONS = {
     "float32": QUANTISED,
     "int8": (*QUANTISED, "uint8", "int32"),
@@ -37,7 +38,7 @@ def _make_output_saturator(node: Node) -> Callable[[Any], Any]:
 
 
 def _prepare_unquantised(combine: np.ufunc, node: Node) -> Kernel:
-    node.require_types(_COUNTERS, 0, 1)
+    node.require_types(_PLAIN_INTEGERS, 0, 1)
     require(not node.output.scales.size, "in quantised int32")
     saturate = _make_output_saturator(node)
     return lambda a, b: saturate(combine(a, b))
@@ -50,11 +51,12 @@ def _make_aligner(tensor: Tensor, factor: Any, bits: int) -> Callable[[Array], A
 
 
 def _prepare_sum(combine: np.ufunc, node: Node) -> Kernel:
-    if node.output.type in _COUNTERS:
+    if node.output.type in _PLAIN_INTEGERS:
         return _prepare_unquantised(combine, node)
     node.require_types(QUANTISED, 0, 1)
     x = node.input(0)
     y = node.input(1)
+    # As in TFLM, both operands get `bits` more fraction bits and a common scale.
     bits = 20 if node.output.type == "int8" else 15
     common = 2 * max(x.scale, y.scale)
     first, second = (_make_aligner(each, each.scale / common, bits) for each in (x, y))
@@ -77,7 +79,7 @@ def _prepare_squared_difference(node: Node) -> Kernel:
 
 
 def _prepare_mul(node: Node) -> Kernel:
-    if node.output.type in _COUNTERS:
+    if node.output.type in _PLAIN_INTEGERS:
         return _prepare_unquantised(np.multiply, node)
     node.require_types(QUANTISED, 0, 1)
     x = node.input(0)
@@ -97,17 +99,19 @@ def _prepare_div(node: Node) -> Kernel:
     require(rescale.exponent <= 21, "with so fine an output")
 
     def run(a: Array, b: Array) -> Any:
-        below = y.subtract_zero_point(b)
-        above = x.subtract_zero_point(a) * np.where(below < 0, -1, 1)
-        length = bit_length(np.abs(below))
-        inverse = shift_left(two_over_one_plus((np.abs(below) << 32 - length) - 2**31), 1)
-        spare = 31 - bit_length(np.abs(above) - (above < 0))
-        quotient = multiply_high(above << spare, np.where(below, inverse, _INVERSE_OF_ZERO))
+        divisor = y.subtract_zero_point(b)
+        dividend = x.subtract_zero_point(a) * np.where(divisor < 0, -1, 1)
+        divisor_bits = bit_length(np.abs(divisor))
+        # Scale the divisor into [1, 2), invert it, and multiply. The last shift undoes the scaling
+        # of both operands.
+        inverse = shift_left(two_over_one_plus((np.abs(divisor) << 32 - divisor_bits) - 2**31), 1)
+        headroom = 31 - bit_length(np.abs(dividend) - (dividend < 0))
+        quotient = multiply_high(dividend << headroom, np.where(divisor, inverse, _INVERSE_OF_ZERO))
         high = multiply_high(quotient, rescale.mantissa)
-        bits = length - 1 + spare - rescale.exponent
+        bits = divisor_bits - 1 + headroom - rescale.exponent
         # x86 takes only the lowest five bits of a shift's distance.
-        beyond = (high >> (bits & 31)) + (high >= 0)
-        return saturate(np.where(bits < 32, shift_right(high, bits), beyond))
+        after_long_shift = (high >> (bits & 31)) + (high >= 0)
+        return saturate(np.where(bits < 32, shift_right(high, bits), after_long_shift))
 
     return run
 
@@ -136,7 +140,7 @@ def _prepare_extreme(choose: np.ufunc, node: Node) -> Kernel:
 
 
 def _prepare_comparison(compare: np.ufunc, node: Node) -> Kernel:
-    require(node.input(0).type in _COUNTERS, f"in {node.input(0).type}")
+    require(node.input(0).type in _PLAIN_INTEGERS, f"in {node.input(0).type}")
     return compare
 
 

@@ -65,7 +65,7 @@ class Multiplier:
         self._left = np.maximum(self.exponent, 0) if np.any(self.exponent > 0) else None
         self._right = np.maximum(-self.exponent, 0)
         self._half = 1 << self._right >> 1
-        self._shifts = self._right > 0
+        self._shifts = self._right > 0  # for which channels there is a right shift to round
 
     @classmethod
     def from_real(cls, real: Any) -> Multiplier:
@@ -153,6 +153,8 @@ def two_over_one_plus(x: Any) -> Any:
 def inverse_square_root(values: Any) -> Multiplier:
     """Return 1 / √n for integers n below 2^29, by five steps of Newton's method; 1 for n = 0."""
     n = np.maximum(values, 2)
+    # Shift n left by pairs of bits to a fixed range: each pair doubles its root. The exponent of
+    # the result undoes that. `estimate` and `half` (n / 2) are in Q3.
     pairs = (31 - bit_length(n)) // 2 - 1
     half = shift_right(n << 2 * pairs >> 1, 1)
     estimate = _to_fixed(1, 3)

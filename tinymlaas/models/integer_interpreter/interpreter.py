@@ -47,7 +47,8 @@ class _Program:
 
     def __init__(self, graph: Subgraph, prepare: Callable[[Node], Kernel]) -> None:
         self._graph = graph
-        self.values: list[Any] = [*(each.data for each in graph.tensors), None]  # -1 is omitted
+        # The extra None at the end is what the index -1 of an omitted input finds.
+        self.values: list[Any] = [*(each.data for each in graph.tensors), None]
         self._steps = [
             (node, prepare(node), [each.index if each else -1 for each in node.inputs])
             for node in graph.nodes

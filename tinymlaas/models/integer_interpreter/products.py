@@ -111,6 +111,7 @@ def _prepare_conv(node: Node) -> Kernel:
     matrices = weights.constant.reshape(groups, -1, terms).swapaxes(1, 2).astype(dtype)
     rescale = _per_channel_multiplier(x, weights, node.output)
     finish = _make_finisher(node, rescale, wide=_has_wide_sums(node))
+    # Multiplying copies the windows, so the output is computed in pieces along its longer axis.
     axis = 1 + int(node.output.shape[2] > node.output.shape[1])
     pieces = min(-(-windows.view.size // _MAX_PATCH_ELEMENTS), node.output.shape[axis])
     parts = np.array_split(windows.view, pieces, axis)

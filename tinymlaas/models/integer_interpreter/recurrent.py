@@ -87,16 +87,18 @@ def _make_lstm_step(node: Node) -> Callable[[Array, Array, Array], None]:
     saturate = make_saturator(hidden_state)
     clip = node.option("cellClip")
     limit = int(min(clip / cell_scale, 2**15 - 1))
+    # The left shift that brings the cell state to units of 2^-12; negative for a right shift.
     bits = round(math.log2(cell_scale)) + 12
 
     def step(values: Array, hidden: Array, cell: Array) -> None:
+        # The factor 3 gives the units that `sigmoid_table` takes. `gates[2]` is the cell gate.
         gates = 3 * _saturate_int16(from_input(values) + from_hidden(hidden))
-        admit, keep, _, emit = sigmoid_int16(gates)
-        added = _saturate_int16(to_added(admit * tanh_int16(gates[2])))
-        total = _saturate_int16(_saturate_int16(to_kept(keep * cell)) + added)
+        input_gate, forget_gate, _, output_gate = sigmoid_int16(gates)
+        added = _saturate_int16(to_added(input_gate * tanh_int16(gates[2])))
+        total = _saturate_int16(_saturate_int16(to_kept(forget_gate * cell)) + added)
         cell[...] = total = clamp(total, -limit, limit) if clip > 0 else total
         scaled = 3 * total << bits if bits >= 0 else (3 * total + (1 << -bits - 1)) >> -bits
-        hidden[...] = saturate(to_hidden(tanh_int16(scaled) * emit))
+        hidden[...] = saturate(to_hidden(tanh_int16(scaled) * output_gate))
 
     return step
 

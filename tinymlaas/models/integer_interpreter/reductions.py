@@ -25,6 +25,7 @@ def _prepare_pool(node: Node, *, average: bool) -> Kernel:
     size = node.option("filterHeight"), node.option("filterWidth")
     limits = fixed.activation_limits(node.output, node.option("fusedActivationFunction"))
     windows = Windows(node, size, node.output.type, 0 if average else node.output.limits[0])
+    # For an average, count the elements of each window that are not padding.
     windows.inside[...] = 1
     counts = windows.view[..., :1].sum(_WINDOW_AXES, np.int64)
 
@@ -53,6 +54,7 @@ def _prepare_sum(node: Node, *, mean: bool) -> Kernel:
     count = math.prod(x.shape[axis] for axis in axes)
     rescale = Multiplier.from_real(x.scale / node.output.scale)
     if mean:
+        # Fold the division by `count` into the multiplier, with as many bits as it can hold.
         bits = min(count.bit_length() - 1, 32, 31 + int(rescale.exponent))
         rescale = Multiplier((int(rescale.mantissa) << bits) // count, rescale.exponent - bits)
     return lambda values, _: saturate(rescale(values.sum(axes, np.int64) - x.zero_point * count))
@@ -76,14 +78,19 @@ def _prepare_softmax(node: Node) -> Kernel:
     x, y = node.input(0), node.output
     require(x.type in QUANTISED and y.type in (x.type, "int16"), f"in {x.type}")
     low, high = (0, 2**15 - 1) if x.type == "int16" else y.limits
-    usual = y.zero_point == low and abs(y.scale * (high - low + 1) - 1) < 1e-3
-    require(usual, "with this quantisation of its output")
+    spans_0_to_1 = y.zero_point == low and abs(y.scale * (high - low + 1) - 1) < 1e-3
+    require(spans_0_to_1, "with this quantisation of its output")
     factor = x.scale * float(node.option("beta"))
     require(factor > 2**-26, "with so small a scale")
     return _make_softmax_int16(factor) if x.type == "int16" else _make_softmax_int8(node, factor)
 
 
 def _make_softmax_int8(node: Node, factor: float) -> Kernel:
+    """Return TFLM's softmax of int8. `factor` is the input's scale times beta.
+
+    The exponentials come from a table, indexed by the distance below the row's largest value.
+    Distances too large for Q5 count as 0. The exponentials are summed in Q12.
+    """
     rescale = Multiplier.from_real(min(factor * 2**26, fixed.ONE))
     below_largest = np.arange(256)
     counted = below_largest <= math.floor(31 * 2.0 ** (26 - int(rescale.exponent)))
@@ -105,6 +112,10 @@ def _make_softmax_int8(node: Node, factor: float) -> Kernel:
 
 
 def _make_softmax_int16(factor: float) -> Kernel:
+    """Return TFLM's softmax of int16. `factor` is the input's scale times beta.
+
+    It interpolates in two tables: e^x for x from -10 to 0, and 1 / (1 + x) for x from 0 to 1.
+    """
     rescale = Multiplier.from_real(factor / (10 / 65535))
     exponentials = _tabulate(lambda x: np.exp(x, dtype=np.float64), span=10, zero_point=2**15 - 1)
     reciprocals = _tabulate(lambda x: 1 / (1 + x), span=1, zero_point=-(2**15))
@@ -114,6 +125,7 @@ def _make_softmax_int16(factor: float) -> Kernel:
         terms = _look_up(exponentials, rescale(differences) + 2**15 - 1)
         total = terms.sum(-1, keepdims=True)
         digits = fixed.bit_length(total)
+        # Scale the sum into [1, 2) with 16 fraction bits; subtract 1 and the table's offset.
         reciprocal = _look_up(reciprocals, (((total << 31 - digits) + 2**13) >> 14) - 3 * 2**15)
         shares = (terms * reciprocal + (1 << digits - 2)) >> digits - 1
         return fixed.clamp(shares, 0, 2**15 - 1).astype(np.int16)
@@ -147,6 +159,7 @@ def _tabulate(function: Callable[[Array], Any], span: int, zero_point: int) -> A
 
 
 def _look_up(table: Array, values: Array) -> Any:
+    """Interpolate linearly in a table of `_tabulate`, which has an entry for every 128 inputs."""
     rows, fractions = np.divmod(fixed.clamp(values, -(2**15), 2**15 - 1) + 2**15, 128)
     return table[rows] + (((table[rows + 1] - table[rows]) * fractions + 64) >> 7)
 

@@ -58,24 +58,31 @@ def _corrected_attributes(
 ) -> dict[str, Any]:
     """Return the new attributes of a pool for which onnx infers `counts` windows, if any."""
     rank = len(given["kernel_shape"])
-    numbered = given.get("auto_pad", b"NOTSET") == b"NOTSET"
-    if not (given.get("ceil_mode") and numbered and len(sizes) == len(counts) == rank):
+    has_explicit_pads = given.get("auto_pad", b"NOTSET") == b"NOTSET"
+    if not (given.get("ceil_mode") and has_explicit_pads and len(sizes) == len(counts) == rank):
         return {}
     pads = given.get("pads", [0] * 2 * rank)
     strides = given.get("strides", [1] * rank)
-    gaps = given.get("dilations", [1] * rank)
-    idle = []
-    needed = []
+    dilations = given.get("dilations", [1] * rank)
+    # For each axis: whether the last window starts beyond the input, and the padding at the end
+    # that the last remaining window needs. That is negative if it leaves input unread.
+    starts_beyond = []
+    needed_pads = []
     for axis, taps in enumerate(given["kernel_shape"]):
         end = pads[axis] + sizes[axis]
-        last = (counts[axis] - 1) * strides[axis]
-        idle.append(last >= end)
-        needed.append(last - idle[-1] * strides[axis] + (taps - 1) * gaps[axis] + 1 - end)
-    if not any(idle):
+        last_start = (counts[axis] - 1) * strides[axis]
+        starts_beyond.append(last_start >= end)
+        needed_pads.append(
+            last_start - starts_beyond[-1] * strides[axis] + (taps - 1) * dilations[axis] + 1 - end
+        )
+    if not any(starts_beyond):
         return {}
     # What a window has beyond the declared padding is never counted in a mean.
-    beyond = any(need > pad for need, pad in zip(needed, pads[rank:], strict=True))
+    beyond = any(need > pad for need, pad in zip(needed_pads, pads[rank:], strict=True))
     if not (beyond and given.get("count_include_pad")):
-        return {"ceil_mode": 0, "pads": [*pads[:rank], *(max(need, 0) for need in needed)]}
-    ends = [n if drop else pad for n, drop, pad in zip(needed, idle, pads[rank:], strict=True)]
+        return {"ceil_mode": 0, "pads": [*pads[:rank], *(max(need, 0) for need in needed_pads)]}
+    ends = [
+        n if drop else pad
+        for n, drop, pad in zip(needed_pads, starts_beyond, pads[rank:], strict=True)
+    ]
     return {"pads": [*pads[:rank], *ends]} if ends != pads[rank:] else {}

@@ -34,7 +34,8 @@ def avoid_int8_saturation(data: bytes) -> bytes:
     model = onnx.load_from_string(data)
     types = dict(_iter_element_types(onnx.shape_inference.infer_shapes(model).graph))
     for number, graph in enumerate(iter_graphs(model.graph)):
-        _make_unsigned(graph, types, number or "")  # names belong to one graph, also within another
+        # A subgraph's number goes into its new names, which must differ from the outer graphs'.
+        _make_unsigned(graph, types, number or "")
     return bytes(model.SerializeToString())
 
 
@@ -56,8 +57,8 @@ def _make_unsigned(graph: Any, types: dict[str, int], mark: int | str) -> None:
             return False
         weights, zero_point = _WEIGHTS[node.op_type]
         is_signed = types.get(node.input[weights]) == TensorProto.INT8
-        # The types of values of onnxruntime's own operators are unknown; their zero points have
-        # one.
+        # The type of the left operand is unknown after one of onnxruntime's own operators. Its
+        # zero point has the same type.
         left = [types.get(name) for name in (*node.input[:1], *node.input[2:3])]
         if not (is_signed and TensorProto.UINT8 in left):
             return False

@@ -89,7 +89,7 @@ class _DataInliner:
     def __init__(self, data: memoryview, read: Callable[[ExternalRange], bytes]) -> None:
         self.data = data
         self.read = read
-        self.left = DEFAULT_LIMITS.fields
+        self.left = DEFAULT_LIMITS.fields  # how many more fields may be read
 
     def inline_in_message(self, kind: str, place: int, end: int, depth: int) -> _ByteChunks | None:
         """Return a protobuf message with external tensor data inlined; None if it has none."""
@@ -123,6 +123,7 @@ class _DataInliner:
             start = place
             number, content, place = self.read_field(place, end)
             if number == DATA_LOCATION and content is None:
+                # Skip the field's tag and read its value; 1 is ``EXTERNAL``.
                 external = self.read_varint(self.read_varint(start, end)[1], end)[0] == 1
             elif number == EXTERNAL_DATA and content is not None:
                 entries |= self.read_key_value(content, place)
@@ -155,7 +156,7 @@ class _DataInliner:
             raise _UnreadableProtobuf
         tag, place = self.read_varint(place, end)
         content = None
-        match tag & 7:
+        match tag & 7:  # the wire type: varint, 64 bits, with a length, or 32 bits
             case 0:
                 place = self.read_varint(place, end)[1]
             case 1:

@@ -44,6 +44,8 @@ def io_quantizations(model: bytes) -> dict[str, Quantization]:
         elif node.op_type in _KEEP_THE_SCALE:
             origin[node.output[0]] = origin.get(inputs[0], inputs[0])
         if node.op_type in _READERS:
+            # Each operand is a value, a scale and a zero point. If the result's scale comes later
+            # than index 3, there are two operands.
             for at in (0, 3) if _RESULT_SCALE.get(node.op_type, 0) > 3 else (0,):
                 scale = _scalar_quantization(constants, inputs[at + 1 : at + 3])
                 found[origin.get(inputs[at], inputs[at])].add(scale)

@@ -25,8 +25,11 @@ class _AnyOpsetBuilder(Builder):
             return super().dequantise(node, place, **attributes)
         steps, scale, zero = (self.add("Cast", node.input[each], to=1) for each in place)
         # The channels are the first or the last axis, and broadcasting needs them last.
-        turn = "Identity" if attributes["axis"] else "Transpose"
-        return self.add(turn, self.add("Mul", self.add("Sub", self.add(turn, steps), zero), scale))
+        move_channels = "Identity" if attributes["axis"] else "Transpose"
+        return self.add(
+            move_channels,
+            self.add("Mul", self.add("Sub", self.add(move_channels, steps), zero), scale),
+        )
 
 
 def _write_conv(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:

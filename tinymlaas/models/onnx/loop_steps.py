@@ -1,4 +1,4 @@
-"""Holds ONNX's Loops to the limit on steps."""
+"""Enforces the limit on the number of steps of ONNX's Loop operators."""
 
 from __future__ import annotations
 
@@ -52,6 +52,7 @@ def stop_at_limit(graph: Any) -> dict[int, str]:
 
 
 def _never_stops(body: Any) -> bool:
+    """Return whether a Loop's body leaves its condition unchanged, or always makes it true."""
     if not body.output or len(body.input) < 2:
         return False
     name = body.output[0].name

@@ -15,7 +15,7 @@ from tinymlaas.models.onnx.nodes import Builder, Writer
 
 _AXES_ARE_INPUTS = 18
 """From this opset on ReduceMax and similar operators take their axes as an input."""
-_WINITZKI = 0.147
+_WINITZKI = 0.147  # the constant of Winitzki's approximation of erfinv
 
 
 def _scaler(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
@@ -120,8 +120,10 @@ def add_post_transform(nodes: Builder, scores: str, transform: str) -> str:
 
 def _softmax_of_nonzero(nodes: Builder, scores: str) -> str:
     """Return a softmax in which scores of 0 stay 0, and take no share."""
-    counts = nodes.add("Greater", nodes.add("Abs", scores), nodes.constant(1e-7))
-    shares = nodes.add("Where", counts, nodes.add("Softmax", scores, axis=-1), nodes.constant(0.0))
+    is_nonzero = nodes.add("Greater", nodes.add("Abs", scores), nodes.constant(1e-7))
+    shares = nodes.add(
+        "Where", is_nonzero, nodes.add("Softmax", scores, axis=-1), nodes.constant(0.0)
+    )
     return nodes.add("Div", shares, nodes.add("ReduceSum", shares, nodes.constant([-1], np.int64)))
 
 

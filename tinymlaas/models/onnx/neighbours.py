@@ -14,7 +14,8 @@ from tinymlaas.models.onnx.node_fields import attributes
 from tinymlaas.models.onnx.nodes import Builder
 
 _AXES_ARE_INPUTS = {"ReduceSum": 13, "ReduceSumSquare": 18}
-_STEPS = (
+# The operators in the body of a Scan, for Euclidean, Manhattan and Minkowski distances.
+_DISTANCE_BODIES = (
     ["Sub", "ReduceSumSquare"],
     ["Sub", "Abs", "ReduceSum"],
     ["Sub", "Abs", "Pow", "ReduceSum"],
@@ -59,24 +60,31 @@ def vectorise_scan(node: Any, nodes: Builder, constants: Mapping[str, Any]) -> b
         return False
     # A Gaussian process scales its points first, so they are no initializer.
     rank = 1 + len(body.input[1].type.tensor_type.shape.dim) if points is None else len(points.dims)
-    same = {n.output[0]: n.input[0] for n in body.node if n.op_type == "Identity"}
+    copied_from = {n.output[0]: n.input[0] for n in body.node if n.op_type == "Identity"}
     steps = [each for each in body.node if each.op_type not in ("Identity", "Constant")]
-    if [each.op_type for each in steps] not in _STEPS or (rank, len(node.output)) != (2, 2):
+    if [each.op_type for each in steps] not in _DISTANCE_BODIES or (rank, len(node.output)) != (
+        2,
+        2,
+    ):
         return False
     known = {**constants, **{each.name: each for each in body.initializer}}
     known |= {n.output[0]: n.attribute[0].t for n in body.node if n.op_type == "Constant"}
     state, point = (each.name for each in body.input)
-    read = [state, state, *(each.output[0] for each in steps)]
-    reading = [body.output[0].name, *(each.input[0] for each in steps), body.output[1].name]
-    others = [name for each in steps[1:] for name in each.input[1:]]
-    chained = [same.get(name, name) for name in reading] == read and steps[0].input[1] == point
-    if not chained or not known.keys() >= set(others):
+    # The body must pass its state on unchanged, and its operators must form one chain from the
+    # state to the second output.
+    expected_sources = [state, state, *(each.output[0] for each in steps)]
+    sources = [body.output[0].name, *(each.input[0] for each in steps), body.output[1].name]
+    parameters = [name for each in steps[1:] for name in each.input[1:]]
+    chained = [copied_from.get(name, name) for name in sources] == expected_sources and steps[
+        0
+    ].input[1] == point
+    if not chained or not known.keys() >= set(parameters):
         return False
-    values = {name: numpy_helper.to_array(known[name]) for name in others}
-    how = attributes(last := steps[-1])
-    axes = values[last.input[1]].tolist() if last.input[1:] else how.get("axes")
-    matrix = len(body.input[0].type.tensor_type.shape.dim) == 2
-    if not matrix or axes not in ([1], [-1]) or how.get("keepdims", 1):
+    values = {name: numpy_helper.to_array(known[name]) for name in parameters}
+    reduction = attributes(last := steps[-1])
+    axes = values[last.input[1]].tolist() if last.input[1:] else reduction.get("axes")
+    is_matrix = len(body.input[0].type.tensor_type.shape.dim) == 2
+    if not is_matrix or axes not in ([1], [-1]) or reduction.get("keepdims", 1):
         return False
     value = _add_point_differences(nodes, *node.input)
     for step in steps[1:-1]:

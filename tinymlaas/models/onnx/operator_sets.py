@@ -146,6 +146,8 @@ def _check_expansion(
         for key, each in functions.items()
     }
     own = {key: sum(1 for _ in walk_nodes(each.node)) for key, each in functions.items()}
+    # A depth-first search without recursion. A function is pushed again with True, to be summed
+    # once the sizes of all that it calls are known.
     pending = [(key, False) for key in functions]
     entered: set[Function] = set()
     while pending:

@@ -23,7 +23,7 @@ _WIDTHS = {FIXED64: 8, FIXED32: 4}
 _MAX_VARINT_BYTES = 10
 _TAG_BITS = 32
 _VALUE_BITS = 64
-_GOES_ON = bytes(range(0x80, 0x100))  # all bytes of a varint but its last
+_CONTINUATION_BYTES = bytes(range(0x80, 0x100))  # all bytes of a varint but its last
 _TOO_LONG = re.compile(rb"[\x80-\xff]{10}")
 
 
@@ -88,50 +88,55 @@ class _WireChecker:
         self.walked = WireSummary()
 
     def walk(self, root: str) -> WireSummary:
+        """Check every field, with a stack in place of recursion.
+
+        `seen_once` has the `WireField.once` bits of the fields seen in the current message. `outer`
+        saves the name, fields, end and those bits of each enclosing message.
+        """
         counts = self.walked.messages
         name = root
         fields = self.schema[root]
         end = len(self.data)
-        held = 0
+        seen_once = 0
         place = 0
         outer: list[tuple[str, Mapping[int, WireField], int, int]] = []
         counts[root] += 1
-        left = self.limits.fields
+        fields_left = self.limits.fields
         while True:
             if place == end:
                 if not outer:
                     return self.walked
-                name, fields, end, held = outer.pop()
+                name, fields, end, seen_once = outer.pop()
                 continue
-            left -= 1
-            if left < 0:
+            fields_left -= 1
+            if fields_left < 0:
                 raise InvalidModel(
                     f"the file has more than {self.limits.fields} fields, the limit for a model"
                 )
             start = place
             tag, place = self.read_varint(place, end, _TAG_BITS)
-            found = fields.get(tag)
-            if found is None:
+            wire_field = fields.get(tag)
+            if wire_field is None:
                 raise self.unknown_field_error(name, tag, start)
-            if held & found.once:
-                raise _error(f"field {found.name} of {name} appears twice", start)
-            held |= found.once
-            if found.kind == "message":
-                length, place = self.read_content_bounds(place, end)
+            if seen_once & wire_field.once:
+                raise _error(f"field {wire_field.name} of {name} appears twice", start)
+            seen_once |= wire_field.once
+            if wire_field.kind == "message":
+                content_end, place = self.read_content_bounds(place, end)
                 if len(outer) >= self.limits.depth:
                     raise InvalidModel(
                         f"protobuf messages are nested more than {self.limits.depth} deep"
                     )
-                outer.append((name, fields, end, held))
-                if found.watched:
-                    self.record_watched_value(name, found, None)
-                name = found.message
-                fields = self.schema[found.message]
-                end = length
-                held = 0
+                outer.append((name, fields, end, seen_once))
+                if wire_field.watched:
+                    self.record_watched_value(name, wire_field, None)
+                name = wire_field.message
+                fields = self.schema[wire_field.message]
+                end = content_end
+                seen_once = 0
                 counts[name] += 1
             else:
-                place = self.check_leaf_field(found, name, place, end)
+                place = self.check_leaf_field(wire_field, name, place, end)
 
     def check_leaf_field(self, found: WireField, name: str, place: int, end: int) -> int:
         """Validate one protobuf field that is no submessage; return the next field's offset."""
@@ -180,7 +185,8 @@ class _WireChecker:
             raise _error(f"{what} is truncated", place)
         if _TOO_LONG.search(content):
             raise _error(f"{what} holds an unterminated number", place)
-        self.packed -= len(content.translate(None, _GOES_ON))
+        # Each varint has one byte that is no continuation byte, so this counts them.
+        self.packed -= len(content.translate(None, _CONTINUATION_BYTES))
         if self.packed < 0:
             raise InvalidModel(
                 f"the file has more than {self.limits.packed} integers that are not raw: "

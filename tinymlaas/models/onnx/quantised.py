@@ -15,7 +15,7 @@ ROUNDING = STATIC_ROUNDING | {"DynamicQuantizeLinear"}
 # keys of onnx.proto's TensorAnnotation
 SCALE = "SCALE_TENSOR"
 ZERO_POINT = "ZERO_POINT_TENSOR"
-_NOTABLE_BYTES = 2048
+_MIN_ADVISED_IO_BYTES = 2048
 _CONVERSIONS = ("DequantizeLinear", "QuantizeLinear")
 
 
@@ -73,7 +73,11 @@ def float_io_notes(summary: ModelSummary) -> tuple[str, ...]:
     io_specs = (*summary.inputs, *summary.outputs)
     floats = max((spec.nbytes for spec in io_specs if spec.dtype is DType.FLOAT32), default=0)
     real = {use.name for use in summary.operators if use.dtype is DType.FLOAT32}
-    if floats < _NOTABLE_BYTES or "QuantizeLinear" not in real or real & {"Conv", "Gemm", "MatMul"}:
+    if (
+        floats < _MIN_ADVISED_IO_BYTES
+        or "QuantizeLinear" not in real
+        or real & {"Conv", "Gemm", "MatMul"}
+    ):
         return ()
     return (
         f"a float input or output takes {floats:,} B of RAM: 'tinymlaas integer-io' makes it int8",

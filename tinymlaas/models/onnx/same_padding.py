@@ -38,7 +38,9 @@ def explicit_pads(graph: Any, shapes: Shapes) -> dict[str, list[int]]:
         if not len(sizes) == len(kernel) == len(strides) == len(dilations) or min(strides) < 1:
             continue
         axes = zip(sizes, kernel, strides, dilations, strict=True)
-        totals = [(taps - 1) * apart - (size - 1) % stride for size, taps, stride, apart in axes]
+        totals = [
+            (taps - 1) * dilation - (size - 1) % stride for size, taps, stride, dilation in axes
+        ]
         if min(totals) < (0 if node.op_type in POOLS else -1):  # half of -1 moves no window
             found[node.output[0]] = _split_padding(totals, given["auto_pad"].s)
     return found
@@ -60,13 +62,17 @@ def transposed_pads(graph: Any, shapes: Callable[[], Shapes]) -> dict[str, list[
         kernel = given.get("kernel_shape") or shapes().get(node.input[1], ())[2:]
         rest = (given.get(name, [1] * len(extra)) for name in ("dilations", "strides"))
         axes = zip(extra, kernel, *rest, strict=False)
-        totals = [more + (taps - 1) * apart + 1 - stride for more, taps, apart, stride in axes]
+        totals = [
+            output_pad + (taps - 1) * dilation + 1 - stride
+            for output_pad, taps, dilation, stride in axes
+        ]
         if len(totals) == len(extra) and min(totals) >= 0:
             found[node.output[0]] = _split_padding(totals, given["auto_pad"])
     return found
 
 
 def _split_padding(totals: Sequence[int], scheme: bytes) -> list[int]:
+    """Return ONNX's ``pads``, all starts and then all ends, for each axis's total padding."""
     less, more = ([(max(total, 0) + up) // 2 for total in totals] for up in (0, 1))
     return less + more if scheme == b"SAME_UPPER" else more + less
 

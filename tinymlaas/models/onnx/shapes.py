@@ -50,17 +50,20 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     refuse_random_outputs(model.graph)
     check_trip_counts(model.graph)
     declared = [_declared_input(value) for value in runtime_inputs(model.graph)]
-    resolved, settled = resolve(declared, shapes)
-    notes = (*notes, *settled)
+    resolved, shape_notes = resolve(declared, shapes)
+    notes = (*notes, *shape_notes)
     inputs_were_static = all(each.is_static for each in declared)
     if not inputs_were_static:
         for value in runtime_inputs(model.graph):
             _set_dims(value, resolved[value.name])
     if inlined := inline_branches_and_sequences(model, _lenient_shapes):
         reference = reference or data
-    set_pads(model.graph, spread := transposed_pads(model.graph, lambda: _lenient_shapes(model)))
-    pooled = _fix_ceil_mode_pools(model)
-    if selects := has_unpadded_nms(model):
+    set_pads(
+        model.graph,
+        transposed_conv_pads := transposed_pads(model.graph, lambda: _lenient_shapes(model)),
+    )
+    has_fixed_pools = _fix_ceil_mode_pools(model)
+    if has_nms := has_unpadded_nms(model):
         notes = (*notes, pad_nms_rows(model, lambda m: static_shapes(infer(m, forget=True).graph)))
     inferred = infer(model, forget=True)
     names = [each.name for each in declared]
@@ -79,11 +82,21 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
         outputs |= _measure_outputs(model, inferred)
     for value in model.graph.output:
         _settle_shape(value, outputs[value.name], inferred, trust=inputs_were_static)
-    if selects:
+    if has_nms:
         reference = with_padded_outputs(reference or data, static_shapes(model.graph))
     changed = not inputs_were_static or model.graph.output != parse_onnx(data).graph.output
-    named = not static_shapes(model.graph).keys() >= {each.name for each in model.graph.value_info}
-    if not (changed or inlined or named or pads or spread or pooled or selects):
+    has_dynamic_value_info = not static_shapes(model.graph).keys() >= {
+        each.name for each in model.graph.value_info
+    }
+    if not (
+        changed
+        or inlined
+        or has_dynamic_value_info
+        or pads
+        or transposed_conv_pads
+        or has_fixed_pools
+        or has_nms
+    ):
         return StaticModel(data, notes, reference)
     del model.graph.value_info[:]  # may still have the names of dimensions that are fixed now
     return StaticModel(bytes(model.SerializeToString(deterministic=True)), notes, reference)
@@ -159,11 +172,11 @@ def infer(model: Any, *, forget: bool) -> Any:
     copy = _without_declared_shapes(model) if forget else _copy_model(model)
     row = _find_oversized_vector(_run_shape_inference(copy, propagate=False).graph)
     try:
-        inferred, settled = _infer_until_stable(copy, propagate=row is None)
+        inferred, is_complete = _infer_until_stable(copy, propagate=row is None)
     except InvalidModel:
         # onnx's data propagation takes any integer vector for a shape, and fails if it broadcasts.
-        inferred, settled = _infer_until_stable(copy, propagate=False)
-    if row is not None and not settled:
+        inferred, is_complete = _infer_until_stable(copy, propagate=False)
+    if row is not None and not is_complete:
         raise UnsupportedModel(
             f"{row!r} has more than {_MAX_ROW_LENGTH} elements in one dimension, which is too many "
             "when other shapes must be computed from values"

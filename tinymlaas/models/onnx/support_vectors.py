@@ -22,6 +22,7 @@ def _shared_fields(attributes: dict[str, Any], vectors: int, classes: int) -> di
     if kernel not in _KERNELS or attributes.get("post_transform", b"NONE") != b"NONE":
         return None
     found = {name: attributes[name] for name in ("coefficients", "rho", "support_vectors")}
+    # These only check the sizes: each raises ValueError for a wrong one.
     np.reshape(found["support_vectors"], (vectors, -1))
     np.reshape(found["coefficients"], (classes - 1, vectors))
     np.reshape(found["rho"], classes * (classes - 1) // 2)
@@ -75,6 +76,7 @@ def shape_inference_stand_in(node: Any) -> Any:
     sizes = {each.name: len(each.ints) + len(each.floats) for each in node.attribute}
     classes = sizes.get("vectors_per_class", 1)
     columns = classes if sizes.get("prob_a") or classes <= 2 else sizes.get("rho", 1)
+    # LinearClassifier has a class output first, which a regressor lacks.
     outputs = [f"{node.output[0]} class", *node.output][-2:]
     rows = {
         "classlabels_ints": range(columns),

@@ -21,7 +21,7 @@ from tinymlaas.models.onnx.nodes import Builder, rename_in_node, rewrite_nodes
 from tinymlaas.models.onnx.operator_sets import OPSET
 
 SUPPRESSION = "NonMaxSuppression"
-_OURS = "tinymlaas_selected"
+_NAME_PREFIX = "tinymlaas_selected"
 _MAX_CONSTANT_DEPTH = 8  # nodes that compute a constant
 Shapes = Mapping[str, Sequence[int]]
 
@@ -33,7 +33,7 @@ def has_unpadded_nms(model: Any) -> bool:
 
 def _unpadded_nodes(model: Any) -> list[Node]:
     nodes = (node for node in model.graph.node if node.op_type == SUPPRESSION)
-    return [node for node in nodes if not node.output[0].startswith(_OURS)]
+    return [node for node in nodes if not node.output[0].startswith(_NAME_PREFIX)]
 
 
 def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
@@ -47,22 +47,23 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
     shapes = shapes_of(model)
     outputs = [each.name for each in model.graph.output]
     rows = {node.output[0]: _max_boxes(model, node, shapes) for node in _unpadded_nodes(model)}
+    # For each value, the NonMaxSuppression results that it depends on.
     origins = {name: {name} for name in rows}
     for node in model.graph.node:
-        if above := {each for name in names_read_by(node) for each in origins.get(name, ())}:
-            origins |= {name: above | origins.get(name, set()) for name in node.output}
-    # An axis has a row for each box if it grows with their number.
-    two, three, real = (
+        if upstream := {each for name in names_read_by(node) for each in origins.get(name, ())}:
+            origins |= {name: upstream | origins.get(name, set()) for name in node.output}
+    # Infer the shapes for 2 and for 3 boxes. An axis that goes from 2 to 3 has a row for each.
+    shapes_for_2, shapes_for_3, final_shapes = (
         shapes_of(_copy_with_padded_nms(model, counts))
         for counts in (dict.fromkeys(rows, 2), dict.fromkeys(rows, 3), rows)
     )
-    nodes = Builder(OPSET, f"{_OURS}_mask")
+    nodes = Builder(OPSET, f"{_NAME_PREFIX}_mask")
     masked = {}
     for value in (each for each in model.graph.output if each.name in origins):
         name = value.name
-        sizes = list(zip(two.get(name, ()), three.get(name, ()), strict=False))
+        sizes = list(zip(shapes_for_2.get(name, ()), shapes_for_3.get(name, ()), strict=False))
         growing = [each for each in sizes if each[0] != each[1]]
-        if growing != [(2, 3)] or len(origins[name]) > 1 or name not in real:
+        if growing != [(2, 3)] or len(origins[name]) > 1 or name not in final_shapes:
             raise UnsupportedModel(
                 f"output {name!r} depends on {SUPPRESSION}, but does not have one row for each "
                 "selected box of a single such node: end the model at the selected boxes "
@@ -70,8 +71,15 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
             )
         value.type.tensor_type.ClearField("shape")
         if name not in rows:
-            masked[name] = f"{_OURS}_all_{name}"
-            _mask(nodes, value, masked[name], min(origins[name]), real[name], sizes.index((2, 3)))
+            masked[name] = f"{_NAME_PREFIX}_all_{name}"
+            _mask(
+                nodes,
+                value,
+                masked[name],
+                min(origins[name]),
+                final_shapes[name],
+                sizes.index((2, 3)),
+            )
     model.CopyFrom(_copy_with_padded_nms(model, rows))
     for node in model.graph.node:
         rename_in_node(node, masked)
@@ -84,8 +92,8 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
 
 
 def _max_boxes(model: Any, node: Node, shapes: Shapes) -> int:
-    each = _evaluate_constant(model, input_at(node, 2), _MAX_CONSTANT_DEPTH)
-    if each is None or each.size != 1 or each.item() < 1:
+    per_class = _evaluate_constant(model, input_at(node, 2), _MAX_CONSTANT_DEPTH)
+    if per_class is None or per_class.size != 1 or per_class.item() < 1:
         raise UnsupportedModel(
             f"{SUPPRESSION} needs a fixed maximum: export the model with a constant "
             "max_output_boxes_per_class above 0"
@@ -96,7 +104,7 @@ def _max_boxes(model: Any, node: Node, shapes: Shapes) -> int:
             "boxes, and the minimum score as its score_threshold"
         )
     batch, classes, boxes = shapes[node.input[1]]
-    return batch * classes * min(int(each.item()), boxes)
+    return batch * classes * min(int(per_class.item()), boxes)
 
 
 def _evaluate_constant(model: Any, name: str, depth: int) -> Array | None:
@@ -122,10 +130,10 @@ def _copy_with_padded_nms(model: Any, rows: Mapping[str, int]) -> Any:
     """
 
     def pad_rows(node: Node, nodes: Builder) -> bool:
-        node.input[:] = [f"{_OURS}_index_{n}" if n in rows else n for n in node.input]
+        node.input[:] = [f"{_NAME_PREFIX}_index_{n}" if n in rows else n for n in node.input]
         nodes.append(node)
         if (name := node.output[0]) in rows:
-            node.output[0] = f"{_OURS}_{name}"
+            node.output[0] = f"{_NAME_PREFIX}_{name}"
             margin, start, end, shape = (
                 nodes.constant(each, np.int64)
                 for each in ([0, 0, rows[name], 0], [0], [rows[name]], [rows[name], 3])
@@ -133,12 +141,12 @@ def _copy_with_padded_nms(model: Any, rows: Mapping[str, int]) -> Any:
             longer = nodes.add("Pad", node.output[0], margin, nodes.constant(-1, np.int64))
             nodes.add("Reshape", nodes.add("Slice", longer, start, end), shape, output=name)
             if any(name in each.input for each in model.graph.node):
-                nodes.add("Max", name, start, output=f"{_OURS}_index_{name}")
+                nodes.add("Max", name, start, output=f"{_NAME_PREFIX}_index_{name}")
         return True
 
     copy = type(model)()
     copy.CopyFrom(model)
-    rewrite_nodes(copy.graph, pad_rows, Builder(OPSET, _OURS))
+    rewrite_nodes(copy.graph, pad_rows, Builder(OPSET, _NAME_PREFIX))
     return copy
 
 
@@ -162,11 +170,11 @@ def _mask(
 
 def pad_outputs(model: Any, shapes: Shapes) -> None:
     """Pad the outputs of the user's own `model` to `shapes`, so that it can be the reference."""
-    nodes = Builder(OPSET, f"{_OURS}_padding")
+    nodes = Builder(OPSET, f"{_NAME_PREFIX}_padding")
     for value in model.graph.output:
         name = value.name
         shape = shapes[value.name]
-        own = f"{_OURS}_own_{name}"
+        own = f"{_NAME_PREFIX}_own_{name}"
         if not shape or not any(name in node.output for node in model.graph.node):
             continue
         for node in model.graph.node:

@@ -25,13 +25,13 @@ def remove_text_outputs(model: Any) -> tuple[str, ...]:
     graph = model.graph
     notes = []
     classes: list[int | str] = []
-    named = {
+    zip_maps = {
         node.output[0]: node
         for node in graph.node
         if node.op_type == _ZIP_MAP and node.domain == "ai.onnx.ml"
     }
     for value in graph.output:
-        node = named.get(value.name)
+        node = zip_maps.get(value.name)
         if node is None:
             continue
         classes = _class_labels(node.attribute)
@@ -42,20 +42,20 @@ def remove_text_outputs(model: Any) -> tuple[str, ...]:
         value.type.Clear()
         value.type.tensor_type.elem_type = _FLOAT
     text = [each for each in graph.output if each.type.tensor_type.elem_type == _TEXT]
-    machines = [_find_label_classifier(graph, value.name) for value in text]
-    if len(text) == len(graph.output) and not any(machines):
+    classifiers = [_find_label_classifier(graph, value.name) for value in text]
+    if len(text) == len(graph.output) and not any(classifiers):
         text = []  # no output would be left, which the inspection reports
     added = set[str]()
-    for value, machine in zip(text, machines, strict=False):
+    for value, classifier in zip(text, classifiers, strict=False):
         classes = classes or _output_class_labels(graph, value.name)
         note = f"output {value.name!r} is text"
-        if machine is None:
+        if classifier is None:
             notes.append(f"{note}, which a module cannot return: it is left out")
             graph.output.remove(value)
         else:
-            _label_to_class_index(graph, machine, value)
+            _label_to_class_index(graph, classifier, value)
             notes.append(f"{note}: {value.name!r} counts from 0 in {_abridge(classes)}")
-            if _has_probabilities(machine):
+            if _has_probabilities(classifier):
                 added.add(value.name)
     # Earlier versions left these out, so they come last, and the other outputs keep their index.
     graph.output.sort(key=lambda each: each.name in added)
@@ -113,19 +113,19 @@ def _find_label_classifier(graph: Any, name: str) -> Any:
     return node if decides else None
 
 
-def _label_to_class_index(graph: Any, machine: Any, value: Any) -> None:
+def _label_to_class_index(graph: Any, classifier: Any, value: Any) -> None:
     """Turn a classifier's string label output into the index of the predicted class."""
     from onnx import helper
 
-    for labels in [each for each in machine.attribute if each.name.startswith("classlabels")]:
+    for labels in [each for each in classifier.attribute if each.name.startswith("classlabels")]:
         places = list(range(len(_class_labels([labels]))))
         labels.CopyFrom(helper.make_attribute("classlabels_ints", places))
-    for stale in [each for each in graph.value_info if each.name == machine.output[0]]:
+    for stale in [each for each in graph.value_info if each.name == classifier.output[0]]:
         graph.value_info.remove(stale)
     value.name += class_names.PLACE
     value.type.tensor_type.elem_type = _INT64
     value.type.tensor_type.ClearField("shape")
-    graph.node.append(helper.make_node("Identity", machine.output[:1], [value.name]))
+    graph.node.append(helper.make_node("Identity", classifier.output[:1], [value.name]))
 
 
 def _class_labels(attributes: Any) -> list[int | str]:

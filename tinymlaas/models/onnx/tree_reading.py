@@ -193,6 +193,7 @@ def _read_opset5(given: Mapping[str, Any]) -> _StoredTrees:
     tests = dict[Hashable, _StoredBranch]()
     for at, (nan, mode, feature, split, *ends) in enumerate(zip(missing, *lists, strict=True)):
         values = list(_take_until_nan(members)) if MODES[mode] == "BRANCH_MEMBER" else [split]
+        # A node's key is (whether it is a leaf, its index among the leaves or the branches).
         true = (bool(ends[0]), ends[1])
         false = (bool(ends[2]), ends[3])
         tests[False, at] = _StoredBranch(MODES[mode], feature, values, bool(nan), true, false)
@@ -359,9 +360,11 @@ class _TreeBuilder:
         value = values[0]
         if strict and value == -inf:
             return self._make_membership_branch(feature, (), missing, true, false)
+        # In float32, x < value is the same as x <= the next smaller number.
         if strict:
             with np.errstate(over="ignore"):
                 value = float(np.nextafter(np.float32(value), np.float32(-inf)))
+        # Adding 0.0 turns -0.0 into 0.0.
         return self._intern_node(feature, value + 0.0, None, missing, true, false)
 
     def _make_membership_branch(

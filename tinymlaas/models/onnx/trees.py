@@ -109,6 +109,7 @@ def shape_inference_stand_in(node: Node) -> Node:
     return helper.make_node(
         "LinearClassifier",
         node.input,
+        # LinearClassifier has a class output first, which a regressor lacks.
         [f"{node.output[0]} class", *node.output][-2:],
         node.name,
         domain=_ML,

@@ -42,8 +42,10 @@ def change_onnx_matrices(
 
     model = parse_onnx(data)
     added: dict[str, Array] = {}
-    names: dict[tuple[int, int, bool], str] = {}  # the steps of an unrolled loop share weights
-    scaled: dict[str, tuple[str, Array]] = {}
+    # The new tensors, by (identity of the old array, input axis, whether it has no factors). So
+    # layers that share weights, like the steps of an unrolled loop, still do.
+    names: dict[tuple[int, int, bool], str] = {}
+    scaled: dict[str, tuple[str, Array]] = {}  # by new tensor: the name and values of its factors
     for node, position, weights in list(find_weights(model.graph, {}, model.opset_import)):
         axis = find_input_axis(node, weights.shape)
         if axis is None or not weights.size:

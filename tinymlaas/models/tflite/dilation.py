@@ -115,30 +115,36 @@ class _DilationFuser:
         if conv is None or first is None or not self._is_unit_stride_valid(conv):
             return None
         axes = len(self._io_tensors(first)[0].shape) - 2
-        blocks, again = (self._constant_int_input(place, 1, axes) for place in (first, last))
+        blocks, output_blocks = (
+            self._constant_int_input(place, 1, axes) for place in (first, last)
+        )
         padding, crops = (self._constant_int_input(place, 2, axes, 2) for place in (first, last))
-        if blocks is None or again is None or padding is None or crops is None:
+        if blocks is None or output_blocks is None or padding is None or crops is None:
             return None
-        # A sequence is an image of one row, or of one column.
-        added = () if axes == 2 else (1,) if self._io_tensors(conv)[0].shape[1:2] == (1,) else (2,)
+        # A sequence is convolved as an image of one row (axis 1 is added) or one column (axis 2).
+        added_axis = (
+            () if axes == 2 else (1,) if self._io_tensors(conv)[0].shape[1:2] == (1,) else (2,)
+        )
 
         def image(shape: tuple[int, ...]) -> tuple[int, ...]:
-            return tuple(map(int, np.insert(shape, added, 1))) if added else shape
+            return tuple(map(int, np.insert(shape, added_axis, 1))) if added_axis else shape
 
         inner = image(self._io_tensors(first)[1].shape), image(self._io_tensors(last)[0].shape)
-        sound = axes in (1, 2) and inner == tuple(each.shape for each in self._io_tensors(conv))
+        shapes_fit = axes in (1, 2) and inner == tuple(
+            each.shape for each in self._io_tensors(conv)
+        )
         if (
-            not sound
-            or (blocks != again).any()
+            not shapes_fit
+            or (blocks != output_blocks).any()
             or not all(map(self._keeps_scale, {*places} - {conv}))
         ):
             return None
         padding = padding - crops + self._absorb_preceding_pad(places, axes)
         if (padding < 0).any():
             return None
-        if added:
-            blocks = np.insert(blocks, added[0] - 1, 1)
-            padding = np.insert(padding, added[0] - 1, 0, 0)
+        if added_axis:
+            blocks = np.insert(blocks, added_axis[0] - 1, 1)
+            padding = np.insert(padding, added_axis[0] - 1, 0, 0)
         source = operators[places[-1]].inputs[0]
         target = operators[last].outputs[0]
         shapes = tuple(image(self._graph.tensors[n].shape) for n in (source, target))

@@ -30,6 +30,7 @@ def widen_int4_weights(data: bytes) -> bytes:
     for number, index, tensor in found:
         if (tensor.buffer, tensor.size) not in made:
             pairs = np.frombuffer(buffers[tensor.buffer], np.int8)
+            # Shifts of int8 extend the sign, so these are the signed low and high halves.
             values = np.stack([pairs << 4 >> 4, pairs >> 4], axis=1).ravel()[: tensor.size]
             made[tensor.buffer, tensor.size] = add_buffer(tree, values.tobytes())
         edited = tree.subgraphs[number].tensors[index]

@@ -48,8 +48,8 @@ _PURE = """
     SCATTER_ND SELECT SELECT_V2 SLICE SPLIT SPLIT_V SQRT SQUARE SQUEEZE STRIDED_SLICE SUB SUM TILE
     TRANSPOSE UNPACK WHERE ZEROS_LIKE
 """
-_SIZES = ("INT32", "INT64", "BOOL")
-_NUMBERS = (*_SIZES, "FLOAT32")
+_SIZE_TYPES = ("INT32", "INT64", "BOOL")
+_NUMBER_TYPES = (*_SIZE_TYPES, "FLOAT32")
 _MOVING = """
     BROADCAST_TO CONCATENATION EXPAND_DIMS FILL PACK RESHAPE SLICE SQUEEZE STRIDED_SLICE TILE
     TRANSPOSE ZEROS_LIKE
@@ -66,36 +66,42 @@ def find_foldable(
 
     `settled` leaves out those whose `shapes` depend on sizes that are not folded yet.
     """
-    moving = _dynamic_shape_tensors(graph) if settled else frozenset((_LEFT_OUT,))
+    dynamic = _dynamic_shape_tensors(graph) if settled else frozenset((_LEFT_OUT,))
     sizes = shapes or [tensor.shape for tensor in graph.tensors]
     known = constant_tensor_indices(graph)
-    asked = set[int]()
-    computing = set(_PURE.split())
-    moving_values = set(_MOVING.split())
-    found: list[int] = []
+    from_shapes = set[int]()
+    pure_operators = set(_PURE.split())
+    moving_operators = set(_MOVING.split())
+    candidates: list[int] = []
     for place, operator in enumerate(graph.operators):
-        pure = operator.name in computing and operator.inputs and known.issuperset(operator.inputs)
-        small = sum(prod(sizes[index]) for index in operator.outputs) <= _MAX_ELEMENTS
-        plain = operator.name in moving_values or all(
-            graph.tensors[index].type in _NUMBERS for index in operator.outputs
+        pure = (
+            operator.name in pure_operators
+            and operator.inputs
+            and known.issuperset(operator.inputs)
         )
-        asks = operator.name in _SHAPE_QUERIES and (
+        small = sum(prod(sizes[index]) for index in operator.outputs) <= _MAX_ELEMENTS
+        has_foldable_type = operator.name in moving_operators or all(
+            graph.tensors[index].type in _NUMBER_TYPES for index in operator.outputs
+        )
+        is_shape_query = operator.name in _SHAPE_QUERIES and (
             len(operator.inputs),
             len(operator.outputs),
         ) == (1, 1)
-        asks = asks and operator.inputs[0] not in moving
-        if not (asks or (pure and small and plain)):
+        is_shape_query = is_shape_query and operator.inputs[0] not in dynamic
+        if not (is_shape_query or (pure and small and has_foldable_type)):
             continue
-        found.append(place)
+        candidates.append(place)
         known.update(operator.outputs)
-        if asks or asked.intersection(operator.inputs):
-            asked.update(operator.outputs)
-    wanted = set(asked)
+        if is_shape_query or from_shapes.intersection(operator.inputs):
+            from_shapes.update(operator.outputs)
+    wanted = set(from_shapes)
     kept: list[int] = []
-    for place in reversed(found):  # real numbers only if sizes are computed from them
+    # Fold results of other types than `_SIZE_TYPES` only if they come from a shape, or if another
+    # folded operator needs them.
+    for place in reversed(candidates):
         operator = graph.operators[place]
         kinds = {graph.tensors[index].type for index in operator.outputs}
-        if wanted.intersection(operator.outputs) or kinds.issubset(_SIZES):
+        if wanted.intersection(operator.outputs) or kinds.issubset(_SIZE_TYPES):
             kept.append(place)
             wanted.update(operator.inputs)
     return kept[::-1]
@@ -104,15 +110,15 @@ def find_foldable(
 def _dynamic_shape_tensors(graph: TfliteGraph) -> frozenset[int]:
     """Return the tensors whose shapes depend on values that are no constants."""
     fixed = constant_tensor_indices(graph)
-    moving = set[int]()
+    dynamic = set[int]()
     for operator in graph.operators:
         places = SHAPED_BY_VALUES.get(operator.name, ())
         sizes = [operator.inputs[at] for at in places if at < len(operator.inputs)]
         if operator.name not in _SHAPE_QUERIES and (
-            moving.intersection(operator.inputs) or not fixed.issuperset(sizes)
+            dynamic.intersection(operator.inputs) or not fixed.issuperset(sizes)
         ):
-            moving.update(operator.outputs)
-    return frozenset((*moving, _LEFT_OUT))
+            dynamic.update(operator.outputs)
+    return frozenset((*dynamic, _LEFT_OUT))
 
 
 def constant_tensor_indices(graph: TfliteGraph) -> set[int]:

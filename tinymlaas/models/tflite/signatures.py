@@ -44,7 +44,7 @@ def choose_signature(data: bytes, wanted: str | None) -> StaticModel:
         )
     elif wanted not in names:
         raise UsageError(_unknown_signature_message(wanted, names))
-    chosen = dict(reversed(model.signatures))[wanted]
+    chosen = dict(reversed(model.signatures))[wanted]  # of equal names, the first counts
     if not model.graphs[chosen].outputs:
         raise UsageError(f"signature {wanted!r} has no outputs: choose another of {_format(names)}")
     if len(names) == 1 and chosen == 0:

@@ -38,6 +38,7 @@ def densify_weights(data: bytes) -> bytes:
                 continue
             if not x.nbytes:
                 raise UnsupportedModel(f"tensor {x.name!a} of {x.type} must not be stored sparse")
+            # NumPy's type V<n> is n raw bytes, so elements of any type can be moved.
             values = np.zeros(x.size, f"V{x.nbytes // x.size}")
             values[dense_positions(x.shape, x.sparsity)] = np.frombuffer(
                 buffers[x.buffer], values.dtype

@@ -41,10 +41,10 @@ METHODS = {name: _add_method_name(name) for name in _REGULAR.split()} | _IRREGUL
 """TFLite's operator name → the resolver's method."""
 STATEFUL_METHODS = frozenset(METHODS[name] for name in STATEFUL_OPERATORS & METHODS.keys())
 
-_SEEN = ("CONCATENATION", "RESHAPE", "SQUEEZE")
-_COUNTED = ("MAXIMUM", "MINIMUM", "PACK")
-_TAKEN = ("SLICE", "STRIDED_SLICE")
-_SUMS = ("ADD", "MUL", "SUB")
+_RESHAPE_AND_CONCAT = ("CONCATENATION", "RESHAPE", "SQUEEZE")
+_MIN_MAX_AND_PACK = ("MAXIMUM", "MINIMUM", "PACK")
+_SLICES = ("SLICE", "STRIDED_SLICE")
+_ARITHMETIC = ("ADD", "MUL", "SUB")
 
 _LOGICAL = ("LOGICAL_AND", "LOGICAL_NOT", "LOGICAL_OR")
 _FLOAT_ONLY = "CEIL COS EXP FLOOR FLOOR_DIV FLOOR_MOD L2_POOL_2D LOG NEG ROUND SIN SQRT SQUARE"
@@ -66,9 +66,13 @@ OPERATORS: dict[DType, tuple[str, ...]] = {
     DType.INT8: _all_operators_except(*_LOGICAL, _FLOAT_ONLY),
     DType.INT16: _all_operators_except(*_LOGICAL, _FLOAT_ONLY, _NOT_INT16),
     DType.UINT8: ("DEQUANTIZE", "QUANTIZE", "RESHAPE", "SQUEEZE"),
-    DType.INT32: tuple(sorted((*_SEEN, *_COUNTED, *_TAKEN, *_SUMS, "PAD", "QUANTIZE"))),
-    DType.INT64: tuple(sorted((*_SEEN, *_COUNTED))),
-    DType.BOOL: tuple(sorted((*_SEEN, *_TAKEN, *_LOGICAL))),
+    DType.INT32: tuple(
+        sorted(
+            (*_RESHAPE_AND_CONCAT, *_MIN_MAX_AND_PACK, *_SLICES, *_ARITHMETIC, "PAD", "QUANTIZE")
+        )
+    ),
+    DType.INT64: tuple(sorted((*_RESHAPE_AND_CONCAT, *_MIN_MAX_AND_PACK))),
+    DType.BOOL: tuple(sorted((*_RESHAPE_AND_CONCAT, *_SLICES, *_LOGICAL))),
 }
 """The supported operators by the element type that they compute on."""
 

@@ -41,12 +41,14 @@ def change_tflite_matrices(
     first_new_buffer = len(tree.buffers)
     for graph, edited in zip(read_tflite(data).graphs, tree.subgraphs, strict=True):
         matrices_to_change = list(find_weights(graph, tree))
+        # Only the matrices that read the layer's input get factors, not the recurrent ones.
         of_inputs = (each for each in matrices_to_change if each[1] < _FIRST_RECURRENT_POSITION)
         scaled = {
             index: find_factors(*(weights for _, _, weights in matrices))
             for index, matrices in groupby(of_inputs, lambda each: each[0])
         }
-        # By new tensors, since other layers may read the old ones.
+        # Changed weights go into new tensors, since other layers may read the old ones. This maps
+        # (old tensor, name of its factors) to the new tensor.
         replaced: dict[tuple[int, str], int] = {}
         for index, position, weights in matrices_to_change:
             inputs = [*map(int, edited.operators[index].inputs)]
