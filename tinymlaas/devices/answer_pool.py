@@ -32,9 +32,13 @@ from tinymlaas.devices.differences import (
 from tinymlaas.devices.tally import pool_moments
 
 _MIN_GAINED = 0.04  # share of the sure answers that a class must win; `events` judges rarer ones
-_OUTLIERS = 0.1  # share of devices, those with the largest values, whose sensors may be broken
-# However long a steady site is watched, the model's spread may be this share of the mean, or so
-# many steps of a quantised output; two good models vary apart there by twice that share of it.
+# This share of the devices, those with the largest values, is left out: their sensors may be
+# broken.
+_OUTLIER_SHARE = 0.1
+# A site is the place where one device works. If its inputs hardly vary, the measured standard
+# deviation of an output is too small. The true one is assumed to reach this share of the mean, or
+# this number of quantisation steps. Two good models may vary apart there by twice that share of
+# this hidden deviation.
 _HIDDEN_SHARE = 0.1
 _HIDDEN_STEPS = 32
 _FEW_SITES = 3
@@ -90,30 +94,38 @@ class AnswerPool:
             count_situations(c.compared, c.until - c.since) for c in self._answering
         ]
         self.situations = sum(self._situations)
+        # Three histograms of 16 classes each, and then the number of changed answers.
         counts = np.zeros(3 * 16 + 1)
         for each, situations in zip(self._answering, self._situations, strict=True):
             row = (*each.former_classes, *each.classes, *each.kept, each.changed)
             counts += np.multiply(row, situations / each.compared)
         (self.former, self.new, self.kept) = counts[:-1].reshape(3, 16)
         self._changed = counts[-1]
+        # Devices sum element n of the output in row n modulo 4.
         self.values = [self._pool_row(row) for row in range(min(self.elements, 4))]
         self._step = max((each.step for each in self._answering), default=0.0)
         # One site may see mostly those inputs on which two good models differ. As with any sample
         # of a finite population, that doubt ends once the whole fleet has been seen.
         shares = ((each.until - each.since) / FULL_WATCH_SECONDS for each in self._answering)
-        self._watched = sum(min(max(share, 0), 1) for share in shares)
-        self._doubt = max(1 - self._watched / fleet, 0) / max(len(self._answering), 1)
+        self._watched_devices = sum(min(max(share, 0), 1) for share in shares)
+        self._unseen_margin = max(1 - self._watched_devices / fleet, 0) / max(
+            len(self._answering), 1
+        )
 
     def without_margin(self) -> AnswerPool:
         """Return a copy whose limits are not widened for the devices that have not reported."""
         pool = copy.copy(self)
-        pool._doubt = 0.0
+        pool._unseen_margin = 0.0
         return pool
 
     def _pool_row(self, row: int, *, within_sites: bool = False) -> Moments:
+        """Pool the devices' statistics of one row of the output, without the outliers.
+
+        With `within_sites`, each device's means are subtracted first.
+        """
         rows = [*zip((c.values[row] for c in self._answering), self._situations, strict=True)]
         rows.sort(key=lambda each: each[0].former_variance + each[0].former_mean ** 2)
-        rows = rows[: len(rows) - int(_OUTLIERS * len(rows))]
+        rows = rows[: len(rows) - int(_OUTLIER_SHARE * len(rows))]
         return pool_moments([(_centre(each) if within_sites else each, n) for each, n in rows])
 
     def _widen(self, limit: float, explained: float = 0.0) -> float:
@@ -122,7 +134,9 @@ class AnswerPool:
         `explained` is the change that the user's samples predict. It is allowed too, with a larger
         margin, because one device may see far more of it than the average.
         """
-        return limit * (1 + self._doubt / 2) + explained * (1 + 2 * math.sqrt(self._doubt))
+        return limit * (1 + self._unseen_margin / 2) + explained * (
+            1 + 2 * math.sqrt(self._unseen_margin)
+        )
 
     def compare_failures(self, limits: Mapping[Signal, float], min_devices: int) -> Findings:
         """Report a defect if the new module fails on too many inputs that the former one answers.
@@ -145,16 +159,20 @@ class AnswerPool:
         A good classifier may also give one class for hours. So it counts as dead only after a full
         comparison, or if its float outputs do not change at all.
         """
+        # 1e-7 of the mean is about the rounding error of a float32.
         is_constant = all(row.variance <= (1e-7 * row.mean) ** 2 for row in self.values)
-        sure = self.former.sum()
-        others = sure - self.former.max()
-        if has_classes and self._watched < 1:
-            is_dead = is_constant and not self._step and others >= MIN_SITUATIONS
+        confident = self.former.sum()
+        # The confident answers of the former module outside its commonest class.
+        minority = confident - self.former.max()
+        if has_classes and self._watched_devices < 1:
+            is_dead = is_constant and not self._step and minority >= MIN_SITUATIONS
         elif has_classes:
             # Quantised probabilities saturate, as when a detector has lost its false alarms.
             is_stuck = is_constant and not (self._step and any(self.expected.dropped))
-            least = 0 if is_stuck else sure * LIMITS[Signal.CLASSES] / 2
-            is_dead = np.count_nonzero(self.new) == 1 and others >= max(least, MIN_SITUATIONS)
+            min_minority = 0 if is_stuck else confident * LIMITS[Signal.CLASSES] / 2
+            is_dead = np.count_nonzero(self.new) == 1 and minority >= max(
+                min_minority, MIN_SITUATIONS
+            )
         else:
             varied = any(math.sqrt(r.former_variance) > self._resolution(r) for r in self.values)
             is_dead = is_constant and varied and self.situations >= MIN_SITUATIONS
@@ -173,42 +191,56 @@ class AnswerPool:
         from `counted`, the new module's class counts over all its inferences.
         """
         total = self.situations
-        sure = self.former.sum()
+        confident = self.former.sum()
         # The share of the inputs that each class gets rightly, and did not get before.
-        repaired = self.new / max(sure, 1) * (1 - np.array(self.expected.known))
-        found: list[Difference] = []
+        repaired = self.new / max(confident, 1) * (1 - np.array(self.expected.known))
+        differences: list[Difference] = []
         if (limit := limits.get(Signal.CLASSES)) is not None:
             words = f"{self._changed / total:.0%} of the same inputs get another class"
             explained = max(repaired.sum(), self.expected.changed)
             for count, among, share in (
                 (self._changed, total, limit),
-                (sure - self.kept.sum(), sure, limit / 2),
+                (confident - self.kept.sum(), confident, limit / 2),
             ):
                 allowed = self._widen(share, explained)
-                found += compare_share(Signal.CLASSES, count, among, allowed, words)
+                differences += compare_share(Signal.CLASSES, count, among, allowed, words)
         if (limit := limits.get(Signal.RATES, 1.0)) < 1:
             for number in range(len(self.former)):
-                found += self._compare_class(number, limit, repaired[number])
+                differences += self._compare_class(number, limit, repaired[number])
         signals = tuple(each for each in (Signal.CLASSES, Signal.RATES) if each in limits)
         # A model that is hardly ever sure is judged by all its answers alone.
-        is_sure = sure > total / 10
-        counts = np.sum([c.former_classes for c in self._answering], 0) if is_sure else counted
+        is_often_confident = confident > total / 10
+        counts = (
+            np.sum([c.former_classes for c in self._answering], 0)
+            if is_often_confident
+            else counted
+        )
         if signals and sum(counts) and sum(counts) - max(counts) < MIN_SITUATIONS:
             missing = f"nearly all of {self.inputs:,} inputs had one class"
-            return Findings(signals, tuple(found), missing, needs_more=is_sure)
-        return Findings(signals, tuple(found))
+            return Findings(signals, tuple(differences), missing, needs_more=is_often_confident)
+        return Findings(signals, tuple(differences))
 
     def _compare_class(self, number: int, limit: float, repaired: float) -> list[Difference]:
-        had, has, same = (float(each[number]) for each in (self.former, self.new, self.kept))
-        sure = max(self.former.sum(), 1)
+        """Test whether the class `number` has lost or gained too many of the confident inputs.
+
+        `repaired` is the share of the inputs that it is expected to gain, by labelled samples.
+        """
+        former_count, new_count, kept_count = (
+            float(each[number]) for each in (self.former, self.new, self.kept)
+        )
+        confident = max(self.former.sum(), 1)
         where = "of the inputs on which the former module was sure of"
-        lost = f"{1 - same / max(had, 1e-9):.0%} {where} class {number} get another"
-        gained = f"class {number} gets {(has - same) / sure:.0%} {where} another"
-        may_lose = self._widen(limit, self.expected.dropped[number] * sure / max(had, 1e-9))
-        may_gain = self._widen(max(_MIN_GAINED, had / sure * limit / (1 - limit)), repaired)
+        lost = f"{1 - kept_count / max(former_count, 1e-9):.0%} {where} class {number} get another"
+        gained = f"class {number} gets {(new_count - kept_count) / confident:.0%} {where} another"
+        may_lose = self._widen(
+            limit, self.expected.dropped[number] * confident / max(former_count, 1e-9)
+        )
+        may_gain = self._widen(
+            max(_MIN_GAINED, former_count / confident * limit / (1 - limit)), repaired
+        )
         return [
-            *compare_share(Signal.RATES, had - same, had, may_lose, lost),
-            *compare_share(Signal.RATES, has - same, sure, may_gain, gained),
+            *compare_share(Signal.RATES, former_count - kept_count, former_count, may_lose, lost),
+            *compare_share(Signal.RATES, new_count - kept_count, confident, may_gain, gained),
         ]
 
     def compare_values(self, yardstick: Yardstick, limits: Mapping[Signal, float]) -> Findings:
@@ -241,33 +273,42 @@ class AnswerPool:
         return ""
 
     def _resolution(self, row: Moments) -> float:
+        """Return the smallest difference of values that is more than rounding noise."""
         return max(2 * self._step, 1e-4 * abs(row.former_mean))
 
     def _compare_row(self, number: int, yardstick: Yardstick, limit: float) -> Difference | None:
+        """Return how one row of the output differs beyond `limit`, or None if it does not.
+
+        It differs if the RMS distance of the two modules' values is too large. A smaller but
+        noticeable distance suffices if the standard deviation has also changed too much.
+        """
         row = self.values[number]
-        least = self._resolution(self.values[number])
-        least = max(least, yardstick.floor)
-        unit = max(math.sqrt(row.former_variance), yardstick.share * abs(row.former_mean), least)
+        resolution = self._resolution(self.values[number])
+        resolution = max(resolution, yardstick.floor)
+        unit = max(
+            math.sqrt(row.former_variance), yardstick.share * abs(row.former_mean), resolution
+        )
         if not unit:  # the former value is always 0, so nothing says what a large one is
             return None
         explained = 0.0
         factor = yardstick.factor
+        # This runs once if the labelled samples have statistics of this row, and else never.
         for known in self.expected.values[number : number + 1]:
             explained = math.sqrt(known.squared_difference)
-            factor *= _measure_stretch(known, least)
+            factor *= _measure_stretch(known, resolution)
         allowed = self._widen(limit * (2 if yardstick.rank and _ranks_alike(row) else 1))
-        extra = self._widen(0, explained)
+        explained_distance = self._widen(0, explained)
         noticeable = min(self._widen(limit), 1) / 2
         distance = math.sqrt(row.squared_difference)
-        stretch = _measure_stretch(row, least) / factor
-        if distance <= allowed * unit + extra and not (
+        stretch = _measure_stretch(row, resolution) / factor
+        if distance <= allowed * unit + explained_distance and not (
             distance > noticeable * unit and stretch > 1
         ):
             return None
         hidden = self._estimate_hidden_spread(row) if yardstick.steady else 0.0
         # After a few situations, the true spread may be a good part of the mean.
-        wider = max(unit, abs(row.former_mean) / self.situations, 2 * _HIDDEN_SHARE * hidden)
-        excess = _measure_distance(row, wider + extra / allowed, hidden) / allowed
+        wider_unit = max(unit, abs(row.former_mean) / self.situations, 2 * _HIDDEN_SHARE * hidden)
+        excess = _measure_distance(row, wider_unit + explained_distance / allowed, hidden) / allowed
         if _measure_distance(row, unit, hidden) > noticeable:
             excess = max(excess, stretch)
         proven = self.inputs >= MIN_SITUATIONS and is_spread_proven(excess, self.situations)
@@ -320,6 +361,7 @@ def _measure_stretch(row: Moments, least: float) -> float:
 def _ranks_alike(row: Moments) -> bool:
     """Return whether the two modules' values have a correlation above one half."""
     return (
+        # The first term is twice the covariance.
         row.variance + row.former_variance - _centre(row).squared_difference
         > math.sqrt(row.variance * row.former_variance)
         > 0

@@ -90,33 +90,37 @@ def judge_answers(
     if not useful:
         return None
     pool = AnswerPool(useful, fleet, expected)
-    found = Findings(needs_more=bool(limits.keys() & {Signal.CLASSES, Signal.VALUES}))
+    findings = Findings(needs_more=bool(limits.keys() & {Signal.CLASSES, Signal.VALUES}))
     dead: tuple[Difference, ...] = ()
     if pool.inputs:
-        found = _check_task(pool, task, meaning, limits, classes)
+        findings = _check_task(pool, task, meaning, limits, classes)
         has_classes = _has_classes(pool, task, meaning)
         if stops_if_dead and not (has_classes and sum(map(bool, classes)) > 1):
             dead = pool.find_dead_output(has_classes=has_classes)
     failures = pool.compare_failures(limits, min_failed).differences
-    worst = max((*failures, *dead, *found.differences), key=lambda each: each.proven, default=None)
-    verdict = AnswerVerdict(len(useful), pool, found.signals, worst, found.missing)
-    if not (found.signals or found.needs_more or worst):
+    worst = max(
+        (*failures, *dead, *findings.differences), key=lambda each: each.proven, default=None
+    )
+    verdict = AnswerVerdict(len(useful), pool, findings.signals, worst, findings.missing)
+    if not (findings.signals or findings.needs_more or worst):
         return replace(
             verdict, awaited=stops_if_dead and pool.is_running and pool.situations < MIN_SITUATIONS
         )
     if pool.inputs < MIN_PAIRS:
         few = f"its devices have compared it on {pool.inputs} of {MIN_PAIRS} inputs"
         verdict = replace(verdict, missing=few)
-    elif not (worst or found.missing):
+    elif not (worst or findings.missing):
         # The margins for few sites and for retrained scores spare a module, but do not clear it.
-        near = _check_task(pool.without_margin(), task, meaning, limits, classes).differences
-        words = pool.describe_scatter() if found.signals == (Signal.VALUES,) else ""
-        if words := near[0].words if near else words:
+        without_margin = _check_task(
+            pool.without_margin(), task, meaning, limits, classes
+        ).differences
+        words = pool.describe_scatter() if findings.signals == (Signal.VALUES,) else ""
+        if words := without_margin[0].words if without_margin else words:
             verdict = replace(
                 verdict, missing=f"{words}, but the devices' surroundings may explain that"
             )
     wanted = MIN_PAIRS * min(len(useful), MIN_SITUATIONS)
-    open_ended = bool(worst) or found.needs_more or pool.inputs < wanted
+    open_ended = bool(worst) or findings.needs_more or pool.inputs < wanted
     return replace(verdict, awaited=open_ended and pool.is_running)
 
 
@@ -128,6 +132,7 @@ def _has_classes(pool: AnswerPool, task: TaskName | None, meaning: Meaning | Non
 
 
 def _may_be_probability(pool: AnswerPool) -> bool:
+    # The variance of numbers from 0 to 1 is at most 0.25.
     return 0 <= pool.values[0].former_mean <= 1 and pool.values[0].former_variance <= 0.25
 
 
@@ -138,6 +143,7 @@ def _check_task(
     limits: Limits,
     counted: Sequence[int],
 ) -> Findings:
+    """Compare the answers in the way that suits the output's task, or else its meaning."""
     classes = pool.compare_classes(limits, counted)
     is_one_score = meaning is Meaning.SCORE and pool.elements == 1
     if is_one_score and task in (None, TaskName.BINARY):
@@ -167,13 +173,14 @@ def _check_single_score(
     (low, _), (high, variance) = sorted(
         ((row.former_mean, row.former_variance), (abs(row.mean), row.variance))
     )
+    # The ratio of the higher mean to the lower, in multiples of the allowed factor.
     excess = high / (_SCORE_FACTOR * max(low, _SCORE_FACTOR**-2))
     if classes.signals and as_anomaly_score.signals and excess > 1 and not pool.expected.values:
         # A few false alarms make a high mean too. Only the situations that carry the mean count.
         carrying = pool.situations * high**2 / (high**2 + variance)
-        is_gone = carrying >= MIN_SITUATIONS and is_spread_proven(excess, pool.situations)
-        gone = Difference(Signal.VALUES, pool.describe_values(0), is_gone)
-        return replace(classes, differences=(*classes.differences, gone))
+        is_proven = carrying >= MIN_SITUATIONS and is_spread_proven(excess, pool.situations)
+        mean_change = Difference(Signal.VALUES, pool.describe_values(0), is_proven)
+        return replace(classes, differences=(*classes.differences, mean_change))
     if classes.missing and as_anomaly_score.signals and may_be_anomaly_score:
         if not (as_anomaly_score.differences or as_anomaly_score.missing):
             return replace(as_anomaly_score, differences=classes.differences, needs_more=True)

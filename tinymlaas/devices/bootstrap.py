@@ -18,9 +18,9 @@ from tinymlaas.devices.lwm2m import TLV, CoapError, NoAnswer
 from tinymlaas.devices.resources import Settings
 from tinymlaas.devices.transport import Peer
 
-_LINKS = 40
+_LINKS = 40  # the CoAP content format application/link-format
 _SHORT_ID = 1
-_LIFETIME = 900
+_LIFETIME = 900  # of a registration, in seconds
 _PRE_SHARED_KEY = 0
 _NO_SECURITY = 3
 _SECONDS = 247.0  # CoAP's EXCHANGE_LIFETIME, after which the device gives up
@@ -30,7 +30,7 @@ async def provision(context: aiocoap.Context, peer: Peer, preferred: str) -> Non
     """Write this server's LwM2M account to a device that has asked to be bootstrapped.
 
     The `preferred` content format is used if it is SenML, and otherwise TLV. Raises NoAnswer or
-    Refused.
+    CoapError.
     """
     kind = int(preferred) if preferred in (str(senml.JSON), str(senml.CBOR)) else TLV
 
@@ -50,12 +50,13 @@ async def provision(context: aiocoap.Context, peer: Peer, preferred: str) -> Non
         async with asyncio.timeout(_SECONDS):
             await ask(Code.DELETE, "0")  # the bootstrap account is never deleted
             await ask(Code.DELETE, "1")
-            taken = {0}  # where most devices have it
+            taken = {0}  # most devices keep the bootstrap account in instance 0
             with contextlib.suppress(CoapError):
                 links = (await ask(Code.GET, "0", accept=_LINKS)).payload.decode(errors="replace")
                 taken = resources.parse_instance_ids(links, 0) or taken
             free = next(each for each in itertools.count() if each not in taken)
             await write(f"0/{free}", _security_object_settings(peer))
+            # Object 1 (Server): short id, lifetime, storing of notifications, binding (UDP).
             await write("1/0", {0: _SHORT_ID, 1: _LIFETIME, 6: False, 7: "U"})
             await ask(Code.POST, "bs")
     except (aiocoap.error.Error, TimeoutError):
@@ -63,6 +64,11 @@ async def provision(context: aiocoap.Context, peer: Peer, preferred: str) -> Non
 
 
 def _security_object_settings(peer: Peer) -> Settings:
+    """Return the resources of object 0 (Security) for an account with this server.
+
+    In order, they are the URI, whether it is a bootstrap server, the security mode, the identity,
+    the server's public key, the secret key, and the short server id.
+    """
     return {
         0: peer.server_uri,
         1: False,

@@ -29,7 +29,8 @@ _MIN_RESETS = 3
 _MIN_TIMED = 10
 _MIN_SLOWDOWN_MICROSECONDS = 1000
 _MIN_INFERENCES_PER_CLASS = 8  # a class with fewer expected inferences may be absent by chance
-_DUE_OF_A_CLASS = 12  # inferences of a class that a gate waits for; a margin above the minimum
+# A gate waits for this many inferences of a class, which is a margin above the minimum.
+_AWAITED_PER_CLASS = 12
 _MAX_RARE = 0.25  # share of minority-class inferences that may be in classes too rare to judge
 _MAX_RESET_COUNT = 255  # a device's reset counter saturates at this value
 _MIN_UPDATED_DEVICES = 3  # with fewer updated devices, a class must change twice as much
@@ -40,10 +41,10 @@ _SUSPICIOUS = 0.1
 _SUSPICIOUS_EVENTS = 0.02
 _PERMUTATION_LEVEL = 0.005
 CLASS_BINS = 16
-_BINS = 8
+_CONFIDENCE_BINS = 8
 WITHOUT_CLASSES = (Meaning.VALUES, Meaning.BOXES, Meaning.RECONSTRUCTION)
 _WITH_CONFIDENCE = (Meaning.PROBABILITIES, Meaning.LOGITS, Meaning.SCORE)
-_NOTHING = Counters()
+_ZERO_COUNTERS = Counters()
 
 Mask = npt.NDArray[np.bool_]
 
@@ -106,7 +107,8 @@ class _DeviceCounts:
 
 
 def _counters_to_matrix(counters: Sequence[Counters]) -> Floats:
-    table = np.zeros((len(counters), 6 + CLASS_BINS + _BINS))
+    """Return a row for each device: six totals, then the histograms of classes and confidence."""
+    table = np.zeros((len(counters), 6 + CLASS_BINS + _CONFIDENCE_BINS))
     for row, each in zip(table, counters, strict=True):
         row[:6] = (
             each.inferences,
@@ -126,6 +128,7 @@ def _counts_between(starts: Sequence[Counters | None], ends: Sequence[Counters])
     begun = [start or Counters(until=end.since) for start, end in zip(starts, ends, strict=True)]
     first = _counters_to_matrix(begun)
     table = np.maximum(_counters_to_matrix(ends) - first, 0)
+    # Column 5 has the seconds. A start time of 0 means that it is unknown.
     table[first[:, 5] == 0, 5] = 0
     return _DeviceCounts(table)
 
@@ -161,14 +164,20 @@ class ControlGroupComparison:
         self.devices = len(updated)
         self.controls = len(controls)
         self._all = every = [*updated, *controls]
+        # Every array below has a row for each device: first the updated ones, then the controls.
+        # `_past` has the counts from before the comparison period, and `_period` those within it.
         self._updated: Mask = np.arange(len(every)) < len(updated)
         self._has_past: Mask = np.array([each.past is not None for each in every], bool)
-        self._then = _counts_between([None] * len(every), [each.past or _NOTHING for each in every])
-        self._now = _counts_between([each.start for each in every], [each.latest for each in every])
-        self.inferences = int(self._now.inferences[self._updated].sum())
+        self._past = _counts_between(
+            [None] * len(every), [each.past or _ZERO_COUNTERS for each in every]
+        )
+        self._period = _counts_between(
+            [each.start for each in every], [each.latest for each in every]
+        )
+        self.inferences = int(self._period.inferences[self._updated].sum())
         self.has_past = bool(self._has_past[self._updated].any())
-        self._both: Mask = (self._then.inferences > 0) & (self._now.inferences > 0)
-        meanings = [((each.past or _NOTHING).meaning, each.latest.meaning) for each in every]
+        self._ran_in_both: Mask = (self._past.inferences > 0) & (self._period.inferences > 0)
+        meanings = [((each.past or _ZERO_COUNTERS).meaning, each.latest.meaning) for each in every]
         self._classifying: Mask = np.array(
             [old not in WITHOUT_CLASSES and new not in WITHOUT_CLASSES for old, new in meanings],
             bool,
@@ -184,7 +193,7 @@ class ControlGroupComparison:
     @property
     def size(self) -> int:
         """The amount of evidence: the sum of updated devices, their inferences and their resets."""
-        return self.devices + self.inferences + int(self._now.resets[self._updated].sum())
+        return self.devices + self.inferences + int(self._period.resets[self._updated].sum())
 
     def insufficient_data_reason(self, limits: Mapping[Signal, float]) -> str:
         """Return why there is too little data to compare the signals in `limits`, if that is so."""
@@ -197,14 +206,14 @@ class ControlGroupComparison:
             open_classes = np.isin(np.arange(CLASS_BINS), [*self._unsettled])
         if not (classifies.any() and limits.keys() & {Signal.CLASSES, Signal.RATES}):
             return ""
-        then = self._then.classes[classifies].sum(0)
-        now = self._now.classes[classifies].sum(0)
-        if then.sum() < MIN_INFERENCES:
-            return f"the former module ran only {then.sum():.0f} inferences on the same devices"
+        past = self._past.classes[classifies].sum(0)
+        period = self._period.classes[classifies].sum(0)
+        if past.sum() < MIN_INFERENCES:
+            return f"the former module ran only {past.sum():.0f} inferences on the same devices"
         # A module that detects nothing looks right until the rarer classes should have occurred.
-        expected = then * now.sum() / then.sum()
-        rarer = np.where(np.arange(CLASS_BINS) == then.argmax(), 0, then)
-        unseen = (np.maximum(expected, now) < _DUE_OF_A_CLASS) & (then >= _DUE_OF_A_CLASS)
+        expected = past * period.sum() / past.sum()
+        rarer = np.where(np.arange(CLASS_BINS) == past.argmax(), 0, past)
+        unseen = (np.maximum(expected, period) < _AWAITED_PER_CLASS) & (past >= _AWAITED_PER_CLASS)
         unseen &= open_classes
         if Signal.RATES in limits and rarer[unseen].sum() > _MAX_RARE * rarer.sum():
             rare = int((rarer * unseen).argmax())
@@ -214,10 +223,10 @@ class ControlGroupComparison:
     def predicts_single_class(self) -> bool:
         """Return whether both modules nearly always predicted the same single class."""
         classifies = self._updated & self._classifying & self._has_past
-        then = self._then.classes[classifies].sum(0)
-        now = self._now.classes[classifies].sum(0)
-        commonest = (then + now).argmax()
-        return all(each.sum() - each[commonest] < _DUE_OF_A_CLASS for each in (then, now))
+        past = self._past.classes[classifies].sum(0)
+        period = self._period.classes[classifies].sum(0)
+        commonest = (past + period).argmax()
+        return all(each.sum() - each[commonest] < _AWAITED_PER_CLASS for each in (past, period))
 
     def differences(self, limits: Mapping[Signal, float], min_failed: int) -> Iterator[Regression]:
         """Yield a difference for each signal in `limits` that has enough data to be compared.
@@ -239,6 +248,7 @@ class ControlGroupComparison:
                 yield found
 
     def _split_controls(self, scores: Floats, usable: Mask) -> tuple[Floats, Floats]:
+        """Return the `usable` scores of updated devices, and those of controls if enough exist."""
         controls = scores[usable & ~self._updated]
         enough = len(controls) >= MIN_CONTROL_DEVICES
         return scores[usable & self._updated], controls if enough else controls[:0]
@@ -252,7 +262,7 @@ class ControlGroupComparison:
         then the comparison period. This Poisson test allows for the noise in small counts, but not
         for differences between devices.
         """
-        (then, now) = counts
+        (earlier, period) = counts
         (exposure_then, exposure_now) = exposures
         new = usable & self._updated
         control = usable & ~self._updated
@@ -260,8 +270,10 @@ class ControlGroupComparison:
         exposure = exposure_then[past].sum() + exposure_now[control].sum()
         if not exposure:
             return 0.0  # without a baseline, all events are attributed to the new module
-        count = then[past].sum() + now[control].sum()
-        return significance.poisson_test(now[new].sum(), exposure_now[new].sum(), count, exposure)
+        count = earlier[past].sum() + period[control].sum()
+        return significance.poisson_test(
+            period[new].sum(), exposure_now[new].sum(), count, exposure
+        )
 
     def _per_device_p_value(self, scores: Floats, usable: Mask) -> float:
         """Return the p-value that updated devices score higher in general, not just one outlier.
@@ -274,67 +286,77 @@ class ControlGroupComparison:
         return significance.p_value_above(new, 0) if len(new) >= _FEW_DEVICES else 0.0
 
     def _compare_errors(self, min_failed: int) -> Regression | None:
-        then = self._then
-        now = self._now
-        usable = now.inferences > 0
+        """Return the rise in the share of failed inferences, less that of the controls."""
+        past = self._past
+        period = self._period
+        usable = period.inferences > 0
         new = usable & self._updated
         if not new.any():
             return None
-        if now.errors[new].sum() < _MIN_ERRORS or (now.errors[new] > 0).sum() < min_failed:
+        if period.errors[new].sum() < _MIN_ERRORS or (period.errors[new] > 0).sum() < min_failed:
             return Regression(Signal.ERRORS, 0, 1, "")
-        before, after = (_safe_ratio(each.errors, each.inferences) for each in (then, now))
-        were, are = (_pooled_ratio(each.errors, each.inferences, new) for each in (then, now))
-        elsewhere = self._split_controls(after - before, usable)[1]
+        before, after = (_safe_ratio(each.errors, each.inferences) for each in (past, period))
+        rate_before, rate_after = (
+            _pooled_ratio(each.errors, each.inferences, new) for each in (past, period)
+        )
+        of_controls = self._split_controls(after - before, usable)[1]
         chance = self._rate_p_value(
-            (then.errors, now.errors), (then.inferences, now.inferences), usable
+            (past.errors, period.errors), (past.inferences, period.inferences), usable
         )
         return Regression(
             Signal.ERRORS,
-            are - were - _mean(elsewhere),
+            rate_after - rate_before - _mean(of_controls),
             max(chance, self._per_device_p_value(after - before, usable)),
-            f"{are:.1%} of inferences fail, compared with {were:.1%} before",
+            f"{rate_after:.1%} of inferences fail, compared with {rate_before:.1%} before",
         )
 
     def _compare_crashes(self, min_failed: int) -> Regression:
-        then = self._then
-        now = self._now
+        """Return the share of devices that crash over twice as often, less that of the controls."""
+        past = self._past
+        period = self._period
         # Where the times are not known, they are taken to be equally long.
-        timed = (then.seconds > 0) & (now.seconds > 0)
-        usual = _mean(now.seconds[timed]) or 1.0
-        seconds = np.where(timed, then.seconds, usual), np.where(timed, now.seconds, usual)
-        expected = then.crashes * seconds[1] / seconds[0]
+        timed = (past.seconds > 0) & (period.seconds > 0)
+        mean_seconds = _mean(period.seconds[timed]) or 1.0
+        seconds = (
+            np.where(timed, past.seconds, mean_seconds),
+            np.where(timed, period.seconds, mean_seconds),
+        )
+        expected = past.crashes * seconds[1] / seconds[0]
         every = np.ones_like(timed)
-        crashing, elsewhere = self._split_controls(
-            (now.crashes > 2 * expected).astype(float), every
+        crashing, of_controls = self._split_controls(
+            (period.crashes > 2 * expected).astype(float), every
         )
         if crashing.sum() < min_failed:
             return Regression(Signal.CRASHES, 0, 1, "")
-        chance = self._rate_p_value((then.crashes, now.crashes), seconds, every)
+        chance = self._rate_p_value((past.crashes, period.crashes), seconds, every)
         return Regression(
             Signal.CRASHES,
-            _mean(crashing) - _mean(elsewhere),
-            max(chance, self._per_device_p_value(_log_ratio(now.crashes, expected), every)),
+            _mean(crashing) - _mean(of_controls),
+            max(chance, self._per_device_p_value(_log_ratio(period.crashes, expected), every)),
             f"{crashing.sum():,.0f} of {len(crashing):,} devices crash",
         )
 
     def _compare_resets(self) -> Regression | None:
-        then = self._then
-        now = self._now
-        usable = (then.seconds > 0) & (now.seconds > 0) & (then.resets < _MAX_RESET_COUNT)
+        """Return the share of devices that reset much more often, less that of the controls."""
+        past = self._past
+        period = self._period
+        usable = (past.seconds > 0) & (period.seconds > 0) & (past.resets < _MAX_RESET_COUNT)
         # Add one reset, since a short history without any does not show that the rate is zero.
-        expected = (then.resets + 1) * _safe_ratio(now.seconds, then.seconds)
-        more = now.resets >= 2 * expected + _MIN_RESETS
-        resetting, elsewhere = self._split_controls(more.astype(float), usable)
+        expected = (past.resets + 1) * _safe_ratio(period.seconds, past.seconds)
+        more = period.resets >= 2 * expected + _MIN_RESETS
+        resetting, of_controls = self._split_controls(more.astype(float), usable)
         if not len(resetting):
             return None
-        scores = _log_ratio(now.resets, expected)
-        chance = self._rate_p_value((then.resets, now.resets), (then.seconds, now.seconds), usable)
+        scores = _log_ratio(period.resets, expected)
+        chance = self._rate_p_value(
+            (past.resets, period.resets), (past.seconds, period.seconds), usable
+        )
         return Regression(
             Signal.RESETS,
-            _mean(resetting) - _mean(elsewhere),
+            _mean(resetting) - _mean(of_controls),
             max(chance, self._per_device_p_value(scores, usable)),
             f"{resetting.sum():,.0f} of {len(resetting):,} devices reset more often",
-            self._split_controls(scores, usable) if len(elsewhere) else None,
+            self._split_controls(scores, usable) if len(of_controls) else None,
         )
 
     def _compare_inference_time(self) -> Regression | None:
@@ -359,14 +381,14 @@ class ControlGroupComparison:
         return bool(min(then[new].sum(), now[new].sum()) >= MIN_INFERENCES)
 
     def _compare_input_saturation(self, limit: float) -> Regression | None:
-        then = self._then
-        now = self._now
-        usable = self._both
-        if not self._has_enough_inferences(then.inferences, now.inferences, usable):
+        past = self._past
+        period = self._period
+        usable = self._ran_in_both
+        if not self._has_enough_inferences(past.inferences, period.inferences, usable):
             return None
-        before, after = (_safe_ratio(each.saturated, each.inferences) for each in (then, now))
-        were, are = (_mean(each[usable & self._updated]) for each in (before, after))
-        words = f"{are:.0%} of inputs are saturated, compared with {were:.0%} before"
+        before, after = (_safe_ratio(each.saturated, each.inferences) for each in (past, period))
+        rate_before, rate_after = (_mean(each[usable & self._updated]) for each in (before, after))
+        words = f"{rate_after:.0%} of inputs are saturated, compared with {rate_before:.0%} before"
         return _test_scores(
             Signal.SATURATED, *self._split_controls(after - before, usable), limit, words
         )
@@ -386,20 +408,23 @@ class ControlGroupComparison:
         )
 
     def _class_shares(self, usable: Mask) -> _Histograms | None:
-        shares = self._bin_shares(self._then.classes, self._now.classes, usable)
+        """Return the classes' shares, with the expected change applied to updated devices' past."""
+        shares = self._bin_shares(self._past.classes, self._period.classes, usable)
         if shares is None:
             return None
         due = explain_shares(shares.then, shares.now, self._expected)
         return shares._replace(then=np.where(self._updated[:, None], due, shares.then))
 
     def _compare_confidence(self, limit: float) -> Regression | None:
-        shares = self._bin_shares(self._then.confidence, self._now.confidence, self._confident)
+        shares = self._bin_shares(self._past.confidence, self._period.confidence, self._confident)
         if shares is None:
             return None
-        middles = (np.arange(_BINS) + 0.5) / _BINS
+        middles = (np.arange(_CONFIDENCE_BINS) + 0.5) / _CONFIDENCE_BINS
         before, after = shares.then @ middles, shares.now @ middles
-        was, now = (_mean(each[shares.usable & self._updated]) for each in (before, after))
-        words = f"the mean confidence is {now:.0%}, compared with {was:.0%} before"
+        mean_before, mean_after = (
+            _mean(each[shares.usable & self._updated]) for each in (before, after)
+        )
+        words = f"the mean confidence is {mean_after:.0%}, compared with {mean_before:.0%} before"
         return _test_scores(
             Signal.CONFIDENCE, *self._split_controls(before - after, shares.usable), limit, words
         )
@@ -413,6 +438,7 @@ class ControlGroupComparison:
         weight = _safe_ratio(count_then, count_then + count_now)[:, None]
         pooled = weight * then + (1 - weight) * now
         spread = _safe_ratio(count_then + count_now, count_then * count_now)[:, None]
+        # The distance that two samples of one distribution would show, by a normal approximation.
         noise = np.sqrt(np.maximum(pooled * (1 - pooled), 0) * spread / (2 * np.pi)).sum(1)
         new, control = self._split_controls(abs(now - then).sum(1) / 2 - noise, usable)
         words = f"{_mean(new):.0%} of inferences have moved to another class"
@@ -440,28 +466,35 @@ class ControlGroupComparison:
         measured = [each for each in found if each is not None]
         if not measured:
             return None
+        # 1 - exp(-x) turns the logarithm of a ratio back into the share that a rate has lost.
         beyond = [each for each in measured if -math.expm1(-each.excess) > limit]
         worst = min(beyond or measured, key=lambda each: 1 if each.p is None else each.p)
         p = None if worst.p is None else min(1, worst.p * len(measured))
         return Regression(Signal.RATES, -math.expm1(-worst.excess), p, worst.words, worst.scores)
 
     def _compare_rate(self, number: int, shares: _Histograms, limit: float) -> Regression | None:
+        """Measure how much the rate of the class `number` has changed, beyond the controls' change.
+
+        `limit` and the result's `excess` are natural logarithms of a ratio of rates.
+        """
         count = np.minimum(shares.count_then, shares.count_now)
-        expected, expected_elsewhere = self._split_controls(
+        expected, control_expected = self._split_controls(
             shares.then[:, number] * count, shares.usable
         )
-        seen, seen_elsewhere = self._split_controls(shares.now[:, number] * count, shares.usable)
-        if (most := max(expected.sum(), seen.sum())) < _MIN_INFERENCES_PER_CLASS:
+        seen, control_seen = self._split_controls(shares.now[:, number] * count, shares.usable)
+        if (occurrences := max(expected.sum(), seen.sum())) < _MIN_INFERENCES_PER_CLASS:
             return None
-        # If single devices see this class too rarely, pool `unit` devices into each sample.
-        unit = math.ceil(_MIN_INFERENCES_PER_CLASS * len(seen) / most - 1e-9)
-        unit = min(unit, len(seen_elsewhere) // MIN_CONTROL_DEVICES or unit)
-        new = _log_ratio(_sum_runs(seen, unit), _sum_runs(expected, unit))
-        control = _log_ratio(_sum_runs(seen_elsewhere, unit), _sum_runs(expected_elsewhere, unit))
-        world = float(np.median(control)) if len(control) else 0.0
+        # If single devices see this class too rarely, pool several devices into each sample.
+        group_size = math.ceil(_MIN_INFERENCES_PER_CLASS * len(seen) / occurrences - 1e-9)
+        group_size = min(group_size, len(control_seen) // MIN_CONTROL_DEVICES or group_size)
+        new = _log_ratio(_sum_runs(seen, group_size), _sum_runs(expected, group_size))
+        control = _log_ratio(
+            _sum_runs(control_seen, group_size), _sum_runs(control_expected, group_size)
+        )
+        control_change = float(np.median(control)) if len(control) else 0.0
         # Exchanged classes rise at some sites and fall at others, so the sign must not count.
-        new = abs(new - world)
-        control = abs(control - world)
+        new = abs(new - control_change)
+        control = abs(control - control_change)
         total = count[shares.usable & self._updated].sum()
         words = (
             f"the rate of class {number} has changed by a factor of {math.exp(_mean(new)):,.1f} on "
@@ -527,6 +560,7 @@ def _mean(values: Floats) -> float:
 
 
 def _log_ratio(seen: Floats, expected: Floats) -> Floats:
+    """Return the logarithm of `seen` / `expected`, with 1 added to both so that 0 is allowed."""
     return np.asarray(np.log((seen + 1) / (expected + 1)))
 
 

@@ -11,9 +11,9 @@ import struct
 CONTENT_FORMAT = 65042
 """The CoAP content format of a delta, from the range for experimental use."""
 
-_TOP = 1 << 24
-_SHIFT = 5
-_HALF = 1024
+_TOP = 1 << 24  # when the range falls below this, a byte is written
+_SHIFT = 5  # a probability moves 1/32 of the way towards each bit that is coded
+_HALF = 1024  # a probability of one half
 
 
 class _RangeEncoder:
@@ -24,7 +24,8 @@ class _RangeEncoder:
         self.chances = [_HALF] * contexts
         self._low = 0
         self._range = 0xFFFFFFFF
-        # a byte, and how many follow it, that a carry may change
+        # A carry may still change the last bytes, so they are not written yet. `_held` is the first
+        # of them, all others are 0xFF, and `_pending` counts them all.
         self._held = 0
         self._pending = 1
 
@@ -72,6 +73,9 @@ class _RangeEncoder:
 
 def encode(old: bytes, new: bytes, version: int) -> bytes:
     """Return the delta from the image `old`, which has that `version`, to `new`."""
+    # Contexts 0 to 7 code whether a byte differs, given whether the last three did. Context 8 codes
+    # whether the difference is 1 or -1, and context 9 its sign. Any other difference takes eight
+    # raw bits.
     coder = _RangeEncoder(10)
     history = 0
     for place, byte in enumerate(new):
@@ -98,6 +102,7 @@ def compress(image: bytes) -> bytes:
     """
     coder = _RangeEncoder(256)
     for byte in image:
+        # The context of each bit is the higher bits of its byte, behind a leading 1.
         marked = byte | 256
         for shift in range(7, -1, -1):
             coder.encode_bit(marked >> shift + 1, marked >> shift & 1)

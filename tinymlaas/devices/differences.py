@@ -16,9 +16,9 @@ from tinymlaas.evaluate.significance import poisson_test
 ERROR_RATE = 0.001
 """The probability that one test blames a module whose true difference is at its limit."""
 MIN_SITUATIONS = 8
-"""Fewer prove nothing: two good models may differ for minutes on one odd input."""
+"""The fewest independent inputs that prove a difference: one odd input may last for minutes."""
 FULL_WATCH_SECONDS = 43_200.0
-"""A site that was watched for so long has shown its inputs."""
+"""After this time, a device is taken to have seen all the inputs that are usual at its site."""
 _FIRST_SITUATIONS = 3
 _SITUATION_SECONDS = 30.0
 

@@ -17,10 +17,11 @@ from tinymlaas.devices.packages import OPAQUE, Package
 from tinymlaas.devices.transport import Peer
 
 FOLDER = "p"
-_MAX_BLOCK_SZX = 6  # as CoAP writes sizes: 16 << 6 bytes
+# CoAP's size exponent (SZX): a block has 16 << SZX bytes.
+_MAX_BLOCK_SZX = 6
 _NAME = re.compile(r"([^.]*)(?:\.([0-9]{1,9}))?")  # token[.number of bytes the device has]
-_EXPECTED_SECONDS = 30.0
-_LOOK_SECONDS = 0.25
+_RESTART_GRACE_SECONDS = 30.0
+_POLL_SECONDS = 0.25
 
 
 @dataclass
@@ -52,11 +53,11 @@ class Downloads:
     def __init__(self) -> None:
         """Start with no update packages available for download."""
         self._offers: dict[str, Offer] = {}
-        self._expected_until = 0.0
+        self._grace_until = 0.0
 
     def begin_restart_grace_period(self) -> None:
         """Note a server restart: for 30 s, downloads in progress wait for their offer to return."""
-        self._expected_until = time.monotonic() + _EXPECTED_SECONDS
+        self._grace_until = time.monotonic() + _RESTART_GRACE_SECONDS
 
     @contextlib.contextmanager
     def offer_package(self, name: str, peer: Peer, package: Package) -> Iterator[Offer]:
@@ -73,23 +74,23 @@ class Downloads:
 
     async def serve_block(self, name: str, request: Message) -> Message:
         """Answer a device's request for one block of an update package. Raises aiocoap's errors."""
-        number, _, size = request.opt.block2 or (0, False, _MAX_BLOCK_SZX)
+        number, _, size_exponent = request.opt.block2 or (0, False, _MAX_BLOCK_SZX)
         named = _NAME.fullmatch(name)
         token, held = (named[1], int(named[2] or 0)) if named else ("", 0)
         # Clients abort a download on any error, so after a restart wait for the offer to return.
-        while number and token not in self._offers and time.monotonic() < self._expected_until:
-            await asyncio.sleep(_LOOK_SECONDS)
+        while number and token not in self._offers and time.monotonic() < self._grace_until:
+            await asyncio.sleep(_POLL_SECONDS)
         offer = self._offers.get(token)
         if offer is None or (offer.secure and request.remote.identity is None):
             raise error.NotFound("no package is on offer at this URI")
         package = offer.package
-        start = number << size + 4
+        start = number << size_exponent + 4
         total = package.resume_payload_size(held)
-        if size > _MAX_BLOCK_SZX or start >= total or held >= len(package.data):
+        if size_exponent > _MAX_BLOCK_SZX or start >= total or held >= len(package.data):
             raise error.BadRequest("the package has no such block")
-        size = min(size, request.remote.maximum_block_size_exp)
-        number = start >> size + 4
-        end = start + (16 << size)
+        size_exponent = min(size_exponent, request.remote.maximum_block_size_exp)
+        number = start >> size_exponent + 4
+        end = start + (16 << size_exponent)
         offer.fetched = max(offer.fetched, held + end)
         if end >= total:
             offer.whole.set()
@@ -98,6 +99,6 @@ class Downloads:
             payload=package.resume_payload(held, start, end),
             content_format=OPAQUE,
             etag=package.digest[:4],  # lets a resuming client check that the package is the same
-            block2=(number, end < total, size),
+            block2=(number, end < total, size_exponent),
             size2=None if number else total,
         )

@@ -35,8 +35,9 @@ _HANDSHAKE = 22
 _APPLICATION_DATA = 23
 _RANDOM = slice(27, 59)  # of a ClientHello: after record header, message header and version
 _SEQUENCE = slice(3, 11)  # of a record: its epoch and number
-# Only one whole record, longer than any nonce and tag, is tried on the sessions of others: it can
-# fail in no other way than by its key.
+# A datagram from a new port is tried on existing sessions only if it is one whole record of
+# application data (DTLS 1.2, epoch 1), longer than any nonce and tag. Only a wrong key can then
+# make its decryption fail.
 _DATA_HEADER = b"\x17\xfe\xfd\0\1"
 _HEADER_BYTES = 13
 _TRIED_BYTES = range(25, 4096)
@@ -46,8 +47,8 @@ _MAX_FRAGMENT_LENGTH = 1
 _HANDSHAKE_SECONDS = 60.0
 _KEY_SECONDS = 5.0
 _MAX_HANDSHAKES = 2000
-# A record from a new port is tried on so many sessions of its host, among so many; anybody can
-# send such records, so the tries of a second are limited too.
+# A record from a new port is tried on at most 32 sessions, chosen from the 1,000 of its host that
+# were last heard from. Anybody can send such records, so the tries per second are limited too.
 _MAX_DECRYPTION_TRIES = 32
 _MAX_NEIGHBOURS = 1000
 _TRIES_A_SECOND = 2000
@@ -68,7 +69,7 @@ class Session(Peer):
         super().__init__(port, address, own)
         self.random = random
         self.began = time.monotonic()
-        self.sequence = 1 << 48
+        self.sequence = 1 << 48  # epoch 1, record 0
         self.connection = SSL.Connection(context)
         self.connection.set_app_data(address)
         self.connection.set_accept_state()
@@ -112,7 +113,7 @@ class SecurePort(Port):
     ) -> None:
         """Start without keys; see `set_keys`."""
         super().__init__(traffic)
-        self._shaken = shaken
+        self._on_handshake = shaken
         self._refusals = refusals
         self._is_registered = is_registered
         self._keys: Mapping[str, bytes] = {}
@@ -150,6 +151,7 @@ class SecurePort(Port):
         """See `Port.receive`."""
         handshake = self._handshakes.get(address)
         session = self._sessions.get(address)
+        # A ClientHello is a handshake record of epoch 0 whose message has the type 1.
         hello = datagram[0] == _HANDSHAKE and datagram[3:5] + datagram[13:14] == b"\0\0\1"
         known = [each.random for each in (handshake, session) if each is not None]
         if hello and datagram[_RANDOM] not in known:
@@ -203,6 +205,7 @@ class SecurePort(Port):
         return hmac.digest(self._secret, repr(connection.get_app_data()).encode(), "sha256")[:16]
 
     def _find_key(self, _: Any, identity: Any, buffer: Any, size: int) -> int:
+        """Copy the key of `identity` to OpenSSL's `buffer`; return its length, or 0 if unknown."""
         session = self._current
         session.identity = name = self._ffi.string(identity).decode(errors="replace")
         session.key = self._keys.get(name, b"")[:size]
@@ -267,7 +270,7 @@ class SecurePort(Port):
 
     def _fail(self, session: Session, reason: str) -> None:
         del self._handshakes[session.address]
-        self._shaken(False)
+        self._on_handshake(False)
         if reason:
             self._log_refusal(session, reason)
 
@@ -284,7 +287,7 @@ class SecurePort(Port):
         self._sessions[session.address] = session
         self._by_identity.setdefault(session.identity, set()).add(session)
         self._by_host.setdefault(session.address[0], {})[session] = None
-        self._shaken(True)
+        self._on_handshake(True)
 
     def _deliver_decrypted_messages(self, session: Session, datagram: bytes) -> None:
         neighbours = self._by_host[session.address[0]]
@@ -292,6 +295,7 @@ class SecurePort(Port):
             while True:
                 message = session.connection.recv(_MAX_MESSAGE_BYTES)
                 session.sequence = max(session.sequence, int.from_bytes(datagram[_SEQUENCE]))
+                # Move the session to the end, so that those last heard from come last.
                 neighbours[session] = neighbours.pop(session)
                 self.deliver(session, message)
         except SSL.WantReadError:

@@ -173,10 +173,11 @@ def read_partitions(path: Path) -> PartitionTable | None:
     end = _FIRST_OFFSET
     ota_sizes = []
     other_sizes = []
-    own = None
+    agent_partition = None
     for number, line in enumerate(map(str.strip, text.splitlines()), 1):
         if not line or line.startswith("#"):
             continue
+        # The added commas make missing columns empty.
         name, kind, subtype, offset, size = map(str.strip, f"{line},,,,".split(",")[:5])
         if kind in ("bootloader", "partition_table") and size == "N/A":
             continue
@@ -192,14 +193,14 @@ def read_partitions(path: Path) -> PartitionTable | None:
             )
         end = max(end, start + length)
         if name == "tinymlaas":
-            own = (line, start, length)
+            agent_partition = (line, start, length)
         elif is_app and subtype.startswith("ota_"):
             ota_sizes.append(length)
         elif is_app and subtype != "test":
             other_sizes.append(length)
-    if not own:
+    if not agent_partition:
         return None
-    line, start, length = own
+    line, start, length = agent_partition
     app_sizes = tuple(ota_sizes or other_sizes)
     return PartitionTable(text, line, offset=start, size=length, app_sizes=app_sizes, end=end)
 
@@ -211,4 +212,5 @@ def _parse_number(text: str, where: str) -> int:
 
 
 def _round_up(number: int, unit: int) -> int:
+    # Dividing the negated number rounds up.
     return -(-number // unit) * unit

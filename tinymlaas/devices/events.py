@@ -66,19 +66,25 @@ class ClassHistory:
             for both in counters
             if all(any(each.classes) and each.meaning not in WITHOUT_CLASSES for each in both)
         ]
-        self._then, now = np.zeros((2, len(rows), CLASS_BINS))
+        self._past_counts, new_counts = np.zeros((2, len(rows), CLASS_BINS))
         for at, (before, after) in enumerate(rows):
-            self._then[at, : len(before.classes)] = before.classes
-            now[at, : len(after.classes)] = after.classes
+            self._past_counts[at, : len(before.classes)] = before.classes
+            new_counts[at, : len(after.classes)] = after.classes
         seconds = np.array([new.until - (new.since or old.until or new.until) for old, new in rows])
-        inferences = now.sum(1)
+        inferences = new_counts.sum(1)
         situations = np.array([*map(count_situations, inferences, seconds)])
         self._situations = situations.sum()
         self._seconds = seconds.max(initial=0)
         # Each device has the same weight before and after, since event rates differ between sites.
-        shares = self._then / self._then.sum(1, keepdims=True), now / inferences[:, None]
-        self._was, self._is = (situations @ each / max(self._situations, 1) for each in shares)
+        shares = (
+            self._past_counts / self._past_counts.sum(1, keepdims=True),
+            new_counts / inferences[:, None],
+        )
+        self._former_shares, self._new_shares = (
+            situations @ each / max(self._situations, 1) for each in shares
+        )
         hourly = 3600 * inferences * (seconds > 0) / max(seconds.clip(0).sum(), 1)
+        # Each class's events per device and hour: by the former module, and by the new one.
         self._hourly = [hourly @ each for each in shares]
 
     def find_dead_output(self) -> Difference | None:
@@ -86,11 +92,12 @@ class ClassHistory:
 
         The defect is marked as proven once that has lasted for half a day.
         """
-        varied = 1 - self._was.max() > LIMITS[Signal.CLASSES] / 2
-        missed = self._situations * (1 - self._was.max())
-        if not varied or missed < MIN_SITUATIONS or np.count_nonzero(self._is) != 1:
+        varied = 1 - self._former_shares.max() > LIMITS[Signal.CLASSES] / 2
+        missed = self._situations * (1 - self._former_shares.max())
+        if not varied or missed < MIN_SITUATIONS or np.count_nonzero(self._new_shares) != 1:
             return None
-        words = f"it has given only class {self._is.argmax()}, where the former one gave several"
+        only_class = self._new_shares.argmax()
+        words = f"it has given only class {only_class}, where the former one gave several"
         return Difference(Signal.CLASSES, words, self._seconds >= FULL_WATCH_SECONDS, defect=True)
 
     def describe_unmet_class(self, pool: AnswerPool) -> str:
@@ -98,7 +105,7 @@ class ClassHistory:
 
         The result is a sentence. It is empty if there is no such class, or devices still compare.
         """
-        unmet = np.flatnonzero((self._was >= _RARE) & (pool.former < 1))
+        unmet = np.flatnonzero((self._former_shares >= _RARE) & (pool.former < 1))
         if pool.is_running or not (len(unmet) and pool.former.any()):
             return ""
         return f"class {unmet[0]} hardly occurred in the inputs that both modules ran"
@@ -113,48 +120,63 @@ class ClassHistory:
         that labelled samples predict, which is allowed too. The verdict is empty unless one class
         dominated before the update, as a detector's background does.
         """
-        if self._was.max() < _BACKGROUND:
+        if self._former_shares.max() < _BACKGROUND:
             return EventVerdict()
         factor = (1 - limit) ** -3 if limit < 1 else np.inf
-        due = explain_shares(self._was, self._is, expected)
+        expected_shares = explain_shares(self._former_shares, self._new_shares, expected)
         rates = []
-        found = []
+        candidates = []
         confirmed = set()
         missing = ""
-        for number in np.flatnonzero((self._was < _RARE) & (self._was + self._is > 0)).tolist():
-            was, now = (float(each[number]) for each in (due, self._is))
+        is_event = (self._former_shares < _RARE) & (self._former_shares + self._new_shares > 0)
+        for number in np.flatnonzero(is_event).tolist():
+            former_share, new_share = (
+                float(each[number]) for each in (expected_shares, self._new_shares)
+            )
+            event_count = max(self._former_shares[number], new_share) * self._situations
             rate = EventRate(
                 number=number,
                 former_per_hour=self._hourly[0][number],
                 per_hour=self._hourly[1][number],
-                too_few=max(self._was[number], now) * self._situations < MIN_SITUATIONS,
+                too_few=event_count < MIN_SITUATIONS,
             )
             rates.append(rate)
-            had, has = (pool.former[number], pool.new[number]) if pool else (0.0, 0.0)
-            if was > factor * now or now > factor * was:
-                is_confirmed = has > factor * had if now > was else had > factor * has
+            # How often each module gave this class on the inputs that both have run.
+            former_paired, new_paired = (
+                (pool.former[number], pool.new[number]) if pool else (0.0, 0.0)
+            )
+            if former_share > factor * new_share or new_share > factor * former_share:
+                is_confirmed = (
+                    new_paired > factor * former_paired
+                    if new_share > former_share
+                    else former_paired > factor * new_paired
+                )
                 confirmed |= {number} if is_confirmed else set()
-                if is_confirmed or not (had or has or rate.too_few):
-                    found.append((self._test_rate(number, was, now, is_confirmed), is_confirmed))
-            if rate.too_few and self._then[:, number].sum() >= MIN_SITUATIONS:
+                if is_confirmed or not (former_paired or new_paired or rate.too_few):
+                    difference = self._test_rate(number, former_share, new_share, is_confirmed)
+                    candidates.append((difference, is_confirmed))
+            if rate.too_few and self._past_counts[:, number].sum() >= MIN_SITUATIONS:
                 missing = missing or f"there were too few events of class {number} to judge"
-        worst, certain = max(found, key=lambda f: (f[0].proven, f[1]), default=(None, True))
+        # Each candidate is a difference, and whether the same inputs confirm it.
+        worst, certain = max(candidates, key=lambda f: (f[0].proven, f[1]), default=(None, True))
         return EventVerdict(tuple(rates), worst, missing, frozenset(confirmed), certain)
 
-    def _test_rate(self, number: int, was: float, now: float, is_confirmed: bool) -> Difference:
-        past = self._then.sum()
-        seen = now * self._situations
-        before = was * past
+    def _test_rate(
+        self, number: int, former_share: float, new_share: float, is_confirmed: bool
+    ) -> Difference:
+        past = self._past_counts.sum()
+        seen = new_share * self._situations
+        before = former_share * past
         ratio = self._situations / past
-        if now > was:
+        if new_share > former_share:
             proven = exceeds_by_more_than_chance(seen, before, ratio)
         else:
             proven = exceeds_by_more_than_chance(before, seen, 1 / ratio)
-        proven = proven and max(was, now) * self._situations >= MIN_SITUATIONS
+        proven = proven and max(former_share, new_share) * self._situations >= MIN_SITUATIONS
         # A quiet day is ordinary, and so is a busy hour.
-        is_lasting_rise = now > was and self._seconds >= FULL_WATCH_SECONDS
+        is_lasting_rise = new_share > former_share and self._seconds >= FULL_WATCH_SECONDS
         words = (
-            f"class {number} has {now:.2%} of its inferences, compared with "
-            f"{self._was[number]:.2%} before"
+            f"class {number} has {new_share:.2%} of its inferences, compared with "
+            f"{self._former_shares[number]:.2%} before"
         )
         return Difference(Signal.RATES, words, bool(proven and (is_confirmed or is_lasting_rise)))

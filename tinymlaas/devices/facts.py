@@ -26,13 +26,14 @@ from tinymlaas.devices.resources import Value, to_int, to_text
 from tinymlaas.devices.sensors import append_sensor_names
 from tinymlaas.targets.reported import facts_from_profile
 
-# the last is defined in agent/object.xml
+# The ids of LwM2M objects. `MODULE` is our own, and is defined in agent/object.xml.
 DEVICE = 3
 FIRMWARE = 5
 SOFTWARE = 9
 MODULE = 26241
 # The Zephyr module serves object 9 under this number if the firmware has its own object 9.
 _MOVED_SOFTWARE = 26242
+# Resource ids: the battery is in the object `DEVICE`, and the others are in `MODULE`.
 _BATTERY = 9
 _DIGEST = 10
 _COUNTERS = 24
@@ -53,7 +54,7 @@ _OPAQUE = (
     _TRUSTED_KEYS,
     _CODE_ID,
 )
-# of object 9
+# Resource ids of object 9, and then the values of its `STATE`.
 _NAME = 0
 _VERSION = 1
 STATE = 7
@@ -69,6 +70,7 @@ def _enum_reader(kind: type[StrEnum]) -> Reader:
     return lambda value: members.get(to_int(value), members[0])
 
 
+# By object id and resource id: the field of `DeviceFacts`, and the function that decodes it.
 _FACTS: Mapping[int, Mapping[int, tuple[str, Reader]]] = {
     DEVICE: {
         0: ("maker", to_text),
@@ -117,24 +119,26 @@ async def read_object(server: Server, device: Device, object_id: int) -> None:
         await device.wait_for_registration()
     registry = server.registry
     if object_id != MODULE:
-        found = await _read_resources(server, device, object_id)
-        return registry.set_facts(device, _decode_facts(object_id, found))
+        values = await _read_resources(server, device, object_id)
+        return registry.set_facts(device, _decode_facts(object_id, values))
     device.stale, device.asked = False, time.monotonic()
     before = await _read_report(server, device)
     if before is not None and before.standing == device.standing:
         registry.add_reading(device, tally.decode_counters(before.counters, registry.meanings))
         return registry.add_comparison(device, before)
-    found = await _read_resources(server, device, MODULE)
+    values = await _read_resources(server, device, MODULE)
     labelled = {} if device.has(MODULE) else await _facts_from_board_label(server, device)
     # A rollout must not see a new module before it sees that the device compares it.
     if (after := await _read_report(server, device)) is not None:
         registry.add_comparison(device, after)
+    # `standing` is the part of a report that inferences do not change. If it changed while the
+    # resources were read, it is cleared, so that they are read again next time.
     device.standing = (
         after.standing if before and after and after.standing == before.standing else ()
     )
-    device.takes_deltas = _DIGEST in found  # it knows the bytes that a delta would start from
-    device.decompresses = _COMPRESSION in found
-    return _record_module(registry, device, found, labelled)
+    device.takes_deltas = _DIGEST in values  # it knows the bytes that a delta would start from
+    device.decompresses = _COMPRESSION in values
+    return _record_module(registry, device, values, labelled)
 
 
 async def _read_report(server: Server, device: Device) -> DeviceState | None:
@@ -142,7 +146,7 @@ async def _read_report(server: Server, device: Device) -> DeviceState | None:
         return None
     try:
         state = decode_state(await server.read_opaque(device, f"{MODULE}/0/{_REPORT}"))
-    except CoapError as error:  # any other may pass
+    except CoapError as error:  # other errors than a missing resource may be temporary
         device.has_report = error.code not in _NO_SUCH_RESOURCE
         return None
     device.has_report = state is not None
@@ -157,15 +161,18 @@ async def _read_resources(server: Server, device: Device, object_id: int) -> dic
         if device.has(object_id):
             found = await server.read(device, f"{object_id}/0", texts, opaque)
         facts = _decode_facts(object_id, found)
-        # A module that is given up between two blocks of the answer would pass for confirmed.
+        # Read again if the device reports a fault of the version that it runs. It may have given
+        # that module up between two blocks of the answer, and the module would look confirmed.
         gave_up = facts.get("module_fault") in MODULE_FAULTS
         if not gave_up or facts["fault_version"] != facts["version"]:
             break
     return found
 
 
-def _decode_facts(object_id: int, found: Mapping[int, Value]) -> dict[str, object]:
-    return {name: of(found.get(at)) for at, (name, of) in _FACTS[object_id].items()}
+def _decode_facts(object_id: int, values: Mapping[int, Value]) -> dict[str, object]:
+    return {
+        name: decode(values.get(resource)) for resource, (name, decode) in _FACTS[object_id].items()
+    }
 
 
 def _record_module(
@@ -231,8 +238,13 @@ def record_sent(registry: Registry, device: Device, sent: Mapping[tuple[int, ...
     Values that describe an update must be consistent, so they only cause the device to be read
     again.
     """
-    known = ((sent.get((DEVICE, 0, at)), name, of) for at, (name, of) in _FACTS[DEVICE].items())
-    registry.set_facts(device, {name: of(value) for value, name, of in known if value is not None})
+    known = (
+        (sent.get((DEVICE, 0, resource)), name, decode)
+        for resource, (name, decode) in _FACTS[DEVICE].items()
+    )
+    registry.set_facts(
+        device, {name: decode(value) for value, name, decode in known if value is not None}
+    )
     sleeps = device.registration is not None and device.registration.queue_mode
     if sleeps or any(path[0] in (FIRMWARE, software_object_id(device), MODULE) for path in sent):
         registry.on_device_report(device)

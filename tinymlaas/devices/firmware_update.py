@@ -22,16 +22,18 @@ _OBJECT = "5/0"
 _PACKAGE = "5/0/0"
 _URI = "5/0/1"
 _UPDATE = "5/0/2"
+# Resource ids of object 5.
 _STATE = 3
 _RESULT = 5
 _DELIVERY = 9
 _PULL_ONLY = 0
+# Values of the resource State, and then of Update Result.
 _IDLE, _DOWNLOADING, _DOWNLOADED, _UPDATING = range(4)
 _INITIAL = 0
 _SUCCEEDED = 1
 _UPDATE_FAILED = 8
 _DEFERRED = 11
-_TROUBLES = {  # by Update Result
+_FAILURE_REASONS = {  # by Update Result
     2: "it has no room for the firmware",
     3: "it ran out of RAM during the download",
     4: "it lost the connection during the download",
@@ -41,12 +43,12 @@ _TROUBLES = {  # by Update Result
     9: "it does not take the firmware's protocol",
     10: "it has cancelled the update",
 }
-_FIRST_LOOK_SECONDS = 1.0
+_FIRST_POLL_SECONDS = 1.0
 _MAX_POLL_SECONDS = 60.0
 _STUCK_SECONDS = 8.0
 _RESTART_SECONDS = 15.0
 _UNFINISHED_INDEX = 1
-_WAITS = {  # by State
+_STALL_REASONS = {  # by State
     _IDLE: "it reports a success, but not yet another firmware version",
     _DOWNLOADING: "it was sent the whole firmware, but stays in the state Downloading",
     _DOWNLOADED: "it has the firmware, but defers the update",
@@ -71,8 +73,9 @@ class FirmwareUpdate(Update):
         """
         problem = ""
         attempts = 0
-        most = MAX_REFUSALS + activated
-        while attempts - self.transfer.gains < most:
+        # Asking for the outcome of an earlier activation takes one more attempt.
+        max_attempts = MAX_REFUSALS + activated
+        while attempts - self.transfer.gains < max_attempts:
             attempts += 1
             try:
                 if not activated:
@@ -84,7 +87,7 @@ class FirmwareUpdate(Update):
                 problem = "it did not answer"
             except (CoapError, Interrupted) as refusal:
                 problem = str(refusal)
-            problem = _TROUBLES.get((await self._read_state())[1], problem)
+            problem = _FAILURE_REASONS.get((await self._read_state())[1], problem)
             activated = False
             self._log_failed_transfer(problem)
         raise Failed(_KEPT_FORMER) if self._reverts >= MAX_REFUSALS else DeviceSideFailure(problem)
@@ -98,7 +101,7 @@ class FirmwareUpdate(Update):
 
         async def fetching() -> int | None:
             state, result = await self._read_state()
-            return state if state <= _DOWNLOADING and result not in _TROUBLES else None
+            return state if state <= _DOWNLOADING and result not in _FAILURE_REASONS else None
 
         target = PackageResources(
             _PACKAGE, _URI, _UNFINISHED_INDEX, fetching, self._reset_until_idle
@@ -129,26 +132,26 @@ class FirmwareUpdate(Update):
         `whole` is True if the complete package has just been sent.
         """
         # A device that restarts before it is `asked` may report an earlier update's result again.
-        seconds = _FIRST_LOOK_SECONDS
+        seconds = _FIRST_POLL_SECONDS
         started = False
         asked = not whole
-        patience = _RESTART_SECONDS
+        restart_seconds_left = _RESTART_SECONDS
         while True:
             state, result = await self._read_state()
-            self._waits = _WAITS.get(state, f"it reports the unknown state {state}")
+            self._waits = _STALL_REASONS.get(state, f"it reports the unknown state {state}")
             if result == _UPDATE_FAILED and asked:
                 raise Failed(_KEPT_FORMER)
-            if state == _IDLE or result in _TROUBLES:
+            if state == _IDLE or result in _FAILURE_REASONS:
                 await self._read_firmware()
                 # Some devices forget the result when they restart.
                 changed = result in (_INITIAL, _SUCCEEDED) and self.device.facts.firmware != former
                 self._reverts += asked and result == _INITIAL and not changed
                 succeeded = asked and result == _SUCCEEDED
-                if changed or not succeeded or patience <= 0:
+                if changed or not succeeded or restart_seconds_left <= 0:
                     return changed or succeeded
                 # Other devices report success before they restart, so wait for the new version.
-                seconds = min(seconds, patience)
-                patience -= seconds
+                seconds = min(seconds, restart_seconds_left)
+                restart_seconds_left -= seconds
             elif state == _DOWNLOADED and result != _DEFERRED and not started:
                 started = await self._execute_update()
                 asked = True

@@ -60,42 +60,47 @@ def layout_for_board(device: DeviceProfile, *, bin_safe: bool = False) -> Layout
     region = next((each for each in device.memory if each.kind is MemoryKind.FLASH), None)
     if device.flash is None or region is None:
         raise UsageError(f"the profile of {device.name} describes no flash")
-    kept = _LAID_OUT_OVER_BOOT_LOADER.get(device.name)
-    if kept is not None and region.origin:  # a user's own profile may have all of the flash
-        whole = region.origin + region.length + kept
+    boot_loader_bytes = _LAID_OUT_OVER_BOOT_LOADER.get(device.name)
+    if (
+        boot_loader_bytes is not None and region.origin
+    ):  # a user's own profile may have all of the flash
+        whole = region.origin + region.length + boot_loader_bytes
         region = region.model_copy(update={"origin": 0, "length": whole})
-    (*small, page) = device.flash.pages
-    written = device.flash.write_bytes
-    if written > min(_MAX_WRITE_BYTES, *device.flash.pages):
+    # The last page size repeats to the end of the flash. Offsets count from the region's origin.
+    (*first_pages, page) = device.flash.pages
+    write_bytes = device.flash.write_bytes
+    if write_bytes > min(_MAX_WRITE_BYTES, *device.flash.pages):
         raise UsageError(
-            f"{device.name} writes {written:,} bytes at once, but the agent at most "
+            f"{device.name} writes {write_bytes:,} bytes at once, but the agent at most "
             f"{_MAX_WRITE_BYTES} and at most a page"
         )
-    starts = list(accumulate(small, initial=0))
+    starts = list(accumulate(first_pages, initial=0))
     end = region.length - (region.length - starts[-1]) % page
     slot = max(region.length // 4 // page, 1) * page
     slots = end - 2 * slot
     journal_page = max(page, _MIN_JOURNAL_PAGE_BYTES)
     journal = slots - 2 * journal_page
-    lowest = max(starts[-1], page)
+    lowest_journal = max(starts[-1], page)
     if not bin_safe:
-        for index in range(1, len(small) - 1):  # the first page has the firmware's vectors
-            if small[index] == small[index + 1]:
+        for index in range(1, len(first_pages) - 1):  # the first page has the firmware's vectors
+            if first_pages[index] == first_pages[index + 1]:
                 journal = starts[index]
-                journal_page = small[index]
-                lowest = 0
-    elif len(small) > 1 and slots - page == starts[-1]:
+                journal_page = first_pages[index]
+                lowest_journal = 0
+    elif len(first_pages) > 1 and slots - page == starts[-1]:
         # One large page is left. The journal has the page before it, and as much of that one.
-        journal = lowest = starts[-2]
-        journal_page = small[-1]
-    if journal < lowest or slots < starts[-1]:
+        journal = lowest_journal = starts[-2]
+        journal_page = first_pages[-1]
+    if journal < lowest_journal or slots < starts[-1]:
         raise UsageError(
             f"the flash of {device.name} has too few pages for a firmware, two slots and a journal"
         )
-    made = Layout(region.origin + slots, slot, page, region.origin + journal, journal_page, written)
-    if kept and kept < slot:
-        return replace(made, slot_bytes=slot - kept, former_slot_bytes=slot)
-    return made
+    layout = Layout(
+        region.origin + slots, slot, page, region.origin + journal, journal_page, write_bytes
+    )
+    if boot_loader_bytes and boot_loader_bytes < slot:
+        return replace(layout, slot_bytes=slot - boot_loader_bytes, former_slot_bytes=slot)
+    return layout
 
 
 def find_firmware_room(layout: Layout, origin: int) -> list[range]:

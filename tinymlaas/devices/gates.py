@@ -20,11 +20,14 @@ from tinymlaas.contract.fleets.rollout_status import RolloutState as State
 from tinymlaas.devices.judgement import Evaluator, HaltReason
 from tinymlaas.devices.membership import Membership
 
-_REFUSALS = 5  # halt if this many devices refuse the update before any has installed it
-_WITNESSES = 10  # once this many devices run the update, a single silent device is ignored
-_JUDGED_SECONDS = 86_400.0  # after a rollout is done
+# A rollout halts if this many devices refuse the update before any has installed it.
+_MAX_REFUSING_DEVICES = 5
+# Once this many devices run the update, a single silent device is ignored.
+_ENOUGH_UPDATED = 10
+_JUDGED_SECONDS = 86_400.0  # how long a module is still judged after its rollout is done
 _REFUSED = "none of its devices can install the update"
 
+# What a rollout waits for, with the reason for the user; None if it does not wait.
 Held = tuple[Hold, str] | None
 
 
@@ -32,6 +35,7 @@ def group_size(group: str, total: int) -> int:
     """Convert a group size such as ``5`` or ``20%`` (of `total`, rounded up) to a device count."""
     if not group.endswith("%"):
         return int(group)
+    # Here and below, 1e-9 keeps a rounding error of floats from adding a device.
     return max(1, math.ceil(float(group[:-1]) * total / 100 - 1e-9))
 
 
@@ -145,6 +149,7 @@ class Gatekeeper:
         return min(max((len(self._members.having) - earlier) / (size - earlier), 0.0), 1.0)
 
     def _halt(self, finding: HaltReason, now: float) -> None:
+        """Pause, roll back or stop, as the plan asks. Only a certain finding rolls back."""
         # That latecomers fail to install a module says nothing against it where it runs.
         undoable = not self._order.firmware and (finding.signal or not self.gates.finished)
         if self._order.on_failure is OnFailure.PAUSE:
@@ -176,20 +181,23 @@ class Gatekeeper:
         """
         updating = len(self._members.at[Step.UPDATING])
         sizes = self.cumulative_group_sizes()
+        # These devices take up a place in a group. `sizes` counts the places cumulatively.
         placed = len(self._members.at[Step.DONE]) + updating + len(self._members.roster.unconfirmed)
         group = next((at for at, size in enumerate(sizes) if size > placed - updating), len(sizes))
+        # If devices have joined or left, an earlier group may no longer be full. Its gate closes
+        # again.
         while self.gates.cleared and sizes[self.gates.cleared - 1] > placed:
             self._update_gates(cleared=self.gates.cleared - 1)
         ready = self._members.ready_ids()
-        again = ready & self._members.roster.unconfirmed  # reconnected; already counted in a group
-        ready = ready - again if group < len(sizes) else set()
+        reconnected = ready & self._members.roster.unconfirmed  # already counted in a group
+        ready = ready - reconnected if group < len(sizes) else set()
         refusals = (
             0
             if self._members.at[Step.DONE]
             else self._count_new_failures(self._members.roster.excluded)
         )
         held: Held = None
-        if refusals >= _REFUSALS and ready:
+        if refusals >= _MAX_REFUSING_DEVICES and ready:
             if not updating:
                 self._halt(
                     HaltReason(
@@ -202,21 +210,21 @@ class Gatekeeper:
             held = self._hold_for_unconfirmed() or (
                 self._try_pass_gate(group, now) if group > self.gates.cleared else None
             )
-        elif not (updating or again or self.gates.finished):
+        elif not (updating or reconnected or self.gates.finished):
             held = self._hold_before_finishing(sizes, now)
         if self.has_stopped():
             return []
-        state = State.RUNNING if held or updating or ready or again else State.DONE
+        state = State.RUNNING if held or updating or ready or reconnected else State.DONE
         self._set_state(State.PAUSED if held and held[0] is Hold.APPROVAL else state, now, held)
-        chosen = self._members.start_updates(filter(free, again), len(again), now)
-        room = sizes[group] - placed if ready and not held else 0
-        return chosen + self._members.start_updates(filter(free, ready), room, now)
+        chosen = self._members.start_updates(filter(free, reconnected), len(reconnected), now)
+        free_places = sizes[group] - placed if ready and not held else 0
+        return chosen + self._members.start_updates(filter(free, ready), free_places, now)
 
     def _hold_for_unconfirmed(self) -> Held:
         """Return a hold if the unconfirmed updates, counted as failures, would stop the rollout."""
         silent = len(self._members.roster.unconfirmed)
         started = self._members.num_started()
-        alone = silent == 1 and len(self._members.at[Step.DONE]) >= _WITNESSES
+        alone = silent == 1 and len(self._members.at[Step.DONE]) >= _ENOUGH_UPDATED
         if alone or silent <= self._order.stop_at * started + 1e-9:
             return None
         return Hold.DEVICES, f"{silent:,} of {started:,} devices have not confirmed it"
@@ -305,11 +313,16 @@ class Gatekeeper:
         return held
 
     def _set_state(self, state: State, now: float, held: Held = None) -> None:
+        """Set the state and the hold, and mark a wait for devices as overdue after the timeout."""
         if (held[0] if held else None) is not self.hold:
             self._update_gates(held=now if held else 0.0)
         waits = held is not None and held[0] is Hold.DEVICES
-        late = now - self.gates.held - self._order.timeout
-        new = state, held, waits and late > 0 and late > self._allow_for_reports()
+        seconds_past_timeout = now - self.gates.held - self._order.timeout
+        new = (
+            state,
+            held,
+            waits and seconds_past_timeout > 0 and seconds_past_timeout > self._allow_for_reports(),
+        )
         self.changed |= new != (self.state, self.held, self.overdue)
         self.state, self.held, self.overdue = new
 

@@ -35,19 +35,22 @@ from tinymlaas.devices.events import ClassHistory, EventVerdict
 from tinymlaas.devices.membership import Membership
 from tinymlaas.devices.uncompared import explain_no_pairs, find_obstacle
 
+# The devices' counters are summed at most every two seconds, and more rarely in a large fleet.
 _FIELD_SECONDS = 2.0
 _FIELD_DEVICES_A_SECOND = 100
 _FIELD_VERSIONS = 4
-_RISK = 0.02  # probability of halting an equally good module, over all groups, looks and signals
+# The probability of halting an equally good module, over all groups, looks and signals.
+_FALSE_ALARM_RISK = 0.02
 _AT_ANY_TIME = 1e-9  # errors or crashes with a p-value this low halt a rollout between looks too
 # factor by which counts must grow between looks
 _GROWTH = 2.0
 _GROWTH_AT_THE_GATE = 1.25
-_CERTAIN = (Signal.ERRORS, Signal.CRASHES)  # other changes may be intended, or environmental
+# Only the module can be the cause of these. Other changes may be intended, or environmental.
+_CERTAIN_SIGNALS = (Signal.ERRORS, Signal.CRASHES)
 _NEED_A_CONTROL = (Signal.RESETS, Signal.RATES)  # weather or seasons also change these
-_OF_CLASSES = (Signal.CLASSES, Signal.RATES)
+_CLASS_SIGNALS = (Signal.CLASSES, Signal.RATES)
 _COUNTED_SIGNALS = len(Signal) - 1  # all but the values
-_WAYS_ON = (
+_ADVICE = (
     "if that is meant, start again with labelled samples from these devices (--data), or with "
     "--change-answers and no --data"
 )
@@ -83,6 +86,8 @@ class Evaluator:
         self.evidence = before.detail.evidence if before.detail else None
         self._due = -math.inf
         self._is_current = False  # whether the last comparison still stands, given the counters
+        # The last comparison's outcome: a signal may be beyond its limit (`_suspects`), more counts
+        # could settle the verdict (`_may_improve`), or no signal is beyond it (`_within_limits`).
         self._suspects = self._may_improve = self._within_limits = self.awaits_answers = False
 
     def check_failed_updates(self, gates: Gates) -> HaltReason | None:
@@ -145,20 +150,23 @@ class Evaluator:
 
     def compare_with_former_module(self, gates: Gates) -> HaltReason | None:
         """Return a finding if the devices prove that the module is worse, or answers otherwise."""
+        # Stragglers had another former module than most devices, so their answers are left out.
         stragglers = self._members.find_stragglers()
         self._expected = self._find_expected_change()
         limits = self._active_signal_limits(gates)
         order = self._order
-        is_off = Signal.CLASSES in gates.waived or order.worse.get(Signal.CLASSES, 0) is None
-        stops = not (is_off or order.returns_to)
-        answers = self._judge_answers(limits, stragglers, stops_if_dead=stops)
-        events = self._judge_events(limits, stragglers, answers, stops_if_dead=stops)
+        ignores_classes = (
+            Signal.CLASSES in gates.waived or order.worse.get(Signal.CLASSES, 0) is None
+        )
+        stops_if_dead = not (ignores_classes or order.returns_to)
+        answers = self._judge_answers(limits, stragglers, stops_if_dead=stops_if_dead)
+        events = self._judge_events(limits, stragglers, answers, stops_if_dead=stops_if_dead)
         unsettled = self._find_unsettled_classes(answers, events)
         snapshots = self._counter_snapshots(stragglers)
         comparison = ControlGroupComparison(*snapshots, self._expected, unsettled)
-        counted = self._limits_for_counters(limits, gates, comparison)
-        found = list(comparison.differences(counted, order.min_failed))
-        proven, suspected = self._test_regressions(found, counted, comparison.size)
+        counter_limits = self._limits_for_counters(limits, gates, comparison)
+        regressions = list(comparison.differences(counter_limits, order.min_failed))
+        proven, suspected = self._test_regressions(regressions, counter_limits, comparison.size)
         self._is_current = True
         self._suspects = bool(suspected)
         self._may_improve = False
@@ -166,7 +174,7 @@ class Evaluator:
         finding = _choose_finding(
             proven, answers, events, finished=gates.finished, has_labels=bool(self._expected)
         )
-        signals = [each.signal for each in found]
+        signals = [each.signal for each in regressions]
         if gates.finished and self.evidence:
             if not (finding or answers or events.difference):
                 # The evidence of the last group says more.
@@ -178,11 +186,11 @@ class Evaluator:
             self._within_limits = False
         elif answers:
             why = self._doubt_about_answers(answers, events)
-            is_scarce = bool(unsettled and comparison.insufficient_data_reason(counted))
+            is_scarce = bool(unsettled and comparison.insufficient_data_reason(counter_limits))
             self._may_improve = is_scarce and bool(events.missing)
             self._within_limits = True
         else:
-            why = self._doubt_about_counters(comparison, counted, signals)
+            why = self._doubt_about_counters(comparison, counter_limits, signals)
             why = _describe_doubt(events.difference) or why or events.missing
         signals += answers.signals if answers else ()
         self.evidence = Evidence(
@@ -221,7 +229,7 @@ class Evaluator:
         if not finding.differ:
             return f"it is worse than the former version: {finding.why}"
         more = " more than on your samples" if self._expected else ""
-        return f"it differs from the former version{more}: {finding.why}; {_WAYS_ON}"
+        return f"it differs from the former version{more}: {finding.why}; {_ADVICE}"
 
     def _judge_answers(
         self, limits: Mapping[Signal, float], stragglers: set[str], *, stops_if_dead: bool
@@ -285,7 +293,7 @@ class Evaluator:
         if self.watch.controlled and not comparison.controls:  # an earlier group has settled these
             off.update(_NEED_A_CONTROL)
         if gates.finished:  # there is no control, and the world changes within a day
-            off.update(limits.keys() - set(_CERTAIN))
+            off.update(limits.keys() - set(_CERTAIN_SIGNALS))
         return {name: limit for name, limit in limits.items() if name not in off}
 
     def _doubt_about_answers(self, answers: AnswerVerdict, events: EventVerdict) -> str:
@@ -317,7 +325,7 @@ class Evaluator:
                 else why
             )
         self._within_limits = True
-        if not set(signals) & set(_OF_CLASSES):
+        if not set(signals) & set(_CLASS_SIGNALS):
             return self._explain_uncompared_answers()
         # Waiting would not help: a site may see only one class for weeks.
         return "nearly all inferences had one class" if comparison.predicts_single_class() else ""
@@ -341,6 +349,7 @@ class Evaluator:
         return f"its answers were not compared, since {why}"
 
     def _counter_snapshots(self, stragglers: set[str]) -> tuple[list[Snapshots], list[Snapshots]]:
+        """Return the snapshots of the updated devices' counters, and those of the controls."""
         members = self._members
         paired = {name for name, each in members.comparisons.items() if not each.is_fruitless}
         # Only devices that are done count: a trial has its own rules, which forgive a crash or two.
@@ -363,6 +372,7 @@ class Evaluator:
         )
 
     def _active_signal_limits(self, gates: Gates) -> dict[Signal, float]:
+        """Return the limit of each signal that neither the plan nor the owner has switched off."""
         order = self._order
         off = set(gates.waived)
         if self._expected:  # labels say more than confidence
@@ -383,16 +393,16 @@ class Evaluator:
     def _next_significance_level(self, size: int) -> float:
         """Return the significance level for this test, or 0 if the counts have hardly grown.
 
-        This is alpha spending. `_RISK` is split into two equal shares for each group: one for its
-        soak and one for its gate. The nth test spends 1/(n(n+1)) of a share, and these fractions
-        add up to 1.
+        This is alpha spending. `_FALSE_ALARM_RISK` is split into two equal shares for each group:
+        one for its soak and one for its gate. The nth test spends 1/(n(n+1)) of a share, and these
+        fractions add up to 1.
         """
         watch = self.watch
         if size <= watch.size * (_GROWTH_AT_THE_GATE if watch.at_gate else _GROWTH):
             return 0.0
         look = watch.looks + 1
         self._update_watch(looks=look, size=size)
-        return _RISK / (2 * len(self._order.groups)) / (look * (look + 1))
+        return _FALSE_ALARM_RISK / (2 * len(self._order.groups)) / (look * (look + 1))
 
     def _update_watch(self, **changes: object) -> None:
         self.watch = self.watch.model_copy(update=changes)
@@ -420,7 +430,7 @@ def _choose_finding(
     if counted is None:
         return None
     if counted.signal not in ANSWER_SIGNALS:
-        return HaltReason(counted.words, counted.signal in _CERTAIN, counted.signal)
+        return HaltReason(counted.words, counted.signal in _CERTAIN_SIGNALS, counted.signal)
     is_certain = bool(events.confirmed) or (events.looks_dead and has_labels)
     return HaltReason(counted.words, is_certain, Signal.CLASSES, differ=True)
 
@@ -439,4 +449,4 @@ def _start_counters(device: DeviceProgress, latest: Counters | None) -> Counters
 
 
 def _alpha_for(difference: Regression, level: float) -> float:
-    return max(level, _AT_ANY_TIME) if difference.signal in _CERTAIN else level
+    return max(level, _AT_ANY_TIME) if difference.signal in _CERTAIN_SIGNALS else level

@@ -22,7 +22,7 @@ TLV = 11542
 _MODULE_OBJECT = 26241
 _ANSWER_SECONDS = 100.0  # CoAP retransmits for up to 93 s; a separate response may never come
 MAX_PAYLOAD_BYTES = 32 << 10  # of a request or an answer that comes in blocks
-# as CoAP writes sizes: 16 << 6 bytes
+# CoAP's size exponents (SZX). A block has 16 << SZX bytes, so these are 1,024 and 64 bytes.
 _MAX_BLOCK_SZX = 6
 _SMALL_BLOCK = 2
 _PAUSE_SECONDS = 5.0
@@ -159,7 +159,8 @@ class Server:
                 await self.back_off(device)
                 continue
             except CoapError as refusal:
-                # Section 2.9.3. After the first block, with no smaller size, it means the whole.
+                # RFC 7959, 2.9.3: the device may ask for smaller blocks. If it refuses a later
+                # block without naming a smaller size, all of the data is too large.
                 hinted = refusal.size is not None and refusal.size < size
                 too_large = refusal.code == Code.REQUEST_ENTITY_TOO_LARGE
                 if not too_large or not size or (offset and not hinted):

@@ -21,12 +21,12 @@ from tinymlaas.devices.patience import Patience
 from tinymlaas.devices.roster import ProgressIndex
 from tinymlaas.devices.tally import sum_comparisons
 
-# four times as long after each try
+# The delay before a failed device is tried again. It is multiplied by four with each try.
 _RETRY_SECONDS = 60.0
 _MAX_RETRY_SECONDS = 86_400.0
 _DAMAGED = "its slot was damaged, so it gets the module again"
 _MAX_CONTROL_DEVICES = 200
-_FRESH = 1 / 8  # counters are recent if their age is at most this share of the soak time
+_FRESH_SHARE = 1 / 8  # counters are recent if their age is at most this share of the soak time
 _NEW = DeviceProgress()
 # The fields of `DeviceProgress` that are carried over when a device moves to another step.
 _KEPT = (
@@ -88,8 +88,8 @@ class Membership:
         self.revoked: set[str] = set()  # they gave the module up when its key was revoked
         self._firmwares: dict[str, str] = {}  # as its devices last reported them
         self._versions: dict[str, int] = {}  # of the modules that waiting devices run
-        self._heard: dict[str, float] = {}  # not stored, so server downtime causes no timeouts
-        self._resting = {name: self._retry_time(name) for name in self.roster.excluded}
+        self._progress_at: dict[str, float] = {}  # not stored, so downtime causes no timeouts
+        self._retry_at = {name: self._retry_time(name) for name in self.roster.excluded}
 
     @property
     def updating(self) -> set[str]:
@@ -109,6 +109,7 @@ class Membership:
             self.postpone_update(name, now)
             if name in self.roster.unconfirmed or name in self.roster.excluded:
                 self._set_step(name, Step.WAITING, now)
+        # Remember both memberships, to see below whether the status has changed.
         before = name in self.having, name in self.away
         self.needing.pop(name, None)
         self.having.pop(name, None)
@@ -131,7 +132,7 @@ class Membership:
         self.changed |= before[0] != (name in self.having)
         self.changed |= counted and before[1] != (name in self.away)
         if self._has_newer_update(device) != (name in self.overtaken):
-            self.overtaken ^= {name}
+            self.overtaken ^= {name}  # adds the name, or removes it
             self.changed = True
         gave_up = 0 < facts.revoked_version == self.order.version > facts.version
         if (gave_up and not self.order.firmware) != (name in self.revoked):
@@ -177,27 +178,32 @@ class Membership:
         return False
 
     def _on_device_lacking_module(self, device: DeviceStatus, now: float) -> None:
+        """Add a device that does not run the module to the waiting ones, or update or drop it."""
         facts = device.facts
         name = device.facts.name
         order = self.order
-        known = self.progress.get(name)
-        step = known.step if known else None
+        progress = self.progress.get(name)
+        step = progress.step if progress else None
         if self.going_back:
             if step is Step.DONE and facts.version < order.version:
                 self._set_step(name, Step.BACK, now)
             return
         # A waiting device that can no longer install this version stays listed, with the reason.
-        passed = step is Step.WAITING and bool(facts.core) and facts.version < order.version
-        passed = passed and facts.superseded_version < order.version
-        meant = order.is_for(device) or (passed and device.meets(order.to))
-        if not meant or is_superseded(device, self.later):
-            if known and known.lost and step is Step.WAITING and facts.version > order.version:
-                self._set_step(
-                    name, Step.DONE, now, lost=False
-                )  # as if it had never lost the module
+        stays_listed = step is Step.WAITING and bool(facts.core) and facts.version < order.version
+        stays_listed = stays_listed and facts.superseded_version < order.version
+        is_target = order.is_for(device) or (stays_listed and device.meets(order.to))
+        if not is_target or is_superseded(device, self.later):
+            if (
+                progress
+                and progress.lost
+                and step is Step.WAITING
+                and facts.version > order.version
+            ):
+                # It runs a newer module, so it counts as if it had never lost this one.
+                self._set_step(name, Step.DONE, now, lost=False)
             elif step is Step.WAITING or name in self.roster.excluded:
                 self.roster.put(name, None)
-                self._resting.pop(name, None)
+                self._retry_at.pop(name, None)
                 self.changed = True
             return
         self._versions[name] = facts.version
@@ -208,15 +214,18 @@ class Membership:
         damaged = facts.fault_with(order.version) is Fault.DAMAGED
         reason = obstacle or (_DAMAGED if damaged else "")
         # A device that was done has lost its module, for example by a factory reset.
-        if known is None or (step is Step.DONE and device.online):
+        if progress is None or (step is Step.DONE and device.online):
             self.damaged += damaged
             self._set_step(name, Step.WAITING, now, reason, lost=step is Step.DONE)
-        elif step is Step.WAITING and known.reason != reason and (obstacle or not known.tries):
+        elif (
+            step is Step.WAITING and progress.reason != reason and (obstacle or not progress.tries)
+        ):
             self._set_step(
-                name, Step.WAITING, now, reason, activated=known.activated and not obstacle
+                name, Step.WAITING, now, reason, activated=progress.activated and not obstacle
             )
 
     def _store_counters(self, name: str, side: str, device: DeviceStatus) -> None:
+        """Store a device's counters in the field `side` of its progress: `before` or `after`."""
         counters = device.counters
         current = counters and counters.version == device.facts.version and not self.order.firmware
         if current and counters != getattr(self.progress[name], side):
@@ -236,8 +245,8 @@ class Membership:
         """
         if self.order.firmware:
             return set()
-        usual = self.find_usual_former()
-        return {name for name in self.progress if self._former_of(name) not in (0, usual)}
+        commonest = self.find_usual_former()
+        return {name for name in self.progress if self._former_of(name) not in (0, commonest)}
 
     def find_usual_former(self) -> int:
         """Return the version that most devices ran before, or 0 if none had a module."""
@@ -281,7 +290,7 @@ class Membership:
         for name in heapq.nlargest(wanted - len(self.controls), able, key=self._selection_sort_key):
             self.controls.add(name)
             counters = self.needing[name].counters
-            if counters and now - counters.until <= _FRESH * self.order.soak:
+            if counters and now - counters.until <= _FRESH_SHARE * self.order.soak:
                 self.roster.update_fields(name, before=counters, mark=counters)
 
     def clear_control_group(self) -> None:
@@ -298,7 +307,7 @@ class Membership:
 
     def on_update_progress(self, name: str, now: float, *, activated: bool = False) -> None:
         """Note that a device's update has made progress, or is about to be `activated`."""
-        self._heard[name] = now
+        self._progress_at[name] = now
         known = self.progress[name]
         if not known.answered or known.reason or (activated and not known.activated):
             activated = activated or known.activated
@@ -325,7 +334,7 @@ class Membership:
             tries = self.progress[name].tries + 1
             self._end_update(name, Step.FAILED, now, fault, excluded=own, tries=tries)
             if own:
-                self._resting[name] = self._retry_time(name)
+                self._retry_at[name] = self._retry_time(name)
 
     def _record_success(self, name: str, now: float) -> None:
         known = self.progress[name]
@@ -354,7 +363,7 @@ class Membership:
                 name, Step.WAITING, now, reason, tries=known.tries + bool(reason), **kept
             )
             if reason and known.tries and not known.on_trial:
-                self._resting[name] = now + min(
+                self._retry_at[name] = now + min(
                     known.tries * self.order.timeout, _RETRY_SECONDS * 60
                 )
         return None
@@ -364,7 +373,7 @@ class Membership:
         for name in self.busy:
             known = self.progress[name]
             timeout = self.order.timeout + self.patience.allow_for_update(name, known)
-            if now - self._heard.setdefault(name, now) <= timeout:
+            if now - self._progress_at.setdefault(name, now) <= timeout:
                 continue
             if known.on_trial:
                 reason = f"it has not ended its trial within {timeout:g} s"
@@ -376,9 +385,9 @@ class Membership:
 
     def expire_retry_delays(self, now: float) -> None:
         """Make devices eligible for an update again once their retry delay has passed."""
-        for name in [name for name, until in self._resting.items() if until <= now]:
+        for name in [name for name, until in self._retry_at.items() if until <= now]:
             if name not in self.roster.excluded:
-                del self._resting[name]
+                del self._retry_at[name]
             elif name in self.needing:
                 self._set_step(name, Step.WAITING, now, self.progress[name].reason)
 
@@ -389,8 +398,8 @@ class Membership:
     def num_started(self) -> int:
         """Count the devices whose update was started, except those that gave up their place."""
         roster = self.roster
-        passed = len(self.at[Step.WAITING]) - len(roster.unconfirmed) + len(roster.excluded)
-        return len(self.progress) - passed
+        not_started = len(self.at[Step.WAITING]) - len(roster.unconfirmed) + len(roster.excluded)
+        return len(self.progress) - not_started
 
     def rollback_ids(self) -> list[str]:
         """Return the devices that are online and can be rolled back."""
@@ -399,7 +408,7 @@ class Membership:
 
     def ready_ids(self) -> set[str]:
         """Return the devices that are waiting and could be updated now."""
-        return (self.needing.keys() & self.at[Step.WAITING]) - self._resting.keys()
+        return (self.needing.keys() & self.at[Step.WAITING]) - self._retry_at.keys()
 
     def count_changed_since(self, names: set[str], time: float) -> int:
         """Return how many of these devices have reached their present step after `time`."""
@@ -407,7 +416,7 @@ class Membership:
 
     def retry_now(self, now: float) -> None:
         """End the retry delay of all devices that are waiting for another attempt."""
-        self._resting = dict.fromkeys(self._resting, now)
+        self._retry_at = dict.fromkeys(self._retry_at, now)
 
     def release_unconfirmed(self) -> None:
         """Free the rollout group's places held by devices that fell silent after activation."""
@@ -445,7 +454,7 @@ class Membership:
             self._set_step(
                 name, Step.UPDATING, now, **{"activated": True} if known.activated else former
             )
-            self._heard[name] = now
+            self._progress_at[name] = now
             self.controls.discard(name)
         return chosen
 
@@ -473,6 +482,6 @@ class Membership:
         before = vars(self.progress.get(name) or _NEW)
         kept = {each: before[each] for each in _KEPT}
         self.roster.put(name, DeviceProgress(step=step, since=now, reason=reason, **kept | more))
-        self._heard.pop(name, None)
-        self._resting.pop(name, None)
+        self._progress_at.pop(name, None)
+        self._retry_at.pop(name, None)
         self.changed = True

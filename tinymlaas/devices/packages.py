@@ -17,12 +17,12 @@ from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
 from tinymlaas.system.recent_values import RecentValues
 
-OPAQUE = 42
-# agent/resume.h
+OPAQUE = 42  # the CoAP content format application/octet-stream
+# The header of a resumed transfer: this marker, and the offset (see agent/resume.h).
 _REST = b"TMLR"
 _REST_HEAD_BYTES = 8
 _WORTHWHILE = 0.9  # of the image's size
-_KEPT_BYTES = 64 << 20
+_CACHE_BYTES = 64 << 20
 
 
 @dataclass(frozen=True)
@@ -40,6 +40,7 @@ class Package:
     @property
     def needs_base_image(self) -> bool:
         """Whether the package is a delta against the image that the device currently runs."""
+        # The first four bytes are the base's version, which is 0 for a compressed image.
         return self.is_delta and any(self.data[:4])
 
     @cached_property
@@ -48,7 +49,7 @@ class Package:
         return hashlib.sha256(self.data).digest()
 
     def resume_payload_size(self, held: int) -> int:
-        """Return the length in bytes of ``rest(held)``, without building it."""
+        """Return the length in bytes of ``resume_payload(held)``, without building it."""
         return len(self.data) - held + _REST_HEAD_BYTES if held else len(self.data)
 
     def resume_payload(self, held: int, start: int = 0, end: int | None = None) -> bytes:
@@ -72,7 +73,7 @@ class PackageCache:
         """Read images from `store`."""
         self._store = store
         self._making = asyncio.Lock()
-        self._made: RecentValues[tuple[str, str, bool], Package] = RecentValues(_KEPT_BYTES)
+        self._made: RecentValues[tuple[str, str, bool], Package] = RecentValues(_CACHE_BYTES)
 
     async def get(
         self, digest: str, base: str = "", version: int = 0, *, compressed: bool = False
@@ -94,11 +95,11 @@ class PackageCache:
 
     def _build_package(self, digest: str, base: str, compressed: bool, version: int) -> Package:
         data = self._store.read_image(digest)
-        made = [delta.compress(data)] if compressed else []
+        encodings = [delta.compress(data)] if compressed else []
         if base:
             with contextlib.suppress(ObjectNotFound, ObjectDamaged):
-                made.append(delta.encode(self._store.read_image(base), data, version))
-        least = min(made, key=len, default=data)
-        if len(least) < _WORTHWHILE * len(data):
-            return Package(least, delta.CONTENT_FORMAT)
+                encodings.append(delta.encode(self._store.read_image(base), data, version))
+        smallest = min(encodings, key=len, default=data)
+        if len(smallest) < _WORTHWHILE * len(data):
+            return Package(smallest, delta.CONTENT_FORMAT)
         return Package(data)

@@ -39,20 +39,29 @@ _DAY = 86_400
 _MAX_LIFETIME_SECONDS = 366 * _DAY
 _AWAKE_SECONDS = 60.0  # in queue mode a device listens for 93 s after its last message
 _LOCATION_BYTES = 9  # gives 12 characters, Zephyr's default limit for a CoAP option
-_NOBODY = Enrolled()
+_NOT_ENROLLED = Enrolled()
 
 
 @dataclass(eq=False)
 class Device:
     """The LwM2M server's record of one device.
 
-    `silent` is set from an unanswered request until the device is next heard from. `known` is set
-    once its properties have been read after it registered. `missed` counts the updates that did not
-    begin because it did not answer in time. `asked` is when its module's state was last requested,
-    and `stale` is set if the device has reported since. `block_size` is the CoAP size exponent of
-    the largest block that it accepts. `activated` is the module version that it was last told to
-    run. `standing` is that of its report when all its resources were last read, and `has_report`
-    is cleared if its agent writes none. A relayed device has its last `report` and its `order`.
+    Attributes:
+        silent: Set from an unanswered request until the device is next heard from.
+        known: Set once its properties have been read after it registered.
+        missed: How many updates did not begin because it did not answer in time.
+        asked: When its module's state was last requested.
+        stale: Set if the device has reported since that request.
+        counters: Its totals, which survive its resets.
+        reading: Its counters as they were last read.
+        block_size: The CoAP size exponent of the largest block that it accepts.
+        activated: The module version that it was last told to run.
+        has_report: Cleared if its agent has no resource with a compact report of its state.
+        standing: The part of that report which inferences do not change, as it was when all
+            resources were last read. While it stays the same, they are not read again.
+        report: The last report of a device whose reports a gateway relays.
+        order: The answer to such a device's reports.
+        reported: Set and cleared at once at each report, which wakes the tasks that wait.
     """
 
     facts: DeviceFacts
@@ -148,7 +157,7 @@ class Registry:
             facts = device.facts = facts.model_copy(update={"module_scales": scales})
         return DeviceStatus(
             facts=facts,
-            labels=self._enrolled.get(name, _NOBODY).labels,
+            labels=self._enrolled.get(name, _NOT_ENROLLED).labels,
             online=device.online,
             seen=device.seen,
             registration=device.registration,
@@ -161,7 +170,7 @@ class Registry:
 
     def label(self, device: Device, label: str) -> str:
         """Return the value of one of a device's labels; empty if it has none."""
-        return self._enrolled.get(device.facts.name, _NOBODY).labels.get(label, "").lower()
+        return self._enrolled.get(device.facts.name, _NOT_ENROLLED).labels.get(label, "").lower()
 
     @property
     def has_keys(self) -> bool:
@@ -185,19 +194,23 @@ class Registry:
         """Take over the previous server's devices. Their DTLS sessions ended with that server."""
         for status in listed:
             name = status.facts.name
-            found = status.registration
+            registration = status.registration
             self.changed.add(name)
             if name in self.devices or status.seen < self._removed.get(name, 0):
                 continue
-            device = self.devices[name] = Device(status.facts, found, seen=status.seen)
+            device = self.devices[name] = Device(status.facts, registration, seen=status.seen)
             device.counters = status.counters
             device.reading = status.reading
             device.comparisons = status.comparisons
             device.last_report = status.last_report
-            if found is not None and not found.relayed:
-                self._locations[found.location] = device
-                if plain and not found.secure and not self._enrolled.get(name, _NOBODY).key:
-                    self._set_peer(device, PlainPeer(plain, found.address))
+            if registration is not None and not registration.relayed:
+                self._locations[registration.location] = device
+                if (
+                    plain
+                    and not registration.secure
+                    and not self._enrolled.get(name, _NOT_ENROLLED).key
+                ):
+                    self._set_peer(device, PlainPeer(plain, registration.address))
                     device.known = status.online
                     if not device.known:
                         self._reported(device)
@@ -216,7 +229,7 @@ class Registry:
         self._names = {name: name for name, identity in keyed if not identity}
         self._names |= {identity: name for name, identity in keyed if identity}
         for name in (before.keys() | enrolled.keys()) & self.devices.keys():
-            old, new = before.get(name, _NOBODY), enrolled.get(name, _NOBODY)
+            old, new = before.get(name, _NOT_ENROLLED), enrolled.get(name, _NOT_ENROLLED)
             device = self.devices[name]
             if (old.key, old.identity) != (new.key, new.identity):
                 self._deregister(device)
@@ -269,7 +282,7 @@ class Registry:
     def accept_report(self, report: DeviceReport) -> Device | None:
         """Return the device that has written a relayed report; None if it is forged or old."""
         name = report.name
-        key = self._enrolled.get(name, _NOBODY).key
+        key = self._enrolled.get(name, _NOT_ENROLLED).key
         device = self.devices.get(name)
         if not report.is_signed_by(key):
             return None
@@ -383,7 +396,7 @@ class Registry:
             self.changed.add(device.facts.name)
 
     def _may_use_name(self, name: str, peer: Peer) -> bool:
-        if self._enrolled.get(name, _NOBODY).key:
+        if self._enrolled.get(name, _NOT_ENROLLED).key:
             return self._names.get(peer.identity or "") == name
         return peer.identity is None
 

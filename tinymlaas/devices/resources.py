@@ -17,6 +17,7 @@ _INSTANCE_LINK = re.compile(r"/([0-9]{1,5})/([0-9]{1,5})/?>")
 _ROOT_LINK = re.compile(r'</([^<>]{0,120})>[^<]{0,200};\s*rt="?oma\.lwm2m(?![.\w])')
 _MAX_OBJECTS = 256
 _MAX_TEXT_CHARS = 120
+# The types of a TLV item: a resource, a resource with several instances, and an object instance.
 _RESOURCE = 3
 _MULTIPLE = 2
 _OBJECT = 0
@@ -77,16 +78,21 @@ def decode_tlv(data: bytes) -> dict[int, bytes]:
 
 
 def _iter_tlv_items(data: bytes) -> Iterator[tuple[int, int, bytes]]:
+    """Yield each item's type, id and content.
+
+    In an item's first byte, bits 7 and 6 are the type, and bit 5 marks an id of two bytes. Bits 4
+    and 3 count the bytes of the length; if there are none, bits 2 to 0 are the length.
+    """
     at = 0
     while at < len(data):
         head = data[at]
-        wide = 2 if head & 0x20 else 1
-        lengths = head >> 3 & 3
-        begin = at + 1 + wide + lengths
+        id_bytes = 2 if head & 0x20 else 1
+        length_bytes = head >> 3 & 3
+        begin = at + 1 + id_bytes + length_bytes
         if begin > len(data):
             raise Malformed("a TLV is truncated")
-        number = int.from_bytes(data[at + 1 : at + 1 + wide])
-        size = int.from_bytes(data[begin - lengths : begin]) if lengths else head & 7
+        number = int.from_bytes(data[at + 1 : at + 1 + id_bytes])
+        size = int.from_bytes(data[begin - length_bytes : begin]) if length_bytes else head & 7
         if begin + size > len(data):
             raise Malformed("a TLV is truncated")
         yield head >> 6, number, data[begin : begin + size]

@@ -129,6 +129,7 @@ class DeviceService:
         self._reports = ReportInbox(store, self.registry)
         self._rollout_cache = RolloutCache(store, self.registry, metrics.count_finished_update)
         self._stale: set[str] = set()  # have reported while they were being read or updated
+        # The devices whose changes are not yet in the stored list of devices.
         self._unlisted: set[str] = set()
         self._unserved: set[str] = set()  # a dormant rollout may have something for them
         self._readers: dict[str, asyncio.Task[None]] = {}
@@ -138,6 +139,7 @@ class DeviceService:
         self._enrolling = asyncio.Lock()
         self._key_readers: dict[str, asyncio.Task[None]] = {}
         self._commands: dict[int, int] = {}
+        # When each periodic task last ran, by the monotonic clock.
         self._expired = self._field_counted = self._keys_refreshed = -math.inf
         self._changes_listed = self._seen_listed = -math.inf
 
@@ -237,6 +239,7 @@ class DeviceService:
                 await self._write_device_list(self._unlisted, self.registry.heard)
 
     async def _run_loop_iteration(self) -> None:
+        """Read orders, advance the rollouts, store their status, and only then start updates."""
         await self._read_inbox_if_due()
         if time.monotonic() - self._expired >= _EXPIRY_SECONDS:
             self._expired = time.monotonic()
@@ -371,6 +374,7 @@ class DeviceService:
         return self._key_readers.get("")
 
     async def _save_status(self, changed: list[Rollout]) -> None:
+        """Store the list of devices if that is due, and then the `changed` rollouts' statuses."""
         now = time.monotonic()
         devices = len(self.registry.devices)
         # A client that sees a rollout's end must also see the updated list of devices, and a new
@@ -469,6 +473,7 @@ class DeviceService:
             await self._keys.send_missing_lists(device)
 
     async def _update_device(self, rollout: Rollout, name: str) -> None:
+        """Run one device's update or rollback, and tell the rollout how it has ended."""
         device = self.registry.devices.get(name)
         progress = rollout.progress[name]
         if device is None or not (device.peer or device.relayed or progress.answered):
@@ -507,7 +512,7 @@ class DeviceService:
         order = rollout.order
         name = device.facts.name
 
-        def heard(activated: bool = False) -> None:
+        def on_progress(activated: bool = False) -> None:
             returning = progress.step is Step.RETURNING and name in rollout.progress
             if not (returning or rollout.may_continue_update(name, activation=activated)):
                 raise _UpdatePostponed
@@ -519,7 +524,7 @@ class DeviceService:
             if not rollout.may_continue_update(name, activation=True):
                 raise _UpdatePostponed
 
-        def sent(package: Package) -> None:
+        def on_sent(package: Package) -> None:
             self._metrics.count_delivered_bytes(len(package.data), delta=package.needs_base_image)
 
         changing = order.change_interface or order.change_scales
@@ -532,8 +537,8 @@ class DeviceService:
             server=self.server,
             device=device,
             version=order.version,
-            progress=heard,
-            activating=lambda: heard(True),
+            progress=on_progress,
+            activating=lambda: on_progress(True),
             change_interface=changing,
         )
         update.transfer.inherited = progress.answered
@@ -554,11 +559,11 @@ class DeviceService:
         if isinstance(update, FirmwareUpdate):
             package = await self._packages.get(min(order.digests))
             former = progress.former_firmware
-            return await update.replace(package, former, sent, activated=progress.activated)
+            return await update.replace(package, former, on_sent, activated=progress.activated)
         for image in await self._images_for(order, device):
             package_for = partial(self._pick_package, image, device)
             with contextlib.suppress(UntrustedImage):
-                return await update.install(package_for, sent, activated=progress.activated)
+                return await update.install(package_for, on_sent, activated=progress.activated)
         raise UntrustedImage
 
     async def _images_for(self, order: RolloutOrder, device: Device) -> list[RolloutImage]:
@@ -579,16 +584,20 @@ class DeviceService:
         return allowed
 
     async def _pick_package(self, image: RolloutImage, device: Device, base: int | None) -> Package:
+        """Return the smallest package for a device with version `base`; for None, the image."""
         if base is None:
             return await self._packages.get(image.digest)
         former = (each for each in self._rollout_cache.orders.values() if each.version == base)
         candidates = (one for each in former for one in each.images_for(device.facts))
         # The delta's base is most likely the image that was signed with the new image's key.
-        runs = max(
+        base_image = max(
             candidates, key=lambda one: bool({*one.signers} & {*image.signers}), default=None
         )
         return await self._packages.get(
-            image.digest, runs.digest if runs else "", base, compressed=device.decompresses
+            image.digest,
+            base_image.digest if base_image else "",
+            base,
+            compressed=device.decompresses,
         )
 
 

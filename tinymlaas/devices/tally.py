@@ -11,8 +11,9 @@ from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.module.image import MEANINGS
 
 _COUNTED = struct.Struct("<6I2BH16H8H")  # the fields that all agents send; see agent/object.xml
+# The fields that newer agents append: the series, and the output's meaning.
 _NEWER = struct.Struct("<2I")
-_HALF_A_BIN = 1 << 15
+_HALF_A_BIN = 1 << 15  # what a full 16-bit bin loses when it is halved
 _NOTHING = Counters()
 
 
@@ -33,6 +34,8 @@ def decode_counters(value: object, meanings: Mapping[int, Meaning]) -> Counters 
         meaning = meanings.get(numbers[0])
         if meaning is Meaning.LOGITS:  # older agents mistake the largest logit for a probability
             meaning = None
+    # The first eight numbers are the first fields of `Counters`. The ninth has the obstacle in its
+    # low byte. Its high byte is the share of the mean time that comparing took, in 256ths.
     reading = Counters(
         **dict(zip(Counters.model_fields, numbers[:8], strict=False)),
         classes=numbers[9:25],
@@ -65,8 +68,8 @@ def accumulate(
         last = _NOTHING
     elif _has_restarted(last, reading):
         last = _NOTHING
-    good = max(0, _successful_inferences(reading) - _successful_inferences(last))
-    weight = good / (_successful_inferences(totals) + good) if good else 0.0
+    successes = max(0, _successful_inferences(reading) - _successful_inferences(last))
+    weight = successes / (_successful_inferences(totals) + successes) if successes else 0.0
     return Counters(
         version=reading.version,
         inferences=totals.inferences + reading.inferences - last.inferences,
@@ -76,9 +79,9 @@ def accumulate(
         max_us=max(totals.max_us, reading.max_us),
         resets=reading.resets,
         crashes=reading.crashes,
-        classes=_add_bins(totals.classes, _increase(last.classes, reading.classes, good)),
+        classes=_add_bins(totals.classes, _increase(last.classes, reading.classes, successes)),
         confidence=_add_bins(
-            totals.confidence, _increase(last.confidence, reading.confidence, good)
+            totals.confidence, _increase(last.confidence, reading.confidence, successes)
         ),
         meaning=reading.meaning,
         since=totals.since,
@@ -162,6 +165,7 @@ def sum_comparisons(series: Sequence[AnswerComparison]) -> AnswerComparison:
 def pool_moments(parts: Sequence[tuple[Moments, float]]) -> Moments:
     """Return the moments of several sets of values together, given each set's weight."""
     total = sum(weight for _, weight in parts)
+    # Average all five fields, then add the variance between the sets' means.
     pooled = Moments(*(sum(each[at] * weight for each, weight in parts) / total for at in range(5)))
     former = sum(weight * (each.former_mean - pooled.former_mean) ** 2 for each, weight in parts)
     new = sum(weight * (each.mean - pooled.mean) ** 2 for each, weight in parts)

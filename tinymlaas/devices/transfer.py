@@ -28,13 +28,15 @@ IDLE = 0
 DOWNLOADING = 1
 _UNFINISHED = f"{facts.MODULE}/0/31"
 _OPAQUE_DELTA = f"{facts.MODULE}/0/40"
+# One entry of the unfinished packages: the bytes received, and their CRC-32.
 _HELD = struct.Struct("<II")
 _NO_PUSH = (Code.NOT_FOUND, Code.METHOD_NOT_ALLOWED, Code.NOT_IMPLEMENTED)
-_LOOK_SECONDS = 2.0
+_FIRST_POLL_SECONDS = 2.0
 _MAX_POLL_SECONDS = 30.0
 _BEGIN_SECONDS = 10.0
 _SILENT_SECONDS = 120.0  # a client repeats a request for up to 93 s (RFC 7252, 4.8.2)
-# each note of a push's position is a write to the store
+# Saving a push's position is a write to the store, so it is done at most this often in one push,
+# and with these seconds in between.
 _MAX_SAVES = 8
 _NOTE_SECONDS = 2.0
 _log = get_logger(__name__)
@@ -107,8 +109,8 @@ class Transfer:
     async def send(self, package: Package, target: PackageResources, *, pull: bool) -> None:
         """Make one attempt to transfer `package`, resuming where possible.
 
-        The device downloads it if `pull` is set or it supports no push. Raises NoAnswer, Refused or
-        Interrupted.
+        The device downloads it if `pull` is set or it supports no push. Raises NoAnswer, CoapError
+        or Interrupted.
         """
         is_open = self.inherited and await target.state() == DOWNLOADING
         self.inherited = False
@@ -185,7 +187,7 @@ class Transfer:
     async def _await_download(self, offer: Offer, target: PackageResources) -> None:
         """Wait for a download. The device is asked about it only while it fetches nothing."""
         fetched = 0
-        seconds = _LOOK_SECONDS
+        seconds = _FIRST_POLL_SECONDS
         silent = 0.0
         while True:
             if offer.whole.is_set():  # the last block may have been lost
@@ -196,7 +198,7 @@ class Transfer:
             silent += seconds  # not by the clock, since a device does not fetch while it sleeps
             if offer.fetched > fetched:
                 fetched = offer.fetched
-                seconds = _LOOK_SECONDS
+                seconds = _FIRST_POLL_SECONDS
                 silent = 0.0
                 self.progress()
                 if not offer.whole.is_set():

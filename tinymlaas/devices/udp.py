@@ -19,7 +19,7 @@ Receiver = Callable[[bytes, Address, str], None]  # a datagram, its sender, and 
 
 _BUFFER_BYTES = 4 << 20  # a whole fleet may register at once; the kernel caps it
 _MAX_BYTES = 1 << 16
-_AT_ONCE = 16
+_DATAGRAMS_PER_READ = 16
 _IP_PKTINFO = 26 if sys.platform == "darwin" else 8  # Python 3.11 has no name for it
 
 
@@ -29,6 +29,7 @@ class Socket:
     def __init__(self, host: str, port: int, receiver: Receiver) -> None:
         """Bind the port. Raises OSError."""
         found = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM, flags=socket.AI_PASSIVE)
+        # `left` counts up to 0 at the last address, whose error is raised.
         for left, (family, kind, _, _, address) in enumerate(found, 1 - len(found)):
             try:
                 with contextlib.ExitStack() as failed:
@@ -41,23 +42,23 @@ class Socket:
                     raise
         self.address: Address = self._socket.getsockname()
         self._receiver = receiver
-        self._six = family == socket.AF_INET6
-        self._everywhere = ipaddress.ip_address(self.address[0]).is_unspecified
+        self._is_ipv6 = family == socket.AF_INET6
+        self._on_all_addresses = ipaddress.ip_address(self.address[0]).is_unspecified
         self._socket.setblocking(False)
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
-        if self._everywhere and self._six:
+        if self._on_all_addresses and self._is_ipv6:
             self._socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
-        elif self._everywhere:
+        elif self._on_all_addresses:
             self._socket.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
         asyncio.get_running_loop().add_reader(self._socket, self._read)
 
     def send(self, datagram: bytes, address: Address, own: str) -> None:
         """Send a datagram from the local IP address `own`, if known; drop it if sending fails."""
         source = []
-        if self._everywhere and own:
+        if self._on_all_addresses and own:
             packed = socket.inet_pton(self._socket.family, own)
-            if self._six:  # the structures are in6_pktinfo and in_pktinfo
+            if self._is_ipv6:  # the structures are in6_pktinfo and in_pktinfo
                 source.append((socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, packed + bytes(4)))
             else:
                 source.append((socket.IPPROTO_IP, _IP_PKTINFO, bytes(4) + packed + bytes(4)))
@@ -70,12 +71,16 @@ class Socket:
         self._socket.close()
 
     def _read(self) -> None:
-        for _ in range(_AT_ONCE):
+        for _ in range(_DATAGRAMS_PER_READ):
             try:
                 datagram, notes, _, sender = self._socket.recvmsg(_MAX_BYTES, socket.CMSG_SPACE(32))
             except OSError:
                 return
             own = self.address[0]
+            # The ancillary data is an in6_pktinfo or in_pktinfo, with the address that was
+            # contacted.
             for _, _, note in notes:
-                own = socket.inet_ntop(self._socket.family, note[:16] if self._six else note[8:12])
+                own = socket.inet_ntop(
+                    self._socket.family, note[:16] if self._is_ipv6 else note[8:12]
+                )
             self._receiver(datagram, sender, own)

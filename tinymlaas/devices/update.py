@@ -22,7 +22,7 @@ from tinymlaas.devices.resources import Value, to_int
 from tinymlaas.devices.transfer import Interrupted, PackageResources, Transfer
 from tinymlaas.observability.logs import get_logger
 
-# of object 9
+# Resource ids of object 9.
 _PACKAGE = 2
 _URI = 3
 _INSTALL = 4
@@ -30,13 +30,14 @@ _UNINSTALL = 6
 _ACTIVATE = 10
 _RETURN = f"{facts.MODULE}/0/20"
 _FOR_UPDATE = b"1"  # the argument of Uninstall that keeps the software running
+# Values of its resource Update Result. Those from 50 on are errors.
 _FIRST_ERROR = 50
 _CONNECTION_LOST = 52
 _UNTRUSTED = 53
 _UNSUITABLE = 54
 OLDER_VERSION = 57
 _UNFINISHED_INDEX = 0
-_TROUBLES = {  # by Update Result
+_FAILURE_REASONS = {  # by Update Result
     50: "it has no room for the image",
     51: "it has too little RAM for the module's arena",
     52: "it lost the connection during the download",
@@ -65,7 +66,7 @@ _CHANGE_INTERFACE = b"1"  # the argument of Install
 _MAX_TRANSFER_ATTEMPTS = 5
 MAX_REFUSALS = 3
 _FIRST_ANSWER_SECONDS = 10.0
-_LOOK_SECONDS = 2.0  # doubles while a device tests a module; it reports as soon as it knows
+_POLL_SECONDS = 2.0  # doubles while a device tests a module; it reports as soon as it knows
 _MAX_POLL_SECONDS = 60.0
 _log = get_logger(__name__)
 
@@ -82,12 +83,12 @@ class UntrustedImage(DeviceSideFailure):
     """The device refuses the image's signature; it may accept that of another key."""
 
     def __init__(self) -> None:
-        super().__init__(_TROUBLES[_UNTRUSTED])
+        super().__init__(_FAILURE_REASONS[_UNTRUSTED])
 
 
 def count_refusal(result: int) -> int:
     """Return how much an Update Result counts towards `MAX_REFUSALS`; 0 if it is no refusal."""
-    if result not in _TROUBLES or result == _CONNECTION_LOST:
+    if result not in _FAILURE_REASONS or result == _CONNECTION_LOST:
         return 0
     return 1 if result in _TRANSIENT_RESULTS else MAX_REFUSALS
 
@@ -173,6 +174,7 @@ class Update:
         result = 0
         while not self._runs_new():
             self._check_faults()
+            # An attempt that resumed further on than any before it does not count.
             if transfers - self.transfer.gains == _MAX_TRANSFER_ATTEMPTS:
                 raise DeviceSideFailure(f"the update was interrupted {transfers} times: {problem}")
             package = await package_for(base)
@@ -188,14 +190,15 @@ class Update:
                 code = refusal.code if isinstance(refusal, CoapError) else None
                 if code == Code.SERVICE_UNAVAILABLE:  # a test or an inference has the slot
                     self._waits = "it is busy: a self-test or an inference holds its free slot"
-                    await self.device.wait_for_registration(_LOOK_SECONDS)
+                    await self.device.wait_for_registration(_POLL_SECONDS)
                 else:
                     result = (await self._read_state())[1]
-                    transfers, problem = transfers + 1, _TROUBLES.get(result, str(refusal))
+                    transfers, problem = transfers + 1, _FAILURE_REASONS.get(result, str(refusal))
                     self._log_failed_transfer(problem)
                     refused = count_refusal(result)
                     refusals += 0 if package.is_delta else refused
-                    # It may not know deltas, or run other bytes than this one assumes.
+                    # Fall back to the whole image unless the transfer merely broke off. The device
+                    # may not know deltas, or may run other bytes than the delta assumes.
                     broken_off = (
                         result == _CONNECTION_LOST or code == Code.REQUEST_ENTITY_INCOMPLETE
                     )
@@ -218,7 +221,7 @@ class Update:
         misfit = _MISFITS.get(fault)
         if misfit is None and result == _UNTRUSTED:
             return UntrustedImage()
-        return DeviceSideFailure(misfit or _TROUBLES[result])
+        return DeviceSideFailure(misfit or _FAILURE_REASONS[result])
 
     async def roll_back(self, former: int) -> None:
         """Roll the device back to its `former` module version, or to none if 0. Raises Failed."""
@@ -235,7 +238,7 @@ class Update:
             except NoAnswer:
                 await self.server.back_off(self.device)
             except CoapError as refusal:
-                await self.device.wait_for_registration(_LOOK_SECONDS)
+                await self.device.wait_for_registration(_POLL_SECONDS)
                 await self.read_running_version()
                 if refusal.code != Code.SERVICE_UNAVAILABLE and self._runs_new():
                     raise Failed(
@@ -278,7 +281,7 @@ class Update:
             # Agents that name no fault give this result for a failed self-test alone.
             if self.device.facts.module_fault is Fault.NONE:
                 raise Failed(MODULE_FAULTS[Fault.SELF_TEST])
-        return _TROUBLES.get(result or 0, "it lost the image")
+        return _FAILURE_REASONS.get(result or 0, "it lost the image")
 
     async def _revert_module_on_trial(self) -> None:
         """Return to the last confirmed module, which the new one would otherwise overwrite."""
@@ -328,7 +331,7 @@ class Update:
 
     async def _await_state(self, wanted: int, before: Iterable[int]) -> bool:
         """Wait for a state of object 9; return whether the module is active. Raises Interrupted."""
-        seconds = _LOOK_SECONDS / 4
+        seconds = _POLL_SECONDS / 4
         while True:
             found = await self._read(self._object_path(), (facts.STATE, facts.RESULT, facts.ACTIVE))
             state = to_int(found.get(facts.STATE))
@@ -359,7 +362,7 @@ class Update:
     async def _await_self_test_result(self, reached: Callable[[], bool]) -> int | None:
         """Wait for a self-test; return None once `reached` is true, else the Update Result."""
         self._waits = "it has not tested the module yet, which it does at its next inference"
-        seconds = _LOOK_SECONDS
+        seconds = _POLL_SECONDS
         has_agent = self.device.has(facts.MODULE)
         while True:
             await self.device.wait_for_registration(seconds)
@@ -372,6 +375,7 @@ class Update:
             seconds = min(2 * seconds, _MAX_POLL_SECONDS)
 
     async def _read_state(self) -> tuple[int, int]:
+        """Return the State and the Update Result of object 9."""
         found = await self._read(self._object_path(), (facts.STATE, facts.RESULT))
         return to_int(found.get(facts.STATE)), to_int(found.get(facts.RESULT))
 

@@ -34,9 +34,11 @@ CODE_ID_BYTES = 32
 VERSION_FIELD = 88
 """Where the header has the version."""
 TENSORS_FIELD = 104
+"""Where the header has the offset of the tensor table."""
 TENSOR_BYTES = 20
+"""The size of one entry of the tensor table."""
 SCALE_FIELD = 12
-"""Where the header has the offset of the tensors, the size of one, and where that has its scale."""
+"""The offset of the scale within one entry of the tensor table."""
 DTYPES = (
     DType.FLOAT32,
     DType.INT8,
@@ -52,17 +54,20 @@ MEANINGS = dict(enumerate((each for each in Meaning if each.of_numbers is each),
 TASKS = dict(enumerate(TaskName, 1))
 """Maps the header's `task` byte to the task of the first output. 0 means unknown."""
 
-_STATELESS = 0x100  # beside the task, in the word that older versions leave 0
-_SHORT_HOP = 0x200  # likewise
+# Flags in the header's word whose lowest byte is the task. Older versions leave that word 0.
+_STATELESS = 0x100
+_SHORT_HOP = 0x200
 _TAKES_FRAME = 0x400
 _MAGIC = b"TMLI"
 _CODE = 1
 _WEIGHTS = 2
+# Fields 0 to 3 are the magic, the format, the header's size and the image's size. Fields 4 to 14
+# are `_NUMBERS`, and 15 is the task with the flags. `decode` names the rest.
 _HEADER = struct.Struct("<4sHH9I2H2I16s4B32s32s32sI")
 _STARTS = tuple(struct.pack("<4sHH", _MAGIC, each, HEADER_BYTES) for each in (_CODE, _WEIGHTS))
-_TENSOR = struct.Struct("<IIIfi")
+_TENSOR = struct.Struct("<IIIfi")  # arena offset, bytes, type, scale, zero point
 _STEPS_MARK = b"STEP"
-_SELFTEST = struct.Struct("<If")
+_SELFTEST = struct.Struct("<If")  # seed, tolerance
 _Outputs = list[tuple[float, ...]]
 _FPUS = tuple(Fpu)
 _MVES = tuple(Mve)
@@ -295,6 +300,7 @@ def selftests_agree(one: Image, other: Image) -> bool:
 
 
 def _answers_agree(tolerance: float, outputs: _Outputs, others: _Outputs) -> bool:
+    """Return whether all values agree within `tolerance` times their output's range, 0 included."""
     return [*map(len, outputs)] == [*map(len, others)] and all(
         abs(a - b) <= allowed
         for values, again in zip(outputs, others, strict=True)

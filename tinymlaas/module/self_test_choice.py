@@ -24,8 +24,9 @@ Answer = Sequence[Sequence[float]]
 SENSITIVE = 0.1
 """The `measure_sensitivity` of one probability of 1% or 99%."""
 _SMALL_SAMPLE_BYTES = 4 << 10  # a second one is always worth this much flash
-_ENOUGH = 0.5  # of what a whole sequence reveals
-_ENDS = {DType.INT8: (-128, 127), DType.UINT8: (0, 255), DType.INT16: (-32768, 32767)}
+# A self-test's calls must reach this share of the sequence's largest distance and sensitivity.
+_ENOUGH = 0.5
+_INTEGER_RANGES = {DType.INT8: (-128, 127), DType.UINT8: (0, 255), DType.INT16: (-32768, 32767)}
 _FLOATS = (DType.FLOAT32, DType.FLOAT16)
 
 
@@ -48,8 +49,8 @@ def _find_shares(spec: TensorSpec, values: Sequence[float]) -> Iterable[float]:
     Floats that all lie from 0 to 1 are returned as they are. Otherwise each nonzero float gives
     0.5. Types that hold class numbers give nothing.
     """
-    if spec.dtype in _ENDS:
-        low, high = _ENDS[spec.dtype]
+    if spec.dtype in _INTEGER_RANGES:
+        low, high = _INTEGER_RANGES[spec.dtype]
         return ((value - low) / (high - low) for value in values)
     if spec.dtype not in _FLOATS:  # a class is a rounded decision
         return ()
@@ -83,6 +84,7 @@ def count_calls(specs: Sequence[TensorSpec], answers: Sequence[Answer]) -> int:
     if not any(distances := _measure_distances(answers, 0)):
         return 1
     sensitivities = [measure_sensitivity(specs, answer) for answer in answers]
+    # For each of the two measures, the number of calls after which it is first large enough.
     reached = (
         next(n for n, best in enumerate(accumulate(each, max), 1) if best >= _ENOUGH * max(each))
         for each in (distances, sensitivities)

@@ -37,11 +37,12 @@ BUILDING = tuple(
 # No build reads these, or hidden files. Any other file counts, so that no new kind is missed.
 _UNREAD_FOLDERS = ("/module/exports", "/contract/schemas", "/__pycache__")
 _UNREAD_FILES = (".md", "~")
+# A note is a file that caches a digest, together with the state of the files that it covers.
 _NOTES = Path(__file__).with_name("__pycache__")
 # A file system's clock may tick only every two seconds, so a younger file can change unnoticed.
 _SETTLING_NS = 2 * 10**9
 _by_state: dict[str, str] = {}
-_INDENT = 40
+_LOOKBEHIND_BYTES = 40
 _QUOTES = b'"""'
 _COMMENTS = re.compile(rb"^ *#[^\n]*\n", re.MULTILINE)
 _BLOCK_BEGINS = re.compile(rb":\n *\Z")
@@ -151,8 +152,10 @@ def strip_docs_and_comments(source: bytes) -> bytes:
     code = first
     kept = list[bytes]()
     for text, after in zip(parts[::2], parts[1::2], strict=False):
-        documents = _BLOCK_BEGINS.search(code[-_INDENT:]) if kept else not code.strip()
-        kept += [_COMMENTS.sub(b"", code), b"" if documents else text]
+        # A string is a docstring if it begins the file, or directly follows a line that ends in a
+        # colon.
+        is_docstring = _BLOCK_BEGINS.search(code[-_LOOKBEHIND_BYTES:]) if kept else not code.strip()
+        kept += [_COMMENTS.sub(b"", code), b"" if is_docstring else text]
         code = after
     return _QUOTES.join([*kept, _COMMENTS.sub(b"", code)])
 

@@ -14,6 +14,7 @@ from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.module.image import ANYWHERE, HEADER_BYTES, Image, encode_tensor_table
 
+# The code id, then the offset and count of the class names, and those of the thresholds.
 _START = struct.Struct("<32s4I")
 CONSTANTS_OFFSET = HEADER_BYTES + _START.size
 NAMES_FIELD = HEADER_BYTES + 32
@@ -92,6 +93,7 @@ def decode_weights(made: Image) -> Weights:
     """
     if made.code_id is None:
         raise VerificationError("this image holds code, and not only weights")
+    # Offsets count from the start of the image, so zeros stand in for the header.
     data = bytes(HEADER_BYTES) + made.content
     try:
         _, names_at, count, thresholds_at, thresholds = _START.unpack_from(data, HEADER_BYTES)

@@ -52,7 +52,7 @@ from tinymlaas.system.sandbox_choice import get_choice
 
 _Args = TypeVarTuple("_Args")
 _Result = TypeVar("_Result")
-_NextFrame = Callable[[float], tuple[bytes, bytes]]  # waits for at most so many seconds
+_NextFrame = Callable[[float], tuple[bytes, bytes]]  # takes a timeout; returns kind and payload
 _PROFILES = {WorkKind.INSPECT: Profile.PARSE, WorkKind.REFERENCE: Profile.PARSE}
 # Modules that functions of these steps import; the zygote imports them once for all jobs.
 _LIBRARIES = {WorkKind.LINK: ("elftools.elf.elffile",)}
@@ -297,7 +297,7 @@ class _JobReader:
         """
         answer = bytearray()
         deadline = time.monotonic() + self.limits.seconds
-        last = b""
+        log_tail = b""
         printed = 0
         while (left := deadline - time.monotonic()) > 0:
             try:
@@ -309,7 +309,7 @@ class _JobReader:
             if kind == LOG and (printed := printed + len(data)) <= self.limits.log:
                 self.sink.write(data)
                 self.sink.flush()
-                last = (last + data)[-2048:]
+                log_tail = (log_tail + data)[-2048:]
                 if self.hears is not None:
                     self.hears(data)
             elif kind == REFUSED:
@@ -317,7 +317,7 @@ class _JobReader:
             elif kind == ANSWER and len(answer) + len(data) <= self.limits.answer:
                 answer += data
             elif kind == END:
-                self._check_normal_exit(data, last)
+                self._check_normal_exit(data, log_tail)
                 return answer
             else:
                 raise self._report_stop("sandbox", ": its sandbox sent an invalid message")
@@ -337,7 +337,7 @@ class _JobReader:
         self.sink.write(line.encode())
         self.sink.flush()
 
-    def _check_normal_exit(self, data: bytes, last: bytes) -> None:
+    def _check_normal_exit(self, data: bytes, log_tail: bytes) -> None:
         """Raise an error unless the sandbox job's final message reports a normal exit."""
         try:
             ending = json.loads(data)
@@ -349,22 +349,27 @@ class _JobReader:
             text = one_line(str(ending.get("said")))[:200]
             raise no_sandbox_error(f"{text}; docs/security.md#requirements says what it needs")
         if reason is not None:
+            # Too many files are reported as "memory", and an unknown reason as "sandbox".
             known = reason if reason in REASONS else "memory" if reason == "files" else "sandbox"
             raise self._report_stop(known, f" {self._limit_exceeded_message(reason)}")
         if status == 0:
             return
         if isinstance(status, int) and status < 0:
-            if -status == signal.SIGABRT and any(each in last for each in _NO_MEMORY):
+            if -status == signal.SIGABRT and any(each in log_tail for each in _NO_MEMORY):
                 raise self._report_stop("memory", f" {self._limit_exceeded_message('memory')}")
             known = "cpu" if -status == signal.SIGXCPU else "signal"
-            last_line = f": {_last_line(last)}" if -status == signal.SIGABRT and last else ""
+            last_line = (
+                f": {_last_line(log_tail)}" if -status == signal.SIGABRT and log_tail else ""
+            )
             error = self._report_stop(
                 known, f" {_describe_kill_signal(-status, self.limits)}{last_line}"
             )
             raise MachineFault(str(error)) if is_killed_from_outside(status) else error
         if isinstance(status, int) and status >= _FIRST_WINDOWS_FAULT:
             raise self._report_stop("signal", f" was killed by Windows' exception 0x{status:08X}")
-        raise self._report_stop("crash", f" crashed: {_last_line(last) or 'it printed nothing'}")
+        raise self._report_stop(
+            "crash", f" crashed: {_last_line(log_tail) or 'it printed nothing'}"
+        )
 
     def _limit_exceeded_message(self, reason: str) -> str:
         limits = self.limits

@@ -43,6 +43,7 @@ def encode(error: TinymlaasError) -> str:
     """
     kinds = (*type(error).__mro__, CompilerCrashed)
     allowed = _allowed_errors().values()
+    # The error's nearest class among all allowed ones, and its nearest among the common ones.
     name, common = (next(k.__name__ for k in kinds if k in each) for each in (allowed, _COMMON))
     return json.dumps({"error": name, "common": common, "reasons": error.reasons[:_MAX_REASONS]})
 

@@ -1,7 +1,7 @@
 """Defines the messages between the two sides of a sandbox, as bytes on a Unix socket.
 
 Outside → inside: the names of modules the zygote must import first, then one `JobRequest`, each
-with its length. An order may contain pickles, since the inside trusts the outside. Inside →
+with its length. A request may contain pickles, since the inside trusts the outside. Inside →
 outside: frames of one letter, a length and a payload. They are never trusted, and contain no
 pickle.
 """
@@ -17,6 +17,7 @@ from typing import IO, Any
 
 from tinymlaas.sandbox.step_limits import Limits
 
+# The kinds of frame: the job's output, a part of its answer, a refused system call, and its end.
 LOG = b"L"
 ANSWER = b"A"
 REFUSED = b"R"
@@ -63,7 +64,7 @@ def send_modules(to: socket.socket, modules: Sequence[str]) -> None:
 def receive_modules(connection: socket.socket) -> list[str]:
     """Receive the names of the Python modules to import before a sandbox job.
 
-    Raises Broken or TimeoutError.
+    Raises ConnectionLost or TimeoutError.
     """
     (length,) = _LENGTH.unpack(_read_exact(connection, _LENGTH.size))
     if length > CHUNK:
@@ -72,7 +73,7 @@ def receive_modules(connection: socket.socket) -> list[str]:
 
 
 def receive_job_request(connection: socket.socket) -> JobRequest:
-    """Receive the next job request inside the sandbox. Raises Broken."""
+    """Receive the next job request inside the sandbox. Raises ConnectionLost."""
     (length,) = _LENGTH.unpack(_read_exact(connection, _LENGTH.size))
     order: Any = pickle.loads(_read_exact(connection, length))  # noqa: S301 - from outside, our own
     assert isinstance(order, JobRequest)  # noqa: S101 - for the type checker
@@ -89,7 +90,7 @@ def receive(connection: socket.socket, seconds: float) -> tuple[bytes, bytes]:
     """Read the next message from the sandbox's socket, and return its kind and payload.
 
     Raises:
-        Broken: the connection ended, or the data is no frame.
+        ConnectionLost: the connection ended, or the data is no frame.
         TimeoutError: nothing has come for `seconds`.
     """
     connection.settimeout(seconds)

@@ -37,7 +37,7 @@ class Obstacle:
 
 
 def no_sandbox_error(reason: str = "", remedy: str | None = None) -> NotInstalled:
-    """Return the error for a machine without a sandbox, with first the ways on without root."""
+    """Return the error for a machine without a sandbox, with remedies that need no root first."""
     lack = f"there is no sandbox: {reason}" if reason else "there is no sandbox"
     repair = ": ".join(filter(None, ("or make the sandbox work", reason, remedy)))
     reasons = (f"there is no sandbox: {WAY_ON}", _USE_FARM, repair)

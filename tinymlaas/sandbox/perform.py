@@ -20,6 +20,8 @@ from tinymlaas.sandbox.procfs import Monitor
 from tinymlaas.sandbox.step_limits import Limits
 from tinymlaas.system import guardian, tool_paths
 
+# A job's file descriptors: the pipe for its answer, and the socket to its supervisor. The socket is
+# closed before the job's function runs.
 _ANSWER = 3
 _FIRST_CLOSED = 4
 _VARIABLES = (
@@ -81,7 +83,7 @@ def _enter_folder(folder: Path) -> None:
 
 
 def _set_resource_limits(limits: Limits) -> None:
-    for kind, most in (
+    for kind, wanted in (
         (resource.RLIMIT_DATA, limits.memory),
         (resource.RLIMIT_FSIZE, limits.files),
         (resource.RLIMIT_NPROC, limits.threads + 3),  # threads; the supervisors have two
@@ -93,17 +95,18 @@ def _set_resource_limits(limits: Limits) -> None:
         (resource.RLIMIT_SIGPENDING, 1024),
     ):
         _, hard = resource.getrlimit(kind)
-        least = most if hard == resource.RLIM_INFINITY else min(most, hard)
+        granted = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
         # At the hard limit of processor time Linux sends SIGKILL, which would look like the
         # machine's fault. At the soft limit it sends SIGXCPU.
-        soft = least - 1 if kind == resource.RLIMIT_CPU else least
-        resource.setrlimit(kind, (soft, least))
+        soft = granted - 1 if kind == resource.RLIMIT_CPU else granted
+        resource.setrlimit(kind, (soft, granted))
 
 
 def _close_other_descriptors(ends: Descriptors) -> socket.socket:
     """Close all of a sandbox job's file descriptors except its log, result pipe and socket."""
     nothing = os.open(os.devnull, os.O_RDONLY)
     supervisor_socket = ends.supervisor_socket.detach()
+    # Copy them to high numbers first, so that filling 0 to 4 overwrites none that is still needed.
     high = [os.dup2(each, 200 + i) for i, each in enumerate((nothing, ends.log, ends.answer))]
     socket_copy = os.dup2(supervisor_socket, 210)
     os.dup2(high[0], 0)

@@ -22,7 +22,7 @@ from tinymlaas.sandbox import linux
 PROC = "/proc"
 # Files that libraries and compilers read to choose the number of threads, the cache size and how to
 # allocate memory. None is about a process.
-_FACTS = (
+_MACHINE_FILES = (
     "cpuinfo",
     "filesystems",
     "loadavg",
@@ -38,8 +38,8 @@ _FACTS = (
 )
 _LINKS = {"mounts": "self/mounts", "net": "self/net"}
 _MIN_PID_MAX = 301  # the kernel accepts no smaller kernel.pid_max
-_PLAIN = linux.MS_NOSUID | linux.MS_NODEV | linux.MS_NOEXEC
-_MEMORY = (b"RssAnon:", b"RssShmem:", b"VmSwap:", b"VmPTE:", b"HugetlbPages:")
+_MOUNT_FLAGS = linux.MS_NOSUID | linux.MS_NODEV | linux.MS_NOEXEC
+_MEMORY_FIELDS = (b"RssAnon:", b"RssShmem:", b"VmSwap:", b"VmPTE:", b"HugetlbPages:")
 _NO_PROCESS = (errno.ESRCH, errno.EINVAL, errno.ENOENT)
 _MAX_FILE_BYTES = 1 << 16  # of a status or fdinfo file
 _TMPFS_OPTIONS = "size=64k,nr_inodes=64,mode=0755"
@@ -101,9 +101,9 @@ class Monitor:
         pid = os.readlink("self", dir_fd=self._proc)
         os.mkdir(f"{PROC}/{pid}")
         os.fchdir(self._proc)
-        linux.bind_read_only(pid, f"{PROC}/{pid}", _PLAIN)
+        linux.bind_read_only(pid, f"{PROC}/{pid}", _MOUNT_FLAGS)
         os.chdir("/")
-        linux.mount("tmpfs", PROC, _PLAIN | linux.MS_RDONLY | linux.MS_REMOUNT)
+        linux.mount("tmpfs", PROC, _MOUNT_FLAGS | linux.MS_RDONLY | linux.MS_REMOUNT)
 
     def _belongs_to_job(self, pid: int, status: _ProcStatus) -> bool:
         """Return whether `pid` is a process in our own pid namespace."""
@@ -155,7 +155,7 @@ class Monitor:
                 threads = int(line.split()[1])
             elif line.startswith(b"NSpid:"):
                 inside = tuple(map(int, line.split()[1:]))
-            elif line.startswith(_MEMORY):
+            elif line.startswith(_MEMORY_FIELDS):
                 memory = (memory or 0) + (int(line.split()[1]) << 10)
         return _ProcStatus(threads, memory, inside)
 
@@ -175,7 +175,7 @@ def mount_job_proc(staging: str, threads: int) -> Monitor:
     """
     outer = os.open(PROC, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        linux.mount("proc", PROC, _PLAIN)
+        linux.mount("proc", PROC, _MOUNT_FLAGS)
     except PermissionError:
         _mount_substitute_proc(staging)
         return Monitor(outer, own=False)
@@ -184,7 +184,7 @@ def mount_job_proc(staging: str, threads: int) -> Monitor:
         with contextlib.suppress(OSError):  # only a second limit: we count them as well
             Path(PROC, "sys/kernel/pid_max").write_text(str(max(threads, _MIN_PID_MAX)))
     # Read-only, since root on the machine could write to /proc/sys.
-    linux.mount("proc", PROC, _PLAIN | linux.MS_RDONLY | linux.MS_REMOUNT)
+    linux.mount("proc", PROC, _MOUNT_FLAGS | linux.MS_RDONLY | linux.MS_REMOUNT)
     return open_job_proc()
 
 
@@ -195,14 +195,14 @@ def open_job_proc() -> Monitor:
 
 def _mount_substitute_proc(staging: str) -> None:
     """Mount a substitute over /proc that has only machine-wide files, such as cpuinfo."""
-    linux.mount("tmpfs", staging, _PLAIN, _TMPFS_OPTIONS)
-    for name in _FACTS:
+    linux.mount("tmpfs", staging, _MOUNT_FLAGS, _TMPFS_OPTIONS)
+    for name in _MACHINE_FILES:
         source = Path(PROC, name)
         place = Path(staging, name)
         if source.is_file():
             place.parent.mkdir(parents=True, exist_ok=True)
             place.touch()
-            linux.bind_read_only(str(source), str(place), _PLAIN)
+            linux.bind_read_only(str(source), str(place), _MOUNT_FLAGS)
     for name, target in _LINKS.items():
         Path(staging, name).symlink_to(target)
     # Bind the link itself, which differs for each process, and not its target.

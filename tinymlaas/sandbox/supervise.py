@@ -135,10 +135,10 @@ class _SupervisedJob:
     ) -> None:
         self._connection = connection
         self._limits = order.limits
-        self._others = processes
+        self._monitor = processes
         self._deadline = time.monotonic() + order.limits.seconds + _GRACE_SECONDS
         self._refused: set[int] = set()
-        self._left = {ANSWER: order.limits.answer, LOG: order.limits.log}
+        self._bytes_left = {ANSWER: order.limits.answer, LOG: order.limits.log}
         answer = os.pipe()
         log = os.pipe()
         ours, theirs = socket.socketpair()
@@ -170,7 +170,7 @@ class _SupervisedJob:
 
     def _monitor_loop(self, poll: select.poll) -> None:
         self._measure_usage()  # at once, to find out early if counting is impossible
-        look = 0.0
+        next_check = 0.0
         while True:
             ready = dict(poll.poll(_POLL_SECONDS * 1000))
             if self._connection.fileno() in ready:
@@ -188,8 +188,8 @@ class _SupervisedJob:
                     poll.unregister(pipe)
             if self._process in ready:
                 return self._report_exit()
-            if time.monotonic() >= look:
-                look = time.monotonic() + _POLL_SECONDS
+            if time.monotonic() >= next_check:
+                next_check = time.monotonic() + _POLL_SECONDS
                 if reason := self._find_exceeded_limit():
                     return _send_end_frame(self._connection, {"reason": reason})
 
@@ -212,19 +212,17 @@ class _SupervisedJob:
             self._connection.sendall(encode_frame(REFUSED, str(number).encode()))
 
     def _forward_output(self, pipe: int) -> bool:
-        """Forward the available data from a sandbox job's `pipe` to the caller; return False at
-        EOF.
-        """
+        """Send the caller what is available in the job's `pipe`; return False at its end."""
         kind = self._pipes[pipe]
         try:
             data = os.read(pipe, CHUNK)
         except BlockingIOError:
             return True
-        taken = data[: max(self._left[kind], 0)]
+        taken = data[: max(self._bytes_left[kind], 0)]
         if taken:
             self._connection.sendall(encode_frame(kind, taken))
-        self._left[kind] -= len(data)
-        if self._left[kind] < 0 and kind == ANSWER:
+        self._bytes_left[kind] -= len(data)
+        if self._bytes_left[kind] < 0 and kind == ANSWER:
             _send_end_frame(self._connection, {"reason": "answer"})
             os._exit(0)
         return bool(data)
@@ -232,15 +230,14 @@ class _SupervisedJob:
     def _report_exit(self) -> None:
         """After the sandbox job exits, forward its remaining output and its exit status."""
         _, status = os.waitpid(self._pid, 0)
-        if self._others is not None:
+        if self._monitor is not None:
             with contextlib.suppress(ProcessLookupError):
-                os.kill(
-                    -1, signal.SIGKILL
-                )  # kill all but us, so that nobody fills the pipes while we empty them
+                # Kill all others in our PID namespace, so that nobody refills the pipes.
+                os.kill(-1, signal.SIGKILL)
         for pipe in self._pipes:
-            left = self._left[self._pipes[pipe]]
+            left = self._bytes_left[self._pipes[pipe]]
             while self._has_pending_output(pipe) and self._forward_output(pipe):
-                if self._left[self._pipes[pipe]] < left - _PIPE_BYTES:
+                if self._bytes_left[self._pipes[pipe]] < left - _PIPE_BYTES:
                     break  # a process outside all namespaces still writes
         _send_end_frame(self._connection, {"status": os.waitstatus_to_exitcode(status)})
 
@@ -253,7 +250,7 @@ class _SupervisedJob:
         self._reap_orphans()
         if time.monotonic() > self._deadline:
             return "time"
-        if self._others is None:
+        if self._monitor is None:
             return ""
         processes, threads, memory = self._measure_usage()
         for place, (_, inodes) in _tmpfs_quotas(self._limits).items():
@@ -273,10 +270,10 @@ class _SupervisedJob:
         Raises:
             _UsageUnreadable: these cannot be read, so that no limit would work.
         """
-        if self._others is None:
+        if self._monitor is None:
             return 0, 0, 0
         try:
-            found = list(self._others.usages())
+            found = list(self._monitor.usages())
         except OSError as error:
             raise _UsageUnreadable(f"a job's processes cannot be counted: {error}") from error
         if not found:  # the job's first process exists until we wait for it

@@ -55,6 +55,8 @@ def main(arguments: list[str]) -> None:
 
 
 def _serve(listener: socket.socket, bare: Path | None) -> None:
+    # SIGCHLD writes a byte to `wakeup`, so `ended` becomes readable when a job has exited. Python
+    # does that only for a signal that has a handler.
     ended, wakeup = socket.socketpair()
     ended.setblocking(False)
     wakeup.setblocking(False)

@@ -116,7 +116,7 @@ def signed_by(data: bytes, keys: Sequence[PublicKey]) -> tuple[bytes, ...]:
     """Return those of the envelopes in a file's content that one of `keys` has signed.
 
     Raises:
-        VerificationError: see `split` and `parse`.
+        VerificationError: see `split_envelopes` and `parse`.
     """
     parsed = {line: parse(line) for line in split_envelopes(data)}
     return tuple(

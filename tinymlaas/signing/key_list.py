@@ -20,6 +20,7 @@ MAX_KEYS = 4
 MAX_REVOKED = 12
 REVOKED_DIGITS = 8
 _KEY_BYTES = _SIGNATURE_BYTES = 64
+# Version, number of keys, newest module version, root key, keys, and revoked prefixes.
 _BODY = struct.Struct(f"<3I{_KEY_BYTES}s{MAX_KEYS * _KEY_BYTES}s{MAX_REVOKED * 4}s4x")
 
 

@@ -166,8 +166,6 @@ def revoke(folder: Path, fingerprint: str, reason: str, now: datetime) -> Keyrin
     Its private key is retired if it is in `folder`. `fingerprint` may be a unique prefix of at
     least 8 digits.
 
-    `fingerprint` may be shortened to what tells it from the others, 8 digits at least.
-
     Raises:
         UsageError: there is no such key, or more than one, or it is revoked, or the root.
         StoreError: see `add_folder_keys`.

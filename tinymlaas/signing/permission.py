@@ -17,6 +17,7 @@ from tinymlaas.signing.result_statement import parse_result_statement
 from tinymlaas.storage.keys import pool_of_result
 
 EVIDENCE_TYPE = "application/vnd.tinymlaas.evidence+json"
+# How the signed bytes (`dsse.pae`) of each payload type begin, up to the payload's length.
 _EVIDENCE_HEAD = dsse.pae(EVIDENCE_TYPE, b"").removesuffix(b"0 ")
 _KIND = PAYLOAD_TYPE.encode()
 _HEAD = b"DSSEv1 %d %b " % (len(_KIND), _KIND)

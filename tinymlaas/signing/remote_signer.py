@@ -98,15 +98,15 @@ class RemoteSigner:
         raise SignatureRefused(f"the signer refuses: {content.decode(errors='replace')}")
 
     def _exchange_frames(self, request: bytes) -> bytes:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as line:
-            line.settimeout(self._seconds)
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
+            connection.settimeout(self._seconds)
             with socket_address(self._path) as address:
-                line.connect(address)
-            user = peer_user_id(line)
+                connection.connect(address)
+            user = peer_user_id(connection)
             if user not in {0, os.getuid()}:
                 raise Failure(f"the socket {self._path} belongs to user {user}, not to the signer")
-            write_frame(line, request)
-            return read_frame(line, self._seconds)
+            write_frame(connection, request)
+            return read_frame(connection, self._seconds)
 
 
 def peer_user_id(line: socket.socket) -> int:
@@ -134,18 +134,18 @@ def read_frame(line: socket.socket, seconds: float) -> bytes:
     return _read_exact(line, length, deadline)
 
 
-def _read_exact(line: socket.socket, count: int, deadline: float) -> bytes:
-    found = bytearray()
-    while len(found) < count:
+def _read_exact(connection: socket.socket, count: int, deadline: float) -> bytes:
+    received = bytearray()
+    while len(received) < count:
         left = deadline - time.monotonic()
         if left <= 0:
             raise BrokenFrame("the message did not arrive in time")
-        line.settimeout(left)
+        connection.settimeout(left)
         try:
-            more = line.recv(min(count - len(found), 1 << 16))
+            more = connection.recv(min(count - len(received), 1 << 16))
         except TimeoutError:
             raise BrokenFrame("the message did not arrive in time") from None
         if not more:
             raise BrokenFrame("the message was truncated")
-        found += more
-    return bytes(found)
+        received += more
+    return bytes(received)

@@ -87,6 +87,7 @@ class WorkerResultSigner:
     @cached_property
     def _signer(self) -> Signer:
         if self.pool_signer is not None:
+            # Sign a dummy result, to find out whether this signer can sign results.
             unused = "0" * 64
             key = keys.action_outcome(self.pool, unused)
             with contextlib.suppress(SignatureRefused):

@@ -28,7 +28,7 @@ from tinymlaas.system import files
 from tinymlaas.system.socket_address import socket_address
 
 _REQUEST_SECONDS = 5.0  # for a whole request, since a slow client blocks all others
-_WAITING = 64  # connections that wait for their turn
+_BACKLOG = 64  # connections that wait for their turn
 _log = logging.getLogger(__name__)
 
 
@@ -55,7 +55,7 @@ def listen(path: Path, *, make_folder: bool) -> socket.socket:
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         with socket_address(path) as address:
             listener.bind(address)
-        listener.listen(_WAITING)
+        listener.listen(_BACKLOG)
     except OSError as error:
         raise Failure(f"cannot listen at {path}: {error.strerror or error}") from error
     return listener
@@ -85,17 +85,17 @@ class SigningServer:
                 return
             if listener in ready:
                 with contextlib.suppress(OSError):  # the client has gone; it may retry
-                    line, _ = listener.accept()
-                    with line:
-                        self._serve_connection(line)
+                    connection, _ = listener.accept()
+                    with connection:
+                        self._serve_connection(connection)
 
-    def _serve_connection(self, line: socket.socket) -> None:
-        user = peer_user_id(line)
+    def _serve_connection(self, connection: socket.socket) -> None:
+        user = peer_user_id(connection)
         if user != os.getuid():
             _log.warning("refused a connection from user %d", user)
             return
         try:
-            answer = DONE + self._answer(read_frame(line, _REQUEST_SECONDS))
+            answer = DONE + self._answer(read_frame(connection, _REQUEST_SECONDS))
         except BrokenFrame as error:
             answer = REFUSED + str(error).encode()
         except TinymlaasError as error:
@@ -104,8 +104,8 @@ class SigningServer:
         except Exception:  # no request may stop the server
             _log.exception("a request failed")
             answer = REFUSED + b"the request cannot be dealt with; see the signer's log"
-        line.settimeout(_REQUEST_SECONDS)
-        write_frame(line, answer)
+        connection.settimeout(_REQUEST_SECONDS)
+        write_frame(connection, answer)
 
     def _answer(self, request: bytes) -> bytes:
         kind = request[:1]

@@ -43,8 +43,8 @@ class SignerProcess:
         """Prepare to sign with a key in the folder `keys`, for `pool` or (None) local builds."""
         self._keys = keys
         self._pool = pool
-        self._hold = contextlib.ExitStack()
-        self._guard = threading.Lock()
+        self._cleanup = contextlib.ExitStack()
+        self._lock = threading.Lock()
         self._process: subprocess.Popen[str] | None = None
         self._folder: Path | None = None
         self.ready = StartReport()
@@ -74,9 +74,9 @@ class SignerProcess:
             StoreError: the key cannot be read or made; the process says why.
             Failure: the process cannot be started.
         """
-        with self._guard:
+        with self._lock:
             if self._folder is None:
-                self._folder = self._hold.enter_context(guardian.scratch_folder("signer"))
+                self._folder = self._cleanup.enter_context(guardian.scratch_folder("signer"))
             socket = self._folder / "socket"
             if not self.is_listening:
                 self._kill_process()
@@ -85,9 +85,9 @@ class SignerProcess:
 
     def close(self) -> None:
         """End the process and remove its socket."""
-        with self._guard:
+        with self._lock:
             self._kill_process()
-            self._hold.close()
+            self._cleanup.close()
             self._folder = None
 
     def _start(self, socket: Path) -> None:
@@ -144,23 +144,23 @@ class UserSigner:
         # Without a sandbox a job can read the key anyway, so another process would protect nothing.
         self._signs_here = not is_linux() or is_disabled()
         self._own = None if settings.signer else _cached_signer_process(settings.keys.absolute())
-        self._made: StartReport | None = None
+        self._new_key_report: StartReport | None = None
         self._remote = RemoteSigner(settings.signer) if settings.signer else None
-        self._known: PublicKey | None = None
+        self._public_key: PublicKey | None = None
 
     @property
     def new_key_report(self) -> StartReport | None:
         """The signing process's start-up report if it generated a new key; otherwise None."""
-        return self._made
+        return self._new_key_report
 
     @property
     def public_key(self) -> PublicKey:
         """See `Signer.public_key`."""
-        if self._known is None and self._own is not None:
-            self._known = public_key_of(self._settings.keys, LOCAL_BUILDER)
-        if self._known is None:
-            self._known = self._get_signer().public_key
-        return self._known
+        if self._public_key is None and self._own is not None:
+            self._public_key = public_key_of(self._settings.keys, LOCAL_BUILDER)
+        if self._public_key is None:
+            self._public_key = self._get_signer().public_key
+        return self._public_key
 
     def sign(self, data: bytes) -> bytes:
         """See `Signer.sign`."""
@@ -178,7 +178,7 @@ class UserSigner:
         """Start the signing process in the background for a known key; `sign` reports errors."""
         if self._signs_here:
             return
-        if self._known is not None and self._own is not None and self._own.pid is None:
+        if self._public_key is not None and self._own is not None and self._own.pid is None:
             threading.Thread(target=self._try_to_start, name="signer", daemon=False).start()
 
     def _try_to_start(self) -> None:
@@ -194,13 +194,15 @@ class UserSigner:
         if self._own is not None and self._signs_here:
             key = signing_key(self._settings.keys)
             if key.created:
-                self._made = StartReport(str(key.private_path), str(key.public_path), created=True)
+                self._new_key_report = StartReport(
+                    str(key.private_path), str(key.public_path), created=True
+                )
             return key.signer
         if self._own is not None:
             runs = self._own.pid is not None
             self._remote = RemoteSigner(self._own.ensure_running())
             if not runs and self._own.ready.created:
-                self._made = self._own.ready
+                self._new_key_report = self._own.ready
         assert self._remote is not None  # noqa: S101 - either was given
         return self._remote
 

@@ -38,10 +38,9 @@ class RecentValues(Generic[K, V]):
         return found[2] if found is not None and self._is_fresh(found[0]) else None
 
     def put(self, key: K, value: V, size: int = 0) -> None:
-        """Cache `value`, which takes `size` bytes, evicting the oldest entries if the cache is
-        full.
-        """
+        """Cache `value`, which takes `size` bytes; evict the oldest entries to make room."""
         with self._lock:
+            # Remove the key first, so that it is inserted at the end, as the newest.
             self._evict(key)
             self._values[key] = self._now(), size + _ENTRY_BYTES, value
             self._bytes += size + _ENTRY_BYTES

@@ -18,6 +18,7 @@ def reduce_garbage_collection() -> None:
     """Run Python's garbage collector rarely and skip it at exit, to speed up a short program."""
     _configure_libraries()
     gc.set_threshold(_OBJECTS_OF_IMPORTS)
+    # From the first collection on, the lower threshold applies.
     gc.callbacks.append(lambda *_: gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS))
     atexit.register(gc.freeze)  # the system frees the memory anyway
 

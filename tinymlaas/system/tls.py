@@ -260,6 +260,7 @@ def causes_of(error: BaseException) -> Iterator[BaseException]:
     `__context__` is left out: it leads on to whatever exception our caller is handling.
     """
     found = [error]
+    # The list grows during the loop, which makes this a breadth-first search.
     for each in found:
         yield each
         inner = [each.__cause__, *each.args, *getattr(each, "exceptions", ())]

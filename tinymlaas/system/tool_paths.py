@@ -31,7 +31,7 @@ COMPILERS = (
     "clang-22",
 )
 """The compilers of all cores."""
-# in the variable these words choose a toolchain; all else is a folder
+# In TINYMLAAS_TOOLCHAIN these words choose a toolchain. Other entries are folders.
 GCC = "gcc"
 ZIG = "zig"
 ZIG_CAN_REPLACE = COMPILERS[:2]
@@ -216,5 +216,6 @@ def compilers_digest() -> str:
 
 @functools.cache
 def _file_digest(program: Path, _changed: int) -> str:
+    """Return a file's SHA-256. `_changed` is its modification time, as a part of the cache key."""
     with program.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()

@@ -12,6 +12,7 @@ from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.devices.management import firmware_containers
 
 _MAGIC = struct.pack("<I", 0x96F3B83D)
+# The sizes of header, protected entries and code; flags; major, minor, revision and build number.
 _HEADER = struct.Struct("<8xHHIIBBHI4x")
 _RECORD = struct.Struct("<HH")  # of the trailer as a whole, and of each of its entries
 _TRAILER = 0x6907
@@ -20,7 +21,7 @@ _HASHES = {0x10: "sha256", 0x11: "sha384", 0x12: "sha512"}
 _MODULE_MAGIC = slice(64, 68)
 # The end of an image that is padded to its slot (`imgtool sign --pad`, with the usual alignment).
 _BOOT_MAGIC = bytes.fromhex("77c295f360d2ef7f3552500f2cb67980")
-_IMAGE_OK = -24
+_IMAGE_OK = -24  # the offset, from the end, of the flag that marks an image as confirmed
 _AS_IS = "if your devices take this format itself, add --firmware-as-is"
 
 
@@ -47,19 +48,19 @@ def prepare(data: bytes, remarks: list[str], *, as_is: bool = False) -> bytes:
     return data
 
 
-def _extract_single_image(found: firmware_containers.Container) -> bytes:
-    images = [data for data in found.parts.values() if data.startswith(_MAGIC)]
-    if len(images) == len(found.parts) == 1:
+def _extract_single_image(container: firmware_containers.Container) -> bytes:
+    images = [data for data in container.parts.values() if data.startswith(_MAGIC)]
+    if len(images) == len(container.parts) == 1:
         return _verify_and_strip_padding(images[0])
-    if any(_MAGIC in data for data in found.parts.values()):
-        names = ", ".join(name[-80:] for name in list(found.parts)[:4])
+    if any(_MAGIC in data for data in container.parts.values()):
+        names = ", ".join(name[-80:] for name in list(container.parts)[:4])
         raise UsageError(
-            f"the {found.kind} holds more than a single image for MCUboot ({names}): give the "
+            f"the {container.kind} holds more than a single image for MCUboot ({names}): give the "
             f"signed binary of the one to update, such as zephyr.signed.bin; {_AS_IS}"
         )
     raise UsageError(
-        f"the {found.kind} holds no image for MCUboot, and boot loaders take a binary: give the "
-        f"signed one, such as zephyr.signed.bin, or {found.advice}; {_AS_IS}"
+        f"the {container.kind} holds no image for MCUboot, and boot loaders take a binary: give "
+        f"the signed one, such as zephyr.signed.bin, or {container.advice}; {_AS_IS}"
     )
 
 

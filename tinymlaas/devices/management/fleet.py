@@ -62,10 +62,10 @@ if TYPE_CHECKING:
     pass
 from tinymlaas.contract.requests.options import ModelSource, Options, Samples
 
-_LOOK_SECONDS = 0.25
+_POLL_SECONDS = 0.25
 _MAX_DEVICE_KINDS = 200  # of hardware, and of firmwares, in one order
-_SHOWN = 3
-_VERSIONS = 1 << 32
+_SHOWN = 3  # examples in one message
+_VERSION_LIMIT = 1 << 32
 _SPARE_VERSIONS = 1 << 20  # kept free, however high a version a device reports
 _MAX_KEY_LISTS = 1000
 
@@ -198,15 +198,15 @@ class Fleet(Devices):
         """
         file = firmware_file.prepare(file, self.remarks, as_is=as_is)
         plan = plan or RolloutPlan()
-        own = firmware_file.version_of(file)
+        file_version = firmware_file.version_of(file)
         kinds = set[str]()
-        former = set[str]()
+        former_versions = set[str]()
         boards = set[str]()
         for device in self._devices_matching_plan(plan):
-            found = device.registration
+            registration = device.registration
             if device.facts.firmware or device.facts.hardware or device.online:
-                former.add(device.facts.firmware)
-                if found is None or FIRMWARE_OBJECT in found.objects:
+                former_versions.add(device.facts.firmware)
+                if registration is None or FIRMWARE_OBJECT in registration.objects:
                     kinds.add(device.facts.hardware)
                     boards.add(device.facts.board)
         if not kinds:
@@ -221,9 +221,9 @@ class Fleet(Devices):
         firmware = RolloutFirmware(
             digest=sha256(file),
             bytes=len(file),
-            version=own if version is None else version,
+            version=file_version if version is None else version,
             hardware=tuple(sorted(kinds)),
-            replaces=tuple(sorted(former)[:_MAX_DEVICE_KINDS]),
+            replaces=tuple(sorted(former_versions)[:_MAX_DEVICE_KINDS]),
             stated=bool(version),
         )
         while True:
@@ -335,7 +335,7 @@ class Fleet(Devices):
                 return
             if timeout is not None and time.monotonic() - began > timeout:
                 raise NotFinished(f"rollout {rollout_id} is still {status.state}")
-            time.sleep(2 * _LOOK_SECONDS)
+            time.sleep(2 * _POLL_SECONDS)
 
     def rollouts(self, most: int = 50, *, after: str | None = None) -> RolloutList:
         """Return up to `most` rollouts, the newest first; with `after`, those older than that id.
@@ -392,7 +392,7 @@ class Fleet(Devices):
             if time.monotonic() >= deadline:
                 self.remarks.append(f"'{command}' is stored, and waits for the device server")
                 break
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(_POLL_SECONDS)
         status = _with_device_progress(*found, limit)
         if status.state is RolloutState.BACK and status.devices.done:
             self.remarks.append(
@@ -425,41 +425,42 @@ class Fleet(Devices):
 
     def _store_rollout(self, order: RolloutOrder, files: Sequence[bytes]) -> RolloutOrder | None:
         """Store a rollout that some device can install; return None if its number is taken."""
-        able = meant = 0
+        able_count = target_count = 0
         running: dict[str, int] = {}
         obstacles = Counter[str]()
         examples = dict[str, str]()
         lists = self._key_lists() if order.images else []
         _check_signatures(order, lists)
         for device in (_with_key_lists(each, lists) for each in self._devices_matching_plan(order)):
-            lacks = order.is_for(device)
+            needs_update = order.is_for(device)
             if order.firmware and order.is_run_by(device.facts):
                 obstacle = f"it runs firmware {device.facts.firmware} already"
-            elif lacks or (device.facts.core and not order.firmware):
+            elif needs_update or (device.facts.core and not order.firmware):
                 obstacle = order.obstacle_for(device)
             else:
                 continue
             running[device.facts.name] = device.facts.version
-            able = able + (not obstacle)
-            meant = meant + lacks
+            able_count = able_count + (not obstacle)
+            target_count = target_count + needs_update
             if obstacle and (obstacle in examples or len(examples) < _MAX_DEVICE_KINDS):
-                obstacles[obstacle] += lacks
+                obstacles[obstacle] += needs_update
                 examples.setdefault(obstacle, device.facts.name)
-        if not able:
+        if not able_count:
             if not obstacles:
                 raise _no_matching_device_error(order)
             obstacle = obstacles.most_common(1)[0][0]
             raise UsageError(f"no device can install the update; {examples[obstacle]}: {obstacle}")
         earlier = self._find_earlier_rollout(files, running) if order.images else ""
-        order = order.model_copy(update={"devices": meant, "returns_to": earlier})
+        order = order.model_copy(update={"devices": target_count, "returns_to": earlier})
         for data in files:
             self._store.put_image(data)
         if not self._store.add_rollout_order(order):
             return None
         if earlier and not order.expected:
             self.remarks.append(f"this is the model of {earlier} again: its answers are not judged")
+        # The unary plus drops the obstacles whose count is 0.
         for obstacle, count in (+obstacles).most_common(_SHOWN):
-            which = f"{count:,} of {meant:,} devices cannot install the update"
+            which = f"{count:,} of {target_count:,} devices cannot install the update"
             self.remarks.append(f"{which}; {examples[obstacle]}: {obstacle}")
         return order
 
@@ -533,9 +534,9 @@ def next_image_version(used: Iterable[int], devices: Iterable[DeviceFacts]) -> i
     It is at least the Unix time, so versions rise even if the store was lost. A device's version
     near the 32-bit limit is ignored, so that one device cannot use up the remaining versions.
     """
-    run = (each.newest for each in devices if each.newest < _VERSIONS - _SPARE_VERSIONS)
+    run = (each.newest for each in devices if each.newest < _VERSION_LIMIT - _SPARE_VERSIONS)
     later = (each + 1 for each in itertools.chain(used, run))
-    return max([int(time.time()), *(each for each in later if each < _VERSIONS)])
+    return max([int(time.time()), *(each for each in later if each < _VERSION_LIMIT)])
 
 
 def _check_signatures(order: RolloutOrder, lists: Sequence[key_list.SignedList]) -> None:

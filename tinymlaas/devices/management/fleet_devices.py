@@ -80,19 +80,19 @@ class Devices:
             UsageError: a condition is malformed, or names neither a fact nor a label.
         """
         head, every = self._iterate_matching_devices(to, after)
-        found: list[DeviceStatus] = []
+        matching: list[DeviceStatus] = []
         last = None
-        for looked, device in enumerate(every):
+        for scanned, device in enumerate(every):
             if (
                 limit is not None
-                and looked
-                and (len(found) >= limit or looked >= _MAX_SCANNED_PER_PAGE)
+                and scanned
+                and (len(matching) >= limit or scanned >= _MAX_SCANNED_PER_PAGE)
             ):
-                return head.model_copy(update={"devices": tuple(found), "next": last})
+                return head.model_copy(update={"devices": tuple(matching), "next": last})
             last = device.facts.name
             if device.meets(to):
-                found.append(device)
-        return head.model_copy(update={"devices": tuple(found)})
+                matching.append(device)
+        return head.model_copy(update={"devices": tuple(matching)})
 
     def each_device(
         self, to: Sequence[str] = (), *, after: str | None = None
@@ -200,8 +200,7 @@ class Devices:
         return ImportedKeys(**Counter(done.values()))
 
     def label(self, names: Sequence[str], labels: Mapping[str, str]) -> None:
-        """Set labels on devices, even ones that have not registered; an empty value removes a
-        label.
+        """Set labels on devices, registered or not. An empty value removes a label.
 
         Raises:
             UsageError: a name or label is malformed.
@@ -269,8 +268,7 @@ class Devices:
         key_of: Callable[[str, Enrolled], str],
         identities: Mapping[str, str] | None,
     ) -> dict[str, Enrolled]:
-        """Store each device's `labels`, and the DTLS key that `key_of` derives from its current
-        entry.
+        """Store each device's `labels`, and the DTLS key that `key_of` returns for its entry.
 
         `identities` is None if no device gets a key.
         """

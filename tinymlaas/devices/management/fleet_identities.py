@@ -36,9 +36,11 @@ def track_identity_change(store: FleetStore, new: Mapping[str, str | None]) -> I
         if identity and not re.fullmatch(IDENTITY, identity):
             raise UsageError(f"the identity of {name} must be 1 to 128 ASCII characters")
     index = store.identities.current()
-    if identified > (index.tags.get(IDENTIFIED, 0) if index else 0):  # by an earlier version
+    # An earlier version may have enrolled identities without adding them to the index.
+    if identified > (index.tags.get(IDENTIFIED, 0) if index else 0):
         _update_identity_index(store, _pairs(store.enrolled.rows(version)), keep=True)
     before = dict(_read_enrolled(store, new))
+    # The identity that each device will have. A device without one of its own uses its name.
     wanted = {n: before.get(n, n) if each is None else each or n for n, each in new.items()}
     _refuse_duplicate_identities(store, wanted)
     _update_identity_index(store, {*wanted.items()}, keep=True)

@@ -80,10 +80,10 @@ def group_by_keys(devices: Iterable[DeviceFacts], lists: Sequence[SignedList]) -
 
 def revoked_but_trusted(found: FleetKeys, own: ImageKeys) -> set[str]:
     """Return the ids of keys that devices still trust, but a keyring or key list has revoked."""
-    ids = {at for group in found.groups if group.keys for at in group.keys.keys}
+    ids = {key_id for group in found.groups if group.keys for key_id in group.keys.keys}
     revoked = key_list.revoked_prefixes(stored_key_lists(found))
     revoked.update(each.fingerprint[: key_list.REVOKED_DIGITS] for each in own.revoked)
-    return {at for at in ids if key_list.any_revoked([at], revoked)}
+    return {key_id for key_id in ids if key_list.any_revoked([key_id], revoked)}
 
 
 def outdated_key_warnings(found: FleetKeys, own: ImageKeys, now: datetime) -> list[str]:
@@ -159,62 +159,72 @@ def signers_for(
     needed: set[str] = set()
     for reported in {facts.trusted_keys for facts in devices}:
         keys = key_list.final_keys(reported, lists)
-        needed.update(signers if keys is None else [at for at in signers if at in keys.keys][:1])
+        needed.update(
+            signers if keys is None else [key_id for key_id in signers if key_id in keys.keys][:1]
+        )
     if not needed:
         raise UsageError(
             f"none of the devices trusts key {first.public_key.key_id}…: 'tinymlaas devices trust' "
             "sends it to them, or --sign-with names another key"
         )
-    if older := [f"{at}…" for at in signers if at in needed and signers[at] is not first]:
+    if older := [
+        f"{key_id}…" for key_id in signers if key_id in needed and signers[key_id] is not first
+    ]:
         remarks.append(
             f"signing with the former key {', '.join(older)} for devices that may trust no newer "
             "one: see 'tinymlaas devices keys'"
         )
-    return [each for at, each in signers.items() if at in needed]
+    return [each for key_id, each in signers.items() if key_id in needed]
 
 
 def publish_key_list(fleet: _Fleet, keys: Sequence[str], former_root: Path | None) -> FleetKeys:
     """Sign a new list of trusted keys with the user's root key, and store it for the fleet."""
-    own = ImageKeys(from_environment(), fleet.remarks)
+    user_keys = ImageKeys(from_environment(), fleet.remarks)
     now = datetime.now(UTC)
     former = None if former_root is None else load_signer_file(former_root)
-    found = fleet.keys()
-    (root, changed) = own.root_key_and_time()
-    lists = stored_key_lists(found)
+    fleet_keys = fleet.keys()
+    (root, keyring_time) = user_keys.root_key_and_time()
+    lists = stored_key_lists(fleet_keys)
     authority = former.public_key if former else root
     # Only what our own root has signed is carried over: the store is not trusted.
-    ours = [each.content for each in lists if each.content.root in (root, authority)]
-    reached = _keys_after_pending_lists(found, lists, authority, root)
-    if keys or former or not ours:
-        wanted = _select_keys(own, keys or [OWN], now)
+    own_lists = [each.content for each in lists if each.content.root in (root, authority)]
+    reached = _keys_after_pending_lists(fleet_keys, lists, authority, root)
+    if keys or former or not own_lists:
+        wanted = _select_keys(user_keys, keys or [OWN], now)
     else:
-        wanted = _carry_over_valid_keys(own, ours[-1], now)
+        wanted = _carry_over_valid_keys(user_keys, own_lists[-1], now)
     ids = tuple(key.key_id for key in wanted)
     if not keys and not former:
-        _refuse_to_drop_unknown(own, reached, ids)
-    revoked = _revoked_prefixes(own, ours, found)
+        _refuse_to_drop_unknown(user_keys, reached, ids)
+    revoked = _revoked_prefixes(user_keys, own_lists, fleet_keys)
     if root in wanted:
         raise UsageError("the root key signs key lists and the keyring, and must not sign images")
     if key_list.any_revoked(ids, revoked):
         raise UsageError(
             "an earlier key list has revoked one of these keys, which cannot be undone"
         )
-    known = bool(ours) and (ours[-1].root, ours[-1].keys, ours[-1].revoked) == (
+    is_unchanged = bool(own_lists) and (
+        own_lists[-1].root,
+        own_lists[-1].keys,
+        own_lists[-1].revoked,
+    ) == (
         root,
         wanted,
         revoked,
     )
-    if known and all((each.root, each.keys) == (root.key_id, ids) for each in reached):
+    if is_unchanged and all((each.root, each.keys) == (root.key_id, ids) for each in reached):
         fleet.remarks.append("nothing has changed since the last key list")
-        return found
-    version = max(int(now.timestamp()), changed + 1, *(each.version + 1 for each in ours))
+        return fleet_keys
+    version = max(int(now.timestamp()), keyring_time + 1, *(each.version + 1 for each in own_lists))
     content = KeyList(version, root, wanted, revoked, _highest_image_version(fleet, revoked, now))
-    found = fleet.add_key_list(key_list.sign_key_list(content, own.root_signer(), former))
-    for prefix in sorted(set(revoked) - set(ours[-1].revoked if ours else ())):
+    fleet_keys = fleet.add_key_list(
+        key_list.sign_key_list(content, user_keys.root_signer(), former)
+    )
+    for prefix in sorted(set(revoked) - set(own_lists[-1].revoked if own_lists else ())):
         fleet.remarks.append(
             f"devices stop running what key {prefix}… has signed: roll out your model again"
         )
-    return found
+    return fleet_keys
 
 
 def _keys_after_pending_lists(
@@ -281,7 +291,7 @@ def _refuse_to_drop_unknown(
 
     A key may be dropped if the user's keyring shows it as rotated, revoked or having an expiry.
     """
-    for dropped in sorted({at for each in reached for at in each.keys} - set(ids)):
+    for dropped in sorted({key_id for each in reached for key_id in each.keys} - set(ids)):
         if not any(
             each.overlap_end or each.not_after or each.revoked_at for each in own.find([dropped])
         ):
@@ -298,7 +308,7 @@ def _revoked_prefixes(own: ImageKeys, ours: Sequence[KeyList], found: FleetKeys)
     to other revoked keys, such as those of worker pools.
     """
     known = {key.key_id for each in ours for key in each.keys}
-    known.update(at for group in found.groups if group.keys for at in group.keys.keys)
+    known.update(key_id for group in found.groups if group.keys for key_id in group.keys.keys)
     ranked = sorted(
         own.revoked, key=lambda each: each.key.key_id in known or LOCAL_BUILDER in each.builders
     )
@@ -316,7 +326,9 @@ def _highest_image_version(fleet: _Fleet, revoked: Sequence[str], now: datetime)
     newest = int(now.timestamp())
     for each in fleet.rollouts(_MAX_ROLLOUTS).rollouts:
         if each.version > newest:
-            ids = (at for image in fleet.order(each.rollout_id).images for at in image.signers)
+            ids = (
+                key_id for image in fleet.order(each.rollout_id).images for key_id in image.signers
+            )
             if not key_list.any_revoked(ids, revoked):
                 newest = each.version
     return newest

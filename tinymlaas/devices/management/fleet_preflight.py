@@ -53,7 +53,7 @@ from tinymlaas.verify.replay.recordings import load_in_parts
 
 MAX_SAMPLES = 256
 MAX_LABELLED_SAMPLES = 4096
-"""So many samples are run, taken from all over the user's. Labelled ones must be small for that."""
+"""The most labelled samples that are run. Large ones are limited further by their bytes."""
 _MAX_LABELLED_BYTES = 1 << 20
 _MAX_READ_BYTES = 64 << 20
 _PAGE_DEVICES = 1000
@@ -167,6 +167,7 @@ def _find_running_image(
     running = [facts for facts in devices if facts.version and find_kind(facts) in by_kind]
     if not running:
         raise _NotCompared("no device runs one")
+    # The commonest version; of equally common ones, the highest.
     version, _ = max(Counter(each.version for each in running).items(), key=lambda it: it[::-1])
     facts = next(each for each in running if each.version == version)
     candidate = by_kind[find_kind(facts)]
@@ -192,22 +193,29 @@ def match_outputs(
     `_NotCompared` if the tensors' sizes differ in more than the number of classes. Types may
     differ.
     """
-    sizes, former = ([each.spec.size for each in image.decode_tensors(i)] for i in (new, running))
-    at = new.inputs
-    if at != running.inputs or (sizes[:at], sizes[at + 1 :]) != (former[:at], former[at + 1 :]):
+    sizes, former_sizes = (
+        [each.spec.size for each in image.decode_tensors(i)] for i in (new, running)
+    )
+    first_output = new.inputs
+    if first_output != running.inputs or (sizes[:first_output], sizes[first_output + 1 :]) != (
+        former_sizes[:first_output],
+        former_sizes[first_output + 1 :],
+    ):
         raise _NotCompared("the running module has other inputs or outputs")
-    places = list(range(former[at]))
-    if (len(names), len(former_names)) == (sizes[at], former[at]):
+    places = list(range(former_sizes[first_output]))
+    if (len(names), len(former_names)) == (sizes[first_output], former_sizes[first_output]):
         by_name = match_classes(former_names, names)
         # Classes whose names have changed are still the same, unless another has taken the place.
         if any(place < len(names) for place in by_name):
             taken = set(by_name)
             renamed = [n for n in places if by_name[n] >= len(names) > n and n not in taken]
             places = [n if n in renamed else by_name[n] for n in places]
-    if sizes[at] == former[at] and places == list(range(former[at])):
+    if sizes[first_output] == former_sizes[first_output] and places == list(
+        range(former_sizes[first_output])
+    ):
         return None
     meanings = {image.MEANINGS.get(each.meaning) for each in (new, running)}
-    if min(sizes[at], former[at]) < 2 or not meanings <= _WITH_CLASSES:
+    if min(sizes[first_output], former_sizes[first_output]) < 2 or not meanings <= _WITH_CLASSES:
         raise _NotCompared("the running module has other inputs or outputs")
     return places
 
@@ -304,6 +312,7 @@ def choose_rows(count: int, most: int, labels: Array | None) -> Array:
     rows = np.unique(np.linspace(0, count - 1, most).astype(int))
     if labels is None or labels.ndim != 1:
         return rows
+    # A class is rare if the evenly spaced rows would hold too few of its samples.
     kinds, counts = np.unique(labels, return_counts=True)
     rare = kinds[counts * len(rows) < _SAMPLES_OF_A_CLASS * count][: most // _SAMPLES_OF_A_CLASS]
     more = (np.flatnonzero(labels == kind) for kind in rare)

@@ -18,7 +18,7 @@ from tinymlaas.module.image import Image
 from tinymlaas.module.weights_image import decode_weights
 
 SEARCHED_ROLLOUTS = 200
-"""The running module is looked for among so many of the newest rollouts."""
+"""How many of the newest rollouts are searched for the module that devices run."""
 
 
 class OrderSource(Protocol):
@@ -81,6 +81,8 @@ def warn_of_uncompared_devices(
     """
     by_kind = {find_kind(each): each for each in made}
     running = [facts for facts in devices if facts.version and find_kind(facts) in by_kind]
+    # Devices are grouped by version, code id or core, and arena size. The first two, `kind[:2]`,
+    # decide which rollout has their module.
     kinds = {(each.version, find_kind(each), each.arena_bytes): each for each in running}
     counts = Counter((each.version, find_kind(each), each.arena_bytes) for each in running)
     orders: dict[tuple[int, str], RolloutOrder | None] = {}

@@ -82,15 +82,17 @@ def read(
     if not rows:
         raise UsageError("the key table has no device below its first line")
     keys_first = _is_key(rows[0][1][0], key_format) and not _is_key(rows[0][1][-1], key_format)
-    key = _choose_column(titles, columns.key, _KEYS, "key", fallback=int(not keys_first))
-    name = _choose_column(titles, columns.name, _NAMES, "name", fallback=1 - key)
+    key_column = _choose_column(titles, columns.key, _KEYS, "key", fallback=int(not keys_first))
+    name_column = _choose_column(titles, columns.name, _NAMES, "name", fallback=1 - key_column)
     labels = {
         _to_label(titles[at]): at for at in (_index_of(titles, each) for each in columns.labels)
     }
-    identity = name
+    identity_column = name_column
     if columns.identity or any(re.fullmatch(_IDENTITY, _normalise(title)) for title in titles):
-        identity = _choose_column(titles, columns.identity, (_IDENTITY,), "identity", fallback=name)
-    if key in (name, identity, *labels.values()):
+        identity_column = _choose_column(
+            titles, columns.identity, (_IDENTITY,), "identity", fallback=name_column
+        )
+    if key_column in (name_column, identity_column, *labels.values()):
         raise UsageError(
             "the column of keys cannot also be a name or a label, which would reveal the keys"
         )
@@ -98,30 +100,34 @@ def read(
         if any(cells[len(titles) :]):
             raise UsageError(f"line {number} has more cells than the first line of the key table")
         cells.extend([""] * (len(titles) - len(cells)))
-    key_format = key_format or _detect_key_format(titles[key], [cells[key] for _, cells in rows])
-    found: dict[str, Enrolled] = {}
+    key_format = key_format or _detect_key_format(
+        titles[key_column], [cells[key_column] for _, cells in rows]
+    )
+    devices: dict[str, Enrolled] = {}
     for number, cells in rows:
-        device = _parse_device_name(number, cells[name])
-        if not (secret := _decode(cells[key], key_format)):
+        device = _parse_device_name(number, cells[name_column])
+        if not (secret := _decode(cells[key_column], key_format)):
             raise UsageError(
                 f"line {number}: {device} has no key of 16 to 64 bytes in {key_format}; for keys "
                 "that are written otherwise, give --key-format"
             )
-        if cells[identity] and not re.fullmatch(IDENTITY, cells[identity]):
+        if cells[identity_column] and not re.fullmatch(IDENTITY, cells[identity_column]):
             raise UsageError(f"line {number}: a PSK identity has 1 to 128 ASCII characters")
         entry = Enrolled(
             key=secret.hex(),
             labels={label: cells[at] for label, at in labels.items()},
-            identity="" if cells[identity] == device else cells[identity],
+            identity="" if cells[identity_column] == device else cells[identity_column],
         )
-        if found.setdefault(device, entry).key != entry.key:
+        if devices.setdefault(device, entry).key != entry.key:
             raise UsageError(f"line {number}: {device} is there twice, with different keys")
-        if found[device].identity != entry.identity:
+        if devices[device].identity != entry.identity:
             raise UsageError(f"line {number}: {device} is there twice, with different identities")
-    said = f"names from column {titles[name]!a}, {key_format} keys from {titles[key]!a}"
-    if identity != name:
-        said += f", PSK identities from {titles[identity]!a}"
-    return found, said
+    note = (
+        f"names from column {titles[name_column]!a}, {key_format} keys from {titles[key_column]!a}"
+    )
+    if identity_column != name_column:
+        note += f", PSK identities from {titles[identity_column]!a}"
+    return devices, note
 
 
 def _parse_rows(data: bytes) -> list[Row]:
@@ -149,6 +155,11 @@ def _parse_rows(data: bytes) -> list[Row]:
 
 
 def _score_separator(text: str, separator: str) -> tuple[bool, bool, int]:
+    """Return a sort key for how well `separator` splits the first five rows; higher is better.
+
+    In order of importance: it splits every row and is no blank, the rows are equally wide, and the
+    number of cells in the narrowest row.
+    """
     widths = [len(cells) for (_, cells), _ in zip(_split(text, separator), range(5), strict=False)]
     least = min(widths, default=0)
     return least > 1 and separator != " ", least > 1 and len(set(widths)) == 1, least
@@ -191,6 +202,10 @@ def _to_label(title: str) -> str:
 def _choose_column(
     titles: list[str], given: str | None, patterns: Sequence[str], what: str, fallback: int
 ) -> int:
+    """Return the index of the `given` column, or of the only one that matches a title pattern.
+
+    A table of two columns without such a title gives `fallback`. Otherwise the user must choose.
+    """
     if given is not None:
         return _index_of(titles, given)
     for pattern in patterns:

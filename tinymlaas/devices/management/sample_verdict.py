@@ -29,9 +29,10 @@ from tinymlaas.evaluate.tasks import TASKS, DeviceCheck, damage_threshold
 from tinymlaas.evaluate.text import describe_metric, format_change, format_value
 from tinymlaas.models.arrays import Array
 
-_RETRAINING_FACTOR = 2.5  # without the truth, it may change so many times more than quantising
+# Without labels, a retrained model may differ by this multiple of a metric's `damage_threshold`.
+_RETRAINING_FACTOR = 2.5
 _MAX_SCORE_NOISE = 2.0  # in units of the former scores' spread
-# in which devices count classes, and sum values
+# Devices count classes modulo 16, and sum element n of an output in row n modulo 4.
 _BINS = 16
 _ROWS = 4
 _MIN_OF_A_CLASS = 8  # samples that show whether a module finds a class
@@ -175,26 +176,26 @@ def _differs(metric: Metric, evaluation: Evaluation) -> bool:
     return not evaluation.labelled and metric.noise.low > LIMITS[Signal.VALUES]
 
 
-def _expect_classes(was: Array, now: Array, labels: Array) -> ExpectedChange:
+def _expect_classes(former_answers: Array, new_answers: Array, labels: Array) -> ExpectedChange:
     """Predict which shares of the devices' answers an update will change, overall and by class.
 
-    `was`, `now` and `labels` have each sample's class: by the former module, by the new one, and in
-    truth.
+    The arguments have each sample's class: by the former module, by the new one, and in truth.
     """
+    # Two confusion matrices (true class, answer): of the former module, and of the new one.
     counts = np.zeros((2, _BINS, _BINS))
-    for table, answers in zip(counts, (was, now), strict=True):
+    for table, answers in zip(counts, (former_answers, new_answers), strict=True):
         np.add.at(table, (labels % _BINS, answers % _BINS), 1)
     samples = counts[0].sum(1)
     former, new = counts / np.maximum(samples, 1)[:, None]
-    found = new.diagonal()
-    known = np.where(found > 0, former.diagonal() / np.maximum(found, 1e-9), 1)
+    new_recall = new.diagonal()
+    known = np.where(new_recall > 0, former.diagonal() / np.maximum(new_recall, 1e-9), 1)
     # A count of false alarms is uncertain, so a class that the new module is shown to find may lose
     # two standard errors more, and one that is too rare to be among the samples.
     repaired = (counts[0] - counts[1]).clip(0).sum(0)
     unseen = (1 + 2 * np.sqrt(repaired)) / np.maximum(len(labels) - samples, 1)
-    unseen *= samples * found >= _MIN_OF_A_CLASS
+    unseen *= samples * new_recall >= _MIN_OF_A_CLASS
     return ExpectedChange(
-        changed=float((was != now).mean()),
+        changed=float((former_answers != new_answers).mean()),
         known=known.clip(0, 1).round(6).tolist(),
         dropped=((former - new).max(0).clip(0) + unseen).clip(0, 1).round(6).tolist(),
     )

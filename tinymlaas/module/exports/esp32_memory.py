@@ -118,10 +118,10 @@ class RamUse:
         if self.board.psram_bytes:
             return "compile with a smaller --option fast-ram"
         kibibytes = (manifest.arena.size + self.count_free_bytes(wifi=True, arduino=arduino)) >> 10
-        ways = [f"compile with --max-ram {kibibytes}k"] if kibibytes > 0 else []
+        remedies = [f"compile with --max-ram {kibibytes}k"] if kibibytes > 0 else []
         if self.board.idf_target in _WITH_PSRAM:
-            ways.append("compile for a board with PSRAM, as in --board NAME+psram=4M")
-        return ", or ".join([*ways, "make the model smaller"])
+            remedies.append("compile for a board with PSRAM, as in --board NAME+psram=4M")
+        return ", or ".join([*remedies, "make the model smaller"])
 
 
 @dataclass(frozen=True)
@@ -171,10 +171,12 @@ def check_memory(board: Esp32Board, archive: Archive, system: BuildSystem) -> Me
         return MemoryCheck()
     manifest = archive.manifest
     what = _name_export(archive, system)
-    least = _count_ram(board, archive, system, copies_inputs=system is TFLM and manifest.stateful)
-    if least.count_free_bytes() < 0:
+    minimal_use = _count_ram(
+        board, archive, system, copies_inputs=system is TFLM and manifest.stateful
+    )
+    if minimal_use.count_free_bytes() < 0:
         return MemoryCheck(
-            f"the chip's own RAM has no room for a tensor arena of {least.arena_bytes:,} B; "
+            f"the chip's own RAM has no room for a tensor arena of {minimal_use.arena_bytes:,} B; "
             "allocate it in PSRAM if your board has some, or compile with --objective ram",
             fits=False,
         )

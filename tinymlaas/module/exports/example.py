@@ -77,28 +77,30 @@ def build_example(archive: Archive) -> SelfTestExample:
     manifest = archive.manifest
     golden = read_golden_files(archive.members)
     specs = [tensor.spec for tensor in manifest.outputs]
-    proven = manifest.verification.numerics if manifest.verification else None
-    exact = proven is not None and proven.bit_exact
-    stepped = proven is not None and proven.tolerance >= QUANTIZED_TOLERANCE
-    shares = [
+    numerics = manifest.verification.numerics if manifest.verification else None
+    exact = numerics is not None and numerics.bit_exact
+    # `stepped` means that the module was verified with the wide tolerance of quantised models.
+    # `golden.proven` has its own outputs, if it was verified layer by layer.
+    stepped = numerics is not None and numerics.tolerance >= QUANTIZED_TOLERANCE
+    tolerances = [
         tolerance(spec, partial(_value_range, raw), stepped=stepped)
         for spec, raw in zip(specs, golden.outputs, strict=True)
     ]
     if golden.proven:
-        shares = float_tolerances(specs)
-    elif proven is not None and stepped:  # per-layer rounding errors may add up to more
-        shares = [share and max(share, proven.tolerance) for share in shares]
-    elif proven is not None and proven.tolerance and len(specs) == 1:
-        shares = [proven.tolerance]
-    elif proven is not None:
-        shares = widen_tolerances(specs, shares, proven.tolerance)
+        tolerances = float_tolerances(specs)
+    elif numerics is not None and stepped:  # per-layer rounding errors may add up to more
+        tolerances = [relative and max(relative, numerics.tolerance) for relative in tolerances]
+    elif numerics is not None and numerics.tolerance and len(specs) == 1:
+        tolerances = [numerics.tolerance]
+    elif numerics is not None:
+        tolerances = widen_tolerances(specs, tolerances, numerics.tolerance)
     # Versions that stored no coverage did not say whether a module has state either.
     in_order = manifest.stateful or COVERAGE_PATH not in archive.members
     kept, tested = _select_samples(manifest, golden, in_order=in_order)
     outputs = []
-    for spec, raw, share in zip(specs, golden.proven or golden.outputs, shares, strict=True):
+    for spec, raw, relative in zip(specs, golden.proven or golden.outputs, tolerances, strict=True):
         # Another compiler may round floats differently, but not integers.
-        bound = 0.0 if exact and raw.dtype not in FLOATS else share * _value_range(raw)
+        bound = 0.0 if exact and raw.dtype not in FLOATS else relative * _value_range(raw)
         outputs.append(ExampleTensor(spec, _split_samples(raw, kept), bound))
     pairs = zip(manifest.inputs, golden.inputs, strict=True)
     inputs = (ExampleTensor(tensor.spec, _split_samples(raw, kept)) for tensor, raw in pairs)
@@ -127,6 +129,7 @@ def _select_samples(
     if in_order:  # every sample depends on all before it
         return [*range(count)], [*range(count_calls(specs, answers))]
     tested = choose_samples(specs, answers, size, count)
+    # Keep the tested samples, and fill up to `count` with the first ones.
     return sorted([*dict.fromkeys((*tested, *range(count)))][:count]), tested
 
 

@@ -49,41 +49,45 @@ def c_files(archive: Archive) -> dict[str, bytes]:
     The files that end in ``.c`` are to be compiled. The result is empty if the module needs more
     than a C compiler and these files: objects, C++ or assembly.
     """
-    given = files_under(archive, "src/")
+    files = files_under(archive, "src/")
     prefix = f"{archive.manifest.name}_"
-    listed = _read_source_list(archive, given)
-    whole = len(listed.sources) > 1 and not listed.objects  # one is the interface
-    if not whole or not all(path.endswith(".c") and path in given for path in listed.sources):
+    listed = _read_source_list(archive, files)
+    is_all_source = len(listed.sources) > 1 and not listed.objects  # one is the interface
+    if not is_all_source or not all(
+        path.endswith(".c") and path in files for path in listed.sources
+    ):
         return {}
     if any(map(_ONLY_AS_FLAG.fullmatch, archive.manifest.compiler.cflags)):
         return {}
 
-    def resolve_include(path: str, found: re.Match[bytes]) -> str | None:
-        beside = [posixpath.dirname(path)] if found[2] == b'"' else []
-        name = found[3].decode(errors="replace")
+    def resolve_include(path: str, include: re.Match[bytes]) -> str | None:
+        beside = [posixpath.dirname(path)] if include[2] == b'"' else []
+        name = include[3].decode(errors="replace")
         places = (posixpath.join(folder, name) for folder in (*beside, *listed.include_dirs))
-        return next((each for each in map(posixpath.normpath, places) if each in given), None)
+        return next((each for each in map(posixpath.normpath, places) if each in files), None)
 
     texts: dict[str, bytes] = {}
-    todo = [*listed.sources, *(path for path in given if path.endswith(_HEADERS))]
+    todo = [*listed.sources, *(path for path in files if path.endswith(_HEADERS))]
     while todo:
         if (path := todo.pop()) not in texts:
-            texts[path] = given[path].removeprefix(codecs.BOM_UTF8)
+            texts[path] = files[path].removeprefix(codecs.BOM_UTF8)
             todo += filter(
                 None, (resolve_include(path, each) for each in _INCLUDE.finditer(texts[path]))
             )
-    new = _flat_names(sorted(texts), listed, prefix)
-    if new is None or any(map(_BY_MACRO.search, texts.values())):
+    new_names = _flat_names(sorted(texts), listed, prefix)
+    if new_names is None or any(map(_BY_MACRO.search, texts.values())):
         return {}
 
     def rewritten(path: str) -> bytes:
-        def renamed(found: re.Match[bytes]) -> bytes:
-            file = resolve_include(path, found)
-            return found[0] if file is None else b'%b"%b"' % (found[1], new[file].encode())
+        def renamed(include: re.Match[bytes]) -> bytes:
+            file = resolve_include(path, include)
+            return (
+                include[0] if file is None else b'%b"%b"' % (include[1], new_names[file].encode())
+            )
 
         return _INCLUDE.sub(renamed, texts[path])
 
-    return {name: rewritten(path) for path, name in new.items()}
+    return {name: rewritten(path) for path, name in new_names.items()}
 
 
 def _flat_names(paths: list[str], listed: SourceList, prefix: str) -> dict[str, str] | None:

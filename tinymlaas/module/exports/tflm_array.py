@@ -39,9 +39,15 @@ def replace_array(source: bytes, file: str, manifest: ModuleManifest) -> bytes:
             f"{file} has no C array of a TFLite model: give --array the source file that defines it"
         )
     _check_same_interface(model, file, manifest)
+    # Blank out strings and comments, which keeps all offsets.
     code = _STRING_OR_COMMENT.sub(lambda found: b" " * len(found[0]), source)
+    # Of the initialisers with the model's length, prefer one that decodes to the model.
     start, end = max(
-        (found.span(1) for found in _INITIALISER.finditer(code) if _count(found[1]) == len(model)),
+        (
+            found.span(1)
+            for found in _INITIALISER.finditer(code)
+            if _count_elements(found[1]) == len(model)
+        ),
         key=lambda span: extract_tflite(b"_" * 64 + b"{%b}" % code[slice(*span)], file) == model,
     )
     length = re.compile(rb"(?<![\w.])(?:%d|0x0*%x)[ul]*(?![\w.])" % (len(model), len(model)), re.I)
@@ -55,7 +61,7 @@ def replace_array(source: bytes, file: str, manifest: ModuleManifest) -> bytes:
     return mark + include + line_end + source.removeprefix(mark)
 
 
-def _count(elements: bytes) -> int:
+def _count_elements(elements: bytes) -> int:
     return elements.count(b",") + (not elements.rstrip().endswith(b","))
 
 
