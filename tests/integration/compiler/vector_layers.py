@@ -1,4 +1,4 @@
-"""Random layers of the kinds that the ESP32-S3's vector unit computes beside int8 convolutions."""
+"""Random layers of the kinds that vector units compute beside int8 convolutions."""
 
 from __future__ import annotations
 
@@ -35,6 +35,42 @@ class Layers:
         )
         scale = self._scale_for(a.scale * b.scale, 150) if name == "MUL" else 0.1
         self.add(name, [a, b], self._int8(shape, scale), table)
+
+    def prelu(self) -> None:
+        shape = self._image()
+        slopes = self._pick(*[(1, 1, shape[3])] * 5, (1, 1, 1), (*shape[1:3], 1), shape[1:])
+        x = self._int8(shape, 0.05)
+        b = self._constant(self._int8(slopes, self._values.choice([0.002, 0.002, 0.008, 0.3])))
+        result = self._int8(shape, x.scale * self._values.choice([0.6, 0.6, 0.6, 1, 5, 0.01, 900]))
+        self.add("PRELU", [x, b], result)
+
+    def repeated_operand(self) -> None:
+        shape = self._image()
+        batch, height, width, depth = shape
+        other = self._pick(
+            (1, 1, 1, depth),
+            (batch, 1, 1, depth),
+            (batch, 1, width, depth),
+            (batch, height, 1, 1),
+            shape,
+        )
+        a, b = (self._int8(each, 0.05) for each in self._pick((shape, other), (other, shape)))
+        activation = self._pick(_NONE, _NONE, _NONE, _RELU)
+        name, table = self._pick(
+            ("ADD", options.AddOptions(activation)),
+            ("SUB", options.SubOptions(activation, False)),
+            *[("MUL", options.MulOptions(activation))] * 2,
+        )
+        scale = self._scale_for(a.scale * b.scale, 100) if name == "MUL" else 0.1
+        self.add(name, [a, b], self._int8(shape, scale), table)
+
+    def mean_of_any_axes(self) -> None:
+        shape = self._image()
+        axes = self._pick((1,), (1,), (2,), (3,), (3,), (1, 2), (1, 3), (2, 3))
+        kept = tuple(1 if axis in axes else side for axis, side in enumerate(shape))
+        result = self._int8(kept, self._values.choice([0.05, 0.02, 0.003]))
+        inputs = [self._int8(shape, 0.05), _integers(axes)]
+        self.add(self._pick("MEAN", "MEAN", "SUM"), inputs, result, options.ReducerOptions(True))
 
     def matmul(self) -> None:
         rows, columns = self._pick(8, 13, 21), self._pick(5, 8, 12, 19)
@@ -104,6 +140,16 @@ class Layers:
         inputs, result = [x, model.add(_integers((1, 2)))], T((1, 20), "int8", 0.02)
         model.outputs.append(model.op("MEAN", inputs, result, options.ReducerOptions(False)))
 
+    def prelu_chain(self) -> None:
+        """Add a PRELU that can stream along the height, and may overwrite its input."""
+        model = self.model
+        shape = (1, 46, 7, 20)
+        x = model.input(T((1, 48, 9, 3), *networks.KIND))
+        x = networks.conv(model, x, networks.weights_of((20, 3, 3, 3)), shape, padding=1)
+        slopes = model.add(self._constant(T((1, 1, 20), "int8", 0.003, -100)))
+        x = model.op("PRELU", [x, slopes], T(shape, "int8", 0.7 * model.tensors[x].scale, -60))
+        model.outputs.append(networks.conv(model, x, networks.weights_of((20, 1, 1, 20)), shape))
+
     def chain_s16(self) -> None:
         """Add two convolutions of int16 that can stream along the height."""
         model, table = self.model, options.Conv2DOptions(1, 1, 1, 1, 1, _NONE)
@@ -128,6 +174,18 @@ class Layers:
         scale = rng.choice([scale * rng.uniform(0.7, 1.4), 2.0 ** round(np.log2(scale))])
         zero = rng.choice([-128, 127, *rng.integers(-50, 50, 6)])
         return T(shape, "int8", float(np.float32(scale)), int(zero))
+
+    def _image(self) -> tuple[int, int, int, int]:
+        """Return a shape with few or many pixels, whose channels may fill no whole vectors."""
+        return self._pick(
+            (1, 9, 11, self._pick(1, 3, 6, 13, 16, 24)),
+            (2, 5, 7, self._pick(8, 18, 32, 37)),
+            (1, 3, 4, self._pick(48, 128, 135)),
+            (1, 24, 16, self._pick(5, 24)),
+        )
+
+    def _constant(self, tensor: T) -> T:
+        return replace(tensor, data=self._values.integers(-128, 128, tensor.shape).astype(np.int8))
 
     def _scale_for(self, unit: float, usual: float) -> float:
         return unit * self._values.choice([usual] * 6 + [0.7, 1e5])

@@ -79,5 +79,5 @@ def test_any_large_scalar_layer_on_the_s3_says_so():
 def test_any_large_scalar_layer_with_helium_says_so():
     assert find_reason_of(M55, "MUL", (1, 600), "int8") == ""
     assert find_reason(M55, (1, 16, 16, 8), 8) == ""
-    assert find_reason_of(M55, "PRELU", (1, 600), "int8") == _NO_VECTOR_KERNEL
-    assert find_reason_of(M4, "PRELU", (1, 600), "int8") == ""
+    assert find_reason_of(M55, "DIV", (1, 600), "int8") == _NO_VECTOR_KERNEL
+    assert find_reason_of(M4, "DIV", (1, 600), "int8") == ""

@@ -18,7 +18,9 @@ from tests.unit.compiler.operators.options import (
     ConcatenationOptions,
     Conv2DOptions,
     FullyConnectedOptions,
+    MulOptions,
     Pool2DOptions,
+    ReducerOptions,
     ResizeBilinearOptions,
     SoftmaxOptions,
     SVDFOptions,
@@ -122,6 +124,21 @@ def decoder() -> bytes:
     y = m.op("ADD", (y, m.op("MINIMUM", (x, z), m.tensors[x])), m.tensors[x], AddOptions(0))
     product = T((1, 10, 10, 10), "int16", 8 * kind[1] ** 2, 0)
     m.outputs.append(m.op("BATCH_MATMUL", (y, z), product, BatchMatMulOptions(False, True)))
+    return m.to_bytes()
+
+
+def broadcasts() -> bytes:
+    """PRELU, MUL and ADD with an operand that repeats, and means of rows and of channels."""
+    m, kind, shape = Model(), networks.KIND, (1, 16, 16, 18)
+    x = m.input(T(shape, *kind))
+    slopes = m.add(T((1, 1, 18), "int8", 0.003, 0, _weights(1, 1, 18)))
+    x = m.op("PRELU", (x, slopes), T(shape, "int8", 0.7 * kind[1], -60))
+    x = m.op("MUL", (x, slopes), T(shape, "int8", 0.3 * kind[1], 5), MulOptions(0))
+    for axis in (1, 3):
+        kept = tuple(1 if at == axis else side for at, side in enumerate(shape))
+        mean = m.op("MEAN", (x, networks.int32(m, (axis,))), T(kept, *kind), ReducerOptions(True))
+        x = m.op("ADD", (x, mean), T(shape, *kind), AddOptions(0))
+    m.outputs.append(x)
     return m.to_bytes()
 
 
@@ -245,6 +262,7 @@ RECIPES = {
     "generic": Recipe(int8, "tflite", ("specialise=off",)),
     "wide": Recipe(int16, "tflite"),
     "decoder": Recipe(decoder, "tflite"),
+    "broadcasts": Recipe(broadcasts, "tflite"),
     "real": Recipe(real, "onnx"),
     "hybrid": Recipe(hybrid, "tflite"),
     "sequences": Recipe(sequences, "tflite"),
@@ -261,10 +279,10 @@ _ALL = (*_USUAL, "wide", "decoder", "small", "sequences", "gated", "rounded")
 FAMILIES = {
     "rpi-pico": (*_ALL, "classical"),
     "mps2-an385": ("mixed", "real"),
-    "mps2-an386": (*_ALL, "generic"),
+    "mps2-an386": (*_ALL, "generic", "broadcasts"),
     "mps2-an500": _USUAL,
     "mps2-an505": ("mixed", "real"),
-    "mps3-an547": (*_ALL, "classical"),
+    "mps3-an547": (*_ALL, "classical", "broadcasts"),
     "esp32-c3-devkitm-1": (*_ALL, "classical"),
     "arduino-mega2560": ("digits", "tiny"),
     "msp-exp430fr5994": ("digits", "tiny"),

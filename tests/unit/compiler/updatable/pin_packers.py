@@ -53,7 +53,7 @@ _BOARDS += (
 _FAST = Switches(updatable=True, turns=1000)
 _SWITCHES = (replace(_FAST, winograd=True), Switches("flash", updatable=True))
 _OPERATORS = ("CONV", "DEPTHWISE", "TRANSPOSE_CONV", "FULLY", "BATCH_MATMUL", "UNIDIRECTIONAL")
-_OPERATORS += ("SVDF", "ADD", "MUL", "MAX_POOL_2D 2", "TANH", "SOFTMAX", "QUANTIZE")
+_OPERATORS += ("SVDF", "ADD", "MUL", "PRELU", "MAX_POOL_2D 2", "TANH", "SOFTMAX", "QUANTIZE")
 _MAX_MODEL_BYTES = 48 << 10
 
 

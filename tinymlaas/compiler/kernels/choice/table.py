@@ -78,6 +78,7 @@ from tinymlaas.compiler.kernels.depthwise import tiles as depthwise_tiles
 from tinymlaas.compiler.kernels.elementwise import fast as elementwise_fast
 from tinymlaas.compiler.kernels.elementwise import float32 as elementwise_float32
 from tinymlaas.compiler.kernels.elementwise import generic as elementwise_generic
+from tinymlaas.compiler.kernels.elementwise import lines as elementwise_lines
 from tinymlaas.compiler.kernels.elementwise import pie as elementwise_pie
 from tinymlaas.compiler.kernels.elementwise import specialised as elementwise_specialised
 from tinymlaas.compiler.kernels.elementwise import vector as elementwise_vector
@@ -366,7 +367,10 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(GENERIC, elementwise_generic.add_s8),
     ],
     layers.ElementwiseLayer: [
+        Kernel(VECTOR_UNIT, elementwise_lines.vector_unit_kernel),
         Kernel(VECTOR_UNIT, elementwise_pie.binary),
+        Kernel(FAST, elementwise_lines.helium_kernel, when=[has_helium]),
+        Kernel(FAST, elementwise_lines.scalar_kernel),
         Kernel(FAST, elementwise_fast.binary, when=[has_fast_elements]),
         Kernel(GENERIC, from_template("elementwise/binary.c.j2", in_place=True)),
     ],

@@ -1,4 +1,4 @@
-"""ADD, SUB, MUL, SQUARED_DIFFERENCE, MINIMUM and MAXIMUM of int8 and int16, with broadcasting.
+"""ADD, SUB, MUL, SQUARED_DIFFERENCE, PRELU, MINIMUM and MAXIMUM, with any broadcasting.
 
 A sum or a difference of int8 becomes one weighted sum, if factors are found that give TFLite's
 result for all inputs.
@@ -10,6 +10,7 @@ from dataclasses import replace
 from math import prod
 from typing import Any
 
+from tinymlaas.compiler import strides
 from tinymlaas.compiler.kernels.common.any_weights import (
     declare_numbers,
     with_clamp_pass,
@@ -17,10 +18,10 @@ from tinymlaas.compiler.kernels.common.any_weights import (
 )
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.masked_fields import RuntimeNumber, with_masked_fields
 from tinymlaas.compiler.kernels.common.rescale import requant
-from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
+from tinymlaas.compiler.kernels.common.snippets import dsp_snippets, types_snippet
 from tinymlaas.compiler.kernels.common.templates import from_template, render_kernel
 from tinymlaas.compiler.kernels.common.updatable import packed_constants
 from tinymlaas.compiler.kernels.elementwise.generic import add_s8
@@ -38,7 +39,9 @@ from tinymlaas.compiler.packers.registry import Packer
 from tinymlaas.contract.tensors import DType
 
 _EXTREMES = ("minimum", "maximum")
-KINDS = ("add", "sub", "mul", "squared_difference", *_EXTREMES)
+KINDS = ("add", "sub", "mul", "squared_difference", "prelu", *_EXTREMES)
+MIN_RUN_OF_SUM = 16  # adjacent elements that repay the longer code of a sum's own kernels
+_MAX_PRELU_SHIFT = 20  # of its upper side; twice the shifted input must fit 32 bits
 
 
 def binary(
@@ -59,29 +62,48 @@ def binary(
     layer = as_elementwise_layer(layer)
     wide = layer.dtypes[0] is DType.INT16
     linear = layer.kind in ("add", "sub")
-    if context.updatable:
+    prelu = layer.kind == "prelu"
+    if context.updatable and not prelu:
         if wide:
             return _for_any_scales(given, function, pack_sum_s16, context) if linear else None
         return _for_any_scales(
             given, function, pack_weighted_sum if linear else pack_product, context
         )
-    if layer.shifts[-1] >= 0:
+    if (prelu and not _suits_prelu(layer, context)) or layer.shifts[-1] >= 0:
         return None
     # Scalar kernels double what they scale, and twice a product of int16 may not fit.
     usual = max(layer.shifts) <= 0 and not any(layer.input_zero_points)
     if wide and not (usual and (linear or context.isa.family is Family.MVE)):
         return None
     weighted = weighted_sum_factors(layer) if linear and not wide else None
-    return (
-        None
-        if same_shapes and weighted is None
-        else _render(layer, context.isa, function, weighted)
-    )
+    return None if same_shapes and weighted is None else _render(layer, context, function, weighted)
+
+
+def _suits_prelu(layer: ElementwiseLayer, context: KernelContext) -> bool:
+    if context.updatable or not context.switches.for_speed:
+        return False
+    return layer.dtypes[0] is DType.INT8 and layer.shifts[0] <= _MAX_PRELU_SHIFT
+
+
+def _suits_own_sum(layer: ElementwiseLayer, context: KernelContext) -> bool:
+    """Return whether a weighted sum only saturates, and both operands have long runs."""
+    if context.isa.family is Family.PLAIN or not context.switches.for_speed:
+        return False
+    counts, steps = strides.merge(layer.shape, *layer.strides)
+    saturates = (layer.activation_min, layer.activation_max) == (-128, 127)
+    return saturates and all(each[-1:] == (1,) for each in steps) and counts[-1] >= MIN_RUN_OF_SUM
 
 
 def _render(
-    layer: ElementwiseLayer, isa: Isa, function: str, weighted: object, units: object = None
+    layer: ElementwiseLayer,
+    context: KernelContext,
+    function: str,
+    weighted: object,
+    units: object = None,
 ) -> KernelCode:
+    isa = context.isa
+    if weighted and _suits_own_sum(layer, context):
+        return _render_sum(layer, isa.family, function, weighted)
     values = {"family": isa.family, "weighted": weighted, "units": units}
     code = render_kernel("elementwise/fast_binary.c.j2", layer, function, in_place=True, **values)
     if isa.family is Family.MVE:
@@ -89,6 +111,18 @@ def _render(
     pairs = dsp_snippets() if isa.family is Family.DSP else ()
     saturation = requant.int16_snippets() if layer.dtypes[0] is DType.INT16 else ()
     return replace(code, snippets=(*pairs, *requant.snippets(True, isa), *saturation))
+
+
+def _render_sum(
+    layer: ElementwiseLayer, family: Family, function: str, weighted: object
+) -> KernelCode:
+    if family is Family.MVE:
+        template = "elementwise/fast_sum_helium.c.j2"
+        code = render_kernel(template, layer, function, in_place=True, weighted=weighted)
+        return replace(code, includes=requant.HELIUM, snippets=(types_snippet(),))
+    template = "elementwise/fast_sum_dsp.c.j2"
+    code = render_kernel(template, layer, function, in_place=True, weighted=weighted)
+    return replace(code, snippets=dsp_snippets())
 
 
 def _for_any_scales(
@@ -111,9 +145,7 @@ def _for_any_scales(
         activation_min=n["low"] if clamps else -128,
         activation_max=n["high"] if clamps else 127,
     )
-    code = _render(
-        stand_in, context.isa, function, n if weighted else None, (n["unit0"], n["unit1"])
-    )
+    code = _render(stand_in, context, function, n if weighted else None, (n["unit0"], n["unit1"]))
     (numbers,) = packed_constants(function, packer, layer, context)
     code = declare_numbers(replace(code, constants=(numbers,)), names)
     if not clamps:
