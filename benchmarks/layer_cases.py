@@ -250,6 +250,14 @@ def _prelu(g: Layers, h: int, w: int, c: int) -> Written:
     return Written(g.operator("PRELU", [x, g.input(1, 1, c)], x.samples), 1)
 
 
+def _broadcast(name: str, axis: int, g: Layers, h: int, w: int, c: int) -> Written:
+    """Write an operator whose second input repeats along `axis`."""
+    shape = [1, h, w, c]
+    a = g.input(*shape)
+    shape[axis] = 1
+    return Written(g.binary(name, a, g.input(*shape)), 1 if name == "MUL" else 2)
+
+
 def _function(name: str, steps: int, g: Layers, h: int, w: int, c: int) -> Written:
     x = (g.positive_input if name in OF_POSITIVES else g.input)(1, h, w, c)
     unit = {"LOGISTIC": (1 / 256, -128), "TANH": (1 / 128, 0)}.get(name)
@@ -376,10 +384,13 @@ WRITERS: dict[str, Writer] = {
     "AVERAGE_POOL_2D 3x3": partial(_pool, "AVERAGE", 3, 1),
     "AVERAGE_POOL_2D global": _global_pool,
     "MEAN of pixels": partial(_reduce, "MEAN", (1, 2)),
+    "MEAN of rows": partial(_reduce, "MEAN", (1,)),
     "SUM of channels": partial(_reduce, "SUM", (3,)),
     **{f"RESIZE_{name}": partial(_resize, name) for name in ("BILINEAR", "NEAREST_NEIGHBOR")},
     **{name: partial(_binary, name, False) for name in ("ADD", "MUL", "SUB", "SQUARED_DIFFERENCE")},
-    "MUL by channel": partial(_binary, "MUL", True),
+    **{f"{name} by channel": partial(_binary, name, True) for name in ("ADD", "MUL")},
+    **{f"{name} by pixel": partial(_broadcast, name, 3) for name in ("SUB", "MUL")},
+    "ADD to each row": partial(_broadcast, "ADD", 1),
     **{name: partial(_extreme, name) for name in ("MAXIMUM", "MINIMUM")},
     "PRELU": _prelu,
     **{name: partial(_function, name, steps) for name, steps in _FUNCTIONS.items()},
@@ -411,6 +422,8 @@ _UNUSUAL: dict[str, Writer] = {
 WRITERS |= _UNUSUAL
 _ONLY = {"SVDF": ("int8",), "UNIDIRECTIONAL_SEQUENCE_LSTM": ("int8",), "DEQUANTIZE": DTYPES[:3]}
 _ONLY |= dict.fromkeys((*_UNUSUAL, "CONV_2D to 1280", "FULLY_CONNECTED of 4096"), ("int8",))
+_BROADCASTS = ("ADD by channel", "ADD to each row", "MUL by pixel", "SUB by pixel")
+_ONLY |= dict.fromkeys((*_BROADCASTS, "MEAN of rows"), ("int8",))
 _ONLY |= {"DIV": ("int8", "float32"), "POW": ("float32",)}
 # In int16 these use the float kernel.
 _ONLY |= dict.fromkeys(("GELU", "RSQRT", "SQRT"), ("int8", "float32"))

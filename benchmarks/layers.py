@@ -1,10 +1,14 @@
 """Measures the modelled cycles of single layers with random weights.
 
     python benchmarks/layers.py [--seed 1]
+    python benchmarks/layers.py --elementwise [--cores m4,m55,s3]
 
 It also divides them by the layer's multiply-accumulates (MACs), or by its elements for an operator
 such as Tanh. Each layer is a model of its own, compiled by `native` for `latency`. The exit status
 is 1 if one gives no module.
+
+With --elementwise, it lists instead the int8 operators that lie between convolutions, beside ADD on
+the same core, so that an outlier shows. The exit status is 1 if one differs from TFLM.
 """
 
 from __future__ import annotations
@@ -12,11 +16,15 @@ from __future__ import annotations
 import argparse
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import product
+from math import prod
 from pathlib import Path
 
 import beside_arm
+import cores
+import layer_cases
 import numpy as np
 from floats import Network
 from tflite_graph import Graph
@@ -26,6 +34,22 @@ _M55 = "mps3-an547"
 _MSP430 = "msp-exp430fr5994"
 _ELEMENTS = 1024
 _LINE = "{:<22} {:<18} {:<20} {:>10} {:>8}  {}"
+_ELEMENTWISE = (
+    "ADD",
+    "ADD by channel",
+    "ADD to each row",
+    "SUB by pixel",
+    "MUL",
+    "MUL by channel",
+    "MUL by pixel",
+    "SQUARED_DIFFERENCE",
+    "PRELU",
+    "LOGISTIC",
+    "MEAN of pixels",
+    "MEAN of rows",
+    "SUM of channels",
+)
+_ELEMENTWISE_SHAPES = ("large", "odd")
 
 # A writer saves a model from a seed in a folder, and returns its path and its MACs or elements.
 Written = tuple[Path, int]
@@ -103,11 +127,52 @@ def cases() -> Iterator[tuple[str, Writer, str, dict[str, str]]]:
         yield "int8 dense, 256 by 64", partial(int8_dense, 256, 64), _MSP430, options
 
 
+def print_elementwise_table(core_names: Sequence[str], seed: int, folder: Path) -> bool:
+    """Print the cycles for each input element; return whether all results are the reference's.
+
+    All layers are in one model, so that each core needs only one build.
+    """
+    graph = layer_cases.Layers(np.random.default_rng(seed), "int8")
+    layers = list(product(_ELEMENTWISE, _ELEMENTWISE_SHAPES))
+    written = [layer_cases.WRITERS[n](graph, *layer_cases.SHAPES[shape]) for n, shape in layers]
+    file = folder / "elementwise.tflite"
+    file.write_bytes(graph.file(*(each.result for each in written)))
+    figures = {}
+    agree = True
+    for core in core_names:
+        case = cores.Case(file, core, "latency")
+        case.generate(folder)
+        row = case.build_and_trace(folder, check=True)
+        agree &= bool(row.agrees)
+        cycles = {operator: count for operator, count, _ in row.layers}
+        for index, (name, shape) in enumerate(layers):
+            elements = prod(layer_cases.SHAPES[shape])
+            figures[name, core, shape] = cycles[f"{name.split()[0]} {index}"] / elements
+    columns = list(product(core_names, _ELEMENTWISE_SHAPES))
+    print("| |", " | ".join(f"{core.upper()}, {shape}" for core, shape in columns), "|")
+    print("| --- |" + " ---: |" * len(columns))
+    for name in _ELEMENTWISE:
+        pairs = ((figures[name, *each], figures["ADD", *each]) for each in columns)
+        print(f"| {name} |", " | ".join(f"{own:.1f} ({own / add:.1f})" for own, add in pairs), "|")
+    return agree
+
+
 def main() -> int:
     """Compile each layer and print its cycles; return 1 if any did not compile."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--seed", type=int, default=1)
-    seed = parser.parse_args().seed
+    parser.add_argument("--elementwise", action="store_true", help="int8 operators beside ADD")
+    parser.add_argument("--cores", default="m4,m55,s3", help="of that table; default: %(default)s")
+    asked = parser.parse_args()
+    seed = asked.seed
+    if asked.elementwise:
+        if unknown := set(asked.cores.split(",")) - set(cores.BOARDS):
+            parser.error(f"--cores has no {min(unknown)}: choose from {', '.join(cores.BOARDS)}")
+        with tempfile.TemporaryDirectory() as scratch:
+            agree = print_elementwise_table(asked.cores.split(","), seed, Path(scratch))
+        if not agree:
+            print("error: a result differs from the reference's", file=sys.stderr)
+        return int(not agree)
     failed = False
     print(_LINE.format("layer", "board", "options", "cycles", "a unit", "bit-exact"))
     for name, write, board, options in cases():

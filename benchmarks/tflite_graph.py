@@ -72,9 +72,9 @@ class Graph:
         self._graph.inputs.append(tensor.number)
         return tensor
 
-    def file(self, output: Tensor) -> bytes:
-        """Return the model that ends in `output`."""
-        self._graph.outputs = [output.number]
+    def file(self, *outputs: Tensor) -> bytes:
+        """Return the model that ends in the `outputs`."""
+        self._graph.outputs = [each.number for each in outputs]
         model = schema.ModelT()
         builder = flatbuffers.Builder()
         model.version = 3
