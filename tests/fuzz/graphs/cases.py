@@ -57,6 +57,7 @@ _GUARD = 256
 _CYCLE = 20
 _EXTREME_SUMS = (19,)
 _UNLIKE_UNITS = (9,)
+_BROADCASTS = (3,)
 _UNGUARDED = (1, 5, 7, 13, 17)
 _MANUAL = Path(__file__).parents[3] / "docs" / "reference" / "compilers.md"
 _REFUSING_SECTION = "### What only TFLM runs"
@@ -95,12 +96,12 @@ def list_seeds(first: int, count: int) -> Iterator[int]:
     """Yield `count` seeds of grown graphs, and after some of them also their negative."""
     for seed in range(first, first + count):
         yield seed
-        if seed % _CYCLE in (*_EXTREME_SUMS, *_UNLIKE_UNITS, *_UNGUARDED):
+        if seed % _CYCLE in (*_EXTREME_SUMS, *_UNLIKE_UNITS, *_UNGUARDED, *_BROADCASTS):
             yield -seed
 
 
 def drawn(seed: int) -> Case:
-    """Return the case of `seed`. Negative seeds give extreme sums, unlike units or flat inputs."""
+    """Return the case of `seed`. Negative seeds give the rarer kinds of graph."""
     rng = np.random.default_rng(abs(seed))
 
     def pick(*items):
@@ -113,6 +114,7 @@ def drawn(seed: int) -> Case:
     mixed = rng.random() < 0.65 - 0.3 * quantised
     int8_weights = seed < 0 and -seed % _CYCLE in _UNLIKE_UNITS
     unguarded = seed < 0 and -seed % _CYCLE in _UNGUARDED
+    broadcasts = seed < 0 and -seed % _CYCLE in _BROADCASTS
     if seed >= FIRST_CONVERTED:
         graph = converted.draw_graph(rng, converted.FORMS[seed % len(converted.FORMS)])
     elif int8_weights:
@@ -120,12 +122,16 @@ def drawn(seed: int) -> Case:
     elif unguarded:
         moves = pick(onnx_moves, tflite_moves, tflite_moves)
         graph = moves.grown(rng, quantised=pick(False, False, True), mixed=mixed, unguarded=True)
+    elif broadcasts:
+        graph = tflite_moves.grown_with_broadcasts(rng)
     elif seed >= 0:
         graph = moves.grown(rng, quantised=bool(quantised), mixed=mixed)
     else:
         graph = extreme_sums.draw_graph(rng)
     options = {"objective": pick("latency", "latency", "flash", "ram")}
     options |= pick(*[{}] * 6, {"convolution": "winograd"}, {"specialise": "off"}, {"fma": "off"})
+    if broadcasts:  # only this objective has their kernels
+        options = {"objective": "latency"}
     verified = unguarded or seed >= FIRST_CONVERTED
     case = Case(graph, options=options, verified=verified, int8_weights=int8_weights)
     if rng.random() < _SIMULATED:

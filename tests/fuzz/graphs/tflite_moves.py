@@ -317,3 +317,28 @@ def grown(
     n.input(n.pick(sides, sides, sides, sides[:3], [sides[0], n.between(2, 20)]))
     n.grow(moves, n.between(2, 6 if mixed or unguarded else 9))
     return n.graph
+
+
+def by_channel(n: G, x: str) -> str:
+    """Add a PRELU, or arithmetic with a constant for each channel."""
+    constant = n.weights(n.shape(x)[-1])
+    op = n.pick("Prelu", "Prelu", "Add", "Sub", "Mul")
+    if op == "Prelu":
+        return n("PRELU", x, constant)
+    return n(op.upper(), *(x, constant)[:: n.pick(1, -1)], table=op, **fused(n))
+
+
+def with_own_mean(n: G, x: str) -> str:
+    """Add arithmetic of a tensor with its mean along one axis."""
+    average = n("MEAN", x, [n.axis(x)], table="Reducer", keepDims=True)
+    op = n.pick("Add", "Sub", "Mul")
+    return n(op.upper(), *(x, average)[:: n.pick(1, -1)], table=op, **fused(n))
+
+
+def grown_with_broadcasts(rng: np.random.Generator) -> Graph:
+    """Return a graph of int8 whose broadcasts and means are large enough for the fast kernels."""
+    n = G(rng, quantised=True)
+    n.most_elements = 12_000
+    n.input([n.pick(1, 1, 2), n.between(5, 12), n.between(5, 12), n.between(3, 33)])
+    n.grow((by_channel, by_channel, with_own_mean, arithmetic), n.between(2, 5))
+    return n.graph
