@@ -28,17 +28,21 @@ def extract(value: Any, fields: Fields) -> Any:
     if EACH in fields:
         items = [extract(item, fields[EACH]) for item in value]
         return items if any(items) else None
-    found = {
+    extracted = {
         name: _if_set(value, name) if inner is True else extract(getattr(value, name, None), inner)
         for name, inner in fields.items()
     }
-    return {name: each for name, each in found.items() if each is not None} or None
+    return {name: each for name, each in extracted.items() if each is not None} or None
 
 
 def _if_set(value: Any, name: str) -> Any:
     """Return a field of a message, treating one that has its default as not set."""
-    found = getattr(value, name, None)
-    return None if found is None or found == type(value).model_fields[name].default else found
+    field_value = getattr(value, name, None)
+    return (
+        None
+        if field_value is None or field_value == type(value).model_fields[name].default
+        else field_value
+    )
 
 
 def merge_into(value: Any, fields: Fields, additions: object) -> Any:
@@ -50,7 +54,10 @@ def merge_into(value: Any, fields: Fields, additions: object) -> Any:
     if value is None or additions is None:
         return value
     if EACH in fields and isinstance(additions, list) and len(additions) == len(value):
-        return tuple(merge_into(a, fields[EACH], b) for a, b in zip(value, additions, strict=True))
+        return tuple(
+            merge_into(item, fields[EACH], addition)
+            for item, addition in zip(value, additions, strict=True)
+        )
     if EACH in fields or not isinstance(additions, dict):
         raise ValueError("the message's additions do not have the shape of data, its payload")
     update = {

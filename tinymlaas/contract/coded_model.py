@@ -20,7 +20,8 @@ from tinymlaas.contract.codes import FieldValue, Message, with_default_code
 
 
 def _keep_code(value: object, validate: Callable[[object], str | None]) -> str | None:
-    text = validate(value)  # never a Message
+    """Validate a sentence, but keep a `Message`, which pydantic would turn into a plain string."""
+    text = validate(value)
     return value if isinstance(value, Message) else text
 
 
@@ -67,6 +68,7 @@ class CodedModel(Model):
 
     def model_post_init(self, context: Any, /) -> None:
         """Attach the codes that were read to their sentences, and list those that were given."""
+        # The model is frozen, so its fields are changed through its dictionary.
         values = self.__dict__
         sentences = list[str]()
         for name in _sentence_fields(type(self)):

@@ -66,24 +66,26 @@ FORMER_POOLS = {"tvm": "generated", "cmsis-nn": PORTABLE}
 At first they ran it under their own name, and later on farms that had no pool `NATIVE`.
 """
 
-# Orders that used to get a module of our compiler still can, so that none gets a worse one.
-_FORMER = {
+# Values of --compiler that used to select our compiler, each with the entries that are tried now.
+# These include our compiler, so that no order gets a worse module than before.
+_FORMER_CHOICES = {
     "tvm": ("tvm", NATIVE),
     "tvm/generated": ("tvm", NATIVE),
     "cmsis-nn": ("cmsis-nn", f"{NATIVE}/{PORTABLE}"),
     "cmsis-nn/portable": (f"{NATIVE}/{PORTABLE}",),
-    # These only while TFLM has no source tree.
+    # For these two, our compiler is tried only while TFLM has no source tree.
     TFLM: (TFLM, NATIVE),
     f"{TFLM}/{TFLM_REFERENCE}": (TFLM, NATIVE),
 }
-_ALONE = {"tvm": "tvm/alone", "cmsis-nn": "cmsis-nn/arm", TFLM: f"{TFLM}/{TFLM_SOURCE}"}
+# For each of those names, the value of --compiler that selects it without our compiler.
+_EXCLUSIVE_CHOICES = {"tvm": "tvm/alone", "cmsis-nn": "cmsis-nn/arm", TFLM: f"{TFLM}/{TFLM_SOURCE}"}
 
 
 def expand_choice(choice: str) -> tuple[str, ...]:
     """Expand a value of ``--compiler`` to the ``NAME`` or ``NAME/KERNELS`` entries to try."""
     if choice == f"{NATIVE}/{WITH_TVM}":  # TVM's name is only for modules that need its layers
         return (NATIVE,)
-    return _FORMER.get(choice, (choice,))
+    return _FORMER_CHOICES.get(choice, (choice,))
 
 
 def predict_compiler(choice: str) -> str:
@@ -98,12 +100,12 @@ def compilers_of(choice: str) -> tuple[str, ...]:
 
 def choice_selecting_only(compiler: str) -> str:
     """Return the value of ``--compiler`` that selects `compiler` and no other."""
-    return _ALONE.get(compiler, compiler)
+    return _EXCLUSIVE_CHOICES.get(compiler, compiler)
 
 
 def is_former_compiler_name(choice: str) -> bool:
     """Return whether a value of ``--compiler`` used to select tinymlaas's own compiler."""
-    return choice in _FORMER
+    return choice in _FORMER_CHOICES
 
 
 def renamed_compiler_note(choice: str, *, lacks_tree: bool = False) -> str:

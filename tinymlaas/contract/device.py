@@ -59,8 +59,8 @@ class MemoryKind(StrEnum):
 
 
 # Profiles come in requests too, so their numbers are bounded to keep arithmetic safe.
-_SPACE = 1 << 64
-_FASTEST_HZ = 10**12
+_ADDRESS_SPACE_BYTES = 1 << 64
+_MAX_CLOCK_HZ = 10**12
 _Accelerator = Annotated[
     str,
     Field(pattern=r"^[a-z0-9-]*$", max_length=32, description="The NPU or GPU beside the core."),
@@ -79,8 +79,8 @@ class MemoryRegion(Model):
 
     name: Annotated[str, Field(pattern=r"^[a-z][a-z0-9_]*$")]
     kind: MemoryKind
-    origin: Annotated[int, Field(ge=0, le=_SPACE)]
-    length: Annotated[int, Field(gt=0, le=_SPACE)]
+    origin: Annotated[int, Field(ge=0, le=_ADDRESS_SPACE_BYTES)]
+    length: Annotated[int, Field(gt=0, le=_ADDRESS_SPACE_BYTES)]
 
 
 class CapabilityClass(Model):
@@ -113,14 +113,18 @@ class CapabilityClass(Model):
     @property
     def vendor_chip(self) -> str:
         """The name of an accelerator, or else a core, that only its own compiler knows."""
-        return ("" if self.accelerator in (*ETHOS_U, GPU) else self.accelerator) or self.custom_core
+        vendor_accelerator = "" if self.accelerator in (*ETHOS_U, GPU) else self.accelerator
+        return vendor_accelerator or self.custom_core
 
     def without_memory(self) -> CapabilityClass:
         """Return this class without its memory map, for work that all such boards share."""
         return self.model_copy(update={"memory": ()})
 
     def describes(self, recorded: CapabilityClass) -> bool:
-        """Return whether a module has `recorded` this class; older ones name no ESP32-P4."""
+        """Return whether `recorded`, the class that a module states, is this class.
+
+        Older modules for an ESP32-P4 have no `cpu`, and match too.
+        """
         unnamed = self.model_copy(update={"cpu": ""}) if self.cpu == ESP32_P4 else self
         return recorded in (self, unnamed)
 
@@ -138,7 +142,7 @@ def _require_https_url(url: str) -> str:
 
 
 def _require_power_of_two(number: int) -> int:
-    if number & number - 1:
+    if number & (number - 1):
         raise ValueError("must be a power of two")
     return number
 
@@ -210,14 +214,14 @@ class DeviceProfile(Model):
     dsp: bool = False
     mve: Mve = Mve.NONE
     float_abi: FloatAbi = FloatAbi.SOFT
-    clock_hz: Annotated[int, Field(gt=0, le=_FASTEST_HZ)] | None = None
+    clock_hz: Annotated[int, Field(gt=0, le=_MAX_CLOCK_HZ)] | None = None
     memory: tuple[MemoryRegion, ...] = ()
     peripherals: tuple[str, ...] = ()
     rtoses: tuple[str, ...] = ()
     simulator: str | None = None
     timing: Timing | None = omittable(None)
     accelerator: _Accelerator = omittable("")
-    accelerator_clock_hz: Annotated[int, Field(gt=0, le=_FASTEST_HZ)] | None = omittable(None)
+    accelerator_clock_hz: Annotated[int, Field(gt=0, le=_MAX_CLOCK_HZ)] | None = omittable(None)
     flash: FlashGeometry | None = omittable(None)
     counter: Counter | None = omittable(None)
     chip: _Parameters | None = omittable(None)

@@ -34,18 +34,19 @@ def _accept_json_media_type(value: object) -> object:
 
 def _normalise_traceparent(value: object) -> object:
     """Reduce a W3C traceparent of any version to version 00; return None if it is invalid."""
-    found = _TRACE.match(value) if isinstance(value, str) else None
+    found = _TRACEPARENT.match(value) if isinstance(value, str) else None
     return f"00-{found[1]}" if found else None
 
 
 def _validate_tracestate(value: object) -> object:
     """Return a W3C tracestate if it is valid, and otherwise None: no job depends on it."""
-    return value if isinstance(value, str) and _STATE.fullmatch(value) else None
+    return value if isinstance(value, str) and _TRACESTATE.fullmatch(value) else None
 
 
 _JSON = "application/json"
-_TRACE = re.compile(r"(?!ff)[0-9a-f]{2}-([0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2})(?:-|$)")
-_STATE = re.compile(r"[ -~]{0,512}")
+# The version, of which ff is invalid; then, as group 1, the trace id, the parent id and the flags.
+_TRACEPARENT = re.compile(r"(?!ff)[0-9a-f]{2}-([0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2})(?:-|$)")
+_TRACESTATE = re.compile(r"[ -~]{0,512}")
 ContentType = Annotated[Literal["application/json"], BeforeValidator(_accept_json_media_type)]
 Tracestate = Annotated[str, Field(pattern=r"^[ -~]{0,512}$")]
 

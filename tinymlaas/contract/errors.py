@@ -46,12 +46,13 @@ class TinymlaasError(Exception):
     exit_code = 1
     retryable = False
     reason_code: ReasonCode | None = None
-    code = ""  # of those of its reasons that have none
+    code = ""  # given to each of its reasons that has no code of its own
     hints: tuple[str, ...] = ()
 
     def __init_subclass__(cls) -> None:
         """Give each error of this module a code: its `reason_code`, or else its name."""
         if cls.__module__ == __name__:
+            # The name is written with hyphens: UnknownBoard becomes unknown-board.
             cls.code = str(cls.reason_code or re.sub(r"\B(?=[A-Z])", "-", cls.__name__).lower())
 
     def __init__(self, *reasons: str) -> None:

@@ -13,8 +13,9 @@ import unicodedata
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 
-_MAX_NAME = 40
-_SPELLED = _MAX_NAME - 7  # letters spelled by number, an underscore and six digits of a digest
+_MAX_NAME_CHARS = 40
+# A transliterated name that is too long is cut to this, and gets _ and six digits of its digest.
+_MAX_PREFIX_CHARS = _MAX_NAME_CHARS - 7
 _IDENTIFIER = re.compile(r"[a-z_][a-z0-9_]{0,47}")
 
 # Headers of the C library: ISO C, POSIX, glibc, newlib, picolibc, avr-libc, and gcc's own.
@@ -75,7 +76,7 @@ def module_name(stem: str) -> str:
     name = _to_snake_case(stem)
     if not re.search("[a-z]", name) and not stem.isascii():
         name = _spell_in_ascii(stem)
-    name = name[:_MAX_NAME] or "model"
+    name = name[:_MAX_NAME_CHARS] or "model"
     return name if name[0].isalpha() else f"m_{name}"
 
 
@@ -87,8 +88,8 @@ def to_identifier(text: str) -> str:
     """
     if _IDENTIFIER.fullmatch(text):
         return text
-    if len(text) > _MAX_NAME or not any(map(str.isalnum, text)):
-        raise UsageError(f"--name {text[:80]!a}: write up to {_MAX_NAME} letters and digits")
+    if len(text) > _MAX_NAME_CHARS or not any(map(str.isalnum, text)):
+        raise UsageError(f"--name {text[:80]!a}: write up to {_MAX_NAME_CHARS} letters and digits")
     return module_name(text)
 
 
@@ -107,13 +108,15 @@ def _to_snake_case(text: str) -> str:
 def _spell_in_ascii(text: str) -> str:
     """Return `text` with each letter replaced by its base letter (a to z) or its code point."""
     name = _to_snake_case("".join(map(_transliterate, unicodedata.normalize("NFKC", text))))
-    if len(name) <= _MAX_NAME:
+    if len(name) <= _MAX_NAME_CHARS:
         return name
-    return f"{name[:_SPELLED].rstrip('_')}_{sha256(text.encode())[:6]}"
+    return f"{name[:_MAX_PREFIX_CHARS].rstrip('_')}_{sha256(text.encode())[:6]}"
 
 
 def _transliterate(character: str) -> str:
     parts = unicodedata.normalize("NFKD", character)
     plain = "".join(part for part in parts if part.isascii())
-    silent = unicodedata.category(character)[0] in "CMPZ"  # control, accent, punctuation, blank
-    return plain or ("_" if silent else f"_u{ord(character):x}_")
+    is_separator = (
+        unicodedata.category(character)[0] in "CMPZ"
+    )  # control, accent, punctuation, blank
+    return plain or ("_" if is_separator else f"_u{ord(character):x}_")

@@ -11,6 +11,7 @@ ROLLOUT = "[a-z0-9][a-z0-9-]{0,39}-[0-9]{1,9}"
 DEVICE = "[!-~]{1,120}"
 IDENTITY = "[ -~]{1,128}"  # of a pre-shared key
 LABEL_NAME = "[a-z][a-z0-9_.-]{0,62}"
+# The size of a rollout's group: a number of devices, or a percentage above 0 and up to 100.
 GROUP = r"[1-9][0-9]{0,8}|(100(\.0+)?|[1-9][0-9]?(\.[0-9]+)?|0\.0*[1-9][0-9]*)%"
 LABEL = "[a-z0-9][a-z0-9_./-]{0,62}"  # the name of a job's label
 MAX_LABEL_CHARS = 200

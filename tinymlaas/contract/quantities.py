@@ -15,14 +15,23 @@ from tinymlaas.contract.errors import UsageError
 
 T = TypeVar("T")
 
-MAX_DURATION = timedelta(days=36_500)  # from now, either way, it must be a date
-_LAST_YEAR = 9998  # the next is one only in some time zones
-_MAX_SECONDS = 4e9  # that timers take
+MAX_DURATION = timedelta(days=36_500)  # now plus or minus this is still a valid date
+_LAST_YEAR = 9998  # a time in 9999 may overflow when it is moved to another time zone
+_MAX_SECONDS = 4e9  # timers do not accept much longer waits
 _MAX_SHOWN_CHARS = 80
-_SLOWEST_CLOCK = 1000
-_FASTEST_CLOCK = 10**11
+_MIN_CLOCK_HZ = 1000
+_MAX_CLOCK_HZ = 10**11
 _QUANTITY = re.compile(r"([-+\d._]+(?:[eE][-+]?\d+)?)\s*([A-Za-z]*)")
-_SECONDS = {"": 1, "ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400, "w": 604_800}
+_SECONDS_PER_UNIT = {
+    "": 1,
+    "ms": 0.001,
+    "s": 1,
+    "m": 60,
+    "min": 60,
+    "h": 3600,
+    "d": 86_400,
+    "w": 604_800,
+}
 # The words that pydantic takes for a bool, and the value of a variable that is set to nothing.
 _ON = ("1", "on", "true", "t", "yes", "y")
 _OFF = ("0", "off", "false", "f", "no", "n", "")
@@ -44,9 +53,9 @@ def parse(read: Callable[[Any], T], value: object, what: str) -> T:
 
 def _parse_with_unit(text: str, units: Mapping[str, float], advice: str) -> float:
     """Parse a non-negative number with a unit, and return it multiplied by the unit's value."""
-    found = _QUANTITY.fullmatch(text.strip())
+    match = _QUANTITY.fullmatch(text.strip())
     try:
-        number = float(found[1].replace("_", "")) * units[found[2]] if found else -1.0
+        number = float(match[1].replace("_", "")) * units[match[2]] if match else -1.0
     except (ValueError, KeyError):
         number = -1.0
     if number < 0 or not isfinite(number):
@@ -74,8 +83,9 @@ def parse_size(value: object, *, kilo: int = 1024, exact: bool = False) -> int:
 def parse_seconds(value: object) -> float:
     """Read a time: ``90``, ``90s``, ``1.5m``, ``2h``, ``30d`` or ``4w``."""
     text = str(value.total_seconds() if isinstance(value, timedelta) else value)
-    text = text if text.rstrip().endswith("M") else text.lower()  # M is also mega, and months
-    number = _parse_with_unit(text, _SECONDS, "write a time as in 30s, 1.5m, 2h or 30d")
+    # A capital M may mean months or mega, so it is not read as minutes, and is refused below.
+    text = text if text.rstrip().endswith("M") else text.lower()
+    number = _parse_with_unit(text, _SECONDS_PER_UNIT, "write a time as in 30s, 1.5m, 2h or 30d")
     if number > _MAX_SECONDS:
         raise ValueError(f"that is more than {MAX_DURATION.days:,} days")
     return number
@@ -90,16 +100,16 @@ def parse_positive_seconds(value: object) -> float:
 
 def parse_duration(value: object) -> timedelta:
     """Parse a duration such as ``30d`` into a `timedelta` that can be added to a date."""
-    if (found := timedelta(seconds=parse_seconds(value))) > MAX_DURATION:
+    if (duration := timedelta(seconds=parse_seconds(value))) > MAX_DURATION:
         raise ValueError(f"that is more than {MAX_DURATION.days:,} days")
-    return found
+    return duration
 
 
 def parse_age(text: str) -> timedelta:
     """Parse the age or lifetime of a key or file. It needs a unit: ``30`` hardly means seconds."""
-    if (found := parse_duration(text)) and not text.rstrip()[-1].isalpha():
+    if (age := parse_duration(text)) and not text.rstrip()[-1].isalpha():
         raise ValueError(f"say the unit, as in {text.strip()}d for days")
-    return found
+    return age
 
 
 def parse_deadline(value: object) -> datetime | timedelta | None:
@@ -143,9 +153,9 @@ def parse_clock_hertz(value: object) -> int:
     scales = {"": 1, "k": 1e3, "m": 1e6, "g": 1e9}
     units = {f"{prefix}{unit}": scale for prefix, scale in scales.items() for unit in ("", "hz")}
     number = round(_parse_with_unit(str(value).lower(), units, advice))
-    if 0 < number < _SLOWEST_CLOCK:
+    if 0 < number < _MIN_CLOCK_HZ:
         raise ValueError(f"that is {number} Hz; did you mean {number}MHz?")
-    if not 0 < number <= _FASTEST_CLOCK:
+    if not 0 < number <= _MAX_CLOCK_HZ:
         raise ValueError(advice)
     return number
 

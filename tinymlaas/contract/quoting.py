@@ -20,7 +20,8 @@ def format_message(template: str, /, **fields: object) -> str:
     The value of an option is quoted as one word, so that the option can be pasted into a shell.
     """
     parts = [part.format(**fields) for part in _OPTION_WITH_FIELD.split(template)]
-    parts[2::3] = map(quote_argument, parts[2::3])  # each follows some text and a flag
+    # The split gives text, flag, value, text, flag, value and so on. Only the values are quoted.
+    parts[2::3] = map(quote_argument, parts[2::3])
     return escape_controls("".join(parts))
 
 

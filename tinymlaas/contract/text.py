@@ -62,6 +62,7 @@ def looks_like_cp1252(data: bytes) -> bool:
     with contextlib.suppress(UnicodeError):
         decode_with_encoding(data, None)
         return False
+    # A zero, a byte that Windows-1252 does not define, or three non-ASCII bytes in a row.
     if re.search(rb"[\0\x81\x8d\x8f\x90\x9d]|[\x80-\xff]{3}", data):
         return False
     return 2 * len(re.findall(rb"[\x80-\xff]", data)) <= len(re.findall(rb"[A-Za-z]", data))

@@ -20,12 +20,13 @@ MAX_TRUSTED_BYTES = (
     8 * 1024 * 1024
 )  # limit between scheduler and workers: a task contains a model's summary
 MAX_DEPTH = 24
-# In a client's request. Validation makes an error of each wrong value, and of each field that an
-# object lacks. The largest request has 4,096 classes, each as an identifier and a name.
+# Limits for a client's request. They bound the work of validation, which makes an error for each
+# wrong value and for each missing field. The largest valid request has 4,096 classes, each as an
+# identifier and a name.
 MAX_VALUES = 16_384
 MAX_OBJECTS = 256
-_SHOWN = 80
-_LISTED = 3
+_MAX_SHOWN_CHARS = 80
+_MAX_LISTED_ERRORS = 3
 
 M = TypeVar("M", bound=Model)
 
@@ -174,6 +175,7 @@ def _to_float(text: str) -> float:
 
 
 def _check_depth(value: Any) -> None:
+    """Raise if parsed JSON is nested too deeply. It goes level by level, without recursion."""
     level = [value] if isinstance(value, dict | list) else []
     for _ in range(MAX_DEPTH):
         inner = (each.values() if isinstance(each, dict) else each for each in level)
@@ -189,17 +191,22 @@ def _nesting_error() -> MalformedMessage:
 
 def format_error(error: ValidationError) -> str:
     """Format the first few errors of a pydantic validation as one line, without the input."""
-    found = error.errors(include_url=False, include_context=False, include_input=False)
-    # pydantic calls a tuple too short if it is so without its faulty items.
-    parents = {fault["loc"][:at] for fault in found for at in range(len(fault["loc"]))}
-    found = [each for each in found if each["type"] != "too_short" or each["loc"] not in parents]
-    return format_error_list([(fault["loc"], fault["msg"]) for fault in found])
+    faults = error.errors(include_url=False, include_context=False, include_input=False)
+    # pydantic does not count a tuple's faulty items, so it may also call the tuple too short. That
+    # misleading error is dropped.
+    parents = {fault["loc"][:at] for fault in faults for at in range(len(fault["loc"]))}
+    faults = [each for each in faults if each["type"] != "too_short" or each["loc"] not in parents]
+    return format_error_list([(fault["loc"], fault["msg"]) for fault in faults])
 
 
 def format_error_list(faults: list[tuple[tuple[int | str, ...], str]]) -> str:
     """Format the first few validation errors, each a location and a message, as one line."""
-    listed = [_format_field_error(*fault) for fault in faults[:_LISTED]]
-    more = f" (and {len(faults) - _LISTED} more)" if len(faults) > _LISTED else ""
+    listed = [_format_field_error(*fault) for fault in faults[:_MAX_LISTED_ERRORS]]
+    more = (
+        f" (and {len(faults) - _MAX_LISTED_ERRORS} more)"
+        if len(faults) > _MAX_LISTED_ERRORS
+        else ""
+    )
     return "; ".join(listed) + more
 
 
@@ -209,6 +216,6 @@ def _format_field_error(place: tuple[int | str, ...], message: str) -> str:
     return f"{where}: {_truncate(message, 200)}" if where else _truncate(message, 200)
 
 
-def _truncate(text: str, limit: int = _SHOWN) -> str:
+def _truncate(text: str, limit: int = _MAX_SHOWN_CHARS) -> str:
     folded = one_line(text)
     return folded if len(folded) <= limit else folded[: limit - 1] + "…"

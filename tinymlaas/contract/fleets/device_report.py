@@ -34,14 +34,23 @@ TEXTS = (
 """The texts of a report in their order, named as in `DeviceFacts`."""
 
 _MAGIC = b"TMLS"
+# A report ends with its HMAC-SHA256, cut to this length.
 _TAG_BYTES = 16
-_HEAD = struct.Struct("<4s8I6BH")
+# The magic, the two parts of the report's `number`, the fields of `DeviceReport` from `arena_bytes`
+# to `attempts`, and the lengths of the keys and of the state.
+_HEADER = struct.Struct("<4s8I6BH")
+# The fields of `DeviceState` from `phase` to `keys_version`.
 _STATE = struct.Struct("<4B4I")
+# The size of `struct tinymlaas_counters`, which begins with the module's version.
 _COUNTERS_BYTES = 84
 CODE_ID_BYTES = 32
+# `struct tinymlaas_comparison`. Unpacked, 0 to 7 are single integers, 8 is the step, 9 to 56 are
+# three histograms of 16 classes, and 57 to 76 are four rows of five `Moments`.
 _COMPARISON = struct.Struct("<I5H2Bf48H20f")
+# Two flags in a comparison's `state`.
 _COMPARING = 1
 _NO_ROOM = 2
+# Nearly the largest float32. It replaces a device's infinities and NaNs.
 _MAX_FLOAT = 3e38
 
 
@@ -81,7 +90,9 @@ class DeviceReport:
     """
 
     data: bytes
+    # The sequence number of the device's journal, and its count of reports.
     number: tuple[int, int]
+    # The fields from here to `attempts` must stay in the order of `_HEADER`.
     arena_bytes: int
     slot_bytes: int
     stack_bytes: int
@@ -166,8 +177,9 @@ def decode_state(data: bytes) -> DeviceState | None:
         return None
     counters = data[_STATE.size : end]
     version = int.from_bytes(counters[:4], "little")
-    compares = len(data) >= end + _COMPARISON.size
-    comparison = _decode_comparison(data[end:], version) if compares else None
+    has_comparison = len(data) >= end + _COMPARISON.size
+    comparison = _decode_comparison(data[end:], version) if has_comparison else None
+    # The unpacked numbers are the first fields of `DeviceState`, in their order.
     names = DeviceState.__dataclass_fields__
     numbers = dict(zip(names, _STATE.unpack_from(data), strict=False))
     return DeviceState(**numbers, version=version, counters=counters, comparison=comparison)
@@ -205,14 +217,16 @@ def decode_report(data: bytes) -> DeviceReport:
         VerificationError: it is no report.
     """
     problem = VerificationError("this is not a whole report of tinymlaas_updater_report")
-    if not (_HEAD.size < len(data) <= MAX_REPORT_BYTES and data.startswith(_MAGIC)):
+    if not (_HEADER.size < len(data) <= MAX_REPORT_BYTES and data.startswith(_MAGIC)):
         raise problem
-    _, sequence, count, *numbers, key_bytes, state_bytes = _HEAD.unpack_from(data)
-    keys_at = _HEAD.size + state_bytes
-    state = decode_state(data[_HEAD.size : keys_at])
+    _, sequence, count, *numbers, key_bytes, state_bytes = _HEADER.unpack_from(data)
+    keys_at = _HEADER.size + state_bytes
+    state = decode_state(data[_HEADER.size : keys_at])
     texts = data[keys_at + key_bytes : -_TAG_BYTES].split(b"\0", len(TEXTS))
     if state is None or len(texts) < len(TEXTS):
         raise problem
+    # The remaining numbers of the header fill the fields after `data` and `number`. What follows
+    # the last text begins with the code id.
     report = DeviceReport(
         data=data,
         number=(sequence, count),
@@ -236,6 +250,7 @@ def decode_trusted_keys(value: object) -> DeviceKeys | None:
     The value is a 4-byte little-endian version followed by 8-byte key ids. The first id is the root
     key's, and is all zeros if the device has no root key.
     """
+    # The version and the root key take 12 bytes, and 1 to 8 signing keys follow.
     if not isinstance(value, bytes) or len(value) not in range(20, 77, 8):
         return None
     root, *keys = (value[at : at + 8] for at in range(4, len(value), 8))

@@ -21,6 +21,7 @@ HEARTBEAT_SECONDS = 30.0
 """A device server writes its list of devices at least this often, or dates it ahead."""
 KEPT_SECONDS = 90 * 86_400
 """A device that is offline for this long is forgotten, unless it has a key or labels."""
+# The time of three missed heartbeats of a device server.
 ABSENT_SECONDS = 3 * HEARTBEAT_SECONDS
 BOARD_LABEL = "board"
 """The label that names the board of a device which does not report one."""

@@ -91,8 +91,10 @@ class FieldReport(Counters):
 
 def _format_share(share: float) -> str:
     """Return a percentage with as many decimals as it needs to differ from 0% and from 100%."""
-    rest = min(share, 1 - share)
-    return f"{share:.{max(0, -math.floor(math.log10(100 * rest + 1e-9))) if rest else 0}%}"
+    distance = min(share, 1 - share)  # from 0% or 100%, whichever is nearer
+    # The epsilon keeps a rounding error just below a power of ten from adding a decimal.
+    decimals = max(0, -math.floor(math.log10(100 * distance + 1e-9))) if distance else 0
+    return f"{share:.{decimals}%}"
 
 
 def _normalise_histogram(histogram: tuple[int, ...]) -> list[float]:
@@ -277,6 +279,7 @@ class Evidence(Model):
                 f" (inputs that both modules ran: {self.paired_inputs:,}; devices: "
                 f"{self.paired_devices:,})"
             )
+        # `values` is a bool, so this adds that signal once or not at all.
         signals = [*self.signals, *[Signal.VALUES] * self.values]
         passed = f"no worse in {', '.join(signals)}"
         if not set(signals) & set(ANSWER_SIGNALS):  # an older server gives that verdict too

@@ -17,8 +17,8 @@ from tinymlaas.contract.module.scales import describe_scale_change
 from tinymlaas.contract.patterns import GROUP, ROLLOUT
 
 MAX_NAMED_CLASSES = 1024
-FIRMWARE_OBJECT = 5
-_MAX_REPORTED_TEXT_CHARS = 120  # that a device reports
+FIRMWARE_OBJECT = 5  # the number of LwM2M's Firmware Update object
+_MAX_REPORTED_TEXT_CHARS = 120  # a device cuts the texts that it reports to this length
 
 
 class RolloutImage(Model):
@@ -53,12 +53,14 @@ class RolloutImage(Model):
         if self.code_id or facts.code_id:
             return self.code_id == facts.code_id
         levels = zip(self.extensions, _cpu_extension_levels(facts), strict=True)
-        return self.core == facts.core and all(needed <= there for needed, there in levels)
+        return self.core == facts.core and all(needed <= available for needed, available in levels)
 
     def may_verify_on(self, facts: DeviceFacts) -> bool:
         """Return False if a device is known not to trust the key that has signed the image."""
         keys = facts.trusted_keys
-        return keys is None or not self.signers or any(at in keys.keys for at in self.signers)
+        return (
+            keys is None or not self.signers or any(signer in keys.keys for signer in self.signers)
+        )
 
     @property
     def extensions(self) -> tuple[int, int, int]:
@@ -66,8 +68,13 @@ class RolloutImage(Model):
         return _cpu_extension_levels(self)
 
 
-def _cpu_extension_levels(of: RolloutImage | DeviceFacts) -> tuple[int, int, int]:
-    return tuple(Mve).index(of.mve), tuple(Fpu).index(of.fpu), int(of.dsp)
+def _cpu_extension_levels(image_or_device: RolloutImage | DeviceFacts) -> tuple[int, int, int]:
+    """Return the levels of MVE, FPU and DSP; a higher level includes the lower ones."""
+    return (
+        tuple(Mve).index(image_or_device.mve),
+        tuple(Fpu).index(image_or_device.fpu),
+        int(image_or_device.dsp),
+    )
 
 
 class RolloutFirmware(Model):
@@ -102,8 +109,11 @@ class RolloutFirmware(Model):
         if self._matches_version(reported):
             return ""
         release = re.escape(self.version.partition("+")[0])
-        worded = re.search(rf"(?<![0-9.]){release}(?![0-9]|[.+][0-9])", reported)
-        if reported not in ("", former) and (not self.version or (worded and not self.stated)):
+        # The release must stand in the reported text, and not as a part of a longer version.
+        names_release = re.search(rf"(?<![0-9.]){release}(?![0-9]|[.+][0-9])", reported)
+        if reported not in ("", former) and (
+            not self.version or (names_release and not self.stated)
+        ):
             return ""
         what = f"firmware {reported}" if reported else "no firmware version"
         if not self.version:
@@ -121,14 +131,20 @@ class RolloutFirmware(Model):
             return "it cannot update its firmware: it has no LwM2M object 5"
         if facts.hardware not in self.hardware:
             return f"the rollout was not started for its hardware ({facts.hardware})"
-        its = _parse_version_numbers(facts.firmware)
-        ours = _parse_version_numbers(self.version)
-        if facts.firmware not in self.replaces and (its is None or ours is None or its > ours):
+        device_version = _parse_version_numbers(facts.firmware)
+        rollout_version = _parse_version_numbers(self.version)
+        if facts.firmware not in self.replaces and (
+            device_version is None or rollout_version is None or device_version > rollout_version
+        ):
             return f"its firmware {facts.firmware} may be newer: start a new rollout to replace it"
         return ""
 
 
 def _parse_version_numbers(version: str) -> list[int] | None:
+    """Return a version such as ``v1.2+7`` as comparable numbers; None for any other form.
+
+    The release is padded with zeros to four parts, and the build follows: [1, 2, 0, 0, 7].
+    """
     if not re.fullmatch(r"[vV]?[0-9]{1,10}(\.[0-9]{1,10})*(\+[0-9]{1,10})?", version):
         return None
     release, _, build = version.lstrip("vV").partition("+")
@@ -295,16 +311,22 @@ class RolloutOrder(RolloutPlan):
         return describe_scale_change(facts.module_scales, image.scales, facts.scaled_tensors)
 
     def _interface_mismatch(self, interface: str, facts: DeviceFacts) -> str:
+        """Return why a device cannot use a module with this `interface`; empty if it can."""
         declared = facts.built_for.replace(" ", "")  # the agent ignores blanks too
         is_cut = len(facts.built_for) >= _MAX_REPORTED_TEXT_CHARS
+        # A firmware that declares * takes any interface. Of a text that the device may have cut,
+        # only the beginning is compared.
         if not interface or declared in ("*", interface[: len(declared)] if is_cut else interface):
             return ""
-        has = f"the module's inputs and outputs are {interface}"
+        module_text = f"the module's inputs and outputs are {interface}"
         if facts.built_for:
-            return f"{has}, but its firmware was built for {facts.built_for}: update that first"
+            return (
+                f"{module_text}, but its firmware was built for {facts.built_for}: "
+                "update that first"
+            )
         if self.change_interface or facts.module_interface in ("", interface):
             return ""
         return (
-            f"{has}, but the device runs a module with {facts.module_interface}: give "
+            f"{module_text}, but the device runs a module with {facts.module_interface}: give "
             "--change-interface if its firmware can use both"
         )

@@ -20,7 +20,7 @@ Library = Literal[
     "librosa", "torchaudio", "tf.signal", "tf.raw_ops", "kaldi", "python_speech_features"
 ]
 
-# With these, no sum of the fixed-point kernels overflows.
+# Within these bounds, no sum of the fixed-point kernels overflows.
 _Length = Annotated[int, WHOLE, Field(ge=4, le=4096)]
 _Bands = Annotated[int, WHOLE, Field(ge=1, le=256)]
 _Samples = Annotated[int, WHOLE, Field(ge=1, le=1 << 24)]
@@ -29,27 +29,30 @@ _Size = Annotated[float, Field(ge=0, le=1e6)]
 _Positive = Annotated[float, Field(ge=1e-9, le=1e6)]
 _Share = Annotated[float, Field(ge=0, le=1)]
 
-_COMMON = "kind sample_rate window hop low high scale offset clip layout samples continuous"
-_SPECTRUM = (
+# The keys that all kinds of features take, and those of each kind, separated by blanks.
+_COMMON_KEYS = "kind sample_rate window hop low high scale offset clip layout samples continuous"
+_SPECTRUM_KEYS = (
     "like fft window_function periodic center pad preemphasis power log log_floor log_offset "
     "top_db relative arithmetic normalize full_scale subtract_mean deltas delta_window delta_axis "
     "mean std"
 )
-_MEL = f"{_SPECTRUM} bands mel_scale mel_norm remove_dc"
-_KEYS = {
-    "spectrogram": _SPECTRUM,
-    "log-mel": _MEL,
-    "mfcc": f"{_MEL} coefficients lifter energy energy_floor",
+_MEL_KEYS = f"{_SPECTRUM_KEYS} bands mel_scale mel_norm remove_dc"
+_KEYS_BY_KIND = {
+    "spectrogram": _SPECTRUM_KEYS,
+    "log-mel": _MEL_KEYS,
+    "mfcc": f"{_MEL_KEYS} coefficients lifter energy energy_floor",
     "micro": "bands smoothing_bits even_smoothing odd_smoothing min_signal_remaining pcan "
     "pcan_strength pcan_offset gain_bits scale_shift tables arithmetic mean std",
     "motion": "fft axes resolution log_floor arithmetic",
 }
+# The libraries that each kind may be `like`.
 _LIBRARIES = {
     "spectrogram": ("librosa", "torchaudio", "tf.signal", "tf.raw_ops"),
     "log-mel": ("librosa", "torchaudio", "tf.signal", "kaldi", "python_speech_features"),
     "mfcc": get_args(Library),
 }
-_REQUIRED = {
+# This table and the next are indexed by the library, or by the kind if it has no library.
+_REQUIRED_KEYS = {
     "tf.raw_ops": ("window", "hop"),
     "tf.signal": ("window", "hop"),
     "motion": ("window", "axes", "resolution"),
@@ -73,17 +76,18 @@ _DEFAULTS: dict[str, dict[str, Any]] = {
     },
     "motion": {"log": "log10", "log_floor": 1e-10},
 }
-_MFCCS = {
+_DEFAULT_COEFFICIENTS = {
     "librosa": 20,
     "torchaudio": 40,
     "tf.raw_ops": 13,
     "kaldi": 13,
     "python_speech_features": 13,
 }
+# The libraries whose MFCC have a lifter and an energy coefficient by default.
 _LIFTERED = ("kaldi", "python_speech_features")
 # The last two are the epsilons of float32 and float64.
 _LOG_FLOORS = {"tf.raw_ops": 1e-12, "kaldi": 2.0**-23, "python_speech_features": 2.0**-52}
-_WHOLE_CLIP = ("center", "top_db", "relative", "normalize", "subtract_mean")
+_KEYS_NEEDING_WHOLE_CLIP = ("center", "top_db", "relative", "normalize", "subtract_mean")
 MOMENTS = 2
 """The features of an axis of motion before its spectrum: mean and standard deviation."""
 
@@ -158,9 +162,12 @@ class Features(Model):
     @model_validator(mode="after")
     def _check_consistency(self) -> Features:
         given = self._explicit_settings()
-        if others := sorted(given.keys() - {*_COMMON.split(), *_KEYS[self.kind].split()}):
+        if unexpected := sorted(
+            given.keys() - {*_COMMON_KEYS.split(), *_KEYS_BY_KIND[self.kind].split()}
+        ):
             raise ValueError(
-                f"{others[0]} is not a setting of the kind {self.kind}: remove it from the features"
+                f"{unexpected[0]} is not a setting of the kind {self.kind}: "
+                "remove it from the features"
             )
         libraries = _LIBRARIES.get(self.kind)
         if libraries and self.like not in libraries:
@@ -170,10 +177,10 @@ class Features(Model):
                 f"{', '.join(first)} or {last}"
             )
         if self.like != "kaldi" and (
-            others := sorted(given.keys() & {"remove_dc", "energy_floor"})
+            unexpected := sorted(given.keys() & {"remove_dc", "energy_floor"})
         ):
-            raise ValueError(f'{others[0]} needs like = "kaldi": only Kaldi features have it')
-        for key in _REQUIRED.get(self.like or self.kind, ()):
+            raise ValueError(f'{unexpected[0]} needs like = "kaldi": only Kaldi features have it')
+        for key in _REQUIRED_KEYS.get(self.like or self.kind, ()):
             if key not in given:
                 raise ValueError(
                     f"{self.like or self.kind} needs the key {key} in the features file"
@@ -192,19 +199,24 @@ class Features(Model):
         """These feature settings with all defaults filled in."""
         source = self.like or self.kind
         keys = self._defaults() | self._explicit_settings()
+        # These describe the model's input, so a `Definition` does not have them.
         for key in ("layout", "samples", "delta_axis"):
             keys.pop(key, None)
-        if isinstance(each := self.resolution, tuple):
-            alike = len(set(each)) == 1
-            keys |= {"resolution": each[0]} if alike else {"resolution": 1.0, "by_axis": each}
+        if isinstance(resolutions := self.resolution, tuple):
+            all_equal = len(set(resolutions)) == 1
+            keys |= (
+                {"resolution": resolutions[0]}
+                if all_equal
+                else {"resolution": 1.0, "by_axis": resolutions}
+            )
         window: int = keys.setdefault("window", keys.get("fft", 0))
         power_of_two = 1 << (window - 1).bit_length()
         keys.setdefault("fft", min(window, 32) if self.kind == "motion" else power_of_two)
         if (source, self.kind) == ("librosa", "spectrogram"):
             keys.setdefault("hop", window // 4)
         keys.setdefault("hop", window if self.kind == "motion" else window // 2)
-        half = self.sample_rate / 2
-        keys.setdefault("high", floor(half) if source == "torchaudio" else half)
+        nyquist = self.sample_rate / 2
+        keys.setdefault("high", floor(nyquist) if source == "torchaudio" else nyquist)
         decibels = keys.get("log", "db") == "db"
         if not keys.keys() & {"log_floor", "log_offset"}:
             if source in _LOG_FLOORS:
@@ -215,7 +227,7 @@ class Features(Model):
             keys.setdefault("top_db", 80.0)
         if self.kind == "mfcc":
             bands = keys.get("bands", Definition.bands)
-            keys.setdefault("coefficients", min(_MFCCS.get(source, bands), bands))
+            keys.setdefault("coefficients", min(_DEFAULT_COEFFICIENTS.get(source, bands), bands))
         if source == "kaldi":
             keys["frame_preemphasis"] = keys.pop("preemphasis")
         if self.kind == "spectrogram":
@@ -335,8 +347,13 @@ class Definition:
     @property
     def bins(self) -> range:
         """The bins of the FFT that are features of motion or of a spectrogram."""
-        each = self.fft / self.sample_rate
-        first, last = ceil(round(self.low * each, 6)), floor(round(self.high * each, 6))
+        bins_per_hertz = self.fft / self.sample_rate
+        # Rounding first keeps a float error from dropping a bin that lies exactly on a limit.
+        first, last = (
+            ceil(round(self.low * bins_per_hertz, 6)),
+            floor(round(self.high * bins_per_hertz, 6)),
+        )
+        # Motion leaves out bin 0, since the mean is a feature of its own.
         return range(max(first, 1) if self.kind == "motion" else first, last + 1)
 
     @property
@@ -360,6 +377,7 @@ class Definition:
         if self.center and self.like == "kaldi":
             return (samples + self.hop // 2) // self.hop if samples >= self.window else 0
         if self.like == "python_speech_features":  # it fills the last frame with zeros
+            # Negating before and after the floor division makes it round up.
             return max(-((self.window - samples - 2 * self.padding) // self.hop), 0) + 1
         return max((samples + 2 * self.padding - self.span) // self.hop + 1, 0)
 
@@ -370,19 +388,25 @@ class Definition:
 
     def fault(self) -> str | None:
         """Return a message on feature settings that contradict each other, or None."""
-        half = self.sample_rate / 2
+        nyquist = self.sample_rate / 2
         motion = self.kind == "motion"
-        whole = " and ".join(f"{key} = false" for key in _WHOLE_CLIP if getattr(self, key))
-        cuts = motion or self.like == "python_speech_features"
+        whole_clip_advice = " and ".join(
+            f"{key} = false" for key in _KEYS_NEEDING_WHOLE_CLIP if getattr(self, key)
+        )
+        window_may_exceed_fft = motion or self.like == "python_speech_features"
         lengths = {len(each) for each in (self.mean, self.std) if isinstance(each, tuple)}
+        # Pairs of a condition and its message; the first that holds is reported.
         faults = (
             (
                 not 4 <= self.window <= 4096 or self.hop < 1,
                 f"give window and hop: at this rate they would be {self.window} and {self.hop}",
             ),
-            (not cuts and self.window > self.fft, f"window is longer than fft, {self.fft}"),
+            (
+                not window_may_exceed_fft and self.window > self.fft,
+                f"window is longer than fft, {self.fft}",
+            ),
             (motion and self.fft > self.window, "fft is longer than window"),
-            (self.high > half, f"high, {self.high:g} Hz, is above half the sample rate"),
+            (self.high > nyquist, f"high, {self.high:g} Hz, is above half the sample rate"),
             (self.low >= self.high, f"low must be below high, {self.high:g} Hz"),
             (
                 (motion or self.kind == "spectrogram") and not self.bins,
@@ -419,13 +443,13 @@ class Definition:
                 'the kind "micro" is always fixed point',
             ),
             (
-                self.kind == "micro" and self.high >= half,
+                self.kind == "micro" and self.high >= nyquist,
                 'the kind "micro" needs high below half the sample rate',
             ),
             (
-                self.continuous and whole,
-                f"a stream has no whole clip to pad or to find the maximum of: set {whole}, "
-                "and train with that",
+                self.continuous and whole_clip_advice,
+                "a stream has no whole clip to pad or to find the maximum of: "
+                f"set {whole_clip_advice}, and train with that",
             ),
         )
-        return next((text for wrong, text in faults if wrong), None)
+        return next((text for is_wrong, text in faults if is_wrong), None)

@@ -6,7 +6,7 @@ from math import floor
 from typing import Any
 
 # What the libraries call the same keys.
-_NAMES = {
+_LIBRARY_NAMES = {
     "sample_rate": ("sr", "samplerate", "sample_frequency", "samp_freq"),
     "window": ("win_length", "frame_length", "window_size"),
     "hop": ("hop_length", "frame_step", "stride"),
@@ -30,13 +30,15 @@ _NAMES = {
     "energy": ("appendenergy", "use_energy"),
     "normalize": ("normalise",),
 }
-_OURS = {theirs: ours for ours, names in _NAMES.items() for theirs in names}
+_OUR_KEY_BY_LIBRARY_NAME = {
+    theirs: ours for ours, names in _LIBRARY_NAMES.items() for theirs in names
+}
 _SPELLINGS = {
     **dict.fromkeys(("logmel", "log_mel", "log mel", "fbank", "logfbank"), "log-mel"),
     "hanning": "hann",
 }
-# Their arguments whose values are written differently too.
-_PAIRS: dict[tuple[str, str | bool | None], tuple[str, Any]] = {
+# Arguments whose values differ too: a library's (name, value) maps to our (key, value).
+_TRANSLATED_PAIRS: dict[tuple[str, str | bool | None], tuple[str, Any]] = {
     ("htk", True): ("mel_scale", "htk"),
     ("htk", False): ("mel_scale", "slaney"),
     ("log_mels", True): ("log", "ln"),
@@ -59,13 +61,13 @@ _DURATIONS = {
     "kaldi": {"frame_length": ("window", 1e-3, 0.0), "frame_shift": ("hop", 1e-3, 0.0)},
     "python_speech_features": {"winlen": ("window", 1.0, 0.5), "winstep": ("hop", 1.0, 0.5)},
 }
-_USUAL_SECONDS = {"window": 0.025, "hop": 0.01}
-_LISTS = ("clip", "resolution", "mean", "std")
+_DEFAULT_SECONDS = {"window": 0.025, "hop": 0.01}
+_LIST_KEYS = ("clip", "resolution", "mean", "std")
 _MAX_NUMBER = 1e9
 
 THEIR_NAMES = (
-    *_OURS,
-    *(key for key, _ in _PAIRS),
+    *_OUR_KEY_BY_LIBRARY_NAME,
+    *(key for key, _ in _TRANSLATED_PAIRS),
     *(key for keys in _DURATIONS.values() for key in keys),
 )
 
@@ -76,34 +78,38 @@ def translate_keys(given: dict[Any, Any]) -> dict[str, Any]:
     Raises:
         ValueError: a key is given twice, or asks for what no module computes.
     """
-    spelt = [(str(key).lower().replace("-", "_"), _respell(value)) for key, value in given.items()]
-    plain = dict(_translate_argument(*each) for each in spelt)
-    like = str(plain.get("like"))
-    rate = plain.get("sample_rate")
-    orthonormal = plain.get("kind") == "mfcc" and like != "tf.signal"
-    found: dict[str, Any] = {}
-    for written, word in spelt:
-        if written == "norm" and word != "slaney" and orthonormal:
-            if word == "ortho":
+    normalised = [
+        (str(key).lower().replace("-", "_"), _respell(value)) for key, value in given.items()
+    ]
+    # The library, the rate and the kind decide how other keys are read, so they are found first.
+    first_pass = dict(_translate_argument(*each) for each in normalised)
+    like = str(first_pass.get("like"))
+    rate = first_pass.get("sample_rate")
+    orthonormal = first_pass.get("kind") == "mfcc" and like != "tf.signal"
+    translated: dict[str, Any] = {}
+    for written, written_value in normalised:
+        if written == "norm" and written_value != "slaney" and orthonormal:
+            if written_value == "ortho":
                 continue
             raise ValueError('the norm of MFCC is always "ortho"; the filters have mel_norm')
         if written == "dither":
-            if word == 0:
+            if written_value == 0:
                 continue
             raise ValueError(
                 "dither is random noise for training, which no module adds: set it to 0"
             )
-        key, value = _translate_argument(written, word)
+        key, value = _translate_argument(written, written_value)
         if written in _DURATIONS.get(like, ()):
             key, unit, rounding = _DURATIONS[like][written]
-            if _is_number(word) and _is_number(rate):
-                value = _to_count(word * unit * plain["sample_rate"], rounding)
+            if _is_number(written_value) and _is_number(rate):
+                value = _to_count(written_value * unit * first_pass["sample_rate"], rounding)
         if key == "high" and like == "kaldi" and _is_number(value) and _is_number(rate):
-            value = value if value > 0 else value + plain["sample_rate"] / 2
-        if key in found:
+            # In Kaldi, a limit of 0 or less is an offset from half the sample rate.
+            value = value if value > 0 else value + first_pass["sample_rate"] / 2
+        if key in translated:
             raise ValueError(f"{key[:80]} is given twice, once as {written[:80]}")
-        found[key] = _as_tuple(value) if key in _LISTS else value
-    return found
+        translated[key] = _as_tuple(value) if key in _LIST_KEYS else value
+    return translated
 
 
 def default_window_and_hop(like: str, rate: float) -> dict[str, int]:
@@ -112,10 +118,13 @@ def default_window_and_hop(like: str, rate: float) -> dict[str, int]:
     The result is empty unless that library defines them as durations.
     """
     durations = _DURATIONS.get(like, {}).values()
-    return {key: _to_count(_USUAL_SECONDS[key] * rate, rounding) for key, _, rounding in durations}
+    return {
+        key: _to_count(_DEFAULT_SECONDS[key] * rate, rounding) for key, _, rounding in durations
+    }
 
 
 def _to_count(exact: float, rounding: float) -> int:
+    """Add `rounding` and round down; a float error just below a whole number is removed first."""
     return floor(round(exact, 6) + rounding)
 
 
@@ -137,6 +146,6 @@ def _translate_argument(key: str, value: Any) -> tuple[str, Any]:
     """Return the features file's key and value for one argument of an audio library."""
     if key == "window" and isinstance(value, str) and value.isalpha():  # librosa's meaning
         return "window_function", value
-    if isinstance(value, str | bool | None) and (key, value) in _PAIRS:
-        return _PAIRS[key, value]
-    return _OURS.get(key, key), value
+    if isinstance(value, str | bool | None) and (key, value) in _TRANSLATED_PAIRS:
+        return _TRANSLATED_PAIRS[key, value]
+    return _OUR_KEY_BY_LIBRARY_NAME.get(key, key), value

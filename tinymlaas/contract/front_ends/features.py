@@ -15,7 +15,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, image_schema
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 
-_FED = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16)
+_INPUT_DTYPES = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16)
 
 
 def parse_features(keys: object) -> Features | ImageFeatures:
@@ -95,54 +95,60 @@ class FrontEnd(Model):
     @property
     def strides(self) -> tuple[int, int, int]:
         """The strides of frame, delta order and feature in the network's input, in elements."""
-        found = self.features.definition
+        definition = self.features.definition
         frames = self.frames
         axis = self.features.delta_axis
-        planes = 1 + found.deltas
-        plane = found.width // planes
+        # A plane holds the features themselves, or one order of their deltas.
+        planes = 1 + definition.deltas
+        plane = definition.width // planes
         bands_first = self.features.layout == "bands-first"
         if axis == "last":
-            return (planes, 1, frames * planes) if bands_first else (found.width, 1, planes)
+            return (planes, 1, frames * planes) if bands_first else (definition.width, 1, planes)
         if bands_first:
             return 1, plane * frames, frames
-        return (plane, plane * frames, 1) if axis == "first" else (found.width, plane, 1)
+        return (plane, plane * frames, 1) if axis == "first" else (definition.width, plane, 1)
 
     @property
     def work(self) -> int:
         """The approximate number of multiplications in one call of the feature extraction."""
-        found = self.features.definition
-        points = max(found.fft, 2 * found.window if found.kind == "motion" else 0) * found.axes
-        # a stage takes about half its radix for each point
-        left = found.fft
-        each = 4
-        for factor in range(2, found.fft + 1):
-            while left % factor == 0:
-                left = left // factor
-                each = each + (factor + 1) // 2
-        return self.frames * points * each
+        definition = self.features.definition
+        points = (
+            max(definition.fft, 2 * definition.window if definition.kind == "motion" else 0)
+            * definition.axes
+        )
+        # The FFT has a stage for each prime factor of its size. A stage takes about half that
+        # factor in multiplications for each point.
+        unfactored = definition.fft
+        work_per_point = 4
+        for factor in range(2, definition.fft + 1):
+            while unfactored % factor == 0:
+                unfactored = unfactored // factor
+                work_per_point = work_per_point + (factor + 1) // 2
+        return self.frames * points * work_per_point
 
     @property
     def input(self) -> TensorSpec:
         """The module's input tensor: the sensor's raw int16 samples."""
-        found = self.features.definition
-        motion = found.kind == "motion"
+        definition = self.features.definition
+        motion = definition.kind == "motion"
         return TensorSpec(
             name="motion" if motion else "audio",
-            shape=(1, self.samples, found.axes) if motion else (1, self.samples),
+            shape=(1, self.samples, definition.axes) if motion else (1, self.samples),
             dtype=DType.INT16,
-            quantization=Quantization(scale=found.resolution, zero_point=0),
+            quantization=Quantization(scale=definition.resolution, zero_point=0),
         )
 
     @property
     def described(self) -> str:
         """A sentence for the user on the samples the module takes and the features it computes."""
         features = self.features
-        found = self.features.definition
+        definition = self.features.definition
         new = "new " if self.continuous else ""
         return (
             f"the module takes {self.samples:,} {new}int16 samples at "
-            f"{found.sample_rate:,g} Hz and computes {self.frames} × {found.width} {found.kind} "
-            f"features{f' like {found.like}' if found.like else ''}, in "
+            f"{definition.sample_rate:,g} Hz and computes "
+            f"{self.frames} × {definition.width} {definition.kind} "
+            f"features{f' like {definition.like}' if definition.like else ''}, in "
             f"{'fixed point' if features.arithmetic == 'fixed' else 'float'}"
         )
 
@@ -163,31 +169,31 @@ def front_end(features: Features, feeds: TensorSpec, *, continuous: bool, fpu: b
     Raises:
         UsageError: the features cannot fill that input.
     """
-    found = features.definition
+    definition = features.definition
     name = f"the model's input '{feeds.name[:80]}', {'×'.join(map(str, feeds.shape))},"
-    if feeds.dtype not in _FED:
+    if feeds.dtype not in _INPUT_DTYPES:
         raise UsageError(f"features: {name} is {feeds.dtype}, not float32, int8, uint8 or int16")
-    frames = feeds.size // found.width
-    axis, plane = _delta_axis(features, feeds, name)
-    width = found.width if plane is feeds else found.plane
+    frames = feeds.size // definition.width
+    axis, plane_spec = _delta_axis(features, feeds, name)
+    width = definition.width if plane_spec is feeds else definition.plane
     settled: dict[str, Any] = {
         "delta_axis": axis,
-        "layout": _infer_input_layout(features, plane, width, name),
+        "layout": _infer_input_layout(features, plane_spec, width, name),
         "continuous": continuous if features.continuous is None else features.continuous,
-        "arithmetic": features.arithmetic or (found.arithmetic if fpu else "fixed"),
+        "arithmetic": features.arithmetic or (definition.arithmetic if fpu else "fixed"),
     }
-    found = features.model_copy(update=settled).definition
-    if fault := found.fault():
+    definition = features.model_copy(update=settled).definition
+    if fault := definition.fault():
         raise UsageError(f"features: {fault}")
     # Only a stated length shows that several axes are meant to count consecutive frames.
-    if features.samples is None or found.frames(features.samples) != frames:
-        _reject_extra_axes(plane, width, settled["layout"], name)
-    if frames < found.fewest_frames:
+    if features.samples is None or definition.frames(features.samples) != frames:
+        _reject_extra_axes(plane_spec, width, settled["layout"], name)
+    if frames < definition.fewest_frames:
         raise UsageError(
             f"features: {name} has {frames} frames, and librosa's deltas need delta_window, "
-            f"{found.delta_window}"
+            f"{definition.delta_window}"
         )
-    settled["samples"] = _samples_per_clip(found, frames, features.samples, name)
+    settled["samples"] = _samples_per_clip(definition, frames, features.samples, name)
     return FrontEnd(features=features.model_copy(update=settled), frames=frames, feeds=feeds)
 
 
@@ -220,27 +226,33 @@ def _delta_axis(features: Features, feeds: TensorSpec, name: str) -> tuple[str |
             f"features: {name} does not hold {planes} planes of {features.definition.plane} "
             f"features on its {axis} axis"
         )
-    rest = (
+    plane_shape = (
         (sizes[1:] if axis == "first" else sizes[:-1]) if len(sizes) > 2 else [feeds.size // planes]
     )
-    return axis, feeds.model_copy(update={"shape": tuple(rest)})
+    return axis, feeds.model_copy(update={"shape": tuple(plane_shape)})
 
 
 def _infer_input_layout(features: Features, feeds: TensorSpec, width: int, name: str) -> str:
+    """Return whether the input `feeds` is "frames-first" or "bands-first".
+
+    A frame has `width` features. `name` describes the input in the UsageError that is raised if no
+    layout fits, or if the user must choose one.
+    """
     sizes = [size for size in feeds.shape if size != 1]
     if not feeds.size or feeds.size % width:
         fits = []
     elif len(sizes) < 2 or feeds.size == width:
         fits = ["frames-first", "bands-first"]
     else:
+        # A frame's features fill the last axes or the first ones: their sizes multiply to `width`.
         ends = (("frames-first", sizes[::-1]), ("bands-first", sizes))
         fits = [layout for layout, end in ends if width in accumulate(end, mul)]
     if not fits or features.layout not in (None, *fits):
         how = f", {features.layout}" if features.layout else ""
         raise UsageError(f"features: {name} does not hold frames of {width} features{how}")
     # These two return bands first and `compute_features` frames first: either may have been used.
-    open_ = features.like in ("librosa", "torchaudio") and feeds.size > width > 1
-    if len(fits) > 1 and open_ and features.layout is None:
+    may_be_either = features.like in ("librosa", "torchaudio") and feeds.size > width > 1
+    if len(fits) > 1 and may_be_either and features.layout is None:
         raise UsageError(
             f'features: {name} can be read in two ways: set layout = "bands-first", as '
             f'{features.like} returns them, or "frames-first"'
@@ -263,22 +275,29 @@ def _reject_extra_axes(feeds: TensorSpec, width: int, layout: str, name: str) ->
         )
 
 
-def _samples_per_clip(found: Definition, frames: int, given: int | None, name: str) -> int:
+def _samples_per_clip(definition: Definition, frames: int, given: int | None, name: str) -> int:
     """Return the samples per clip that give `frames` frames, preferring whole seconds."""
-    if found.continuous:
-        samples = frames * found.hop
+    if definition.continuous:
+        samples = frames * definition.hop
     else:
-        least = max((frames - 1) * found.hop + found.span - 2 * found.padding, 1)
-        # Libraries that pad their last frame need fewer samples, so the second below may fit too.
-        near = (floor(least / found.sample_rate), ceil(least / found.sample_rate))
-        seconds = [round(each * found.sample_rate) for each in near if each]
-        whole = [each for each in seconds if found.frames(each) == frames]
-        samples = given or (whole[0] if whole and found.kind != "motion" and frames > 1 else least)
-    if found.frames(samples) != frames:
+        needed = max((frames - 1) * definition.hop + definition.span - 2 * definition.padding, 1)
+        # Libraries that pad their last frame need fewer samples, so rounding down may fit too.
+        nearest_seconds = (
+            floor(needed / definition.sample_rate),
+            ceil(needed / definition.sample_rate),
+        )
+        whole_second_lengths = [
+            round(each * definition.sample_rate) for each in nearest_seconds if each
+        ]
+        fitting = [each for each in whole_second_lengths if definition.frames(each) == frames]
+        samples = given or (
+            fitting[0] if fitting and definition.kind != "motion" and frames > 1 else needed
+        )
+    if definition.frames(samples) != frames:
         raise UsageError(
-            f"features: {samples:,} samples give {found.frames(samples):,} frames, but {name} "
+            f"features: {samples:,} samples give {definition.frames(samples):,} frames, but {name} "
             f"takes {frames:,}: change samples or hop"
         )
-    if samples * found.axes > 1 << 24:
+    if samples * definition.axes > 1 << 24:
         raise UsageError(f"features: {name} would take {samples:,} samples: make hop smaller")
     return samples

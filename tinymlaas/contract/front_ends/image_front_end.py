@@ -13,11 +13,11 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 
 FRAME_POINTER_BYTES = 32
 """The arena bytes reserved before the frame. They are zero, or point to an external frame."""
-_FED = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16)
+_INPUT_DTYPES = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16)
 _LAYOUTS = ("channels-last", "channels-first")
 _MAX_SIDE = 4096
 _WORK = {"nearest": 4, "bilinear": 20}  # the cost of one input value, in multiplications
-_NOTABLE = 0.1  # a mismatch beyond this share of the pixels' range is reported
+_RANGE_TOLERANCE = 0.1  # a mismatch beyond this share of the pixels' range is reported
 
 
 def image_schema() -> dict[str, Any]:
@@ -81,11 +81,11 @@ class ImageFrontEnd(Model):
     def described(self) -> str:
         """A note for the user on how a frame is converted, with a warning on bad scaling."""
         keys = self.features
-        down, along = keys.spans
+        vertical, horizontal = keys.spans
         read = "all of it"
-        if (down.read, along.read) != (keys.height, keys.width):
-            read = f"its middle {along.read}×{down.read} pixels"
-        bordered = (down.filled, along.filled) != (keys.input_height, keys.input_width)
+        if (vertical.read, horizontal.read) != (keys.height, keys.width):
+            read = f"its middle {horizontal.read}×{vertical.read} pixels"
+        bordered = (vertical.filled, horizontal.filled) != (keys.input_height, keys.input_width)
         return (
             f"the module takes a frame of {keys.width}×{keys.height} {keys.format} pixels, and "
             f"makes the model's {keys.input_width}×{keys.input_height} {keys.channels} input from "
@@ -96,26 +96,34 @@ class ImageFrontEnd(Model):
     def _pixel_range_warning(self) -> str:
         """Return a remark if the scaled pixels overflow the input's range, or use little of it."""
         keys = self.features
-        steps = self.feeds.quantization
+        quantization = self.feeds.quantization
         if self.feeds.dtype is DType.FLOAT32:
             return ""
-        count = 1 << 8 * self.feeds.dtype.itemsize
-        first = 0 if self.feeds.dtype is DType.UINT8 else -count // 2
-        scale, zero = (steps.scale, steps.zero_point) if steps else (1, 0)
-        least, most = (first - zero) * scale, (first + count - 1 - zero) * scale
-        ends = [
-            (pixel - keys.mean[at % len(keys.mean)]) / keys.deviation[at % len(keys.deviation)]
-            for at in range(keys.depth)
+        levels = 1 << (8 * self.feeds.dtype.itemsize)
+        min_integer = 0 if self.feeds.dtype is DType.UINT8 else -levels // 2
+        scale, zero_point = (
+            (quantization.scale, quantization.zero_point) if quantization else (1, 0)
+        )
+        input_min, input_max = (
+            (min_integer - zero_point) * scale,
+            (min_integer + levels - 1 - zero_point) * scale,
+        )
+        # Mean and deviation each have one number for all channels, or one for each.
+        black_and_white = [
+            (pixel - keys.mean[channel % len(keys.mean)])
+            / keys.deviation[channel % len(keys.deviation)]
+            for channel in range(keys.depth)
             for pixel in (0, 255)
         ]
-        low, high = min(ends), max(ends)
-        clipped = max(least - low, high - most) > _NOTABLE * (high - low)
-        coarse = (high - low) / scale < 255 * (1 - 2 * _NOTABLE)
+        low, high = min(black_and_white), max(black_and_white)
+        clipped = max(input_min - low, high - input_max) > _RANGE_TOLERANCE * (high - low)
+        # The input has clearly fewer integer steps between black and white than a pixel's 255.
+        coarse = (high - low) / scale < 255 * (1 - 2 * _RANGE_TOLERANCE)
         if not clipped and not coarse:
             return ""
         return (
             f"; check mean and deviation: they give values from {low:.3g} to {high:.3g}, but the "
-            f"model's input holds {least:.3g} to {most:.3g}"
+            f"model's input holds {input_min:.3g} to {input_max:.3g}"
         )
 
 
@@ -126,12 +134,12 @@ def image_front_end(features: ImageFeatures, feeds: TensorSpec) -> ImageFrontEnd
         UsageError: the input is no such image, or can be read as two.
     """
     name = f"the model's input '{feeds.name[:80]}', {'×'.join(map(str, feeds.shape))},"
-    if feeds.dtype not in _FED:
+    if feeds.dtype not in _INPUT_DTYPES:
         raise UsageError(f"features: {name} is {feeds.dtype}, not float32, int8, uint8 or int16")
-    readings = (
+    interpretations = (
         _fitting_layouts(features, feeds) if features.input_width else sizes_by_layout(feeds.shape)
     )
-    if not readings:
+    if not interpretations:
         if features.input_width:
             raise UsageError(
                 f"features: {name} is no image that is {features.input_width} pixels wide and "
@@ -143,16 +151,17 @@ def image_front_end(features: ImageFeatures, feeds: TensorSpec) -> ImageFrontEnd
         )
     fitting = [
         (layout, (height, width, depth))
-        for layout, (height, width, depth) in readings.items()
+        for layout, (height, width, depth) in interpretations.items()
         if features.layout in (None, layout) and (not features.channels or features.depth == depth)
     ]
     if not fitting:
-        layout, (_, _, depth) = next(iter(readings.items()))
+        layout, (_, _, depth) = next(iter(interpretations.items()))
         raise UsageError(
             f"features: {name} is {layout} with {'one channel' if depth == 1 else 'three'}: change "
             "layout and channels, or leave them out"
         )
     layout, (height, width, depth) = fitting[0]
+    # With one channel, both layouts are the same, so that is no ambiguity.
     if any(each != (height, width, 1) for _, each in fitting[1:]):
         raise UsageError(
             f'features: {name} can be read in two ways: set layout = "channels-last" or '
@@ -179,19 +188,19 @@ def sizes_by_layout(shape: tuple[int, ...]) -> dict[str, tuple[int, int, int]]:
         return {}
     if len(sizes) == 2:
         return dict.fromkeys(_LAYOUTS, (sizes[0], sizes[1], 1))
-    found = {}
+    by_layout = {}
     if len(sizes) == 3 and sizes[2] == 3:
-        found["channels-last"] = (sizes[0], sizes[1], 3)
+        by_layout["channels-last"] = (sizes[0], sizes[1], 3)
     if len(sizes) == 3 and sizes[0] == 3:
-        found["channels-first"] = (sizes[1], sizes[2], 3)
-    return found
+        by_layout["channels-first"] = (sizes[1], sizes[2], 3)
+    return by_layout
 
 
 def _fitting_layouts(features: ImageFeatures, feeds: TensorSpec) -> dict[str, tuple[int, int, int]]:
     """Return the layouts in which `feeds` is an image of the stated size, perhaps flattened."""
     size = features.input_height or 0, features.input_width or 0
-    depth, left = divmod(feeds.size, prod(size))
-    if left or depth not in (1, 3):
+    depth, remainder = divmod(feeds.size, prod(size))
+    if remainder or depth not in (1, 3):
         return {}
     sizes = [each for each in feeds.shape if each != 1]
     orders = zip(_LAYOUTS, ((*size, depth), (depth, *size)), strict=True)

@@ -18,7 +18,7 @@ _Mean = Annotated[float, Field(ge=-1e6, le=1e6)]
 _Deviation = Annotated[float, Field(ge=1e-6, le=1e6)]
 
 _PIXEL_BYTES = {"grey": 1, "rgb888": 3, "bgr888": 3}  # all others have 2
-_KEYS = {"std": "deviation", "pixel_format": "format"}
+_KEY_ALIASES = {"std": "deviation", "pixel_format": "format"}
 _GREY = dict.fromkeys(("gray", "grayscale", "greyscale"), "grey")
 _SPELLINGS = {
     "format": {
@@ -71,19 +71,20 @@ class ImageFeatures(Model):
     def _translate_library_keys(cls, given: Any) -> Any:
         if not isinstance(given, dict):
             return given
-        found: dict[str, Any] = {}
+        translated: dict[str, Any] = {}
         for written, value in given.items():
             spelt = str(written).lower().replace("-", "_")
-            key = _KEYS.get(spelt, spelt)
-            if key in found:
+            key = _KEY_ALIASES.get(spelt, spelt)
+            if key in translated:
                 raise ValueError(f"{key[:80]} is given twice, once as {str(written)[:80]}")
-            found[key] = _normalise_value(key, value)
-        if "deviation" not in found and found.keys() <= cls.model_fields.keys():
+            translated[key] = _normalise_value(key, value)
+        # If a key is unknown, it may be a misspelt deviation, and pydantic reports that instead.
+        if "deviation" not in translated and translated.keys() <= cls.model_fields.keys():
             raise ValueError(
                 "say how pixels were scaled for training: deviation = 255 gives 0 to 1, mean = "
                 "127.5 and deviation = 127.5 give -1 to 1, and deviation = 1 leaves 0 to 255"
             )
-        return found
+        return translated
 
     @model_validator(mode="after")
     def _check_consistency(self) -> ImageFeatures:
@@ -145,18 +146,23 @@ class ImageFeatures(Model):
     def spans(self) -> tuple[Span, Span]:
         """How the frame maps onto the model's input: vertically, then horizontally."""
         frame = self.height, self.width
-        whole = self.input_height or self.height, self.input_width or self.width
+        model_input = self.input_height or self.height, self.input_width or self.width
         read = frame
-        filled = whole
+        filled = model_input
         if self.resize == "crop":
-            read = _fit_keeping_aspect_ratio(frame, whole)
+            read = _fit_keeping_aspect_ratio(frame, model_input)
         elif self.resize == "letterbox":
-            filled = _fit_keeping_aspect_ratio(whole, frame)
-        down, along = (
-            Span((frame[at] - read[at]) // 2, read[at], (whole[at] - filled[at]) // 2, filled[at])
-            for at in (0, 1)
+            filled = _fit_keeping_aspect_ratio(model_input, frame)
+        vertical, horizontal = (
+            Span(
+                (frame[axis] - read[axis]) // 2,
+                read[axis],
+                (model_input[axis] - filled[axis]) // 2,
+                filled[axis],
+            )
+            for axis in (0, 1)
         )
-        return down, along
+        return vertical, horizontal
 
 
 @dataclass(frozen=True)
@@ -195,8 +201,9 @@ def _normalise_value(key: str, value: Any) -> Any:
     return _SPELLINGS.get(key, {}).get(word, word)
 
 
-def _fit_keeping_aspect_ratio(room: tuple[int, int], like: tuple[int, int]) -> tuple[int, int]:
-    """Return the largest size in `room` with the proportions of `like`, in whole pixels."""
-    if room[0] * like[1] <= room[1] * like[0]:
-        return room[0], max((2 * room[0] * like[1] + like[0]) // (2 * like[0]), 1)
-    return max((2 * room[1] * like[0] + like[1]) // (2 * like[1]), 1), room[1]
+def _fit_keeping_aspect_ratio(bounds: tuple[int, int], shape: tuple[int, int]) -> tuple[int, int]:
+    """Return the largest (height, width) within `bounds` that has the proportions of `shape`."""
+    # One side fills its bound. For the other, (2a + b) // 2b is a / b rounded to the nearest pixel.
+    if bounds[0] * shape[1] <= bounds[1] * shape[0]:
+        return bounds[0], max((2 * bounds[0] * shape[1] + shape[0]) // (2 * shape[0]), 1)
+    return max((2 * bounds[1] * shape[0] + shape[1]) // (2 * shape[1]), 1), bounds[1]

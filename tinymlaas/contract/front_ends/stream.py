@@ -70,7 +70,7 @@ class Window(Model):
     @property
     def hops(self) -> int:
         """The number of calls of the streaming module that fill its window."""
-        return -(-self.length // self.hop)
+        return -(-self.length // self.hop)  # rounded up
 
 
 class Stream(Model):
@@ -202,14 +202,15 @@ def window_of(stream: Stream | None, front_end: AnyFrontEnd | None) -> Window | 
     """Return a module's sliding input window; with feature extraction, in sensor samples."""
     window = stream.window if stream else None
     if front_end is not None and front_end.continuous:
-        found = front_end.features.definition
+        definition = front_end.features.definition
         frames = front_end.frames
         if window is not None:
             frames = frames * window.length // window.hop
-        length = max((frames - 1) * found.hop + found.span, front_end.samples)
+        length = max((frames - 1) * definition.hop + definition.span, front_end.samples)
         return Window(inputs=(0,), axis=1, length=length, hop=front_end.samples)
     if stream is None or window is None or front_end is not None:
         return None
+    # The module has no inputs for the state, so the model's positions are mapped to its own.
     return window.model_copy(update={"inputs": tuple(map(stream.given.index, window.inputs))})
 
 

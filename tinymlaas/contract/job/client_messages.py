@@ -52,6 +52,7 @@ class JobState(StrEnum):
         return self in (JobState.FAILED, JobState.QUARANTINED)
 
 
+# Newer order fields that an older scheduler may ignore. See `ExtendedEvent` for how they are sent.
 _NEWER_IN_ORDER: Fields = {
     "device": {"timing": True, "flash": True},
     "labels": True,

@@ -87,11 +87,12 @@ def _parse_states(given: Iterable[str] | str) -> tuple[JobState, ...]:
 def _parse_time(value: When, now: datetime) -> datetime:
     if isinstance(value, str):
         value = _parse_time_text(value.strip())
-    found = now - value if isinstance(value, timedelta) else value
-    if found.tzinfo is None:
+    time = now - value if isinstance(value, timedelta) else value
+    if time.tzinfo is None:
         raise ValueError("say the time zone, as in 2026-01-31T12:00:00Z")
-    year = min(max(found.year, _YEARS[0]), _YEARS[-1])  # no job ends outside these
-    return found.astimezone(UTC) if year == found.year else datetime(year, 1, 1, tzinfo=UTC)
+    # No job ends outside these years. A time is clamped, since converting it to UTC could overflow.
+    year = min(max(time.year, _YEARS[0]), _YEARS[-1])
+    return time.astimezone(UTC) if year == time.year else datetime(year, 1, 1, tzinfo=UTC)
 
 
 def _parse_time_text(text: str) -> datetime | timedelta:

@@ -68,28 +68,32 @@ class Inspection(CodedModel):
         if summary.stream is not None and features.continuous is False:
             raise UsageError("features: a stream is continuous: take out continuous = false")
         # Variables are how converters keep a stream's state; an LSTM may well see whole clips.
-        variables = any(use.name == "ASSIGN_VARIABLE" for use in summary.operators)
-        made = front_end(
+        has_variables = any(use.name == "ASSIGN_VARIABLE" for use in summary.operators)
+        extraction = front_end(
             features,
             summary.inputs[0],
-            continuous=variables or summary.stream is not None,
+            continuous=has_variables or summary.stream is not None,
             fpu=target is None or target.core.hosted or target.fpu is not Fpu.NONE,
         )
         window = window_of(summary.stream, None)
-        flat = window is not None and window.hop == made.feeds.size != made.frames
-        if flat and (stream := summary.stream) is not None:
-            # One hop may fit both layouts alike, where the whole row leaves the order open.
+        # A flat input is one row of all frames, so its hop counts single features and not frames.
+        is_flat = window is not None and window.hop == extraction.feeds.size != extraction.frames
+        if is_flat and (stream := summary.stream) is not None:
+            # Called only for its errors: the model's whole input may have an ambiguous layout,
+            # although that of one hop is clear.
             front_end(features, stream.inputs[stream.given[0]], continuous=True, fpu=True)
-        if window is not None and not (0 in window.inputs and (flat or window.hop == made.frames)):
+        if window is not None and not (
+            0 in window.inputs and (is_flat or window.hop == extraction.frames)
+        ):
             raise UsageError(
                 f"features: the stream's axis of time, {window.axis}, does not count frames of "
                 f"{features.definition.width} features: set --time-axis"
             )
-        return self._with_front_end(made)
+        return self._with_front_end(extraction)
 
-    def _with_front_end(self, made: AnyFrontEnd) -> Inspection:
-        notes = (*self.notes, made.described)
-        return self.model_copy(update={"summary": self.summary.behind(made), "notes": notes})
+    def _with_front_end(self, extraction: AnyFrontEnd) -> Inspection:
+        notes = (*self.notes, extraction.described)
+        return self.model_copy(update={"summary": self.summary.behind(extraction), "notes": notes})
 
 
 class ModuleSettings(BuildOptions):

@@ -57,9 +57,10 @@ from tinymlaas.contract.results.report import Objective
 
 MAX_INLINE = 48 * 1024 - 1  # bytes of a file inside a message; larger ones are uploaded
 MAX_FILE_BYTES = 64 * 1024 * 1024  # limit for uploaded files
+# Base64 takes four characters for three bytes.
 _INLINE_CHARACTERS = 4 * (MAX_INLINE // 3 + 1)
 _MAX_BOARD_CHARS = 64
-LOWEST, HIGHEST = 0, 9
+LOWEST, HIGHEST = 0, 9  # priorities of a job
 
 TenantName = Annotated[str, Field(pattern=rf"^{TENANT}$")]
 Priority = Annotated[int, Field(ge=LOWEST, le=HIGHEST), WHOLE]
@@ -323,6 +324,7 @@ class CompileOrder(OrderOptions):
     @property
     def wants_fastest(self) -> bool:
         """Whether the order asks for the fastest module within its limit on the loss."""
+        # `OrderOptions` gets its fields at run time, so type checkers do not know them.
         return bool(dict(self)["fastest"])
 
     @property

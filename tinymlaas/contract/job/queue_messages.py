@@ -19,7 +19,7 @@ from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.results.report import CandidateReport, name_of
 
 MAX_LISTED = 200  # jobs in one answer, and as many that have ended
-_REASON = 200  # characters of a reason
+_MAX_REASON_CHARS = 200
 Count = Annotated[int, Field(ge=0)]
 
 
@@ -159,7 +159,7 @@ def summarise(record: JobEnded, otherwise: datetime) -> EndLine:
         time=record.time or otherwise,
         seconds=(record.milliseconds or 0) / 1000,
         candidate=name_of(chosen) if chosen else None,
-        reason=reasons[0][:_REASON] if reasons else "",
+        reason=reasons[0][:_MAX_REASON_CHARS] if reasons else "",
         labels=end.labels,
         figures=_collect_figures(chosen, result.training) if result and chosen else None,
     )

@@ -158,6 +158,7 @@ def decode_result(kind: TaskKind[Any, Result], end: TaskEnd) -> Result | None:
     fields = {name: getattr(end, name) for name in _RELEASED[kind]}
     if all(value is None for value in fields.values()):
         return None
+    # Only `SampleResults` is spread over several fields. Any other result is the one field itself.
     return kind.result(**fields) if len(fields) > 1 else cast("Result", fields.popitem()[1])
 
 

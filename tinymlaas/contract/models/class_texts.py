@@ -21,7 +21,9 @@ from typing import Any
 from tinymlaas.contract.models import label_map
 
 NUMBER = "[0-9]{1,9}"
+# A line such as "0: cat", in three groups: the number, the separator and the name.
 _NUMBER_FIRST = re.compile(rf"({NUMBER})(\s*[:,;=)]\s*|\.?\s+)(.+)")
+# A line such as "cat,0", in two groups: the name and the number.
 _NUMBER_LAST = re.compile(rf"(.*?\S)(?: ?[:,;=]\s*|\t)({NUMBER})")
 _NAME_COLUMNS = ("display_name", "class_name", "name", "label", "class", "category")
 _NUMBER_COLUMNS = ("index", "id", "class_id", "idx", "number")
@@ -29,11 +31,15 @@ _MAX_TITLE_LINES = 8
 # The keys under which JSON and YAML files keep the names, in order of preference.
 _KEYS = ("id2label", "names", "class_names", "classes", "labels")
 _YAML_KEY = re.compile(rf"""^["']?(?:{"|".join(_KEYS)})["']? *+:(?!\w)""", re.MULTILINE)
+# Two items that begin with a dash, after any comments; or a whole text in one pair of brackets.
 _YAML_LIST = re.compile(r"(?:(?:#.*+|---)?\n)*+-\s.*+\s++-\s|\[[^][]*+\]\Z")
+# A line such as 0: "cat".
 _YAML_QUOTED_ENTRY = re.compile(rf"""^{NUMBER}: ++["']""", re.MULTILINE)
 _MAX_YAML_EVENTS = 30_000  # 4,096 numbered names take 8,192; each becomes a node in memory
 _MAX_YAML_DEPTH = 20  # the library composes nodes recursively
-# What Python prints differently from JSON. A string need not end, so that it is read only once.
+# The tokens that Python prints differently from JSON: strings, numbers as keys, trailing commas,
+# comments, parentheses and constants. A string without its closing quote matches too, so that its
+# text is not scanned again.
 _PYTHON_TOKEN = re.compile(
     r"""(?P<string>[uU]?(?P<quote>["'])(?:(?!(?P=quote))[^\\\n]|\\.)*+(?P=quote)?)"""
     r"|(?P<number>[0-9]++)(?P<key>\s*+:)?|,(?:\s++|#.*+)*+(?=[])}])|#.*+|[()]|True|False|None"
@@ -57,6 +63,7 @@ def parse_class_names(text: str) -> object:
     """
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     stripped = text.strip()
+    # A brace, or a bracket before a quote, a digit or the final bracket.
     if re.match(r"""\{|\[\s*+(["'0-9]|\]$)""", stripped):
         return _parse_literal(stripped)
     if label_map.is_label_map(text):
@@ -104,12 +111,12 @@ def _parse_python_literal(text: str) -> object:
 
 
 def _dict_of_unique_keys(pairs: Sequence[tuple[str, object]]) -> dict[str, object]:
-    found: dict[str, object] = {}
+    mapping: dict[str, object] = {}
     for key, value in pairs:
-        if key in found:
+        if key in mapping:
             raise _RepeatedKey(f"the key {key[:40]!r} is given twice")
-        found[key] = value
-    return found
+        mapping[key] = value
+    return mapping
 
 
 def _find_class_names(document: object) -> object:
@@ -169,14 +176,14 @@ def _scalar_text(node: Any) -> str:
 
 def _parse_lines(lines: list[str]) -> list[str] | NumberedNames:
     """Parse class names that are on one line, in a table, or one on each line."""
-    if len(lines) == 1 and (between := next((c for c in ",;\t" if c in lines[0]), None)):
-        return _split_line(lines[0], between)
+    if len(lines) == 1 and (separator := next((c for c in ",;\t" if c in lines[0]), None)):
+        return _split_line(lines[0], separator)
     if table := _parse_table_column(lines):
         return table
-    full = [line for line in lines if line]
-    if numbered := _parse_leading_indices(full) or _parse_trailing_indices(full):
+    non_empty = [line for line in lines if line]
+    if numbered := _parse_leading_indices(non_empty) or _parse_trailing_indices(non_empty):
         return numbered
-    if len(full) < len(lines):
+    if len(non_empty) < len(lines):
         raise ValueError(f"line {lines.index('') + 1} is empty: remove it, or name that class")
     return [_strip_quotes(line) for line in lines]
 
@@ -187,17 +194,18 @@ def _parse_leading_indices(lines: Sequence[str]) -> NumberedNames | None:
     A mark such as a colon makes it clear. A blank or a full stop is also found in names, as in
     "2 fingers", "20 km/h" and "1. Gang", and so is a mark between digits, as in "1,5 mm" and "2:1".
     """
-    found = [match.groups() for match in map(_NUMBER_FIRST.fullmatch, lines) if match]
-    numbers = [int(each[0]) for each in found]
-    names = [each[2] for each in found]
-    if not found or len(found) < len(lines) or min(numbers) > 1:
+    parsed = [match.groups() for match in map(_NUMBER_FIRST.fullmatch, lines) if match]
+    numbers = [int(each[0]) for each in parsed]
+    names = [each[2] for each in parsed]
+    if not parsed or len(parsed) < len(lines) or min(numbers) > 1:
         return None
-    blank = any("\t" not in mark and mark.strip() in ("", ".") for _, mark, _ in found)
-    between_digits = all(mark in (",", ":") and name[0].isdigit() for _, mark, name in found)
-    if blank or between_digits:
+    has_weak_mark = any("\t" not in mark and mark.strip() in ("", ".") for _, mark, _ in parsed)
+    between_digits = all(mark in (",", ":") and name[0].isdigit() for _, mark, name in parsed)
+    if has_weak_mark or between_digits:
+        # Class numbers are distinct and fairly dense, unlike quantities such as 20 and 50 km/h.
         counts_up = len(set(numbers)) == len(numbers) and max(numbers) <= 2 * len(numbers)
         # Two lines are no pattern, except for "0 no" and "1 yes", as Teachable Machine writes them.
-        enough = len(lines) > 2 or (blank and len(lines) == 2 and min(numbers) == 0)
+        enough = len(lines) > 2 or (has_weak_mark and len(lines) == 2 and min(numbers) == 0)
         if not counts_up or not enough or _differ_mostly_in_numbers(names):
             return None
     return NumberedNames(zip(numbers, map(_strip_quotes, names), strict=True))
@@ -205,10 +213,15 @@ def _parse_leading_indices(lines: Sequence[str]) -> NumberedNames | None:
 
 def _parse_trailing_indices(lines: Sequence[str]) -> NumberedNames | None:
     """Return the lines split into name and class number, if they clearly end with an index."""
-    found = [match.groups() for match in map(_NUMBER_LAST.fullmatch, lines) if match]
-    names = [each[0] for each in found]
-    numbers = [int(each[1]) for each in found]
-    if not found or len(found) < len(lines) or min(numbers) > 1 or _differ_mostly_in_numbers(names):
+    parsed = [match.groups() for match in map(_NUMBER_LAST.fullmatch, lines) if match]
+    names = [each[0] for each in parsed]
+    numbers = [int(each[1]) for each in parsed]
+    if (
+        not parsed
+        or len(parsed) < len(lines)
+        or min(numbers) > 1
+        or _differ_mostly_in_numbers(names)
+    ):
         return None
     # "ratio 2:1" and "1,5" are names, but "sensor 7,0" and "sensor 9,1" are the rows of a table.
     counts_up = sorted(numbers) == [*range(min(numbers), min(numbers) + len(numbers))]
@@ -223,22 +236,23 @@ def _differ_mostly_in_numbers(names: Sequence[str]) -> bool:
 
     A few equal names are normal in a long list: COCO's has "???" for each unused number.
     """
+    # Remove plural endings. The result is true if a quarter or more of the names are then repeats.
     singular = {re.sub(r"(?<=\w\w)(?:es|s|e)\b", "", name.casefold()) for name in names}
     return 4 * len(singular) <= 3 * len(names)
 
 
-def _split_line(line: str, between: str) -> list[str]:
-    """Split one line into class names at the separator `between`, which may also end the line."""
-    cells = _parse_csv_rows([line], between)[0]
+def _split_line(line: str, separator: str) -> list[str]:
+    """Split one line into class names at `separator`, which may also end the line."""
+    cells = _parse_csv_rows([line], separator)[0]
     while cells and not cells[-1]:
         cells.pop()
     return [cell[1:-1] if re.fullmatch("'[^']*'", cell) else cell for cell in cells]
 
 
-def _parse_csv_rows(lines: list[str], between: str) -> list[list[str]]:
+def _parse_csv_rows(lines: list[str], separator: str) -> list[list[str]]:
     try:
         ended = (f"{line}\n" for line in lines if line)  # a quoted cell keeps its line breaks
-        rows = csv.reader(ended, delimiter=between, skipinitialspace=True)
+        rows = csv.reader(ended, delimiter=separator, skipinitialspace=True)
         return [[cell.strip() for cell in row] for row in rows]
     except csv.Error as error:
         raise ValueError(f"it is no table of class names: {error}") from None
@@ -249,20 +263,20 @@ def _parse_table_column(lines: list[str]) -> list[str] | NumberedNames | None:
 
     A title or comments may come before a header that also has a column of class numbers.
     """
-    for start, between in product(range(min(len(lines), _MAX_TITLE_LINES + 1)), ",;\t"):
-        cells = _parse_csv_rows([lines[start]], between)[0] if between in lines[start] else []
-        head = [re.sub("[ -]", "_", cell.lower()) for cell in cells]
-        named = [head.index(each) for each in _NAME_COLUMNS if each in head]
-        numbered = [head.index(each) for each in _NUMBER_COLUMNS if each in head]
-        if len(head) < 2 or not named or (start > 0 and not numbered):
+    for start, separator in product(range(min(len(lines), _MAX_TITLE_LINES + 1)), ",;\t"):
+        cells = _parse_csv_rows([lines[start]], separator)[0] if separator in lines[start] else []
+        headings = [re.sub("[ -]", "_", cell.lower()) for cell in cells]
+        name_columns = [headings.index(each) for each in _NAME_COLUMNS if each in headings]
+        number_columns = [headings.index(each) for each in _NUMBER_COLUMNS if each in headings]
+        if len(headings) < 2 or not name_columns or (start > 0 and not number_columns):
             continue
-        rows = [row for row in _parse_csv_rows(lines[start + 1 :], between) if any(row)]
-        if any(len(row) != len(head) for row in rows):
-            raise ValueError(f"each row of the table needs {len(head)} columns")
-        for column in numbered:
+        rows = [row for row in _parse_csv_rows(lines[start + 1 :], separator) if any(row)]
+        if any(len(row) != len(headings) for row in rows):
+            raise ValueError(f"each row of the table needs {len(headings)} columns")
+        for column in number_columns:
             if all(re.fullmatch(NUMBER, row[column]) for row in rows):
-                return NumberedNames((int(row[column]), row[named[0]]) for row in rows)
-        return [row[named[0]] for row in rows]
+                return NumberedNames((int(row[column]), row[name_columns[0]]) for row in rows)
+        return [row[name_columns[0]] for row in rows]
     return None
 
 

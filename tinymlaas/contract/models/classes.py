@@ -29,11 +29,12 @@ MAX_SEPARATORS = 200_000  # each begins a part that takes memory; this is 48 for
 _SEPARATORS = "\n\v\f\r\x1c\x1d\x1e\x85\u2028\u2029\t,;'\"([{"
 _TOO_MANY = f"give up to {MAX_CLASSES:,} names, of {MAX_BYTES:,} bytes in all"
 _MAX_NAMES_SHOWN = 12
-# Behind these, outputs have the best few classes, however many there are.
-_DETECTING = ("CUSTOM.TFLite_Detection_PostProcess", "NonMaxSuppression")
-_CHOOSING = (*_DETECTING, "TopK", "TOPK_V2")
+# After these operators, an output holds only the best few classes, so its size does not tell how
+# many classes the model has.
+_DETECTION_OPERATORS = ("CUSTOM.TFLite_Detection_PostProcess", "NonMaxSuppression")
+_SELECTING_OPERATORS = (*_DETECTION_OPERATORS, "TopK", "TOPK_V2")
 # An SVM's class comes from votes; without probabilities it need not have the highest score.
-_UNSCORED = (*_DETECTING, "ai.onnx.ml.SVMClassifier")
+_OPERATORS_WITHOUT_CLASS_SCORES = (*_DETECTION_OPERATORS, "ai.onnx.ml.SVMClassifier")
 
 
 def read_classes(value: object) -> tuple[str, ...]:
@@ -70,6 +71,7 @@ def decode_class_file(data: bytes, encoding: str | None = None) -> str:
     Raises:
         ValueError: it is not text in that encoding; the message gives the next step.
     """
+    # The signatures of ZIP files, such as .xlsx, and of older Office files.
     if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0")):
         raise ValueError('it is a spreadsheet or an archive: save the names as "CSV UTF-8" or text')
     if encoding is None and looks_like_cp1252(data):
@@ -128,8 +130,10 @@ def _validate_class_name(number: int, value: Any) -> str:
 
 
 def _class_number_and_name(key: object, value: object) -> tuple[int, object]:
+    """Return the class number and the name in a mapping's item, whichever of them is the key."""
     if isinstance(value, list | tuple) and value and re.fullmatch(NUMBER, str(key)):
         value = value[-1]  # ImageNet's has an identifier, then the name
+    # Both may be numbers. Then the key is the class number if the value is a text.
     for number, name in ((key, value), (value, key))[:: 1 if isinstance(value, str) else -1]:
         if re.fullmatch(NUMBER, str(number)):
             return int(str(number)), name
@@ -154,11 +158,16 @@ def find_scores_output(outputs: Sequence[TensorSpec], count: int) -> int | None:
 
     One real number is the probability of the second of two classes.
     """
-    real = [(n, t) for n, t in enumerate(outputs) if t.quantization or "float" in t.dtype]
-    rows = [n for n, t in real if t.size == count]
-    rows += [n for n, t in real if t.shape[-1:] == (count,)]
-    rows += [n for n, t in real if t.size == 1 and count == 2]
-    return next(iter(rows), None)
+    real = [
+        (index, spec)
+        for index, spec in enumerate(outputs)
+        if spec.quantization or "float" in spec.dtype
+    ]
+    # In order of preference: by the whole size, by the last axis, and a single probability.
+    matches = [index for index, spec in real if spec.size == count]
+    matches += [index for index, spec in real if spec.shape[-1:] == (count,)]
+    matches += [index for index, spec in real if spec.size == 1 and count == 2]
+    return next(iter(matches), None)
 
 
 def find_classification_output(summary: ModelSummary, count: int) -> int | None:
@@ -168,11 +177,13 @@ def find_classification_output(summary: ModelSummary, count: int) -> int | None:
     same size beside them are the indices of TopK, or the verdict on a score that is no probability.
     """
     outputs = summary.outputs
-    found = find_scores_output(outputs, count)
-    if found is None or any(use.name in _UNSCORED for use in summary.operators):
+    index = find_scores_output(outputs, count)
+    if index is None or any(
+        use.name in _OPERATORS_WITHOUT_CLASS_SCORES for use in summary.operators
+    ):
         return None
-    whole = {each.size for each in outputs if not each.quantization and "int" in each.dtype}
-    return None if outputs[found].size in whole else found
+    integer_sizes = {each.size for each in outputs if not each.quantization and "int" in each.dtype}
+    return None if outputs[index].size in integer_sizes else index
 
 
 def check_classes(names: Sequence[str], summary: ModelSummary) -> None:
@@ -181,7 +192,7 @@ def check_classes(names: Sequence[str], summary: ModelSummary) -> None:
     Raises:
         UsageError: their count is not the model's.
     """
-    if not any(use.name in _CHOOSING for use in summary.operators):
+    if not any(use.name in _SELECTING_OPERATORS for use in summary.operators):
         check_names_match_scores(names, summary.outputs)
 
 

@@ -14,7 +14,9 @@ if TYPE_CHECKING:
     from tinymlaas.contract.tensors import TensorSpec
 
 _SIGMOIDS = frozenset(("Sigmoid", "HardSigmoid", "LOGISTIC"))
+# Operators whose results lie between 0 and 1.
 _SQUASHING = _SIGMOIDS | {"Softmax", "SOFTMAX"}
+# Operators whose results may have either sign.
 _SIGNED = frozenset(
     ("Gemm", "MatMul", "Conv", "ConvTranspose", "QLinearConv", "QLinearMatMul", "Tanh",
      "FULLY_CONNECTED", "BATCH_MATMUL", "CONV_2D", "DEPTHWISE_CONV_2D", "TRANSPOSE_CONV", "TANH")
@@ -67,5 +69,5 @@ def ends_in_one_logit(summary: ModelSummary, classes: int, stated: Mapping[str, 
 
 def _can_be_negative(output: TensorSpec) -> bool:
     """Return False for integers whose range begins at 0, as it does after a fused ReLU."""
-    least = 0 if output.dtype.startswith("u") else -(1 << 8 * output.dtype.itemsize - 1)
+    least = 0 if output.dtype.startswith("u") else -(1 << (8 * output.dtype.itemsize - 1))
     return output.quantization is None or output.quantization.zero_point > least

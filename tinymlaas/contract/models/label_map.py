@@ -37,6 +37,8 @@ def parse_items(text: str) -> Iterator[tuple[int, str]]:
     Raises:
         ValueError: the text is malformed, or an item lacks one of the two.
     """
+    # `depth` counts open braces, and `field` is the latest field name. While `after_field` is true,
+    # the next word is its value. `values` has the wanted fields of the present item.
     depth = 0
     field = ""
     after_field = False

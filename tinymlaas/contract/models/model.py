@@ -25,10 +25,17 @@ class ModelFormat(StrEnum):
         return ModelFormat.TFLITE if self is ModelFormat.ONNX else ModelFormat.ONNX
 
 
-_LISTED = 8
+_MAX_LISTED_INDICES = 8
 QUANTISED_TYPES = (DType.INT8, DType.UINT8, DType.INT16)
-_WEIGHTED = ("CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED", "Conv", "Gemm", "MatMul")
-_QUANTISING = ("QUANTIZE", "QuantizeLinear", "QLinearConv", "QLinearMatMul")
+_OPERATORS_WITH_WEIGHTS = (
+    "CONV_2D",
+    "DEPTHWISE_CONV_2D",
+    "FULLY_CONNECTED",
+    "Conv",
+    "Gemm",
+    "MatMul",
+)
+_QUANTISING_OPERATORS = ("QUANTIZE", "QuantizeLinear", "QLinearConv", "QLinearMatMul")
 STATEFUL_OPERATORS = frozenset(
     {
         "ASSIGN_VARIABLE",
@@ -42,8 +49,13 @@ STATEFUL_OPERATORS = frozenset(
     }
 )
 """TFLite's operators that write a variable, which keeps its content between inferences."""
-_ONLY_FLOAT = ("ai.onnx.ml.SVMClassifier", "ai.onnx.ml.SVMRegressor", "IsNaN", "NonMaxSuppression")
-_INSTEAD = dict.fromkeys(
+_FLOAT_ONLY_OPERATORS = (
+    "ai.onnx.ml.SVMClassifier",
+    "ai.onnx.ml.SVMRegressor",
+    "IsNaN",
+    "NonMaxSuppression",
+)
+_ADVICE_BY_OPERATOR = dict.fromkeys(
     ("NON_MAX_SUPPRESSION_V4", "NON_MAX_SUPPRESSION_V5"),
     ": export the model to ONNX, or end it at its boxes and scores",
 )
@@ -66,11 +78,11 @@ class OperatorUse(Model):
     def unsupported(self) -> str:
         """The error message for a compiler that lacks this operator: its name and positions."""
         several = len(self.indices) > 1
-        where = ", ".join(map(str, self.indices[:_LISTED]))
-        more = ", …" if len(self.indices) > _LISTED else ""
+        where = ", ".join(map(str, self.indices[:_MAX_LISTED_INDICES]))
+        more = ", …" if len(self.indices) > _MAX_LISTED_INDICES else ""
         return (
             f"{'operators' if several else 'operator'} {where}{more} ({self.name}, {self.dtype}) "
-            f"{'are' if several else 'is'} not supported{_INSTEAD.get(self.name, '')}"
+            f"{'are' if several else 'is'} not supported{_ADVICE_BY_OPERATOR.get(self.name, '')}"
         )
 
 
@@ -124,7 +136,8 @@ class ModelSummary(Model):
     def quantised(self) -> bool:
         """Whether the model has quantised layers, even if it is a QDQ model of `dtype` float32."""
         return self.dtype in QUANTISED_TYPES or any(
-            use.name in _QUANTISING or (use.name in _WEIGHTED and use.dtype in QUANTISED_TYPES)
+            use.name in _QUANTISING_OPERATORS
+            or (use.name in _OPERATORS_WITH_WEIGHTS and use.dtype in QUANTISED_TYPES)
             for use in self.operators
         )
 
@@ -138,7 +151,9 @@ class ModelSummary(Model):
     @property
     def stays_float(self) -> bool:
         """Whether the model has an operator that tinymlaas cannot quantise or compress."""
-        return self.trees is not None or any(use.name in _ONLY_FLOAT for use in self.operators)
+        return self.trees is not None or any(
+            use.name in _FLOAT_ONLY_OPERATORS for use in self.operators
+        )
 
     def behind(self, front_end: AnyFrontEnd) -> ModelSummary:
         """Return the model's summary with feature extraction added before its first input."""

@@ -95,6 +95,7 @@ class Abilities(Model):
         return self.wrapped and bool(self._missing_ability_reasons(summary))
 
     def _missing_ability_reasons(self, summary: ModelSummary) -> tuple[str, ...]:
+        """Return the flags that the model was prepared with, but the compiler cannot build."""
         stream = summary.stream
         windowed = stream is not None and stream.window is not None
         needs = (
@@ -102,7 +103,7 @@ class Abilities(Model):
             ("--stream", windowed, self.streams),
             ("--state", stream is not None and (bool(stream.state) or not windowed), self.state),
         )
-        return tuple(flag for flag, needed, able in needs if needed and not able)
+        return tuple(flag for flag, needed, has_ability in needs if needed and not has_ability)
 
     def emulates(self, summary: ModelSummary) -> bool:
         """Return whether the compiler would compute this model's integer layers in float."""

@@ -174,16 +174,19 @@ class CompilerDescription(Model):
 
         Float models without state can be converted, and so can quantised ONNX for `converted_int8`.
         """
+        # An entry with only QUANTIZE does not show that the compiler computes in that type.
         computing = (each for each in self.operators if each.operators != ("QUANTIZE",))
-        read = {(each.format, each.dtype) for each in computing}
+        readable = {(each.format, each.dtype) for each in computing}
         if summary.quantised:
             is_onnx = summary.format is ModelFormat.ONNX
             return (
-                is_onnx and self.can.converted_int8 and (ModelFormat.ONNX, DType.INT8) not in read
+                is_onnx
+                and self.can.converted_int8
+                and (ModelFormat.ONNX, DType.INT8) not in readable
             )
         return (
-            (summary.format.other_format, DType.FLOAT32) in read
-            and all(format is not summary.format for format, _ in read)
+            (summary.format.other_format, DType.FLOAT32) in readable
+            and all(format is not summary.format for format, _ in readable)
             and summary.dtype is DType.FLOAT32
             and not summary.unstreamed().stateful
             and not any(use.dtype in QUANTISED_TYPES for use in summary.operators)
@@ -197,6 +200,7 @@ class CompilerDescription(Model):
     def _separate_newer_cores(self) -> CompilerDescription:
         if newer := tuple(core for core in self.all_cores if core not in FIRST_CORES):
             first = tuple(core for core in self.cores if core in FIRST_CORES)
+            # The model is frozen, so its fields are changed through its dictionary.
             vars(self).update(cores=first, added_cores=newer)
         return self
 

@@ -13,10 +13,10 @@ COVERAGE_PATH = "verify/coverage.json"
 VISIBLE_PATH = "verify/visible.json"
 MAX_WATCHED_CLASSES = 256
 MAX_CLASS_LABEL_CHARS = 32
-_LISTED = 3
-_LISTED_CLASSES = 8
-_MAX_NAME = 60
-_STRONGER = "give real samples with --data FILE; they need no labels"
+_MAX_LISTED_OUTPUTS = 3
+_MAX_LISTED_CLASSES = 8
+_MAX_OUTPUT_NAME_CHARS = 60
+_ADVICE_TO_GIVE_SAMPLES = "give real samples with --data FILE; they need no labels"
 
 
 class SampleCheck(Model):
@@ -92,7 +92,7 @@ class Coverage(Model):
     def with_samples(self, check: SampleCheck) -> Coverage:
         """Return a copy of the verification coverage that includes the user's samples."""
         unvaried = (name for name in self.unvaried if name in check.unvaried or not check.samples)
-        both = {
+        merged = {
             "samples": check.samples,
             "inconclusive": self.inconclusive + check.inconclusive,
             "rms_error": max(self.rms_error or 0.0, check.rms_error or 0.0) or None,
@@ -100,13 +100,13 @@ class Coverage(Model):
             "unseen_classes": tuple(c for c in self.unseen_classes if c.number not in check.won),
             "remarks": tuple(dict.fromkeys((*self.remarks, *check.remarks))),
         }
-        return self.model_copy(update=both).weighed()
+        return self.model_copy(update=merged).weighed()
 
     @property
     def notes(self) -> tuple[str, ...]:
         """Warnings for the user on how weakly the module was verified, and other remarks."""
         weakness = self._weak_coverage_reason()
-        advice = "give more varied samples" if self.samples else _STRONGER
+        advice = "give more varied samples" if self.samples else _ADVICE_TO_GIVE_SAMPLES
         if self.unseen_classes:
             advice = self._describe_unseen_classes()[1]
         weak = Code.WEAK_CHECK(why=weakness, advice=advice)
@@ -134,16 +134,21 @@ class Coverage(Model):
                 "samples on which it is quiet"
             )
         listed = [f"{c.number} ({c.name!r})" if c.name else str(c.number) for c in unseen]
-        more = f" and {len(unseen) - _LISTED_CLASSES} more" * (len(unseen) > _LISTED_CLASSES)
+        more = f" and {len(unseen) - _MAX_LISTED_CLASSES} more" * (
+            len(unseen) > _MAX_LISTED_CLASSES
+        )
         noun, pronoun = ("class", "it") if len(unseen) == 1 else ("classes", "them")
-        why = f"{noun} {', '.join(listed[:_LISTED_CLASSES])}{more} never won on {inputs}"
+        why = f"{noun} {', '.join(listed[:_MAX_LISTED_CLASSES])}{more} never won on {inputs}"
         return why, give.format(f"samples of {pronoun}")
 
     def _weak_coverage_reason(self) -> str:
+        """Return why a wrong module could have passed the check; empty if the check is strong."""
         total = self.inputs + self.samples
         if self.unvaried:
-            names = ", ".join(repr(name[:_MAX_NAME]) for name in self.unvaried[:_LISTED])
-            more = ", …" if len(self.unvaried) > _LISTED else ""
+            names = ", ".join(
+                repr(name[:_MAX_OUTPUT_NAME_CHARS]) for name in self.unvaried[:_MAX_LISTED_OUTPUTS]
+            )
+            more = ", …" if len(self.unvaried) > _MAX_LISTED_OUTPUTS else ""
             same = f"all {total:,} inputs give the same output {names}{more}"
             return f"{same}: {self._describe_unseen_classes()[0]}" if self.unseen_classes else same
         if self.unseen_classes:

@@ -40,7 +40,7 @@ def describe_scale_change(running: str, new: str, followed: int) -> str:
             "--change-scales and --change-answers if its firmware calls tinymlaas_quantise_readings"
         )
     for number, (before, after) in enumerate(zip(_parse(running), _parse(new), strict=False)):
-        if before != after and not followed >> min(number, _LAST_BIT) & 1:
+        if before != after and not (followed >> min(number, _LAST_BIT)) & 1:
             side, index, scale, zero = after
             function = "tinymlaas_quantise" if side == "input" else "tinymlaas_dequantise"
             return (
@@ -59,7 +59,11 @@ def have_other_steps(running: str, new: str) -> bool:
 
 
 def _find_steps(text: str) -> str:
-    """Return the first input's steps, or its one scale; empty if an older image leaves it open."""
+    """Return the steps of the first input's axes in a `format_scales` text, or else its scale.
+
+    The result is empty for a scale of 0 or 1, which tells no step: an older image does not list the
+    steps of an input that takes raw counts.
+    """
     if listed := text.split("->")[2:]:
         return listed[0]
     scale = text.partition("@")[0]
@@ -67,12 +71,13 @@ def _find_steps(text: str) -> str:
 
 
 def _parse(text: str) -> list[tuple[str, int, str, str]]:
-    found = []
+    """Return the side, the index on that side, the scale and the zero point of each tensor."""
+    tensors = []
     for side, listed in zip(("input", "output"), text.split("->"), strict=False):
         for index, each in enumerate(filter(None, listed.split(","))):
             scale, _, zero = each.partition("@")
-            found.append((side, index, scale, zero))
-    return found
+            tensors.append((side, index, scale, zero))
+    return tensors
 
 
 def _shortest_float32_text(scale: float) -> str:

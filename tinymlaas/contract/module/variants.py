@@ -26,22 +26,22 @@ def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> li
     """
     summary = task.summary
     conditional = compiler.conditional_variants or ()
-    derived = (PACKED, *(each.options for each in conditional))
+    derived_options = (PACKED, *(each.options for each in conditional))
     if (
         not compiler.can.compares_variants
         or RAM_LIMIT in task.options
-        or any(each.items() <= task.options.items() for each in derived)
+        or any(each.items() <= task.options.items() for each in derived_options)
     ):
         return []
     for_speed = task.options.get("objective", Objective.LATENCY) == Objective.LATENCY
-    alike = _may_ignore_objective(task)
-    if not for_speed and not alike:  # no variant has this code, and cycles do not decide
+    may_share_code = _may_ignore_objective(task)
+    if not for_speed and not may_share_code:  # no variant has this code, and cycles do not decide
         return []
-    priced = for_speed and not task.target.core.hosted
-    changes = [*compiler.variants] if alike or priced else []
+    cycles_decide = for_speed and not task.target.core.hosted
+    changes = [*compiler.variants] if may_share_code or cycles_decide else []
     changes += (each.options for each in conditional if each.suits(summary, task.target))
     saves_ram = Objective.RAM in compiler.options.get("objective", ())
-    if priced and saves_ram and (_has_costly_strips(task) or is_slow_to_simulate(task)):
+    if cycles_decide and saves_ram and (_has_costly_strips(task) or is_slow_to_simulate(task)):
         changes.append({"objective": Objective.RAM.value})
     return [task.options | each for each in changes if task.options | each != task.options]
 
@@ -72,8 +72,10 @@ def _has_costly_strips(task: CompileTask) -> bool:
     """
     summary = task.summary
     target = task.target
-    priced = summary.quantised and not target.core.small and target.mve is Mve.NONE
-    return priced and _has_operator(summary, "depthwise") and needs_much_ram(summary, target)
+    has_cost_model = summary.quantised and not target.core.small and target.mve is Mve.NONE
+    return (
+        has_cost_model and _has_operator(summary, "depthwise") and needs_much_ram(summary, target)
+    )
 
 
 def _has_operator(summary: ModelSummary, part_of_name: str) -> bool:

@@ -16,13 +16,14 @@ def parse_file_pattern(value: object) -> str:
     """
     text = value.strip().replace("\\", "/") if isinstance(value, str) else ""
     parts = _split(text)
-    wild = parts[1::2]
-    plain = parts[::2]
-    is_clear = all(plain[1:-1]) and not re.search("[{}]", "".join(plain))
-    is_unique = all(wild.count(each) < 2 for each in ("{label}", "{group}"))
+    wildcards = parts[1::2]
+    literals = parts[::2]
+    # Wildcards need text between them, and no other braces may occur.
+    is_clear = all(literals[1:-1]) and not re.search("[{}]", "".join(literals))
+    is_unique = all(wildcards.count(each) < 2 for each in ("{label}", "{group}"))
     if (
         not 0 < len(text) <= _MAX_CHARS
-        or len(wild) > _MAX_WILDCARDS
+        or len(wildcards) > _MAX_WILDCARDS
         or not is_clear
         or not is_unique
     ):
@@ -40,4 +41,5 @@ def compile_file_pattern(pattern: str) -> re.Pattern[str]:
 
 
 def _split(pattern: str) -> list[str]:
+    """Split a pattern into literal texts, at even indices, and the wildcards between them."""
     return re.split(r"(\{label\}|\{group\}|\*)", pattern)

@@ -26,10 +26,10 @@ _MAX_SIZE_BYTES = 1 << 40
 _MIN_MEMORY_BYTES = 256
 _MAX_WEIGHT = 1000
 _MAX_ITEMS = 100  # more than an order takes: a huge request is refused before it is read
-# characters of a name, as in an `Evaluation`
+# The longest names of an output and of a class, as in `Meanings` and `MetricLimit`.
 _MAX_OUTPUT_CHARS = 200
 _MAX_PART_CHARS = 256
-_MAX_DIMENSION = 10**12  # whether so large a one is acceptable, inspecting says
+_MAX_DIMENSION = 10**12  # only for parsing; a job has stricter limits, which are checked later
 # Assemblers give these another type or other flags, or linker scripts discard them.
 _RESERVED_SECTIONS = (
     r"\.(note|debug|rel|dyn|eh_frame|stab|(pre)?init_array|fini_array)"
@@ -67,6 +67,7 @@ def parse_accuracy_loss(value: object) -> float:
 
 
 def _cap_size(items: Any) -> Any:
+    """Return `items` unchanged, or raise ValueError if there are too many."""
     if len(items) > _MAX_ITEMS:
         raise ValueError(f"that is more than {_MAX_ITEMS} values")
     return items
@@ -79,29 +80,29 @@ def _name_pairs(value: object, split: Callable[[str, str], tuple[str, str, str]]
     """
     if isinstance(value, Mapping):
         return dict(_cap_size(value))
-    found: dict[Any, Any] = {}
+    pairs: dict[Any, Any] = {}
     for each in _cap_size(value) if isinstance(value, list | tuple) else [value]:
         name, given = each if isinstance(each, tuple) else split(str(each), "=")[::2]
-        if name in found:
+        if name in pairs:
             raise ValueError(f"{name[:80]} is given twice")
-        found[name] = given
-    return found
+        pairs[name] = given
+    return pairs
 
 
 def parse_shapes(value: object) -> dict[str, tuple[int, ...]]:
     """Return the shape of each input, from ``NAME=D,D,…`` pairs or a mapping."""
-    found = _name_pairs(value, str.rpartition)  # the last "=" divides, since names may hold one
-    for name, shape in found.items():
+    shapes = _name_pairs(value, str.rpartition)  # the last "=" divides, since names may hold one
+    for name, shape in shapes.items():
         try:
             parts = shape.split(",") if isinstance(shape, str) else shape
-            found[name] = tuple(parse_count(part, _MAX_DIMENSION) for part in _cap_size(parts))
+            shapes[name] = tuple(parse_count(part, _MAX_DIMENSION) for part in _cap_size(parts))
         except (TypeError, ValueError):
-            found[name] = None
-        if not name or found[name] is None:
+            shapes[name] = None
+        if not name or shapes[name] is None:
             raise ValueError("write NAME=D,D,… as in input=1,49,10,1")
-        if 0 in found[name]:
+        if 0 in shapes[name]:
             raise ValueError("a dimension must be positive in an input's shape")
-    return found
+    return shapes
 
 
 def parse_choice(value: object) -> str:
@@ -117,10 +118,10 @@ def parse_choice(value: object) -> str:
 
 def parse_compiler_options(value: object) -> dict[str, str]:
     """Return the options for compilers, from ``NAME=VALUE`` pairs or a mapping."""
-    found = _name_pairs(value, str.partition)
-    if not all(found) or not all(isinstance(v, str | int) and v != "" for v in found.values()):
+    options = _name_pairs(value, str.partition)
+    if not all(options) or not all(isinstance(v, str | int) and v != "" for v in options.values()):
         raise ValueError("write NAME=VALUE as in dead-channels=off")
-    texts = {k: ("off", "on")[v] if isinstance(v, bool) else str(v) for k, v in found.items()}
+    texts = {k: ("off", "on")[v] if isinstance(v, bool) else str(v) for k, v in options.items()}
     for name, text in texts.items():
         if not re.fullmatch(OPTION_NAME, str(name)) or not re.fullmatch(OPTION_VALUE, text):
             raise ValueError(
@@ -136,16 +137,17 @@ def read_labels(value: object) -> dict[str, str]:
     Raises ValueError if one is malformed, repeated or too long, or if there are too many.
     """
     given = _name_pairs(value, str.partition)
-    found = _name_pairs(
+    # A second pass, which refuses names that differ only in letter case or blanks.
+    labels = _name_pairs(
         [(str(name).strip().lower(), each) for name, each in given.items()], str.partition
     )
-    for name, each in found.items():
-        found[name] = text = str(each).strip() if isinstance(each, str | int | float) else ""
+    for name, each in labels.items():
+        labels[name] = text = str(each).strip() if isinstance(each, str | int | float) else ""
         if not re.fullmatch(LABEL, name) or not text or not text.isprintable():
             raise ValueError("write NAME=VALUE as in branch=main, with a name of a-z, 0-9 and _./-")
-    if len(found) > MAX_LABELS or any(len(each) > MAX_LABEL_CHARS for each in found.values()):
+    if len(labels) > MAX_LABELS or any(len(each) > MAX_LABEL_CHARS for each in labels.values()):
         raise ValueError(f"a job has up to {MAX_LABELS} labels of {MAX_LABEL_CHARS} characters")
-    return found
+    return labels
 
 
 def parse_class_names(value: object) -> object:
@@ -207,10 +209,10 @@ def parse_state_pairs(value: object) -> dict[str, str]:
         given = [pair.strip() for each in _cap_size(given) for pair in each.split(",")]
         if [each.lower() for each in given] == ["auto"]:
             return {}
-    found = _name_pairs(given, str.partition)
-    if not all(type(n) in (str, int) and n != "" for pair in found.items() for n in pair):
+    pairs = _name_pairs(given, str.partition)
+    if not all(type(n) in (str, int) and n != "" for pair in pairs.items() for n in pair):
         raise ValueError("write INPUT=OUTPUT as in h_in=h_out, or auto")
-    return {str(name): str(other) for name, other in found.items()}
+    return {str(name): str(other) for name, other in pairs.items()}
 
 
 def parse_columns(value: object) -> tuple[str, ...]:
@@ -261,11 +263,11 @@ def parse_output_meanings(value: object) -> dict[str, str] | None:
     def split(text: str, mark: str) -> tuple[str, str, str]:
         return text.rpartition(mark) if mark in text else (EVERY_OUTPUT, mark, text)
 
-    found = {name: _normalise_keyword(kind) for name, kind in _name_pairs(value, split).items()}
-    named = all(isinstance(name, str) and 0 < len(name) <= _MAX_OUTPUT_CHARS for name in found)
-    if not named or not set(found.values()) <= set(Meaning):
+    meanings = {name: _normalise_keyword(kind) for name, kind in _name_pairs(value, split).items()}
+    named = all(isinstance(name, str) and 0 < len(name) <= _MAX_OUTPUT_CHARS for name in meanings)
+    if not named or not set(meanings.values()) <= set(Meaning):
         raise ValueError(f"write KIND or OUTPUT=KIND, where KIND is one of {', '.join(Meaning)}")
-    return dict(sorted(found.items())) or None
+    return dict(sorted(meanings.items())) or None
 
 
 def parse_metric_limits(value: object) -> dict[str, float] | None:
@@ -275,7 +277,7 @@ def parse_metric_limits(value: object) -> dict[str, float] | None:
     """
     from tinymlaas.contract.models.evaluation import SAMPLE_METRICS, MetricName
 
-    found = []
+    limits = []
     for subject, bound in _name_pairs(value, str.rpartition).items():
         written, colon, part = (each.strip() for each in str(subject).partition(":"))
         name = _normalise_keyword(written)
@@ -294,8 +296,8 @@ def parse_metric_limits(value: object) -> dict[str, float] | None:
                 f"the {name} is one figure for all classes: for a single class, limit "
                 f"recall:{part[:80]}"
             )
-        found.append((f"{name}{colon}{part}", parse_accuracy(bound)))
-    return _name_pairs(sorted(found), str.rpartition) or None
+        limits.append((f"{name}{colon}{part}", parse_accuracy(bound)))
+    return _name_pairs(sorted(limits), str.rpartition) or None
 
 
 def parse_detector_settings(value: object) -> dict[str, Any]:
@@ -310,16 +312,19 @@ def parse_detector_settings(value: object) -> dict[str, Any]:
     if isinstance(value, Detector):
         value = value.model_dump()
     if isinstance(value, Mapping):
-        found = dict(_cap_size(value))
+        settings = dict(_cap_size(value))
     else:
+        # Split only at commas that come before NAME=.
         parts = re.split(r",\s*(?=\w+\s*=)", str(value).strip())
         pairs = [(k.strip(), v.strip()) for k, _, v in (p.partition("=") for p in _cap_size(parts))]
-        found = _name_pairs([pair for pair in pairs if pair[0] != "ignore"], str.partition)
-        found["ignore"] = [name for key, name in pairs if key == "ignore"]
-    names = found.get("ignore", ())
-    found["ignore"] = [*map(str, _cap_size(names) if isinstance(names, list | tuple) else [names])]
+        settings = _name_pairs([pair for pair in pairs if pair[0] != "ignore"], str.partition)
+        settings["ignore"] = [name for key, name in pairs if key == "ignore"]
+    names = settings.get("ignore", ())
+    settings["ignore"] = [
+        *map(str, _cap_size(names) if isinstance(names, list | tuple) else [names])
+    ]
     try:
-        return HeaderDetector.model_validate(found).model_dump()
+        return HeaderDetector.model_validate(settings).model_dump()
     except ValidationError:
         raise ValueError(
             "write threshold=0.8,smooth=3,pause=12,ignore=silence, of which only the threshold is "

@@ -75,13 +75,13 @@ STREAM = "Streams"
 BOARD = "The board"
 JOB = "The job"
 
-# how files and lists are written
+# How values look in `--help`. Other code also tells the kind of a value by its `written`.
 SAMPLES = "FILE.npz"
 PAIRS = ("NAME=D,D,…", "NAME=VALUE")
 CLASSES = "FILE|A,B,…"
 FEATURES = "FILE.toml"
 MODEL_FILE = "MODEL"
-FILES = (SAMPLES, MODEL_FILE)  # that are sent with an order
+FILES = (SAMPLES, MODEL_FILE)  # the kinds of value that are sent as files with an order
 STATES = "IN=OUT|auto"
 MEANINGS = "[OUTPUT=]KIND"
 LIMITS = "METRIC[:CLASS]=SHARE"
@@ -116,8 +116,16 @@ WEIGHTS_LIMITS = (*SAMPLE_LIMITS, *COST_LIMITS, "max_error", "accept_loss")
 """The options that replace a module's limits for new weights, which cannot change its flash."""
 DETECTOR = "threshold=T,…"
 REPEATABLE = (*PAIRS, STATES, MEANINGS, LIMITS)
-_NEEDED = {"data": "labelled samples", "calibration": "samples to quantise with", "stream": "a hop"}
-_NEEDED |= {"max_loss": "a limit on the loss", "updatable": "weights that can be replaced"}
+# How an error describes an option that another one `needs`.
+_NEEDED_OPTION_TEXTS = {
+    "data": "labelled samples",
+    "calibration": "samples to quantise with",
+    "stream": "a hop",
+}
+_NEEDED_OPTION_TEXTS |= {
+    "max_loss": "a limit on the loss",
+    "updatable": "weights that can be replaced",
+}
 
 
 def _as_texts(value: object) -> list[str]:
@@ -178,8 +186,12 @@ class Option:
         return self.default if value is None else self.read(value)
 
 
-def _option(default: Any, *about: Any, **more: Any) -> Any:
-    return field(default=default, metadata={"option": Option(default, *about, **more)})
+def _option(default: Any, *arguments: Any, **keywords: Any) -> Any:
+    """Declare a field of `Options`, with its `Option` in the metadata.
+
+    The positional arguments are those of `Option`: default, help, written, group and read.
+    """
+    return field(default=default, metadata={"option": Option(default, *arguments, **keywords)})
 
 
 @dataclass(frozen=True)
@@ -450,7 +462,7 @@ class Options:
         }
         for name, option in OPTIONS.items():
             if option.needs and parsed[name] is not option.default and _lacks(parsed, option.needs):
-                what = _NEEDED[option.needs]
+                what = _NEEDED_OPTION_TEXTS[option.needs]
                 raise UsageError(f"{spelt(name)} needs {what}: give {spelt(option.needs)}")
         return replace(self, **parsed)
 

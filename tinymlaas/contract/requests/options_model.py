@@ -70,13 +70,15 @@ class OptionsModel(Model):
 
     def to_job_options(self, opened: Callable[[Any], object]) -> Options:
         """Convert the model to `Options`, passing each sample file through `opened`."""
-        found = {name: getattr(self, name) for name in OPTIONS}
-        files = [name for name in OPTIONS if OPTIONS[name].written in FILES and found[name]]
-        if isinstance(found["features"], str):  # the TOML itself, for the same reason as below
-            found["features"] = found["features"].encode(errors="replace")
-        if isinstance(found["classes"], str):  # the names themselves: a server opens no path
-            found["classes"] = parse(read_classes, found["classes"], "classes")
-        return Options(**found | {name: opened(found[name]) for name in files})
+        values = {name: getattr(self, name) for name in OPTIONS}
+        files = [name for name in OPTIONS if OPTIONS[name].written in FILES and values[name]]
+        # A text is the content itself here. It is converted, so that it is not taken for a path
+        # later: a server must not open one.
+        if isinstance(values["features"], str):
+            values["features"] = values["features"].encode(errors="replace")
+        if isinstance(values["classes"], str):
+            values["classes"] = parse(read_classes, values["classes"], "classes")
+        return Options(**values | {name: opened(values[name]) for name in files})
 
 
 def build_options_model(file: Any) -> type[OptionsModel]:

@@ -13,7 +13,7 @@ from tinymlaas.contract.requests.objective import Objective
 NEAR = 0.02
 """Candidates within this share of the best are as good as it; the smaller one is taken."""
 
-_NUMBER = {
+_FIGURE_BY_OBJECTIVE = {
     Objective.LATENCY: "instructions",
     Objective.FLASH: "flash_bytes",
     Objective.RAM: "ram_bytes",
@@ -41,7 +41,7 @@ class CandidateFigures(Protocol):
 
 def objective_value(candidate: CandidateFigures, objective: Objective) -> int | None:
     """Return the figure of a candidate that `objective` minimises: instructions, flash or RAM."""
-    number: int | None = getattr(candidate, _NUMBER[objective])
+    number: int | None = getattr(candidate, _FIGURE_BY_OBJECTIVE[objective])
     return number
 
 

@@ -16,7 +16,7 @@ from tinymlaas.contract.codes import with_text
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.requests.options import OPTIONS, flag
 
-_NAMES = {flag(name): name for name in OPTIONS}
+_NAME_BY_FLAG = {flag(name): name for name in OPTIONS}
 # The word after a flag is its value if it cannot be a word of the sentence: it is quoted, has a
 # digit, =, / or _, is a placeholder in capitals, or is one of the values that are plain words.
 _COMPILERS = "native|cmsis-nn|tvm|tflm|emx|iree|ethos-u|gpu|fpga|nncase|xmos"
@@ -25,6 +25,8 @@ _QUOTED = r"\"[^\"]*\"|'[^']*'"
 _VALUE = rf"(?:{_QUOTED})+|[^\s;()'\"`]*[\d=/_][^\s;()'\"`]*|[A-Z]{{2,}}[\w.]*|(?:{_WORDS})\b"
 # So is any word in a message that begins like ``--signature encode: there is none``.
 _SUBJECT = re.compile(r"^(--[a-z-]+) ([^\s'\"]+): ")
+# Matches a quoted command, an export to a `system`, or a `flag` with its `value` if it has one. The
+# group `more` matches if another flag follows.
 _TOKEN = re.compile(
     r"(?P<command>['`]tinymlaas [^'`]*['`])"  # a command to type stays a command
     r"|(?<![\w'\"/-])--export (?P<system>[a-z][a-z0-9-]*)"
@@ -56,29 +58,31 @@ class OptionSyntax:
         Other flags stay, since only the command line has them.
         """
         text = str(message)
-        if (subject := _SUBJECT.match(text)) and subject[1] in _NAMES:
+        if (subject := _SUBJECT.match(text)) and subject[1] in _NAME_BY_FLAG:
             text = f'{subject[1]} "{subject[2]}": {text[subject.end() :]}'
-        text = _TOKEN.sub(lambda found: self._rewrite_option(found, parameters), text)
+        text = _TOKEN.sub(lambda match: self._rewrite_option(match, parameters), text)
         return with_text(message, text)
 
-    def _rewrite_option(self, found: re.Match[str], parameters: Collection[str]) -> str:
-        if not found["flag"]:
-            is_method = found["system"] and self.has_objects
-            return f'module.export("{found["system"]}")' if is_method else found[0]
-        own = found["flag"][2:].replace("-", "_")
-        if own == "no_sandbox" and "sandbox" in parameters:
-            return found[0].replace(found["flag"], "sandbox=False")
-        name = own if own in parameters else _NAMES.get(found["flag"])
+    def _rewrite_option(self, match: re.Match[str], parameters: Collection[str]) -> str:
+        """Return a match of `_TOKEN` in this interface's syntax, or unchanged if it has none."""
+        if not match["flag"]:
+            is_method = match["system"] and self.has_objects
+            return f'module.export("{match["system"]}")' if is_method else match[0]
+        parameter = match["flag"][2:].replace("-", "_")
+        if parameter == "no_sandbox" and "sandbox" in parameters:
+            return match[0].replace(match["flag"], "sandbox=False")
+        name = parameter if parameter in parameters else _NAME_BY_FLAG.get(match["flag"])
         if name is None:
-            return found[0]
-        separator = ", " if found["more"] else ""
-        given = found["value"] or ""
+            return match[0]
+        separator = ", " if match["more"] else ""
+        given = match["value"] or ""
         if name in OPTIONS and isinstance(OPTIONS[name].default, bool):
+            # A switch has no value, so a word after it belongs to the sentence.
             return f"{name}={self.true} {given}".rstrip() + separator
         value = given.rstrip(".,:")
         if not value:
             return f"`{name}`{separator}"
-        rest = given.removeprefix(value)
+        punctuation = given.removeprefix(value)
         if value[0] in "'\"":  # a shell's word has several parts if it holds both kinds of quote
             value = "".join(part[1:-1] for part in re.findall(_QUOTED, value))
         quote = "" if re.fullmatch(r"\d+(\.\d+)?", value) else self.quote
@@ -86,7 +90,7 @@ class OptionSyntax:
             quote = '"'
         literal = json.dumps(value, ensure_ascii=False) if quote else value
         written = (self.has_objects and _OBJECTS.get((name, value))) or literal
-        return f"{name}={written}{rest}{separator}"
+        return f"{name}={written}{punctuation}{separator}"
 
 
 PYTHON = OptionSyntax('"', "True", has_objects=True)

@@ -74,14 +74,14 @@ ROUNDING = 1e-4
 """The largest error, as a share of the output's range, that counts as float32 rounding."""
 
 # What schedulers said before there were reason codes. Their records stay in stores.
-_FORMERLY: dict[tuple[str, ...], ReasonCode] = {
+_CODES_OF_FORMER_REASONS: dict[tuple[str, ...], ReasonCode] = {
     ("does not read onnx models",): ReasonCode.NEEDS_INT8,
     ("does not read float onnx models",): ReasonCode.NEEDS_INT8,
     ("does not read tflite models",): ReasonCode.OTHER_FORMAT,
 }
-_PRINTED = (NEAR, EVALUATED, UNDECIDED)
-_VERDICT = {
-    "enum": list(_PRINTED),
+_PRINTED_VERDICTS = (NEAR, EVALUATED, UNDECIDED)
+_VERDICT_SCHEMA = {
+    "enum": list(_PRINTED_VERDICTS),
     "description": "In place of the status `verified` where the outputs are only near the "
     "reference's, and of `built` for a module with `own_arithmetic`. Only in what ``--json`` "
     "prints, and only there.",
@@ -92,11 +92,11 @@ _VERDICT = {
 
 def _drop_printed_verdict(value: object) -> object:
     """Accept and drop the verdict that ``--json`` has printed; it is computed again."""
-    return None if value in _PRINTED else value
+    return None if value in _PRINTED_VERDICTS else value
 
 
 def _add_verdict_to_schema(schema: dict[str, Any]) -> None:
-    schema["properties"]["verdict"] = _VERDICT
+    schema["properties"]["verdict"] = _VERDICT_SCHEMA
 
 
 class CandidateReport(CodedModel):
@@ -217,6 +217,7 @@ class CandidateReport(CodedModel):
     pareto: bool = False
     lost: Sentence = ""
     won: Sentence = ""
+    # Not data: it only lets a report that `--json` has printed with a `verdict` be read again.
     printed: Annotated[None, BeforeValidator(_drop_printed_verdict)] = Field(
         default=None, validation_alias="verdict", exclude=True, repr=False
     )
@@ -224,16 +225,16 @@ class CandidateReport(CodedModel):
     def with_samples(self, check: SampleCheck) -> CandidateReport:
         """Return the report with a `check` on the user's samples added to its errors and work."""
         coverage = self.coverage and self.coverage.with_samples(check)
-        found: dict[str, object] = {"coverage": coverage}
+        changes: dict[str, object] = {"coverage": coverage}
         if self.own_arithmetic is not None:
-            found["own_arithmetic"] = self.own_arithmetic.model_copy(update={"loss": check.loss})
+            changes["own_arithmetic"] = self.own_arithmetic.model_copy(update={"loss": check.loss})
         if check.samples:
-            found["sample_work"] = check.work
+            changes["sample_work"] = check.work
         if (numerics := check.numerics) is not None:
-            found["bit_exact"] = bool(self.bit_exact) and numerics.bit_exact
+            changes["bit_exact"] = bool(self.bit_exact) and numerics.bit_exact
             if numerics.max_rel_error > (self.max_rel_error or 0.0):
-                found |= numerics.model_dump(include={"max_abs_error", "max_rel_error"})
-        return self.model_copy(update=found)
+                changes |= numerics.model_dump(include={"max_abs_error", "max_rel_error"})
+        return self.model_copy(update=changes)
 
     @property
     def worst_milliseconds(self) -> float | None:
@@ -270,8 +271,9 @@ class CandidateReport(CodedModel):
         """Why the candidate was rejected or failed: `reason_code`, inferred for older records."""
         if self.reason_code is not None or self.status is not CandidateStatus.REJECTED:
             return self.reason_code
+        # Older records have no code. A rejected candidate with a size is taken to be too large.
         sized = (self.flash_bytes, self.estimated_flash_bytes) != (None, None)
-        return ReasonCode.TOO_LARGE if sized else _FORMERLY.get(self.reasons)
+        return ReasonCode.TOO_LARGE if sized else _CODES_OF_FORMER_REASONS.get(self.reasons)
 
     @property
     def applicable(self) -> bool:
@@ -291,7 +293,7 @@ def to_json_output(value: Model) -> dict[str, Any]:
     fields: dict[str, Any] = json.loads(value.model_dump_json())
     reports = getattr(value, "candidates", ())
     for report, written in zip(reports, fields.get("candidates", ()), strict=True):
-        if isinstance(report, CandidateReport) and report.verdict in _PRINTED:
+        if isinstance(report, CandidateReport) and report.verdict in _PRINTED_VERDICTS:
             written["verdict"] = report.verdict
     return fields
 
@@ -358,8 +360,10 @@ def candidate_name(
 
 def name_of(report: CandidateReport) -> str:
     """Return a candidate's display name, without options if it was rejected before a build."""
-    by_facts = report.status is CandidateStatus.REJECTED and report.action_digest is None
-    options = {} if by_facts else report.options
+    rejected_before_build = (
+        report.status is CandidateStatus.REJECTED and report.action_digest is None
+    )
+    options = {} if rejected_before_build else report.options
     return candidate_name(
         report.compiler,
         report.kernels,
