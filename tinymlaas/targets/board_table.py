@@ -55,6 +55,7 @@ def load_boards() -> tuple[ListedBoard, ...]:
     boards = []
     for line in TABLE.read_text(encoding="utf-8").splitlines():
         if not line.startswith("#"):
+            # Tabs are added because a row may leave out its last cells.
             _, *cells = (line + "\t" * _COLUMNS).split("\t")[:_COLUMNS]
             board_id, name, vendor, chip, mhz, flash, ram = cells
             numbers = (round(float(mhz or 0) * 1e6), int(flash or 0), int(ram or 0))
@@ -66,25 +67,25 @@ def load_boards() -> tuple[ListedBoard, ...]:
 @functools.cache
 def _index() -> tuple[dict[str, list[ListedBoard]], ...]:
     """Return the boards by name or ID, by another spelling, and by the first words of one."""
-    exact, loose, begun = (defaultdict[str, list[ListedBoard]](list) for _ in range(3))
+    exact, loose, by_prefix = (defaultdict[str, list[ListedBoard]](list) for _ in range(3))
     for board in load_boards():
         spellings = {tuple(map(normalise, re.split(r"[ ._/-]", s))) for s in board.list_spellings()}
         for index, keys in (
             (exact, {normalise(board.name), normalise(board.id)}),
             (loose, {"".join(words) for words in spellings}),
-            (begun, {"".join(words[:n]) for words in spellings for n in range(1, len(words))}),
+            (by_prefix, {"".join(words[:n]) for words in spellings for n in range(1, len(words))}),
         ):
             for key in keys:
                 index[key].append(board)
-    return dict(exact), dict(loose), dict(begun)
+    return dict(exact), dict(loose), dict(by_prefix)
 
 
 def find_boards(text: str) -> list[ListedBoard]:
     """Return the boards that are called `text`. A part number names a chip, and so none of them."""
     wanted = normalise(text)
     (exact, loose, _) = _index()
-    usual = USUAL.get(wanted) or USUAL.get("".join(split_words(text)))
-    found = exact.get(normalise(usual or wanted)) or loose.get(wanted, [])
+    meant_id = USUAL.get(wanted) or USUAL.get("".join(split_words(text)))
+    found = exact.get(normalise(meant_id or wanted)) or loose.get(wanted, [])
     if len(text.split()) == 1 and families.find_supported(text):
         chips = (normalise(each.chip).removeprefix("at") for each in found)
         if any(chip.startswith(wanted.removeprefix("at")) for chip in chips):

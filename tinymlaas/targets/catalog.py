@@ -33,9 +33,9 @@ from tinymlaas.targets.derived_profiles import Derived
 from tinymlaas.targets.overrides import Overrides
 
 PROFILES = profile_files.PROFILES
-_LISTED = 8  # of the candidates of an ambiguous name
-_MIN_MCU_NAME_CHARS = 4  # characters by which an MCU may be meant that is written in full
-_MIN_SIMILARITY = 0.8  # of a suggested name: a slip of the finger, and not another product
+_MAX_SHOWN_CANDIDATES = 8  # in the message for an ambiguous name
+_MIN_MCU_NAME_CHARS = 4  # a shorter name of an MCU is never matched as another's prefix
+_MIN_SIMILARITY = 0.8  # a suggested name must look like a typing error, not another product
 _ESP_PACKAGE = re.compile("wroom|wrover|mini1|pico1|[0-9]|[fnhr]+[0-9]")
 
 
@@ -219,6 +219,12 @@ def _resolve_board_name(text: str, given: Overrides) -> Board | Derived:
 
 
 def _resolve_whole_name(text: str, given: Overrides) -> Board | Derived:
+    """Return the board that all of `text` names.
+
+    An exact name comes first, the user's own before a shipped one. Next is a board that `text`
+    resembles, unless it is rather the name of a board in `board_table` or of another chip. Last
+    come that table, part numbers and cores.
+    """
     own = load_user_boards()
     if text in own.boards:
         return own.boards[text]
@@ -249,23 +255,24 @@ def _resolve_chip(text: str, own: UserBoards, given: Overrides) -> Board | Deriv
     Raises:
         UnknownBoard: the chip is not supported, or nothing decides its size.
     """
-    inside = board_table.find_chip_in_name(text)
-    if inside is None or not inside[2]:
+    chip_in_name = board_table.find_chip_in_name(text)
+    # Its last item has the words beside the part number.
+    if chip_in_name is None or not chip_in_name[2]:
         return _derive_chip_profile(text, given)
-    number, part, words = inside
-    is_open = bool(part.others) or part.flash_assumed
-    named = board_table.find_boards_with_chip(part, words) if is_open else []
+    number, part, words = chip_in_name
+    is_size_open = bool(part.others) or part.flash_assumed
+    named = board_table.find_boards_with_chip(part, words) if is_size_open else []
     sizes = {each.part.flash_kib for each in named if each.part and not each.part.others}
     if part.others and len(sizes) == 1:
         return _choose_listed(text, named, own, None)
     if made := _derive_chip_profile(text, given):
         return made
-    if not is_open or given.flash:
+    if not is_size_open or given.flash:
         return replace(derived_profiles.profile_from_part(number, part), taken_as=number.upper())
     if len({normalise(each.name) for each in named}) == 1:
         return _choose_listed(text, named, own, None)
     choices = named or board_table.find_boards_with_chip(part)
-    shown = list(dict.fromkeys(map(_describe_listed, choices)))[:_LISTED]
+    shown = list(dict.fromkeys(map(_describe_listed, choices)))[:_MAX_SHOWN_CANDIDATES]
     hint = f"did you mean {' or '.join(shown)}? Otherwise " if shown else ""
     raise UnknownBoard(
         f"no board is called '{text}', and {number.upper()} comes with several sizes of flash; "
@@ -298,8 +305,12 @@ def _has_as_much(listed: ListedBoard, board: DeviceProfile) -> bool:
     if _shipped_name_of(listed.id) == board.name:
         return True
     part = listed.part
-    its = families.find_supported(board.mcu)
-    same = part.line == its.line if part and its else _is_same_chip(listed.chip, board.mcu)
+    board_part = families.find_supported(board.mcu)
+    same = (
+        part.line == board_part.line
+        if part and board_part
+        else _is_same_chip(listed.chip, board.mcu)
+    )
     flash = listed.stated.flash or (part.flash_kib * 1024 if part else None)
     return same and (flash is None or not board.memory or flash >= board.memory[0].length)
 
@@ -328,11 +339,11 @@ def _choose_listed(
     if names:
         return _with_match_remark(text, _get_board_by_name(names[0], own))
     if parts := [part for each in found if (part := each.part)]:
-        least = min(parts, key=lambda part: (bool(part.others), part.flash_kib, part.row.ram))
-        made = board_table.derive_profile([each for each in found if each.part], least)
+        smallest = min(parts, key=lambda part: (bool(part.others), part.flash_kib, part.row.ram))
+        made = board_table.derive_profile([each for each in found if each.part], smallest)
         # Not every boot loader and partition is known, so the agent's slots could cover one. Only
         # a name that used to give a shipped board keeps the slots that its devices have.
-        pages = {"flash": None if guess is None else _find_flash_geometry(least)}
+        pages = {"flash": None if guess is None else _find_flash_geometry(smallest)}
         return replace(made, profile=made.profile.model_copy(update=pages))
     chip = found[0].chip
     families.find(chip)  # which raises with the reason, if it has one
@@ -347,9 +358,14 @@ def _choose_listed(
 def _find_flash_geometry(part: families.Part) -> FlashGeometry | None:
     """Return the flash's pages as a shipped board with the same chip has them, if all are alike."""
     for board in map(_load_builtin, _names()):
-        its = families.find_supported(board.mcu)
-        if its and its.row == part.row and board.flash and len(board.flash.pages) == 1:
-            return board.flash if its.flash_kib == part.flash_kib else None
+        board_part = families.find_supported(board.mcu)
+        if (
+            board_part
+            and board_part.row == part.row
+            and board.flash
+            and len(board.flash.pages) == 1
+        ):
+            return board.flash if board_part.flash_kib == part.flash_kib else None
     return None
 
 
@@ -393,15 +409,18 @@ def _derive_if_other_chip(text: str, board: Board) -> Derived | None:
     nRF52832-QFAB has half the memory of the usual nRF52832. None means that `board` is right.
     """
     part = families.find_supported(text)
-    its = families.find_supported(board.profile.mcu)
-    if not board.shipped or part is None or its is None or part.others:
+    board_part = families.find_supported(board.profile.mcu)
+    if not board.shipped or part is None or board_part is None or part.others:
         return None
     chip = derived_profiles.profile_from_part(text, part)
     ends = {each.memory[0].origin + each.memory[0].length for each in (chip.profile, board.profile)}
     # A boot loader may stand before the board's flash, or behind it.
-    same_size = not (its.others or its.flash_assumed) and its.flash_kib == part.flash_kib
+    same_size = (
+        not (board_part.others or board_part.flash_assumed)
+        and board_part.flash_kib == part.flash_kib
+    )
     same_flash = part.flash_assumed or len(ends) == 1 or same_size
-    return None if same_flash and (its.others or its.row == part.row) else chip
+    return None if same_flash and (board_part.others or board_part.row == part.row) else chip
 
 
 def _finish_derived_board(text: str, made: Derived, given: Overrides) -> Board:
@@ -500,6 +519,7 @@ def _resolve_inexact(text: str, own: UserBoards) -> Board:
         if by_file := [each for each in own.boards.values() if normalise(each.path.stem) == wanted]:
             return by_file[0]
         bare = (wanted.removeprefix(maker) for maker in ("", *board_names.MAKERS))
+        # Older boards are tried first, so that an abbreviation keeps its meaning; see `LATER`.
         earlier = (b for b in known if not (b.shipped and _is_recently_added(b.profile)))
         if len(found := _match_mcu_or_title(wanted, list(earlier))) != 1:
             found = next(filter(None, (_find_matches(name, known) for name in bare if name)), [])
@@ -528,7 +548,7 @@ def _refuse_name(text: str, own: UserBoards) -> NoReturn:
         others = [_describe_listed(each) for each in begun if not _shipped_name_of(each.id)]
         raise UnknownBoard(_describe_ambiguity(text, ours + others or map(_describe_listed, begun)))
     with_chip = dict.fromkeys(map(_describe_listed, board_table.find_boards_by_chip_prefix(text)))
-    near = list(with_chip)[:_LISTED] or _suggest_board_names(normalise(text), known)
+    near = list(with_chip)[:_MAX_SHOWN_CANDIDATES] or _suggest_board_names(normalise(text), known)
     hint = f"did you mean {' or '.join(near)}? " if near else ""
     reasons = [
         f"no board is called '{text}'; {hint}`tinymlaas boards` lists all, or give a part "
@@ -544,10 +564,10 @@ def _find_matches(wanted: str, known: list[Board]) -> list[Board]:
     if by_name := [each for each in known if normalise(each.profile.name) in names]:
         return by_name[:1]
     found = _match_mcu_or_title(wanted, known)
-    usual = [each for each in found if not each.profile.name.startswith(board_names.YIELDING)]
-    others = (b.profile for b in found if b not in usual)
+    preferred = [each for each in found if not each.profile.name.startswith(board_names.YIELDING)]
+    others = (b.profile for b in found if b not in preferred)
     named = any(normalise(n).startswith(wanted) for each in others for n in (each.name, each.title))
-    return found if named else usual or found
+    return found if named else preferred or found
 
 
 def _match_mcu_or_title(wanted: str, known: list[Board]) -> list[Board]:
@@ -585,23 +605,28 @@ def _describe_listed(board: ListedBoard) -> str:
 
 def _describe_ambiguity(text: str, boards: Iterable[str]) -> str:
     shown = list(dict.fromkeys(boards))
-    more = len(shown) - _LISTED
+    more = len(shown) - _MAX_SHOWN_CANDIDATES
     if more > 1:
-        shown = [*shown[:_LISTED], f"{more} others"]
+        shown = [*shown[:_MAX_SHOWN_CANDIDATES], f"{more} others"]
     listed = " or ".join(filter(None, (", ".join(shown[:-1]), shown[-1])))
     return f"'{text}' may be {listed}: give the full name"
 
 
 def _suggest_board_names(wanted: str, known: Iterable[Board]) -> list[str]:
     """Suggest up to three board names that contain `wanted` or have a similar name or title."""
-    usual_last = sorted(known, key=lambda b: not b.profile.name.startswith(board_names.YIELDING))
+    # Where two boards have the same key below, the later one wins.
+    preferred_last = sorted(
+        known, key=lambda b: not b.profile.name.startswith(board_names.YIELDING)
+    )
     named = {
-        normalise(n): b.profile.name for b in usual_last for n in (b.profile.mcu, b.profile.name)
+        normalise(n): b.profile.name
+        for b in preferred_last
+        for n in (b.profile.mcu, b.profile.name)
     }
-    holding = [name for plain, name in named.items() if len(wanted) > 2 and wanted in plain]
-    spelt = {normalise(b.profile.title): b.profile.name for b in usual_last} | named
-    like = [
-        spelt[each]
-        for each in difflib.get_close_matches(wanted, spelt, n=6, cutoff=_MIN_SIMILARITY)
+    containing = [name for plain, name in named.items() if len(wanted) > 2 and wanted in plain]
+    by_spelling = {normalise(b.profile.title): b.profile.name for b in preferred_last} | named
+    similar = [
+        by_spelling[each]
+        for each in difflib.get_close_matches(wanted, by_spelling, n=6, cutoff=_MIN_SIMILARITY)
     ]
-    return list(dict.fromkeys([*holding, *like]))[:3]
+    return list(dict.fromkeys([*containing, *similar]))[:3]

@@ -31,11 +31,13 @@ class InstructionClock:
         ticks = (self._count_timer_wraps(fine, coarse) << 32) + fine
         numerator = ticks * 1_000_000_000
         denominator = self.hertz << self.shift
+        # This divides and rounds to the nearest integer.
         return (2 * numerator + denominator) // (2 * denominator)
 
     def _count_timer_wraps(self, fine: int, coarse: int) -> int:
         if self.divider is None:
             return coarse
+        # The slow timer gives the total ticks roughly. Round what `fine` lacks to whole wraps.
         return max(0, (coarse * self.divider - fine + (1 << 31)) >> 32)
 
 

@@ -54,9 +54,8 @@ class MapFile:
             InvalidBoard: it is no such file.
         """
         data = read_input(path, "map file", linker_map.MAX_MAP_BYTES)
-        # its paths have any encoding
         self._path = path
-        self._text = data.decode("latin-1")
+        self._text = data.decode("latin-1")  # the paths in it may have any encoding
         found = linker_map.parse_map(self._text)
         if found is None:
             raise InvalidBoard(
@@ -191,6 +190,7 @@ class MapFile:
             return None
         data = read_input(path, "partition table", _MAX_PARTITION_TABLE_BYTES)
         entries = _ESP_PARTITION.iter_unpack(data[: len(data) - len(data) % _ESP_PARTITION.size])
+        # Each entry begins with this magic number, and the type 0 is an app.
         sizes = (size for magic, kind, size in entries if magic == b"\xaa\x50" and kind == 0)
         return min(sizes, default=None)
 

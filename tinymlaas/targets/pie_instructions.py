@@ -51,6 +51,7 @@ def _q(*bits: int) -> _Operand:
     return _Operand(bits, "q")
 
 
+# Operands are named as in the manual: Q is a vector register, and A an address register.
 _QU = _q(15, 20, 21)
 _QX = _q(8, 9, 10)
 _QY = _q(11, 12, 14)
@@ -85,7 +86,7 @@ _QACC_PARTS = {  # the words of the load and of the store
     "h.l.128": (0x060004, 0x0D0004, _BY_16),
     "h.h.32": (0x1E0004, 0x120004, _BY_4),
 }
-_NOW = Kind.VECTOR
+_NO_LATENCY = Kind.VECTOR
 _LOAD = Kind.VECTOR_MEMORY
 _MAC = Kind.VECTOR_MULTIPLY
 _FORMS = {
@@ -93,31 +94,31 @@ _FORMS = {
     "vld.128.xp": _Form(0x8D2004, _LOAD, (_QU, _AS, _AD), "wrr"),
     "ld.128.usar.xp": _Form(0x8D0004, _LOAD, (_QU, _AS, _AD), "wrr"),
     "ldxq.32": _Form(0xE0700D0E, _LOAD, _INDEXED, "brrrr"),
-    "vst.128.ip": _Form(0x8A0004, _NOW, (_QU, _AS, _BY_16), "rrr"),
-    "vst.128.xp": _Form(0x8D7004, _NOW, (_QU, _AS, _AD), "rrr"),
-    "vst.l.64.xp": _Form(0xCD4004, _NOW, (_QU, _AS, _AD), "rrr"),
-    "src.q": _Form(0xCC0304, _NOW, (_q(4, 5, 6), _QS, _QU), "wrr"),
-    "zero.q": _Form(0xCD7FA4, _NOW, (_QU,), "w"),
-    "zero.accx": _Form(0x250804, _NOW, accumulator="w"),
-    "zero.qacc": _Form(0x250844, _NOW, accumulator="w"),
-    "srs.accx": _Form(0x7E1004, _NOW, (_AD, _AS, _ZERO), "wrr", "b"),
-    "srcmb.s16.qacc": _Form(0xCD7204, _NOW, (_QU, _AS, _ZERO), "wrr", "b"),
+    "vst.128.ip": _Form(0x8A0004, _NO_LATENCY, (_QU, _AS, _BY_16), "rrr"),
+    "vst.128.xp": _Form(0x8D7004, _NO_LATENCY, (_QU, _AS, _AD), "rrr"),
+    "vst.l.64.xp": _Form(0xCD4004, _NO_LATENCY, (_QU, _AS, _AD), "rrr"),
+    "src.q": _Form(0xCC0304, _NO_LATENCY, (_q(4, 5, 6), _QS, _QU), "wrr"),
+    "zero.q": _Form(0xCD7FA4, _NO_LATENCY, (_QU,), "w"),
+    "zero.accx": _Form(0x250804, _NO_LATENCY, accumulator="w"),
+    "zero.qacc": _Form(0x250844, _NO_LATENCY, accumulator="w"),
+    "srs.accx": _Form(0x7E1004, _NO_LATENCY, (_AD, _AS, _ZERO), "wrr", "b"),
+    "srcmb.s16.qacc": _Form(0xCD7204, _NO_LATENCY, (_QU, _AS, _ZERO), "wrr", "b"),
     "vmulas.s16.qacc": _Form(0x1A2084, _MAC, (_QX, _QY), "rr", "w"),
     "vmulas.s16.qacc.ld.ip": _Form(0xF001000E, _MAC, _FUSED, "wrrrr", "w"),
     "vmulas.s16.accx.ld.ip": _Form(0xF000000E, _MAC, _FUSED, "wrrrr", "w"),
     "vmulas.s8.accx.ld.ip": _Form(0xF002000E, _MAC, _FUSED, "wrrrr", "w"),
-    **{name: _Form(word, _NOW, (_QU, _QX, _QY), "wrr") for name, word in _LANEWISE.items()},
+    **{name: _Form(word, _NO_LATENCY, (_QU, _QX, _QY), "wrr") for name, word in _LANEWISE.items()},
     **{
-        name: _Form(word, _NOW, (_QU, _q(4, 6, 7), _q(5, 10, 11)), "wrr")
+        name: _Form(word, _NO_LATENCY, (_QU, _q(4, 6, 7), _q(5, 10, 11)), "wrr")
         for name, word in _BITWISE.items()
     },
-    **{name: _Form(word, _NOW, (_QS, _QU), "bb") for name, word in _ZIPS.items()},
+    **{name: _Form(word, _NO_LATENCY, (_QS, _QU), "bb") for name, word in _ZIPS.items()},
     **{
         f"ld.qacc_{part}.ip": _Form(word, _LOAD, (_AS, step), "rr", "b")
         for part, (word, _, step) in _QACC_PARTS.items()
     },
     **{
-        f"st.qacc_{part}.ip": _Form(word, _NOW, (_AS, step), "rr", "r")
+        f"st.qacc_{part}.ip": _Form(word, _NO_LATENCY, (_AS, step), "rr", "r")
         for part, (_, word, step) in _QACC_PARTS.items()
     },
 }
@@ -138,6 +139,7 @@ def encode_pie(line: str) -> bytes:
     for text, operand in zip(values, form.operands, strict=True):
         number, rest = divmod(int(text.removeprefix(operand.file)), operand.step)
         count = 1 << len(operand.bits)
+        # An immediate is signed, so half of its range is negative. Registers and lanes are not.
         if rest or not 0 <= number + (0 if operand.file or operand.lane else count // 2) < count:
             raise ValueError(f"{text} is out of range in '{line}'")
         word |= sum((number >> at & 1) << place for at, place in enumerate(operand.bits))
@@ -148,6 +150,7 @@ def decode_pie(code: bytes) -> Instruction | None:
     """Decode the instruction at the start of `code` for the cycle model; None if it is no PIE."""
     size = _size_of(code[0])
     word = int.from_bytes(code[:size], "little")
+    # An instruction of three bytes can only be PIE if its lowest four bits are 4.
     for name, form in _FORMS.items() if size == 4 or word & 15 == 4 else ():
         if word & ~sum(1 << place for each in form.operands for place in each.bits) != form.word:
             continue

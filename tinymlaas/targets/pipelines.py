@@ -12,7 +12,7 @@ from typing import ClassVar
 
 from tinymlaas.targets.instructions import Instruction, Kind
 
-_MANY = (Kind.LOAD_MANY, Kind.STORE_MANY)
+_MULTIPLE_TRANSFERS = (Kind.LOAD_MANY, Kind.STORE_MANY)
 _LOADS = (Kind.LOAD, Kind.LOAD_MANY)
 _MULTIPLIES = (Kind.MULTIPLY, Kind.ACCUMULATE, Kind.LONG_MULTIPLY)
 _FLOATS = (Kind.FLOAT, Kind.FLOAT_ACCUMULATE, Kind.FLOAT_DIVIDE)
@@ -33,6 +33,8 @@ class Pipeline:
     UNALIGNED: ClassVar[int] = 1
 
     def __init__(self) -> None:
+        # In all pipelines, `now` is the instruction that is being issued, and `last` the one
+        # before.
         self.last = _JUMP
 
     def issue_cycles(self, now: Instruction) -> int:
@@ -53,7 +55,7 @@ class Pipeline:
         return None
 
     def _cycles(self, now: Instruction) -> int:
-        return 1 + now.words if now.kind in _MANY else self.CYCLES.get(now.kind, 1)
+        return 1 + now.words if now.kind in _MULTIPLE_TRANSFERS else self.CYCLES.get(now.kind, 1)
 
     def _uses_previous(self, registers: Iterable[str]) -> bool:
         return any(each in self.last.writes for each in registers)
@@ -98,7 +100,7 @@ class CortexM4(Pipeline):
         if not now.address:
             return super()._cycles(now)
         stall = not last.address and self._uses_previous(now.address)  # addresses are not forwarded
-        if now.kind in _MANY:
+        if now.kind in _MULTIPLE_TRANSFERS:
             return 1 + now.words + stall
         cycles = 2 if now.kind is Kind.LOAD or len(now.address) > 1 else 1
         if last.kind is Kind.STORE and len(last.address) == 1 and now.kind is Kind.LOAD:
@@ -180,7 +182,7 @@ class CortexM55(CortexM33):
     def _cycles(self, now: Instruction) -> int:
         before = self._cycle
         start = max(before + self._unit_is_busy(now), self._ready_cycle(now))
-        wide = now.kind in (*_MANY, *_VECTORS)
+        wide = now.kind in (*_MULTIPLE_TRANSFERS, *_VECTORS)
         self._cycle = start + ((now.words + 1) // 2 if wide else super()._cycles(now))
         self._ready |= dict.fromkeys(now.writes, self._cycle + self._result_delay(now))
         return self._cycle - before
@@ -232,6 +234,7 @@ class CortexM7(Pipeline):
         super().__init__()
         self._cycle = 0
         self._slot_free = False
+        # For each register, the cycle in which it was written and the instruction that did so.
         self._results: dict[str, tuple[int, Instruction]] = {}
         self._unblocked = 0
 
@@ -253,22 +256,30 @@ class CortexM7(Pipeline):
         start = max(
             before + (not (self._slot_free and self._can_pair(now))), self._ready_cycle(now)
         )
-        length = (now.words + 1) // 2 if now.kind in _MANY else self.CYCLES.get(now.kind, 1)
+        length = (
+            (now.words + 1) // 2
+            if now.kind in _MULTIPLE_TRANSFERS
+            else self.CYCLES.get(now.kind, 1)
+        )
         self._cycle = start + length - 1
         if now.kind is Kind.FLOAT_ACCUMULATE:
             self._unblocked = start + 1 + self._BLOCKED_CYCLES
-        self._slot_free = start > before and length == 1 and now.kind not in _MANY
+        self._slot_free = start > before and length == 1 and now.kind not in _MULTIPLE_TRANSFERS
         for place, register in enumerate(now.writes):
-            self._results[register] = start + place // 2 if now.kind in _MANY else self._cycle, now
+            self._results[register] = (
+                start + place // 2 if now.kind in _MULTIPLE_TRANSFERS else self._cycle,
+                now,
+            )
         return self._cycle - before
 
     def _can_pair(self, now: Instruction) -> bool:
         last = self.last
         kinds = {last.kind, now.kind}
         return not (
-            now.kind in (*_MANY, Kind.BITS)
+            now.kind in (*_MULTIPLE_TRANSFERS, Kind.BITS)
             or kinds <= {*_MULTIPLIES, Kind.STORE}
             or kinds <= {*_FLOATS}
+            # The names of all instructions of the FPU begin with the same letter, v.
             or (Kind.FLOAT_ACCUMULATE in kinds and last.name[0] == now.name[0])
             or (self._cycle < self._unblocked and now.name.startswith(self._UNPAIRED))
             or (last.shifted and now.shifted)
@@ -284,6 +295,7 @@ class CortexM7(Pipeline):
             made, maker = self._results[register]
             latency = self._LATENCY.get(maker.kind, 1)
             if maker.kind in _LOADS:
+                # The fourth letter marks a load of a byte or a half word: ldrb, ldrh, ldrsb, ldrsh.
                 latency += now.kind in _MULTIPLIES or maker.name[3:4] in ("b", "h", "s")
             if register in now.shifted or register in now.address:
                 latency += maker.kind is not Kind.ALU or bool(maker.shifted)
@@ -437,6 +449,7 @@ def count_cycles(
     block: list[Instruction] = []
     block_cycles = jumps_to_block = 0
     for instruction, executed, jumped in code:
+        # It is mostly reached by a jump, so a new block begins with an empty pipeline.
         if 2 * fell_through < executed:
             pipeline = kind()
             block = []

@@ -241,8 +241,12 @@ def wait_cycles(
         return 0
     waits = 0.0
     arena = work.arena_lines
-    all_of_it = whole.arena_lines
-    if arena and all_of_it and (cold or all_of_it[-1] * LINE_BYTES[-1] > timing.data_cache_bytes):
+    whole_arena = whole.arena_lines
+    if (
+        arena
+        and whole_arena
+        and (cold or whole_arena[-1] * LINE_BYTES[-1] > timing.data_cache_bytes)
+    ):
         waits += arena[_cache_size_index(timing.data_cache_bytes)] * timing.ram_wait_states
     if timing.wait_states:
         flash = _FlashWaits.of(timing, whole.cycles, whole.flash)
@@ -310,6 +314,7 @@ def _divide_caches(whole: FlashReads, flash: _FlashWaits) -> tuple[int | None, i
     """
     timing = flash.timing
     # A jump into a line fetches the part before its target too.
+    # The misses of the largest cache, at index -1, are taken for what is read at least once.
     code = whole.code_bytes[-1] + whole.jumps[-1] * timing.line_bytes // 2
     data = _count_flash_data_reads(whole, timing)[-1] * timing.line_bytes
     size = timing.data_cache_bytes
@@ -318,8 +323,8 @@ def _divide_caches(whole: FlashReads, flash: _FlashWaits) -> tuple[int | None, i
     if code + data <= size:
         return None, None
     parts = [each for each in CACHE_BYTES if each <= size]
-    ways = [way for part in parts for way in ((part, size - part), (size - part, part))]
-    return min(ways, key=lambda way: flash.count(whole, *way))
+    splits = [split for part in parts for split in ((part, size - part), (size - part, part))]
+    return min(splits, key=lambda split: flash.count(whole, *split))
 
 
 def _size_if_exceeded(size: int, needed: int) -> int | None:

@@ -47,9 +47,11 @@ def decode_xtensa(code: bytes) -> Instruction:
     for field, number in (("t", t), ("s", s), ("r", r)):
         names |= {field: f"a{number}", field.upper(): f"f{number}"}
     written, read = (tuple(names[field] for field in fields) for fields in (writes, reads))
-    steps = (op0 == 3 and r & 8) or (op0 == 0 and op1 == 8 and op2 & 1)  # LSIP, SSIP, LSXP, SSXP
+    updates_base = (op0 == 3 and r & 8) or (
+        op0 == 0 and op1 == 8 and op2 & 1
+    )  # LSIP, SSIP, LSXP, SSXP
     size = 2 if op0 >= 8 else 3
-    return Instruction("", kind, size, written, read, updates=names["s"] if steps else "")
+    return Instruction("", kind, size, written, read, updates=names["s"] if updates_base else "")
 
 
 def _classify_others(op0: int, op2: int, t: int, r: int) -> _Form:

@@ -133,12 +133,14 @@ def _memory_regions(
     Raises:
         InvalidBoard: none of the three has the size.
     """
-    usual = known.profile.memory if known else ()
+    chip_regions = known.profile.memory if known else ()
     offset = config.get_number("FLASH_LOAD_OFFSET")
     flash = config.get_number("FLASH_LOAD_SIZE") or config.get_number("FLASH_SIZE") * _KIB - offset
     ram = config.get_number("SRAM_SIZE") * _KIB
     if known and known.profile.vendor == "Espressif":  # its flash is mapped, and counted in bytes
-        return usual[0], usual[1].model_copy(update={"length": min(ram or inf, usual[1].length)})
+        return chip_regions[0], chip_regions[1].model_copy(
+            update={"length": min(ram or inf, chip_regions[1].length)}
+        )
     regions = []
     for place, (name, size, origin) in enumerate(
         (
@@ -149,11 +151,11 @@ def _memory_regions(
         if size > 0:
             regions.append(derived_profiles.make_region(name, origin, size))
             assumed.pop(name, None)
-        elif usual:
-            regions.append(usual[place])
+        elif chip_regions:
+            regions.append(chip_regions[place])
         elif size := getattr(given, name):
-            usual_origin = derived_profiles.RAM_ORIGIN if name == "ram" else 0
-            regions.append(derived_profiles.make_region(name, origin or usual_origin, size))
+            default_origin = derived_profiles.RAM_ORIGIN if name == "ram" else 0
+            regions.append(derived_profiles.make_region(name, origin or default_origin, size))
         else:
             raise InvalidBoard(f"{config.path} has no size of the {name}: give --{name}-size")
     return tuple(regions)

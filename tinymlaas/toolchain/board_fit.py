@@ -101,25 +101,25 @@ def object_footprint(module: ModuleFiles, compiled: Compiled, target: Capability
         ModuleDoesNotFit: even this is more than the board has.
         CompilerCrashed: an object is damaged.
     """
-    found = sandbox.call(
+    object_sections = sandbox.call(
         elf_image.object_sections,
         module.library,
         step=WorkKind.LINK,
         what="reading the module's objects",
     )
-    _check_sections(found)
-    code = sum(section.size for section in found if section.executable)
-    constant = sum(s.size for s in found if not s.executable and not s.writable)
-    initial = sum(s.size for s in found if s.writable and s.stored)
-    zero = sum(s.size for s in found if s.writable and not s.stored)
+    _check_sections(object_sections)
+    code = sum(section.size for section in object_sections if section.executable)
+    constant = sum(s.size for s in object_sections if not s.executable and not s.writable)
+    data_bytes = sum(s.size for s in object_sections if s.writable and s.stored)
+    bss_bytes = sum(s.size for s in object_sections if s.writable and not s.stored)
     arena = compiled.arena.size
     sections = (
         elf_image.Section(".text", 0, 0, code, writable=False, stored=True, executable=True),
         elf_image.Section(
             ".weights", 0, 0, constant, writable=False, stored=True, executable=False
         ),
-        elf_image.Section(".data", 0, 0, initial, writable=True, stored=True, executable=False),
-        elf_image.Section(".bss", 0, 0, zero, writable=True, stored=False, executable=False),
+        elf_image.Section(".data", 0, 0, data_bytes, writable=True, stored=True, executable=False),
+        elf_image.Section(".bss", 0, 0, bss_bytes, writable=True, stored=False, executable=False),
         elf_image.Section(ARENA, 0, 0, arena, writable=True, stored=False, executable=False),
     )
     linked = Sizes(sections, arena, elf_image.ModuleBytes(code, constant))
@@ -136,8 +136,8 @@ def _check_link_result(fitted: LinkResult, target: CapabilityClass) -> None:
     """Reject an impossible link result: negative sizes, or memory that the board lacks."""
     linked = fitted.linked
     placement = fitted.placement
-    ours = sum(s.size for s in linked.sections if s.writable) - linked.arena_bytes
-    _check_sections(linked.sections, ours, linked.arena_bytes, *vars(linked.share).values())
+    static_bytes = sum(s.size for s in linked.sections if s.writable) - linked.arena_bytes
+    _check_sections(linked.sections, static_bytes, linked.arena_bytes, *vars(linked.share).values())
     regions = placement.regions() if placement is not None else ()
     if not set(regions) <= set(target.memory) or (placement is None) != target.core.hosted:
         raise CompilerCrashed("linking for the board returned memory that the board does not have")

@@ -215,6 +215,7 @@ def class_code(
         text += _LABELS.format(name=name, upper=upper, labels=", ".join(map(str, labels)))
     if scored is None or outputs[scored].dtype == "float16":
         return text
+    # The output has a score for each class, or else a single score for two classes.
     if outputs[scored].size >= len(classes):
         own = _BEST_BY_LABEL if decision and decision.threshold is None else _BEST_BY_THRESHOLD
         code = (_SCORES_OUTPUT + own if decision else _BEST) + _SCORE
@@ -311,9 +312,9 @@ def _quantise_code(name: str, number: int, spec: TensorSpec) -> str:
 
 def rounding_code(c_type: str, dtype: DType, zero_point: str) -> str:
     """Return C that returns the ``steps`` of a float ``real`` as the nearest `dtype` element."""
-    values = 1 << 8 * dtype.itemsize
-    least = 0 if dtype.startswith("u") else -values // 2
-    most = least + values - 1
+    value_count = 1 << 8 * dtype.itemsize
+    least = 0 if dtype.startswith("u") else -value_count // 2
+    most = least + value_count - 1
     return _ROUNDING.format(c_type=c_type, zero_point=zero_point, least=least, most=most)
 
 

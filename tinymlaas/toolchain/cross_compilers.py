@@ -164,10 +164,12 @@ _TOOLCHAINS = {core: Toolchain(**vars(record_of(core).tools)) for core in Core}
 
 
 def _choose_toolchain(core: Core) -> Toolchain:
-    usual = _TOOLCHAINS[core]
-    if tool_paths.uses_zig(usual.program(usual.compiler)):
-        return ZigToolchain(usual.prefix, usual.packages, "", usual.elf_machine)
-    return usual
+    system_tools = _TOOLCHAINS[core]
+    if tool_paths.uses_zig(system_tools.program(system_tools.compiler)):
+        return ZigToolchain(
+            system_tools.prefix, system_tools.packages, "", system_tools.elf_machine
+        )
+    return system_tools
 
 
 def _require_zig() -> str:
@@ -211,10 +213,10 @@ def why_toolchain_declines(compiler: str, core: Core) -> str | None:
     toolchain = _choose_toolchain(core)
     if compiler == NATIVE or not isinstance(toolchain, ZigToolchain):
         return None
-    way_on = f"apt-get install {toolchain.packages}"
+    remedy = f"apt-get install {toolchain.packages}"
     if tool_paths.chosen_toolchain():
-        way_on = f"remove {tool_paths.ZIG} from {tool_paths.VARIABLE}"
-    return f"{compiler} needs {toolchain.prefix}gcc, as zig builds only {NATIVE}'s code: {way_on}"
+        remedy = f"remove {tool_paths.ZIG} from {tool_paths.VARIABLE}"
+    return f"{compiler} needs {toolchain.prefix}gcc, as zig builds only {NATIVE}'s code: {remedy}"
 
 
 def no_plugin_options(toolchain: Toolchain, objects: Path) -> tuple[str, ...]:

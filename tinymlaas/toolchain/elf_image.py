@@ -197,6 +197,7 @@ def module_bytes_from_map(linker_map: str, name: str) -> ModuleBytes:
     """Return the size that ``lib<name>.a`` adds to an image, according to the linker's map."""
     _, _, placed = linker_map.partition(_MAP_START)
     code = weights = 0
+    # Each line is a section, its address, its size and its file. lld's are put in that order.
     lines = _MAP_LINE.findall(placed) or [(m[3], *m[:3]) for m in _LLD_LINE.findall(linker_map)]
     # Our linker scripts put the module's constants there, whatever their section is called.
     in_weights = _MAP_LINE.findall(placed.partition("\n.weights ")[2].partition("\n\n")[0])

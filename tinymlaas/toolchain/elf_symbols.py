@@ -68,36 +68,46 @@ class ElfObject:
             DamagedObject: it is no ELF file, or its tables lie outside it.
         """
         self._data = data
-        self._wide = data[4:5] == b"\2"
-        self._order = ">" if data[5:6] == b"\2" else "<"
-        self._header = struct.Struct(self._order + ("IIQQQQIIQQ" if self._wide else "10I"))
+        self._is_64_bit = data[4:5] == b"\2"
+        self._byte_order = ">" if data[5:6] == b"\2" else "<"
+        self._header_struct = struct.Struct(
+            self._byte_order + ("IIQQQQIIQQ" if self._is_64_bit else "10I")
+        )
         try:
-            self.sections, self._first, self._names = self._read_sections()
+            self.sections, self._headers_offset, self._section_names = self._read_sections()
             tables = (n for n, each in enumerate(self.sections) if each.kind == _SYMTAB)
-            self._table = next(tables, 0)
+            self._symtab_index = next(tables, 0)
             self.symbols = list(self._read_symbols())
         except (struct.error, IndexError, ValueError):
             raise DamagedObject("it is not a valid ELF file: its symbols cannot be read") from None
         self._relocations = {s.info: s for s in self.sections if s.kind in (_REL, _RELA)}
 
     def _read_sections(self) -> tuple[list[Section], int, bytes]:
-        layout = self._order + ("40xQ12xHH" if self._wide else "32xI12xHH")
+        """Return the section headers, their offset in the file, and the table of their names."""
+        # These are the ELF header's e_shoff, e_shnum and e_shstrndx.
+        layout = self._byte_order + ("40xQ12xHH" if self._is_64_bit else "32xI12xHH")
         first, count, names = struct.unpack_from(layout, self._data)
-        zero = Section(*self._header.unpack_from(self._data, first))  # has what 16 bits cannot hold
-        table = self._data[first : first + (count or zero.size) * self._header.size]
-        sections = [Section(*each) for each in self._header.iter_unpack(table)]
+        # Section 0 holds the count and the index of the names if they do not fit 16 bits.
+        zero = Section(*self._header_struct.unpack_from(self._data, first))
+        table = self._data[first : first + (count or zero.size) * self._header_struct.size]
+        sections = [Section(*each) for each in self._header_struct.iter_unpack(table)]
         return sections, first, self._content(sections[zero.link if names == _XINDEX else names])
 
     def _read_symbols(self) -> Iterator[Symbol]:
-        table = self.sections[self._table]
+        table = self.sections[self._symtab_index]
         names = self._content(self.sections[table.link])
-        far = b"".join(self._content(s) for s in self.sections if s.kind == _SYMTAB_SHNDX)
-        layout = self._order + ("IBxH8xQ" if self._wide else "I4xIBxH")
-        entries = struct.iter_unpack(layout, self._content(table) if self._table else b"")
+        extended_indices = b"".join(
+            self._content(s) for s in self.sections if s.kind == _SYMTAB_SHNDX
+        )
+        layout = self._byte_order + ("IBxH8xQ" if self._is_64_bit else "I4xIBxH")
+        entries = struct.iter_unpack(layout, self._content(table) if self._symtab_index else b"")
         for number, (name, *rest) in enumerate(entries):
-            info, section, size = rest if self._wide else (*rest[1:], rest[0])
+            # In ELF32 the size comes before these two fields, and in ELF64 after them.
+            info, section, size = rest if self._is_64_bit else (*rest[1:], rest[0])
             if section == _XINDEX:
-                (section,) = struct.unpack_from(f"{self._order}I", far, 4 * number)
+                (section,) = struct.unpack_from(
+                    f"{self._byte_order}I", extended_indices, 4 * number
+                )
             elif section >= _RESERVED:
                 section = COMMON if section == _SHN_COMMON else _ABSOLUTE
             if section >= len(self.sections):
@@ -110,7 +120,7 @@ class ElfObject:
 
     def name_of(self, section: int) -> str:
         """Return the name of the section with this number."""
-        return _string_table_entry(self._names, self.sections[section].name)
+        return _string_table_entry(self._section_names, self.sections[section].name)
 
     def is_init_section(self, section: int) -> bool:
         """Return whether a section lists constructors or destructors, which nothing refers to."""
@@ -129,11 +139,12 @@ class ElfObject:
         found = self._relocations.get(section)
         if found is None:
             return []
-        word = "Q" if self._wide else "I"
-        layout = struct.Struct(self._order + word * (3 if found.kind == _RELA else 2))
+        word = "Q" if self._is_64_bit else "I"
+        layout = struct.Struct(self._byte_order + word * (3 if found.kind == _RELA else 2))
         table = self._content(found)
         entries = layout.iter_unpack(table[: len(table) - len(table) % layout.size])
-        numbers = {entry[1] >> (32 if self._wide else 8) for entry in entries}
+        # The upper bits of a relocation's r_info are the number of its symbol.
+        numbers = {entry[1] >> (32 if self._is_64_bit else 8) for entry in entries}
         return [self.symbols[number] for number in sorted(numbers) if number < len(self.symbols)]
 
     def _group_symbol_indices(self) -> set[int]:
@@ -155,7 +166,7 @@ class ElfObject:
     def rename_symbols(self, names: Mapping[str, str]) -> bytes:
         """Return this ELF object's bytes with external and group symbols renamed by `names`."""
         groups = self._group_symbol_indices()
-        table = self.sections[self._table]
+        table = self.sections[self._symtab_index]
         changed = [
             (number, names[symbol.name])
             for number, symbol in enumerate(self.symbols)
@@ -168,11 +179,13 @@ class ElfObject:
         data = bytearray(self._data)
         strings = bytearray(self._content(old))
         for number, name in changed:
-            at = table.offset + number * (24 if self._wide else 16)
-            struct.pack_into(f"{self._order}I", data, at, len(strings))
+            at = table.offset + number * (24 if self._is_64_bit else 16)
+            struct.pack_into(f"{self._byte_order}I", data, at, len(strings))
             strings += name.encode(errors="surrogateescape") + b"\0"
         new = old._replace(offset=len(data), size=len(strings))
-        self._header.pack_into(data, self._first + table.link * self._header.size, *new)
+        self._header_struct.pack_into(
+            data, self._headers_offset + table.link * self._header_struct.size, *new
+        )
         return bytes(data + strings)
 
     def find_section(self, name: str) -> int | None:
@@ -194,7 +207,9 @@ class ElfObject:
 
     def _with_header(self, section: int, header: Section) -> bytes:
         data = bytearray(self._data)
-        self._header.pack_into(data, self._first + section * self._header.size, *header)
+        self._header_struct.pack_into(
+            data, self._headers_offset + section * self._header_struct.size, *header
+        )
         return bytes(data)
 
 

@@ -88,16 +88,16 @@ def make_library(recipe: Recipe) -> BuiltArchive:
         list(pool.map(compile_one, recipe.units))
     objects = {path.name: _read_elf_object(path) for path in sorted((here / "obj").iterdir())}
     # A WebAssembly module is no ELF, and needs none of this: it is a file with its own memory.
-    read = {name: each for name, each in objects.items() if each is not None}
-    renamed = isolation.prefixed_symbol_names(read.values(), recipe.name)
-    for name, each in read.items() if renamed else ():
+    elf_objects = {name: each for name, each in objects.items() if each is not None}
+    renamed = isolation.prefixed_symbol_names(elf_objects.values(), recipe.name)
+    for name, each in elf_objects.items() if renamed else ():
         (here / "obj" / name).write_bytes(each.rename_symbols(renamed))
-    own = (each for name, each in read.items() if name not in recipe.objects)
+    own = (each for name, each in elf_objects.items() if name not in recipe.objects)
     return replace(
         _archive_for_float_abis(recipe, toolchain, here),
         renamed=renamed,
         only_kernels=not any(renamed.keys() & each.exported_symbols() for each in own),
-        variables=isolation.static_variable_sizes(list(read.values()), recipe.entries),
+        variables=isolation.static_variable_sizes(list(elf_objects.values()), recipe.entries),
     )
 
 

@@ -28,8 +28,10 @@ _CODE = re.compile(r"^ +\d+ \.text +(\w{8})  \w{8}  \w{8}  (\w{8})", re.MULTILIN
 _SYMBOL = re.compile(r"^([0-9a-f]{8}) (.).{5}([FO]) \S+\t([0-9a-f]{8}) (?:\S+ )?(\S+)$", re.M)
 _LINE = re.compile(r"^ *([0-9a-f]+):\t([0-9a-f ]+)\t(\S*)\t?([^\t\n<]*)", re.MULTILINE)
 _IT = re.compile(r"it[te]*$")
-_IT_BLOCK_BYTES = 18
+_IT_BLOCK_BYTES = 18  # an IT of 2 bytes, and up to four instructions of 4
+# Suffixes of compressed RISC-V instructions that use the stack pointer, as in c.addi16sp.
 _STACK_FORMS = re.compile(r"(16sp|4spn|sp)$")
+# In their compressed form, the destination is also the first source, and is written only once.
 _DESTRUCTIVE = ("add", "addi", "sub", "and", "andi", "or", "xor", "slli", "srli", "srai")
 
 
@@ -131,6 +133,7 @@ class ObjdumpListing(Listing):
         tables, _, code = done.stdout.partition("\nDisassembly of section")
         self.sections = {name: _to_range(at, size) for name, size, at in _SECTION.findall(tables)}
         self.symbols = tuple(_parse_symbols(tables))
+        # By address: the hexadecimal digits of an instruction, its mnemonic and its operands.
         self._lines = {int(at, 16): tuple(rest) for at, *rest in _LINE.findall(code)}
         if family_of(core) is CoreFamily.RV32:
             self._name_vector_instructions()
@@ -241,6 +244,7 @@ class CapstoneListing(Listing):
             found = self._capstone.disasm_lite(self._code[at : at + _IT_BLOCK_BYTES], address)
             lines = list(map(Line._make, found))
             first = lines[0].mnemonic if lines else ""
+            # An IT block has as many instructions, with the IT, as its mnemonic has letters.
             for line in lines[: len(first) if _IT.match(first) else 1]:
                 self._lines[line.address] = _respell_riscv(line) if self._riscv else line
         return self._lines.get(address)

@@ -139,6 +139,7 @@ def _decode_riscv_jump(line: Line, earlier: Earlier) -> Effect:
     operands = _split_operands(line)
     is_direct = line.mnemonic in ("j", "jal")
     *links, base = operands if is_direct else [x for x in operands if x[0].isalpha()]
+    # The register that gets the return address tells a jump from a call.
     link = links[0] if links else "zero" if line.mnemonic in ("j", "jr") else "ra"
     flow = {"zero": Flow.JUMP, "ra": Flow.CALL}.get(link, Flow.PROLOGUE_CALL)
     if is_direct:
@@ -161,6 +162,7 @@ def _evaluate(operand: str, earlier: Earlier, listing: Listing) -> int:
         return 0
     line = _find_writer(operand, earlier, listing)
     name = line.mnemonic.partition(".")[0]
+    # With two operands, as in `adds r3, #4`, the destination is also the source.
     *_, source, last = operand, *_split_operands(line)
     is_immediate = not last[0].isalpha()
     if name in ("li", "mov", "movs", "movw"):
@@ -175,6 +177,7 @@ def _evaluate(operand: str, earlier: Earlier, listing: Listing) -> int:
         value = listing.word_at((line.address + 4) // 4 * 4 + int(last, 0))
     else:
         raise UnboundedStack(f"a frame of variable size: {line}")
+    # Wrap to a signed number of 32 bits.
     return (value + (1 << 31)) % (1 << 32) - (1 << 31)
 
 

@@ -23,7 +23,9 @@ from tinymlaas.toolchain.kernel_objects import Compilation, KernelLibrary, load_
 from tinymlaas.toolchain.library_job import BuiltArchive, Recipe, make_library, object_name
 
 _HEADERS = {".h", ".hh", ".hpp", ".inc", ".def"}
-_TERMS = re.compile(r"(.+[._-])?(licen[cs]es?|copying|copyright|notices?|eula)([._-].+)?", re.I)
+_LICENCE_NAME = re.compile(
+    r"(.+[._-])?(licen[cs]es?|copying|copyright|notices?|eula)([._-].+)?", re.I
+)
 # The pattern begins with a literal character, so that `re` scans megabytes of weights quickly.
 _INCLUDED = re.compile(rb'#\s*include\s*"([^"\n]+)"')
 
@@ -95,17 +97,17 @@ def _build(
     toolchain = archiver_for(target.core, objects=bool(compiled.objects))
     version = toolchain.version()
     flags = (*toolchain.cflags(target), *cflags.check_extra_flags(compiled.cflags))
-    glue = f"{name}_module.c"
-    sources = _select_module_files(files, compiled, glue)
+    interface_source = f"{name}_module.c"
+    sources = _select_module_files(files, compiled, interface_source)
     header = c_interface.generate_header(name, compiled, classes, scored).encode()
-    sources[glue] = c_interface.generate_source(name, compiled).encode()
-    units = _compilable_sources(compiled, glue, target)
+    sources[interface_source] = c_interface.generate_source(name, compiled).encode()
+    units = _compilable_sources(compiled, interface_source, target)
     if target.custom_core:  # ours are gcc's
         flags = cflags.check_extra_flags(compiled.cflags)
-    here = (*flags, "-Iinclude", *(f"-Isrc/{folder}" for folder in compiled.include_dirs))
+    compile_flags = (*flags, "-Iinclude", *(f"-Isrc/{folder}" for folder in compiled.include_dirs))
     in_folders = {path: content for path, content in sources.items() if "/" in path}
     kernels = KernelLibrary(in_folders, compiled.include_dirs, compiled.cflags)
-    shared = [unit for unit in units if "/" in unit]
+    kernel_units = [unit for unit in units if "/" in unit]
     two_abis = float_abi.with_other_abi(target) is not None
     mark = Compilation(target.core, "float_abi.c", flags, {"float_abi.c": float_abi.MARK_SOURCE})
     recipe = Recipe(
@@ -113,16 +115,20 @@ def _build(
         target.core,
         {f"include/{name}.h": header, **_prefix_paths_with_src(sources)},
         tuple(unit for unit in units if "/" not in unit),
-        here,
+        compile_flags,
         dict(
-            zip(map(object_name, shared), kernels.get_objects(shared, target, cache), strict=True)
+            zip(
+                map(object_name, kernel_units),
+                kernels.get_objects(kernel_units, target, cache),
+                strict=True,
+            )
         ),
         {path: _require_listed_file(files, path) for path in compiled.objects},
         two_abis=two_abis,
         entries=tuple(filter(None, (compiled.entry, compiled.init))),
         abi_mark=load_or_compile(mark, cache) if two_abis and not compiled.objects else b"",
     )
-    made = call_shared(
+    archive = call_shared(
         make_library,
         recipe,
         tools=(version,),
@@ -132,23 +138,23 @@ def _build(
     paths = _prefixed_source_paths(sources, compiled, name)
     named = {paths.get(path, path): content for path, content in sources.items()}
     listed = SourceList(
-        sources=tuple(paths.get(path, path) for path in (glue, *compiled.sources)),
+        sources=tuple(paths.get(path, path) for path in (interface_source, *compiled.sources)),
         include_dirs=compiled.include_dirs,
         objects=compiled.objects,
         extras=_extra_files(files, compiled),
     )
-    plain = all("/" not in path and path.endswith((".c", ".h")) for path in named)
+    is_plain_c = all("/" not in path and path.endswith((".c", ".h")) for path in named)
     return Library(
-        made.library,
+        archive.library,
         header,
-        dict(sorted(_add_rename_header(named, listed, made, name).items())),
+        dict(sorted(_add_rename_header(named, listed, archive, name).items())),
         flags,
         version,
-        made.neutral,
-        made.other,
-        made.renamed,
-        made.variables,
-        None if plain and not (listed.objects or listed.extras) else listed,
+        archive.neutral,
+        archive.other,
+        archive.renamed,
+        archive.variables,
+        None if is_plain_c and not (listed.objects or listed.extras) else listed,
     )
 
 
@@ -220,7 +226,8 @@ def _extra_files(files: Files, compiled: Compiled) -> tuple[str, ...]:
     terms = (
         path
         for path in sorted(files)
-        if PurePosixPath(path).suffix not in code and any(map(_TERMS.fullmatch, path.split("/")))
+        if PurePosixPath(path).suffix not in code
+        and any(map(_LICENCE_NAME.fullmatch, path.split("/")))
     )
     return tuple(dict.fromkeys((*compiled.extras, *terms)))
 

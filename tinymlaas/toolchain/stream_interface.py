@@ -169,7 +169,7 @@ def stream_header_code(
     if (number := scores_index(outputs)) is None:
         return text
     macro = f"{name.upper()}_OUTPUT{number}"
-    steps = outputs[number].quantization is not None
+    is_quantised = outputs[number].quantization is not None
     in_use = in_use or WeightsInUse(name)
     settings = ""
     if detector is not None:
@@ -182,8 +182,8 @@ def stream_header_code(
         number=number,
         macro=macro,
         most=max(MAX_SMOOTHED, detector.smooth if detector else 1),
-        sum="int32_t" if steps else "float",
-        least=_QUANTISED_THRESHOLD.format(macro=macro) if steps else _FLOAT_THRESHOLD,
+        sum="int32_t" if is_quantised else "float",
+        least=_QUANTISED_THRESHOLD.format(macro=macro) if is_quantised else _FLOAT_THRESHOLD,
         skip=_SKIP_NON_FINITE.format(macro=macro) if outputs[number].dtype == "float32" else "",
         filling=window.hops - 1 if window else 0,
         **names,

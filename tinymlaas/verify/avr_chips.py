@@ -28,6 +28,8 @@ _LARGEST_COMPATIBLE = {
 }
 _LINKS_WITH_STAND_IN = ("5", "51", "6")  # the linker refuses to mix the others
 _MIN_RAM_BYTES = 1024  # the harness alone nearly fills 512
+# The numbers are the architecture, the last address of the flash, the first and the last address of
+# the RAM, and 1 if the chip has the register that the harness prints to.
 _FACTS = re.compile(r"^\s*facts (\d+) (\d+) (\d+) (\d+) ([01])$", re.MULTILINE)
 
 
@@ -89,10 +91,12 @@ def find_compatible_chips(cpu: str) -> tuple[Chip, ...]:
     own = _read_chip_specs(cpu)
     if own is None:
         return ()
-    listed = tools.run([simavr_path(), "--list-cores"], Path(), _PROBE_TIMEOUT).stdout.split()
+    simulated_cpus = tools.run(
+        [simavr_path(), "--list-cores"], Path(), _PROBE_TIMEOUT
+    ).stdout.split()
     names = dict.fromkeys((cpu, _LARGEST_COMPATIBLE.get(own.architecture, "")))
-    found = (_read_chip_specs(name) for name in names if name in listed)
-    usable = (chip for chip in found if chip and chip.prints and chip.ram >= _MIN_RAM_BYTES)
+    candidates = (_read_chip_specs(name) for name in names if name in simulated_cpus)
+    usable = (chip for chip in candidates if chip and chip.prints and chip.ram >= _MIN_RAM_BYTES)
     if own.architecture in _LINKS_WITH_STAND_IN:
         return tuple(usable)
     return tuple(replace(chip, built_for=cpu) for chip in usable)

@@ -17,6 +17,7 @@ Sample = Sequence[Array]
 
 _MEASUREMENT = struct.Struct("<iIII")
 _OFFSET = struct.Struct("<i")
+# Flags in the header's number of samples: `Commands` follow, and the arena is saved at the end.
 _SCRIPTED = 1 << 31
 _SAVED = 1 << 30
 STACK_UNKNOWN = 0xFFFFFFFF
@@ -33,10 +34,11 @@ class BrokenStream(Exception):
 
 @dataclass(frozen=True)
 class Commands:
-    """Extra commands for the test harness, such as a reset: one before each sample, 0 if none.
+    """Extra commands for the test harness, also called its script.
 
-    `guard` bytes on each side of the arena are watched. The run continues in the `arena` of an
-    earlier one, if that is given; with `saved`, the answer is followed by its own.
+    `orders` has the command before each sample, such as a reset, or 0 for none. `guard` bytes on
+    each side of the arena are watched for writes. If `arena` is not empty, the run continues in
+    this arena of an earlier run. With `saved`, the harness appends its final arena to its output.
     """
 
     orders: tuple[int, ...]
@@ -135,9 +137,9 @@ def decode(
     Raises:
         BrokenStream: the stream is too long or too short.
     """
-    head = 2 * _MEASUREMENT.size
-    first, size, step = _measure_records(outputs, tensors)
-    if len(stream) != first + samples * step + sum(shown):
+    offsets_start = 2 * _MEASUREMENT.size
+    header_bytes, sample_bytes, guarded_bytes = _measure_records(outputs, tensors)
+    if len(stream) != header_bytes + samples * guarded_bytes + sum(shown):
         raise BrokenStream(f"{len(stream)} bytes")
     *starts, _ = list_boundaries(outputs, tensors, shown or [0] * samples)
     empty, init, *measured = (
@@ -148,9 +150,17 @@ def decode(
         init,
         tuple(measured),
         tuple(parse_outputs(stream, at + _MEASUREMENT.size, outputs) for at in starts),
-        tuple(offset for (offset,) in _OFFSET.iter_unpack(stream[head:first])),
-        tuple(_OFFSET.unpack_from(stream, at + size)[0] for at in starts if step > size),
-        tuple(stream[at + step : at + step + n] for at, n in zip(starts, shown, strict=False) if n),
+        tuple(offset for (offset,) in _OFFSET.iter_unpack(stream[offsets_start:header_bytes])),
+        tuple(
+            _OFFSET.unpack_from(stream, at + sample_bytes)[0]
+            for at in starts
+            if guarded_bytes > sample_bytes
+        ),
+        tuple(
+            stream[at + guarded_bytes : at + guarded_bytes + n]
+            for at, n in zip(starts, shown, strict=False)
+            if n
+        ),
     )
 
 

@@ -17,7 +17,7 @@ from tinymlaas.models.numerics import (
     value_range,
 )
 
-_FLOATS = {4: FLOAT32_TOLERANCE, 2: FLOAT16_TOLERANCE}
+_TOLERANCE_BY_FLOAT_BYTES = {4: FLOAT32_TOLERANCE, 2: FLOAT16_TOLERANCE}
 
 
 def compare_layers(
@@ -53,6 +53,7 @@ def describe_tap(tap: Tap, numerics: Numerics) -> LayerNumerics:
 def from_tap_layout(tap: Tap, array: Array, own: Array) -> Array:
     """Return a module's tensor like the reference's `own`, which supplies dropped channels."""
     if array.dtype != own.dtype:
+        # The module has int8 where the reference has uint8. Flipping the top bit adds 128.
         array = np.asarray(array.view(np.uint8) ^ np.uint8(128))
     found = np.array(own, order="C")
     view = found.transpose(tap.axes) if tap.axes else found
@@ -87,15 +88,17 @@ def summarise(found: Sequence[LayerNumerics], tensors: int) -> Layers:
 
 def describe_layers(layers: Layers) -> str:
     """Return one line that names the first layer where module and reference differ."""
-    of = f"{layers.compared} of the model's {layers.tensors} tensors can be compared in the module"
+    coverage = (
+        f"{layers.compared} of the model's {layers.tensors} tensors can be compared in the module"
+    )
     blamed = layers.beyond or layers.first
     if blamed is None:
-        return f"no layer differs among those compared: {of}"
+        return f"no layer differs among those compared: {coverage}"
     error = blamed.numerics.max_rel_error
     how = "first differs" if blamed is layers.first else "first differs by more than rounding"
     return (
         f"{how} at layer {blamed.layer} {blamed.operator} {blamed.tensor!r}: "
-        f"off by {error:.2g} of that tensor's range ({of})"
+        f"off by {error:.2g} of that tensor's range ({coverage})"
     )
 
 
@@ -110,5 +113,7 @@ def _exceeds_tolerance(numerics: Numerics) -> bool:
 def relative_rounding_error(values: Sequence[Array]) -> float:
     """Return the error that rounding alone can cause, as a share of the range of `values`."""
     if values[0].dtype.kind == "f":
-        return _FLOATS.get(values[0].dtype.itemsize, float(np.finfo(np.float64).eps))
+        return _TOLERANCE_BY_FLOAT_BYTES.get(
+            values[0].dtype.itemsize, float(np.finfo(np.float64).eps)
+        )
     return QUANTIZED_STEPS / value_range(values)

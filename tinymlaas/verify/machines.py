@@ -40,15 +40,15 @@ def machines_for(target: CapabilityClass) -> tuple[Machine | Chip, ...]:
 def _choose_simulator(machine: Machine, target: CapabilityClass) -> Machine:
     """Return `machine` with the simulator that runs it here."""
     npu = target.accelerator if target.accelerator in ETHOS_U else None
-    possible = machine.unicorn_cpu and not npu
+    unicorn_can_run = machine.unicorn_cpu and not npu
     forced = choice.forced_simulator()
     install = f"apt-get install {machine.package}"
     if choice.unicorn_replaces(machine.emulator):
-        if possible:
+        if unicorn_can_run:
             return choice.in_unicorn(machine)
-        way_on = f"unset {choice.VARIABLE} to use QEMU" if forced else install
-        raise CannotSimulate(f"Unicorn cannot run {npu or target.core}: {way_on}")
-    if possible and not tool_paths.find_tool(machine.emulator):
+        remedy = f"unset {choice.VARIABLE} to use QEMU" if forced else install
+        raise CannotSimulate(f"Unicorn cannot run {npu or target.core}: {remedy}")
+    if unicorn_can_run and not tool_paths.find_tool(machine.emulator):
         lack = f"{machine.emulator} is not installed"
         raise ToolNotInstalled.with_way_around(lack, choice.how_to_use_unicorn(), install)
     return machine

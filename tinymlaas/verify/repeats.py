@@ -57,6 +57,8 @@ def plan(samples: int, *, stateful: bool, sequence: bool, brief: bool) -> tuple[
         repeats = _make_repeat_sequence([0], 0, fault)
     for turn, garbage in enumerate(list(_GARBAGE)[: 1 if brief else None]):
         fault = f"in an arena that held {_GARBAGE[garbage]} before init: {_UNWRITTEN}"
+        # A chained module repeats samples from its start. Any other takes a different one each
+        # turn.
         numbers = range(first if turn == 0 else 1) if chained else [(2 - turn) % first]
         repeats += _make_repeat_sequence(numbers, FILL | garbage, fault)
     return tuple(repeats)

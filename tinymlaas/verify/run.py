@@ -143,17 +143,19 @@ def run_module(
     if tracing is not None:
         tracing = replace(tracing, slow_arena=slow_arena, calls=len(samples) if trace_all else 1)
     stateful = boundary.stateful
-    again: tuple[repeats.Repeat, ...] = ()
+    planned_repeats: tuple[repeats.Repeat, ...] = ()
     fills = [0] * len(samples)
     if thorough and skip_repeats and not stateful:
         fills = repeats.plan_fills(len(samples))
     elif thorough:
         slow = target.accelerator in ETHOS_U or family_of(target.core) is CoreFamily.MSP430
-        again = repeats.plan(len(samples), stateful=stateful, sequence=sequence, brief=slow)
+        planned_repeats = repeats.plan(
+            len(samples), stateful=stateful, sequence=sequence, brief=slow
+        )
     script = None
     if thorough or stateful or shown or arena is not None:
-        anew = () if not stateful else resets if sequence else range(len(samples))
-        orders = (*_make_orders(fills, anew, shown), *(r.order for r in again))
+        reset_indices = () if not stateful else resets if sequence else range(len(samples))
+        orders = (*_make_orders(fills, reset_indices, shown), *(r.order for r in planned_repeats))
         script = Commands(orders, _guard_bytes(target.core) if thorough else 0)
         if arena is not None:
             script = replace(script, arena=arena, saved=True)
@@ -164,7 +166,7 @@ def run_module(
         header,
         inputs,
         outputs,
-        [*samples, *(samples[repeat.sample] for repeat in again)],
+        [*samples, *(samples[repeat.sample] for repeat in planned_repeats)],
         places,
         timeout,
         tracing,
@@ -191,7 +193,7 @@ def run_module(
     for answer in answers:
         tensors = (*boundary.inputs, *boundary.outputs)
         repeats.check_memory(answer, tensors, boundary.arena.size, result.machine)
-    repeats.check_repeats(result.outputs, again, boundary.outputs, result.machine)
+    repeats.check_repeats(result.outputs, planned_repeats, boundary.outputs, result.machine)
     return replace(
         result, outputs=result.outputs[: len(samples)], costs=result.costs[: len(samples)]
     )

@@ -124,14 +124,15 @@ def _hide_huge_values(expected: Array, actual: Array) -> tuple[Array, Array]:
     return np.where(hidden, np.inf, expected), np.where(hidden, np.inf, actual)
 
 
-def _sample_scales(values: Array, everything: float, *, whole: bool) -> Array:
+def _sample_scales(values: Array, overall_range: float, *, whole: bool) -> Array:
+    """Return the range that each sample's error is relative to; see `sample_errors`."""
     if whole or not values.size:
-        return np.full(len(values), everything)
+        return np.full(len(values), overall_range)
     rows = np.nan_to_num(_flatten_rows(values), posinf=0.0, neginf=0.0)
     peaks = np.abs(rows).max(axis=1)
-    typical = np.ptp(rows[peaks <= np.percentile(peaks, _TYPICAL)])
-    least = max(float(typical), _FLOOR * min(everything, 1.0))
-    return np.asarray(np.maximum(np.maximum(np.ptp(rows, axis=1), _FLOOR * peaks), least))
+    typical_range = np.ptp(rows[peaks <= np.percentile(peaks, _TYPICAL)])
+    min_scale = max(float(typical_range), _FLOOR * min(overall_range, 1.0))
+    return np.asarray(np.maximum(np.maximum(np.ptp(rows, axis=1), _FLOOR * peaks), min_scale))
 
 
 def _flatten_rows(values: Array) -> Array:

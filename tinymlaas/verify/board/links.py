@@ -15,11 +15,11 @@ from typing import Protocol
 from tinymlaas.contract.errors import Failure, UsageError
 
 _MAX_PORT = 65535
-_BAUD = 115_200
+_DEFAULT_BAUD = 115_200
 _TCP_BAUD = 9_600  # the speed of a UART behind a TCP connection is unknown, so assume a slow one
-_BITS = 10  # for each byte on the line: start bit, 8 data bits, stop bit
+_BITS_PER_BYTE = 10  # for each byte on the line: start bit, 8 data bits, stop bit
 _TCP = ("tcp://", "socket://")
-_CHUNK = 4096
+_CHUNK_BYTES = 4096
 _POLL_SECONDS = 0.002
 
 
@@ -78,7 +78,7 @@ class _DescriptorLink:
         while data:
             self._wait_to_write(seconds)
             with _wrap_os_errors(self.name), contextlib.suppress(BlockingIOError):
-                data = data[self._write(data[:_CHUNK]) :]
+                data = data[self._write(data[:_CHUNK_BYTES]) :]
 
     def receive(self, seconds: float) -> bytes:
         """Wait up to `seconds` for bytes from the board; return them, or b"" if none came."""
@@ -87,7 +87,7 @@ class _DescriptorLink:
             return b""
         try:
             with _wrap_os_errors(self.name):
-                data = self._read(_CHUNK)
+                data = self._read(_CHUNK_BYTES)
         except BlockingIOError:  # another process has the device open and was faster
             return b""
         if not data:
@@ -111,7 +111,7 @@ class _SocketLink(_DescriptorLink):
 
     def __init__(self, name: str, connection: socket.socket) -> None:
         self.name = name
-        self.speed = _TCP_BAUD / _BITS
+        self.speed = _TCP_BAUD / _BITS_PER_BYTE
         self._descriptor = connection.fileno()
         self._read = connection.recv
         self._write = connection.send
@@ -126,7 +126,7 @@ class _ComPortLink:
         import serial
 
         self.name = name
-        self.speed = baud / _BITS
+        self.speed = baud / _BITS_PER_BYTE
         try:
             self._port = serial.Serial(path, baud)
         except (OSError, ValueError) as error:
@@ -189,9 +189,9 @@ def _open_serial_port(place: str) -> _DescriptorLink | _ComPortLink:
     path, _, speed = place.rpartition(":")
     if not path or not speed.isdecimal():
         path = place
-        speed = str(_BAUD)
+        speed = str(_DEFAULT_BAUD)
     if sys.platform == "win32":
-        return _ComPortLink(place, path, int(speed) or _BAUD)
+        return _ComPortLink(place, path, int(speed) or _DEFAULT_BAUD)
     import termios
 
     baud = getattr(termios, f"B{speed}", None)
@@ -211,7 +211,7 @@ def _open_serial_port(place: str) -> _DescriptorLink | _ComPortLink:
     except termios.error:
         os.close(descriptor)
         raise UsageError(f"--serial {place}: {path} is not a serial device") from None
-    return _DescriptorLink(place, descriptor, int(speed) / _BITS)
+    return _DescriptorLink(place, descriptor, int(speed) / _BITS_PER_BYTE)
 
 
 def _make_raw(descriptor: int, baud: int) -> None:
@@ -219,10 +219,11 @@ def _make_raw(descriptor: int, baud: int) -> None:
     import termios
 
     characters = termios.tcgetattr(descriptor)[6]
-    # then no data is not the end
+    # With VMIN = 0, a read without data would return b"", which looks like a closed connection.
     characters[termios.VMIN] = 1
     characters[termios.VTIME] = 0
     control = termios.CS8 | termios.CREAD | termios.CLOCAL
+    # termios lists the input, output, control and local flags, both speeds, and the characters.
     raw = [0, 0, control, 0, baud, baud, characters]
     termios.tcsetattr(descriptor, termios.TCSANOW, raw)
     termios.tcflush(descriptor, termios.TCIOFLUSH)

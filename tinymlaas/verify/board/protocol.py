@@ -15,19 +15,23 @@ from tinymlaas.verify.board.links import Link
 
 _REQUEST = b"TMLQ"
 _ANSWER = b"TMLA"
+# A head has the request's kind, a sequence number, an index (in an answer, a status) and the
+# payload's length. The kinds are h (hello), i (init), w (write an input), x (invoke), r (read an
+# output) and n (time a batch of inferences).
 _REQUEST_HEAD = struct.Struct("<BBHI")
 _ANSWER_HEAD = struct.Struct("<BBHI")
-_SUM = struct.Struct("<I")
+_CHECKSUM = struct.Struct("<I")
 _HELLO = struct.Struct("<IIII64s")
 _MEASUREMENT = struct.Struct("<iIII")
-_REPEATED = struct.Struct("<III")
-_INDICES = 1 << 16
+_BATCH_TIMING = struct.Struct("<III")
+_INDEX_MODULUS = 1 << 16
+# Statuses of an answer: the request had a wrong checksum, or all inputs must be written again.
 _DAMAGED = 1
-_SPOILED = 3
-_PROTOCOL = 2
-_AGAIN = 1.0
+_INPUTS_DAMAGED = 3
+_PROTOCOL_VERSION = 2
+_FIRST_RETRY_SECONDS = 1.0
 _TRIES = 8
-_SLOWEST = 100  # bytes a second
+_MIN_BYTES_PER_SECOND = 100
 
 
 class BoardFailed(Failure):
@@ -94,7 +98,7 @@ class HarnessClient:
             BoardFailed: no answer, or one from another version of the harness.
         """
         version, inputs, outputs, counts, module = _HELLO.unpack(self._ask("h", _HELLO.size))
-        if version != _PROTOCOL:
+        if version != _PROTOCOL_VERSION:
             raise BoardFailed(
                 f"the harness on {self._link.name} has a different version ({version}): export it "
                 "again with 'tinymlaas harness'"
@@ -120,7 +124,7 @@ class HarnessClient:
         """
         for _ in range(_TRIES):
             self.write_inputs(inputs)
-            found = self._invoke(number % _INDICES)
+            found = self._invoke(number % _INDEX_MODULUS)
             if found is not None:
                 return found
         raise self._damaged_requests_error()
@@ -137,12 +141,12 @@ class HarnessClient:
         request is never sent again, since that would run the inferences a second time.
         """
         sent = self._send(self._encode_request("n", times, b""))
-        answer = self._await_answer(ord("n"), _REPEATED.size, sent, self._patience)
+        answer = self._await_answer(ord("n"), _BATCH_TIMING.size, sent, self._patience)
         if answer is None or answer.status != 0:
             return None
-        if len(answer.payload) != _REPEATED.size:  # a harness from before boards had timers
+        if len(answer.payload) != _BATCH_TIMING.size:  # a harness from before boards had timers
             return BatchTiming()
-        return BatchTiming(*_REPEATED.unpack(answer.payload))
+        return BatchTiming(*_BATCH_TIMING.unpack(answer.payload))
 
     def read_output(self, index: int, size: int) -> bytes:
         """Fetch the `size` bytes of the output tensor `index` from the board."""
@@ -159,15 +163,17 @@ class HarnessClient:
         return found
 
     def _request_measurement(self, kind: str, index: int) -> CallMeasurement:
-        status, fine, coarse, _ = _MEASUREMENT.unpack(self._ask(kind, _MEASUREMENT.size, index))
-        return CallMeasurement(status, coarse << 32 | fine)
+        status, low_word, high_word, _ = _MEASUREMENT.unpack(
+            self._ask(kind, _MEASUREMENT.size, index)
+        )
+        return CallMeasurement(status, high_word << 32 | low_word)
 
     def _ask(self, kind: str, size: int, index: int = 0, payload: bytes = b"") -> bytes:
         """Send a request to the board, retrying if it is lost; return the reply's `size` bytes."""
         request = self._encode_request(kind, index, payload)
         damaged = 0
         silence = 0.0
-        wait = _AGAIN
+        wait = _FIRST_RETRY_SECONDS
         while damaged < _TRIES:
             sent = self._send(request)
             answer = self._await_answer(ord(kind), size, sent, min(wait, self._patience - silence))
@@ -179,7 +185,7 @@ class HarnessClient:
             elif answer.status == _DAMAGED:
                 damaged = damaged + 1
                 silence = 0.0
-            elif answer.status == _SPOILED:
+            elif answer.status == _INPUTS_DAMAGED:
                 raise _InputsDamaged
             elif len(answer.payload) == size:
                 return answer.payload
@@ -190,7 +196,7 @@ class HarnessClient:
     def _encode_request(self, kind: str, index: int, payload: bytes) -> bytes:
         self._sequence = (self._sequence + 1) % 256
         body = _REQUEST_HEAD.pack(ord(kind), self._sequence, index, len(payload)) + payload
-        return _REQUEST + body + _SUM.pack(zlib.crc32(body))
+        return _REQUEST + body + _CHECKSUM.pack(zlib.crc32(body))
 
     def _send(self, request: bytes) -> float:
         """Send `request`; return the latest time at which its last byte has left."""
@@ -203,8 +209,10 @@ class HarnessClient:
 
         Wait at most `wait` seconds after the last byte, or after `sent`.
         """
-        end = sent + wait
-        last = end + self._patience + size / _SLOWEST  # even if other data keeps coming
+        deadline = sent + wait
+        final_deadline = (
+            deadline + self._patience + size / _MIN_BYTES_PER_SECOND
+        )  # even if other data keeps coming
         while True:
             answer = self._parse_next_answer(size)
             if answer is not None:
@@ -213,11 +221,11 @@ class HarnessClient:
                 if answer.status == _DAMAGED:  # the head of a request was damaged
                     return answer
                 continue
-            data = self._link.receive(end - time.monotonic())
+            data = self._link.receive(deadline - time.monotonic())
             self._received += data
             if data:
-                end = min(last, max(end, time.monotonic() + wait))
-            if time.monotonic() >= end:
+                deadline = min(final_deadline, max(deadline, time.monotonic() + wait))
+            if time.monotonic() >= deadline:
                 return None
 
     def _parse_next_answer(self, size: int) -> _Answer | None:
@@ -225,25 +233,26 @@ class HarnessClient:
         while True:
             start = self._received.find(_ANSWER)
             if start < 0:
+                # Keep the last bytes, which may be the beginning of the next "TMLA".
                 self._received = self._received[-len(_ANSWER) + 1 :]
                 return None
             self._received = self._received[start:]
-            body = len(_ANSWER)
-            if len(self._received) < body + _ANSWER_HEAD.size:
+            body_start = len(_ANSWER)
+            if len(self._received) < body_start + _ANSWER_HEAD.size:
                 return None
-            kind, sequence, status, length = _ANSWER_HEAD.unpack_from(self._received, body)
-            end = body + _ANSWER_HEAD.size + length
+            kind, sequence, status, length = _ANSWER_HEAD.unpack_from(self._received, body_start)
+            body_end = body_start + _ANSWER_HEAD.size + length
             if length > max(size, _MEASUREMENT.size):  # too long for this answer
                 self._received = self._received[1:]
                 continue
-            if len(self._received) < end + _SUM.size:
+            if len(self._received) < body_end + _CHECKSUM.size:
                 return None
-            (checksum,) = _SUM.unpack_from(self._received, end)
-            if checksum != zlib.crc32(self._received[body:end]):
+            (checksum,) = _CHECKSUM.unpack_from(self._received, body_end)
+            if checksum != zlib.crc32(self._received[body_start:body_end]):
                 self._received = self._received[1:]
                 continue
-            payload = self._received[body + _ANSWER_HEAD.size : end]
-            self._received = self._received[end + _SUM.size :]
+            payload = self._received[body_start + _ANSWER_HEAD.size : body_end]
+            self._received = self._received[body_end + _CHECKSUM.size :]
             return _Answer(sequence, kind, status, payload)
 
     def _no_answer_error(self, kind: str) -> BoardFailed:

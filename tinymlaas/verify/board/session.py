@@ -45,20 +45,22 @@ def run_on_board(
     board = HarnessClient(link, patience)
     facts = board.read_harness_info()
     _check_harness_module(facts, module, link)
-    empty = board.init().count
+    # This is the count of an empty call, which every other count includes.
+    overhead = board.init().count
     answers = []
     counts = []
     for number, sample in enumerate(with_progress(samples, progress or Silent())):
         if number in resets:
             board.init()
-        counts.append(board.run(number, harness_streams.to_bytes(sample, inputs)).count - empty)
+        counts.append(board.run(number, harness_streams.to_bytes(sample, inputs)).count - overhead)
         got = b"".join(board.read_output(i, spec.nbytes) for i, spec in enumerate(outputs))
         answers.append(harness_streams.parse_outputs(got, 0, outputs))
     counted = tuple(counts) if min(counts, default=0) > 0 else ()
     instructions, cycles = (counted, ()) if facts.counts_instructions else ((), counted)
-    indices = any(spec.dtype in (DType.INT32, DType.INT64) for spec in inputs)
-    took = time_inference(
-        board, harness_streams.to_bytes(samples[0], inputs), repeatable=not indices
+    # An inference may overwrite its inputs, and running again on overwritten indices is not safe.
+    may_have_indices = any(spec.dtype in (DType.INT32, DType.INT64) for spec in inputs)
+    timing = time_inference(
+        board, harness_streams.to_bytes(samples[0], inputs), repeatable=not may_have_indices
     )
     result = RunResult(
         outputs=tuple(answers),
@@ -70,7 +72,7 @@ def run_on_board(
         level=Level.MEASURED,
         cycles=min(cycles, default=None),
     )
-    return result if took is None else _with_timing(result, took)
+    return result if timing is None else _with_timing(result, timing)
 
 
 def _with_timing(result: RunResult, took: InferenceTime) -> RunResult:

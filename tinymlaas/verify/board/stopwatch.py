@@ -74,14 +74,14 @@ def time_inference(
 
     empty = shortest(0)
     for times in _REPEATS if repeatable else _REPEATS[:1]:
-        if empty is None or (span := shortest(times)) is None:
+        if empty is None or (batch := shortest(times)) is None:
             break
-        timer_hz = span.answer.timer_hz
-        clock_hz = span.answer.clock_hz or None
-        ticks = span.answer.ticks - empty.answer.ticks
-        seconds = span.seconds - empty.seconds
+        timer_hz = batch.answer.timer_hz
+        clock_hz = batch.answer.clock_hz or None
+        ticks = batch.answer.ticks - empty.answer.ticks
+        seconds = batch.seconds - empty.seconds
         # Use the board's timer only if it has advanced, and the batch was too short for it to wrap.
-        if ticks > 0 and 0 < span.seconds * timer_hz < _TIMER_RANGE:
+        if ticks > 0 and 0 < batch.seconds * timer_hz < _TIMER_RANGE:
             if ticks >= (_ENOUGH_TICKS if repeatable else _MIN_TICKS):
                 return InferenceTime(ticks / timer_hz / times, timer_hz, clock_hz)
         elif seconds >= _LONG_ENOUGH:

@@ -6,16 +6,17 @@ RETI is not priced, since a module has no interrupt handler.
 
 from __future__ import annotations
 
+# Numbers of registers.
 _PC = 0
 _SR = 2
-_CONSTANTS = 3
+_CONSTANTS = 3  # the register that only generates constants
 _REGISTER, _INDEXED, _INDIRECT, _INCREMENT = range(4)
 _FIRST_JUMP = 0x2000
 _FIRST_WITH_TWO_OPERANDS = 0x4000
 _ONE_ACCESS = (0x4, 0x9, 0xB)  # mov, cmp and bit do not both read and write their destination
 _PUSH = 4
 _CALL = 5
-# By the mode of the source:
+# The cycles of an instruction, indexed by the addressing mode of its source.
 _TO_REGISTER = (1, 3, 2, 2)
 _SHIFT = (1, 4, 3, 3)
 

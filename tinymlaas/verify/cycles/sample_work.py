@@ -39,19 +39,27 @@ def measure_sample_work(
     """
     if first is None or first.accelerator_cycles or not costs:
         return None
-    unit = first.instructions or first.cycles
-    mean = fmean(costs)
-    most = max(costs)
+    first_cost = first.instructions or first.cycles
+    mean_cost = fmean(costs)
+    max_cost = max(costs)
     facts: dict[str, object] = {"samples": len(costs), "given": given}
     if tracer and first.flash and len(samples) > 1:
-        chosen = choose_traced_samples(len(samples), most)
+        chosen = choose_traced_samples(len(samples), max_cost)
         if len(chosen) > 1 and (traced := tracer([samples[number] for number in chosen])):
-            facts["mean_factor"] = mean / sum(costs[number] for number in chosen)
-            facts["worst_factor"] = most / max(costs[number] for number in chosen[1:])
+            # The factors scale the traced calls to all samples. The first traced call is never
+            # among the slowest, since it alone finds the caches empty.
+            facts["mean_factor"] = mean_cost / sum(costs[number] for number in chosen)
+            facts["worst_factor"] = max_cost / max(costs[number] for number in chosen[1:])
             return traced.model_copy(update=facts)
-    if max(most, unit) - min(*costs, unit) <= _STEADY * mean + _CALL_INSTRUCTIONS:
+    if (
+        max(max_cost, first_cost) - min(*costs, first_cost)
+        <= _STEADY * mean_cost + _CALL_INSTRUCTIONS
+    ):
         return None
-    factors = {"mean_factor": mean / max(unit, 1), "worst_factor": most / max(unit, 1)}
+    factors = {
+        "mean_factor": mean_cost / max(first_cost, 1),
+        "worst_factor": max_cost / max(first_cost, 1),
+    }
     return SampleWork(total=first, slowest=(first,)).model_copy(update=facts | factors)
 
 

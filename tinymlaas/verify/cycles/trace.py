@@ -144,7 +144,12 @@ class Trace:
         return SampleWork(total=_sum_work(calls), slowest=slowest)
 
     def _read_parts(self) -> list[list[list[int]]]:
-        """Return the numbers in the lines of each part of the trace; none if it is incomplete."""
+        """Return the numbers in the lines of each part of the trace; none if it is incomplete.
+
+        A part is one call of a layer, or what runs before the first layer. Its first line has the
+        address, the number of unaligned accesses, and the counts of cache misses. Each other line
+        has an instruction's address, how often it was executed, and how often it jumped.
+        """
         path = self._folder / TRACE_FILE
         text = path.read_text() if path.exists() else ""
         parts = text.removesuffix(_END).split("layer ")[1:] if text.endswith(_END) else []
@@ -165,6 +170,7 @@ class Trace:
         sizes = Counter[str]()
         functions = set(self._layers.values())
         for symbol in self.listing.symbols:
+            # Cut words off the end of the name until it is that of a layer's function.
             owner = symbol.name
             while owner and owner not in functions:
                 owner = owner.rpartition("_")[0]
@@ -196,6 +202,12 @@ def _slowest_steps(steps: Iterable[Iterable[Sequence[int]]]) -> tuple[Work, ...]
 
 
 def _sum_work(parts: Iterable[Sequence[int]]) -> Work:
+    """Add up the counts of `parts`.
+
+    A part has its cycles, its instructions, and six groups of cache misses with one number for each
+    cache size. The groups are bytes of code, jumps, reads of constants from a flash that is 8, 16
+    or 32 bytes wide, and lines of the arena.
+    """
     cycles, instructions, *reads = map(sum, zip(*parts, strict=True))
     sizes = len(CACHE_BYTES)
     code, jumps, by8, by16, by32 = (tuple(reads[n * sizes : (n + 1) * sizes]) for n in range(5))

@@ -16,6 +16,10 @@ class Unsupported(Exception):
 
 
 def _names_by_code(rows: Mapping[int, str]) -> dict[int, str]:
+    """Return the name of each command code.
+
+    A row lists the names of consecutive codes, from its key on. A "-" skips a code.
+    """
     return {
         first + place: name
         for first, names in rows.items()
@@ -24,6 +28,8 @@ def _names_by_code(rows: Mapping[int, str]) -> dict[int, str]:
     }
 
 
+# IFM, IFM2 and OFM are the two input feature maps and the output one. A register whose name ends in
+# _M1 holds a size minus one.
 _MAP = "{0}_BASE0 {0}_BASE1 {0}_BASE2 {0}_BASE3 {0}_STRIDE_X {0}_STRIDE_Y {0}_STRIDE_C"
 _TILES = "{0}_WIDTH0_M1 {0}_HEIGHT0_M1 {0}_HEIGHT1_M1"
 _LONG = 0x4000  # in the code of a command that has a second word
@@ -55,7 +61,7 @@ _REGISTERS = _names_by_code(
 _U85_REGISTERS = _REGISTERS | _names_by_code(
     {_LONG | 0x92: "WEIGHT2_BASE WEIGHT2_LENGTH WEIGHT3_BASE WEIGHT3_LENGTH"}
 )
-# the driver's actions
+# The actions in a payload for Arm's driver, by the lowest byte of their first word.
 _CONFIGURATION = 1
 _STREAM = 2
 _PADDING = 5
@@ -116,6 +122,7 @@ class Operation:
     def read_int(self, register: str, count: int, *, signed: bool = True) -> int:
         """Return the low `count` bits of an NPU register as an integer, by default signed."""
         value = self.bits(register, 0, count)
+        # If the value is signed and its top bit is set, this subtracts 2**count.
         return value - (value >> count - 1 << count) * signed
 
     def size(self, name: str) -> int:
@@ -153,7 +160,7 @@ def decode(payload: bytes, accelerator: str) -> tuple[Operation, ...]:
 
     Raises:
         BadStream: it is damaged, or for another NPU.
-        Unknown: it has a command that the interpreter does not implement.
+        Unsupported: it has a command that the interpreter does not implement.
     """
     if payload[:4] != b"COP1" or len(payload) % 4:
         raise BadStream("it is not a payload for Arm's driver")
@@ -164,11 +171,14 @@ def decode(payload: bytes, accelerator: str) -> tuple[Operation, ...]:
         action = words[at]
         at = at + 1
         if action & 0xFF == _CONFIGURATION and words[at] >> 28 < len(_PRODUCTS):
+            # The top four bits give the product, and the lowest four log2 of its MACs.
             npu = Npu(_PRODUCTS[words[at] >> 28], 1 << (words[at] & 15))
             at = at + 2
         elif action & 0xFF == _STREAM:
             if npu is None or npu.name != accelerator:
                 raise BadStream(f"it is for {npu.name if npu else 'no NPU'}, not {accelerator}")
+            # The number of words has its low 16 bits in the action's upper half, and 8 more in its
+            # second byte.
             if at % 4 or at + (action >> 16 | (action & 0xFF00) << 8) != len(words):
                 raise BadStream("its commands are not aligned, or not as many as it says")
             return tuple(_decode_operations(words[at:], npu))
@@ -189,6 +199,7 @@ def _decode_operations(words: tuple[int, ...], npu: Npu) -> Iterator[Operation]:
         if code in _OPERATIONS:
             yield Operation(npu, _OPERATIONS[code], value, 4 * at, dict(registers))
         elif code in names:
+            # A long command takes its second word from the iterator, so the loop skips that word.
             long = code & _LONG
             registers[names[code]] = value << 32 | next(numbered, (0, 0))[1] if long else value
         elif code not in _TIMING:

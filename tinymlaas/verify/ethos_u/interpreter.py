@@ -30,8 +30,8 @@ _BINARY: dict[str, np.ufunc] = {
     "shl": np.left_shift,
 }
 _SIDES = ("TOP", "BOTTOM", "LEFT", "RIGHT")
-_NEAREST = 1  # of the ways to double an input; the other inserts zeros
-_KEEP = 1  # of what the accumulators of a U85 may begin with; the other is IFM2
+_NEAREST = 1  # IFM_UPSCALE: double the input by repeating elements, not by inserting zeros
+_KEEP = 1  # a U85's accumulators begin with the previous sums, not with IFM2
 
 
 def execute(operations: Sequence[Operation], regions: Sequence[bytes | bytearray]) -> None:
@@ -39,7 +39,7 @@ def execute(operations: Sequence[Operation], regions: Sequence[bytes | bytearray
 
     Raises:
         BadStream: an operation contradicts itself or reaches beyond the regions.
-        Unknown: it needs what the interpreter does not know.
+        Unsupported: it needs what the interpreter does not know.
     """
     memory = Memory(regions)
     for op in operations:
@@ -64,20 +64,25 @@ def _convolve_or_pool(op: Operation, memory: Memory) -> Array | None:
     """Return the scaled result of a convolution or a pool; None if it stays in the accumulators."""
     sums = _pool(op, memory) if op.kind == "POOL" else _convolution(op, memory)
     if op.npu.is_u85:
-        start = op.bits("ACC_FORMAT", 4, 2)
-        if start:
-            kept = memory.accumulators if start == _KEEP else memory.read(op, "IFM2", op.shape)
+        accumulator_source = op.bits("ACC_FORMAT", 4, 2)
+        if accumulator_source:
+            kept = (
+                memory.accumulators
+                if accumulator_source == _KEEP
+                else memory.read(op, "IFM2", op.shape)
+            )
             if kept is None or kept.shape != sums.shape:
                 raise BadStream(
                     "no operation has left it its accumulators, which this NPU step reuses"
                 )
-            largest = op.kind == "POOL" and _mode_name(op, _POOLS) == "max"
-            sums = np.maximum(sums, kept) if largest else sums + kept
+            is_max_pool = op.kind == "POOL" and _mode_name(op, _POOLS) == "max"
+            sums = np.maximum(sums, kept) if is_max_pool else sums + kept
         memory.accumulators = sums
         if op.bits("ACC_FORMAT", 6, 1):
             return None
     elif op.bits("ACC_FORMAT") > 1:
         raise Unsupported("an NPU operation that adds up its products as 16-bit floats")
+    # This bit selects one scale for all channels, in place of a bias and a scale for each.
     if op.bits("OFM_PRECISION", 8, 1):
         return requantise(op, sums)
     bias, scale, shift = decode_biases_and_scales(op, memory)
@@ -145,13 +150,18 @@ def _pool(op: Operation, memory: Memory) -> Array:
 
 
 def _read_operand(op: Operation, memory: Memory, name: str) -> Array:
-    spread = op.bits(f"{name}_BROADCAST") if op.npu.is_u85 or name == "IFM2" else 0
-    if spread & (8 if op.npu.is_u85 else 128):
+    """Read the operand IFM or IFM2 of an elementwise operation, with size 1 on broadcast axes.
+
+    The lowest three bits of its broadcast register mark those axes. Another bit says that the
+    operand is the register SCALAR.
+    """
+    broadcast = op.bits(f"{name}_BROADCAST") if op.npu.is_u85 or name == "IFM2" else 0
+    if broadcast & (8 if op.npu.is_u85 else 128):
         dtype = element_dtype(op, name)
         value = op.read_int("SCALAR", 32 if op.npu.is_u85 else 16, signed=dtype.kind == "i")
         zero = zero_point(op, name)
         return np.full((1, 1, 1), value - zero if dtype.itemsize < 4 else value)
-    shape = [1 if spread >> axis & 1 else size for axis, size in enumerate(op.shape)]
+    shape = [1 if broadcast >> axis & 1 else size for axis, size in enumerate(op.shape)]
     return memory.read(op, name, shape)
 
 
@@ -170,6 +180,7 @@ def _elementwise(op: Operation, memory: Memory) -> Array:
 
 
 def _binary_elementwise(op: Operation, mode: str, a: Array, b: Array) -> Array:
+    # This bit reverses the order of the operands.
     if not op.npu.is_u85 and op.bits("IFM2_BROADCAST", 6, 1):
         a, b = b, a
     if mode == "shr":

@@ -12,15 +12,17 @@ from tinymlaas.verify.ethos_u.commands import BadStream, Operation, Unsupported
 
 _TABLE_BYTES = 2048
 _BRICK = 16  # channels that lie together in the format NHCWB16
-# how a U85 stores a feature map
+# A U85 stores a feature map in tiles in memory, or chains it: it passes it to a later operation.
 _TILED = 0
 _CHAINED = 2
+# The transposition of a U85's output, by bits 11 to 13 of OFM_PRECISION.
 _AXES = {0: (0, 1, 2), 1: (1, 0, 2), 2: (0, 2, 1), 3: (1, 2, 0), 6: (2, 0, 1), 7: (2, 1, 0)}
 
 
 def element_dtype(op: Operation, name: str) -> np.dtype[Any]:
     """Return the type of the elements of the feature map `name`: IFM, IFM2 or OFM."""
     register = f"{name}_PRECISION"
+    # Two bits hold log2 of the size in bytes, and bit 0 says that the elements are signed.
     size = 1 << op.bits(register, 1 if name == "OFM" else 2, 2)
     return np.dtype(f"<{'ui'[op.bits(register, 0, 1)]}{size}")
 
@@ -60,15 +62,18 @@ class Memory:
         if op.bits("DMA_SRC_REGION", 8) or op.bits("DMA_DST_REGION", 9):
             raise Unsupported("a DMA with strides or indices on the NPU")
         length = op.bits("DMA_LEN")
-        to = op.bits("DMA_DST")
+        destination = op.bits("DMA_DST")
         data = self.region_view(op.bits("DMA_SRC_REGION", 0, 3), op.bits("DMA_SRC"), length)
+        # Bit 8 says that the destination is the NPU's own RAM, which holds the lookup tables.
         if not op.bits("DMA_DST_REGION", 8, 1):
-            self.region_view(op.bits("DMA_DST_REGION", 0, 3), to, length, write=True)[:] = data
+            self.region_view(op.bits("DMA_DST_REGION", 0, 3), destination, length, write=True)[
+                :
+            ] = data
             return
-        to -= op.npu.lookup_table_address
-        if not 0 <= to <= _TABLE_BYTES - length:
+        destination -= op.npu.lookup_table_address
+        if not 0 <= destination <= _TABLE_BYTES - length:
             raise Unsupported("a DMA into the NPU's RAM beside its tables")
-        self._tables[to : to + length] = data
+        self._tables[destination : destination + length] = data
 
     def read_table(self, start: int, count: int, dtype: np.dtype[Any]) -> Array:
         """Return `count` entries of a lookup table."""
@@ -131,6 +136,7 @@ def _element_addresses(op: Operation, name: str, shape: Sequence[int], itemsize:
     height = np.where(right, op.size(f"{name}_HEIGHT1"), op.size(f"{name}_HEIGHT0"))
     below = y >= height
     bases = np.array([op.bits(f"{name}_BASE{tile}") for tile in range(4)])
+    # The tiles are numbered 0 top left, 1 top right, 2 bottom left and 3 bottom right.
     rows = bases[right + 2 * below] + (y - below * height) * along_y
     bricks = op.bits(f"{name}_PRECISION", 6, 2)
     channels = c // _BRICK * along_c + c % _BRICK * itemsize if bricks else c * itemsize

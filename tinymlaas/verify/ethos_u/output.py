@@ -38,6 +38,7 @@ def scale_and_shift(
     """
     shifts = np.asarray(shift)
     if int(np.abs(values).max()) * int(np.max(scale)) >= 1 << 62 or shifts.max() > 62:
+        # Python's integers cannot overflow, as int64 would here.
         values = values.astype(object)
         shifts = shifts.astype(object)
     exact = values * scale
@@ -66,24 +67,29 @@ def requantise(op: Operation, values: Array, name: str = "OFM", early: int = 0) 
 
 def apply_activation(op: Operation, values: Array, memory: Memory) -> Array:
     """Apply the NPU's output zero point, clamping and activation lookup table to `values`."""
-    stored = element_dtype(op, "OFM")
-    index, start = _lookup_table_settings(op)
-    limited = np.dtype(index or stored)
-    if limited.itemsize < 4:
+    output_type = element_dtype(op, "OFM")
+    index_type, table_start = _lookup_table_settings(op)
+    clamped_type = np.dtype(index_type or output_type)
+    if clamped_type.itemsize < 4:
         values = values + zero_point(op, "OFM")
-    if not op.bits("ACTIVATION", 12, 1) if op.npu.is_u85 else limited.itemsize < 4:
-        signed = limited.kind == "i"
+    is_clamped = not op.bits("ACTIVATION", 12, 1) if op.npu.is_u85 else clamped_type.itemsize < 4
+    if is_clamped:
+        signed = clamped_type.kind == "i"
         low, high = (op.read_int(f"ACTIVATION_{end}", 16, signed=signed) for end in ("MIN", "MAX"))
         values = np.clip(values, low, high)
-    values = np.clip(values, np.iinfo(limited).min, np.iinfo(limited).max)
-    if index is None:
+    values = np.clip(values, np.iinfo(clamped_type).min, np.iinfo(clamped_type).max)
+    if index_type is None:
         return values
-    places = values - np.iinfo(limited).min
-    if limited.itemsize == 1:
-        return np.asarray(memory.read_table(start, 256, stored)[places])
-    base, slope = memory.read_table(start, 1024, np.dtype("<i2")).reshape(-1, 2).T[:, places >> 7]
+    places = values - np.iinfo(clamped_type).min
+    if clamped_type.itemsize == 1:
+        return np.asarray(memory.read_table(table_start, 256, output_type)[places])
+    # A table for 16 bits has 512 pairs of base and slope. The upper 9 bits of a value choose the
+    # pair, and the lower 7 interpolate.
+    base, slope = (
+        memory.read_table(table_start, 1024, np.dtype("<i2")).reshape(-1, 2).T[:, places >> 7]
+    )
     fine = (base << 7) + slope * (places & 127)
-    return np.asarray(fine if stored.itemsize == 4 else fine + 64 >> 7)
+    return np.asarray(fine if output_type.itemsize == 4 else fine + 64 >> 7)
 
 
 def _lookup_table_settings(op: Operation) -> tuple[str | None, int]:

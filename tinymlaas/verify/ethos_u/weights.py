@@ -103,12 +103,14 @@ def decode_biases_and_scales(op: Operation, memory: Memory) -> tuple[Array, Arra
         if len(data) < own.size:
             raise BadStream("it has fewer scales than channels in an NPU operation's output")
         own[:] = data[: own.size].reshape(own.shape)
-    first, end = (6 if op.bits("ACC_FORMAT", 0, 2) else 4, 8) if op.npu.is_u85 else (5, 9)
+    # A record has the bias up to byte `bias_end`, then the scale up to `scale_end`, then the shift.
+    # Both numbers are little-endian, and the bias is signed.
+    bias_end, scale_end = (6 if op.bits("ACC_FORMAT", 0, 2) else 4, 8) if op.npu.is_u85 else (5, 9)
     bias, scale = (
         (part << 8 * np.arange(part.shape[1])).sum(axis=1)
-        for part in (records[:, :first], records[:, first:end])
+        for part in (records[:, :bias_end], records[:, bias_end:scale_end])
     )
-    return bias - (bias >> 8 * first - 1 << 8 * first), scale, records[:, end] & 63
+    return bias - (bias >> 8 * bias_end - 1 << 8 * bias_end), scale, records[:, scale_end] & 63
 
 
 def _read_stream(op: Operation, memory: Memory, name: str, number: int) -> Array:
@@ -149,6 +151,7 @@ def _decode_fast_format(stream: bytes) -> Array:
     data = np.frombuffer(stream[_FAST_HEADER:], np.uint8)
     if header & 1:
         return data.view(np.int8).astype(np.int16) - int.from_bytes(stream[13:14], signed=True)
+    # The palette has 16 entries of 9 bits, from bit 112 on. The lowest bit of each is its sign.
     entries = np.array([header >> 112 + 9 * n & 511 for n in range(16)])
     palette = np.where(entries & 1, -(entries >> 1), entries >> 1)
     width = 2 if header & 2 else 4
@@ -163,19 +166,25 @@ def _index_rows(first: int, count: int, size: int) -> Array:
 def _u55_weight_order(layout: _WeightLayout, core: int) -> Iterator[Array]:
     """Yield weight indices in the stream order of one U55 or U65 core; cores alternate."""
     cores = layout.npu.weight_decoder_count
-    own, block = (len(range(core, total, cores)) for total in (layout.outputs, layout.block))
+    own_outputs, block = (
+        len(range(core, total, cores)) for total in (layout.outputs, layout.block)
+    )
     depth = 16 if layout.kernel_first or layout.wide else 32
-    together = 4 if layout.depthwise else (2 if layout.wide else 4) if layout.kernel_first else 1
+    taps_per_step = (
+        4 if layout.depthwise else (2 if layout.wide else 4) if layout.kernel_first else 1
+    )
     blocks = (
-        range(0, own, block),
+        range(0, own_outputs, block),
         range(0, layout.inputs, depth),
         layout.subkernels(0),
         layout.subkernels(1),
     )
     for first, begin, rows, columns in product(*blocks):
-        outputs = _index_rows(first, min(block, own - first), layout.microblock) * cores + core
+        outputs = (
+            _index_rows(first, min(block, own_outputs - first), layout.microblock) * cores + core
+        )
         taps = [y * layout.kernel[1] + x for y in rows for x in columns]
-        taps += [_NONE] * (-len(taps) % together)
+        taps += [_NONE] * (-len(taps) % taps_per_step)
         if layout.depthwise:
             yield layout.weight_indices(outputs, taps, _index_rows(0, 1, 1))
         elif layout.kernel_first:
@@ -207,21 +216,26 @@ def _u85_weight_order(layout: _WeightLayout, decoder: int) -> Iterator[Array]:
 
     The decoders take four output channels in turn.
     """
-    depth, micro, together = _u85_block_sizes(layout)
+    depth, microblock_depth, taps_per_step = _u85_block_sizes(layout)
     group = 1 if layout.depthwise else 16 if layout.sparse else 8
     own = np.arange(layout.microblock) // 4 % layout.npu.weight_decoder_count == decoder
     for number, first in enumerate(range(0, layout.outputs, layout.block)):
         outputs = _index_rows(first, min(layout.block, layout.outputs - first), layout.microblock)[
             :, own
         ]
+        # Every other block of outputs takes the input channels in reverse order.
         begins = range(0, layout.inputs, depth)[:: -1 if number % 2 else 1]
         for begin, columns, rows in product(begins, layout.subkernels(1), layout.subkernels(0)):
-            taps = _u85_tap_order(layout, rows, columns, together)
-            for start in range(begin, min(begin + depth, layout.inputs), micro):
-                yield layout.weight_indices(outputs, taps, _index_rows(start, micro, group))
+            taps = _u85_tap_order(layout, rows, columns, taps_per_step)
+            for start in range(begin, min(begin + depth, layout.inputs), microblock_depth):
+                yield layout.weight_indices(
+                    outputs, taps, _index_rows(start, microblock_depth, group)
+                )
 
 
-def _u85_tap_order(layout: _WeightLayout, rows: range, columns: range, together: int) -> list[int]:
+def _u85_tap_order(
+    layout: _WeightLayout, rows: range, columns: range, taps_per_step: int
+) -> list[int]:
     """Return a subkernel's taps in Ethos-U85 order: by stride phase, in serpentine rows."""
     down, across = layout.stride if layout.depthwise or layout.kernel_first else (1, 1)
     taps = [
@@ -230,9 +244,11 @@ def _u85_tap_order(layout: _WeightLayout, rows: range, columns: range, together:
         for line, y in enumerate(rows[top::down])
         for x in columns[left::across][:: -1 if line % 2 else 1]
     ]
-    taps += [_NONE] * (-len(taps) % together)
+    taps += [_NONE] * (-len(taps) % taps_per_step)
     gap = 0
     if layout.depthwise and (layout.wide or layout.npu.macs > 256):
         gap = 2 if layout.npu.macs <= 512 else 6
-    runs = (taps[at : at + together] + [_NONE] * gap for at in range(0, len(taps), together))
+    runs = (
+        taps[at : at + taps_per_step] + [_NONE] * gap for at in range(0, len(taps), taps_per_step)
+    )
     return [tap for run in runs for tap in run]

@@ -20,6 +20,7 @@ from tinymlaas.contract.module.measurement import CycleCounter
 from tinymlaas.verify.probe.errors import BoardNeedsReset, BoardUnavailable, ModuleFailed
 from tinymlaas.verify.probe.remote import Disconnected, GdbClient, GdbError
 
+# The stub's buffer: four arguments, and then the fields of `StubResults`.
 _BOX = struct.Struct("<4IiI2Q2I")
 _ROUTINE_SECONDS = 30.0
 # kinds of breakpoint
@@ -28,7 +29,11 @@ _HARDWARE = 1
 
 
 class StubResults(NamedTuple):
-    """The results that a routine of the debug stub has left in its buffer in the board's RAM."""
+    """The results that a routine of the debug stub has left in its buffer in the board's RAM.
+
+    `before` and `after` are the readings of the cycle counter around a call. `fault` is 0 unless
+    the core took a fault, at `fault_address`.
+    """
 
     result0: int
     result1: int
@@ -88,6 +93,7 @@ class HaltedCore(ABC):
         self.counter: CycleCounter | None = None
         self.period = 1 << 32
         self._ram = self._code = range(0)
+        # What restores each change to the core. These run in reverse order.
         self._undo: list[Callable[[], object]] = []
         self._breakpoints: dict[int, int] = {}
         self._installed = self._ram_differs = False
@@ -370,7 +376,7 @@ class HaltedCore(ABC):
         """Resume the core until the stub finishes or a breakpoint hits; return PC and seconds."""
         with self._temporary_breakpoints(stops):
             seconds = 0.0
-            before = None
+            previous_pc = None
             while True:
                 begun = time.perf_counter()
                 stopped = self.remote.run(limit - seconds)
@@ -388,9 +394,9 @@ class HaltedCore(ABC):
                         f"the module was still running at {pc:#x} after {limit:.3g} s, and was "
                         "stopped; if the board is that slow, raise --timeout"
                     )
-                if pc == before:  # one stray stop can be the late effect of an earlier halt
+                if pc == previous_pc:  # one stray stop can be the late effect of an earlier halt
                     raise CpuFault("a breakpoint instruction", pc, None)
-                before = pc
+                previous_pc = pc
 
     @contextlib.contextmanager
     def _temporary_breakpoints(self, addresses: Mapping[int, int]) -> Iterator[None]:

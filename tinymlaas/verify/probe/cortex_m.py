@@ -178,6 +178,7 @@ class CortexM(HaltedCore):
         return self.remote.get("r0")
 
     def _relocated_stub(self) -> bytes:
+        # The stub begins with a vector table, whose entries 2 and 3 are for NMI and HardFault.
         trap = self.address_of("trap") | 1
         return struct.pack("<4I", 0, 0, trap, trap) + self.stub[16:]
 
@@ -202,6 +203,7 @@ class CortexM(HaltedCore):
             self._write_with_undo(_VTOR, self._ram.start)
             self._own_vectors = self._read_optional(_VTOR) == self._ram.start
         if not self._own_vectors:
+            # Address 12 holds the HardFault vector, whose lowest bit marks Thumb code.
             self._firmware_handler = self.remote.read_word(12) & ~1
             with contextlib.suppress(GdbError):  # a blank chip has no handler
                 self._set_breakpoint(self._firmware_handler)

@@ -14,7 +14,8 @@ from tinymlaas.verify.probe.errors import WrongBoard
 from tinymlaas.verify.probe.firmware_layout import FirmwareLayout
 
 _TOP_SHARE = 4  # most stores, and many boot loaders and radio stacks, lie in the top quarter
-_MARGIN_SHARE = 16  # of the flash is left beside any data, as a store's spare sectors adjoin it
+# A sixteenth of the flash is left alone beside any data, as a store's spare sectors adjoin it.
+_MARGIN_SHARE = 16
 
 
 @dataclass(frozen=True)
@@ -56,22 +57,22 @@ class FreeFlash:
             margin = len(flash) // _MARGIN_SHARE
             near_data = (range(each.start - margin, each.stop + margin) for each in used)
             spans = subtract([_below_top(flash)], near_data)
-        rows = [row for span in spans for row in _rows_within(span, sectors, erased)]
+        runs = [run for span in spans for run in _erased_runs_within(span, sectors, erased)]
         if self.given is None and self.firmware is not None:
             # What follows other data may be that data's reserve.
             first = next((each for each in sectors if each.start >= spans[0].start), None)
-            rows = [row for row in rows if row[0] == first]
-        row = max(rows, key=_bytes_of, default=[])
-        if _bytes_of(row) < size:
+            runs = [run for run in runs if run[0] == first]
+        run = max(runs, key=_bytes_of, default=[])
+        if _bytes_of(run) < size:
             raise WrongBoard(
                 f"the image needs {size:,} bytes of flash in one piece, but only "
-                f"{_bytes_of(row):,} are erased and safe to borrow: name unused sectors with "
+                f"{_bytes_of(run):,} are erased and safe to borrow: name unused sectors with "
                 "--flash-range, or leave --flash out to run from RAM"
             )
         if self.given is None and self.firmware is None:  # the middle is farthest from any store
-            latest = row[0].start + (_bytes_of(row) - size) // 2
-            row = [each for each in row if each.stop > latest]
-        return [each for each in row if each.start < row[0].start + size]
+            latest = run[0].start + (_bytes_of(run) - size) // 2
+            run = [each for each in run if each.stop > latest]
+        return [each for each in run if each.start < run[0].start + size]
 
 
 def _spans_behind_firmware(
@@ -98,18 +99,18 @@ def _below_top(flash: range) -> range:
     return range(flash.start, flash.stop - len(flash) // _TOP_SHARE)
 
 
-def _rows_within(
+def _erased_runs_within(
     span: range, sectors: Sequence[range], erased: Collection[range]
 ) -> list[list[range]]:
     """Return each run of adjacent erased sectors that lie wholly in `span`."""
-    rows: list[list[range]] = []
+    runs: list[list[range]] = []
     for sector in sectors:
         if sector in erased and overlap(sector, span) == sector:
-            if not rows or rows[-1][-1].stop != sector.start:
-                rows.append([])
-            rows[-1].append(sector)
-    return rows
+            if not runs or runs[-1][-1].stop != sector.start:
+                runs.append([])
+            runs[-1].append(sector)
+    return runs
 
 
-def _bytes_of(row: Sequence[range]) -> int:
-    return sum(map(len, row))
+def _bytes_of(run: Sequence[range]) -> int:
+    return sum(map(len, run))

@@ -54,7 +54,7 @@ class GdbClient:
 
         Raises:
             OSError: there is no server.
-            Disconnected, Refused: what answers is not a usable GDB server.
+            Disconnected, GdbError: what answers is not a usable GDB server.
         """
         self._socket = socket.create_connection((host, port), seconds)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -107,12 +107,14 @@ class GdbClient:
     def fetch_xml(self, kind: str, name: str = "", depth: int = 0) -> str:
         """Fetch an XML document, such as the memory map, from the GDB server; "" if absent."""
         text = b""
+        # A reply begins with "m" if more follows, and with "l" if it is the last part.
         part = b"m"
         while part.startswith(b"m") and len(text) < _MAX_REPLY_BYTES:
             size = self._packet_bytes // 2
             part = self._request(f"qXfer:{kind}:read:{name}:{len(text):x},{size:x}".encode())
             if part[:1] not in (b"m", b"l") or len(part) == 1:
                 break
+            # "}" escapes the next byte, which is sent XOR 0x20.
             text += re.sub(rb"}(.)", lambda m: bytes([m[1][0] ^ 0x20]), part[1:], flags=re.DOTALL)
         if depth == _MAX_INCLUDE_DEPTH:
             return ""

@@ -54,6 +54,7 @@ class RiscV(HaltedCore):
             )
         present = self._read_optional_register("misa")  # 0 if the core does not tell
         needed = record_of(self.target.core).extensions
+        # misa has one bit for each extension: bit 0 for A, bit 1 for B, and so on.
         lacking = [letter for letter in needed if not present >> ord(letter) - ord("a") & 1]
         if present and lacking:
             raise WrongBoard(

@@ -252,6 +252,7 @@ def _wait_for_port(
         ended = process.poll() is not None
         text = log.read_text(errors="replace")
         found = _LISTENING.search(text[: text.rfind("\n") + 1])
+        # The first advice is for a read-protected chip, which fails even if the server listens.
         if found and not re.search(_ADVICE[0][0], text):
             return int(found[1])
         if found or ended or time.monotonic() > deadline:

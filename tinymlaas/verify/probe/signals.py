@@ -52,6 +52,7 @@ def postpone_signals(
         received.clear()  # the command ends anyway, and the user must see this message
         raise
     finally:
+        # `note` reads this variable, and must not raise while the former handlers are put back.
         unwind = False
         for number, handler in former.items():
             signal.signal(number, handler)

@@ -51,6 +51,7 @@ def measure_clock(core: HaltedCore) -> int:
     delay = min(core.busy_wait(1)[1] for _ in range(3))  # seconds that the debug server adds
     cycles, seconds = core.busy_wait(1 << 14)
     while seconds - delay < CLOCK_SECONDS / 2 and cycles < _MAX_CYCLES:
+        # Aim at a wait of CLOCK_SECONDS, but grow at most 32-fold, as a short time is inexact.
         factor = min(CLOCK_SECONDS / max(seconds - delay, 1e-3), 32)
         cycles, seconds = core.busy_wait(min(round(cycles * factor), _MAX_CYCLES))
     return round(float(f"{cycles / max(seconds - delay, 1e-3):.3g}"))
@@ -69,6 +70,7 @@ class Stopwatch:
         self._core = core
         self._hertz = hertz or 0
         self._limit = limit
+        # The keys are the remarks, in order and without repeats.
         self._remarks: dict[str, None] = {}
         self._unsteadiness: str | None = None
         nothing = core.address_of("nothing") | core.function_bit

@@ -45,10 +45,17 @@ class Watch:
             if each.size
             and (each.dtype.kind == "f" or each.dtype.name in ("int8", "uint8", "int16"))
         ]
-        squashing = (use for use in summary.operators if use.name in (*SOFTMAX, *SIGMOID))
-        last = max((index for use in squashing for index in use.indices), default=-1)
+        softmaxes_and_sigmoids = (
+            use for use in summary.operators if use.name in (*SOFTMAX, *SIGMOID)
+        )
+        last_squashing_layer = max(
+            (index for use in softmaxes_and_sigmoids for index in use.indices), default=-1
+        )
         classes = summary.outputs[guess_scores_output(summary)].size
-        logits = [place for place, size in numeric if place[0] < last and size == classes][-1:]
+        # The logits are the last tensor with one value a class before the last softmax or sigmoid.
+        logits = [
+            place for place, size in numeric if place[0] < last_squashing_layer and size == classes
+        ][-1:]
         stride = max(len(numeric) // _MAX_TENSORS, sum(n for _, n in numeric) // _MAX_ELEMENTS) + 1
         spread = [place for place, size in numeric[::stride] if size <= _MAX_ELEMENTS]
         axis = 1 if summary.format is ModelFormat.ONNX else -1
@@ -88,15 +95,16 @@ def pick_by_coverage(features: Array, count: int) -> list[int]:
 
     A covered feature keeps part of its weight, since one input seldom shows a small fault.
     """
-    worth = np.ones(features.shape[1])
-    found = list[int]()
-    left = np.ones(len(features), bool)
+    weights = np.ones(features.shape[1])
+    picked = list[int]()
+    is_unpicked = np.ones(len(features), bool)
     for _ in range(min(count, len(features))):
         # Rounded, as linear algebra libraries differ in their last digits.
-        gains = np.where(left, np.round(features @ worth, 9), -1)
-        found.append(int(gains.argmax()))
-        left[found[-1]] = False
-        worth[features[found[-1]] > 0] /= 4
-        worth /= worth[features[left].any(axis=0)].max(initial=1e-6)
-        np.minimum(worth, 1, out=worth)
-    return found
+        gains = np.where(is_unpicked, np.round(features @ weights, 9), -1)
+        picked.append(int(gains.argmax()))
+        is_unpicked[picked[-1]] = False
+        weights[features[picked[-1]] > 0] /= 4
+        # Rescale, so that the heaviest feature of the unpicked rows has the weight 1 again.
+        weights /= weights[features[is_unpicked].any(axis=0)].max(initial=1e-6)
+        np.minimum(weights, 1, out=weights)
+    return picked

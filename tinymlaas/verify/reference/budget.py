@@ -23,30 +23,31 @@ MAX_USER_SAMPLES = 1000
 """The most samples that are taken of each of a user's files, unless they are a recording."""
 
 _MIN_INPUTS = 4
-_MAX_VARIED = 48
+_MAX_RANDOM_INPUTS = 48
 _MAX_TRIES = 240
-_WORK = 24_000_000  # a third of a second in QEMU
-_GIVEN_WORK = 20 * _WORK
-_STATE_WORK = 12 * _WORK
-_RECORDING_WORK = 60 * _WORK
+_BASE_OPS = 24_000_000  # a third of a second in QEMU
+_USER_SAMPLE_OPS = 20 * _BASE_OPS
+_STATEFUL_OPS = 12 * _BASE_OPS
+_RECORDING_OPS = 60 * _BASE_OPS
 _MAX_RECORDING_CALLS = 10_000
 # A fast interpreter takes a tenth of QEMU's time for an operation.
-_SEARCH_WORK = 120 * _WORK
+_SEARCH_OPS = 120 * _BASE_OPS
 _MIN_STEPS = 32
 _MAX_STEPS = 400
 _MAX_SEQUENCE_TRIES = 40_000
-_CLASSES_WORK = 8 * _WORK
+_CLASSES_OPS = 8 * _BASE_OPS
 _BORDER_INPUTS = 4
-_BYTES = 8 << 20
-_GIVEN_BYTES = 32 << 20
+_MAX_GENERATED_BYTES = 8 << 20
+_MAX_USER_BYTES = 32 << 20
 _SEARCH_ELEMENTS = 16 << 20  # in all the inputs that a search keeps, as float64
-_BRANCH = 8  # evaluating one decision node of a tree takes about as long as this many MACs
-_SOFT_FLOAT = 10
-_UNPACKING = 4  # MACs that take as long as unpacking a weight
-# of a stream: hops if cheap, else windows
-_HOPS = 1000
-_WINDOWS = 3
-_STREAM_EFFORT = 5
+_MACS_PER_BRANCH = 8  # evaluating one decision node of a tree takes about as long as this many MACs
+_SOFT_FLOAT_SLOWDOWN = 10
+_MACS_PER_UNPACKING = 4  # MACs that take as long as unpacking a weight
+# A stream is run on up to this many hops. If these are costly, a larger budget still allows for
+# enough hops to fill its window a few times.
+_MAX_STREAM_HOPS = 1000
+_STREAM_WINDOWS = 3
+_MAX_STREAM_FACTOR = 5
 _GOLDEN_HOPS = 32
 _GOLDEN_BYTES = 128 << 10
 
@@ -56,7 +57,7 @@ def count_ops(summary: ModelSummary) -> int:
     operators = sum(len(use.indices) for use in summary.operators)
     macs = summary.macs + (summary.front_end.work if summary.front_end else 0)
     if summary.trees is not None:
-        macs += _BRANCH * summary.trees.count * summary.trees.depth
+        macs += _MACS_PER_BRANCH * summary.trees.count * summary.trees.depth
     return macs + operators * (summary.estimated_ram_bytes // 8 + 16) + _io_bytes(summary)
 
 
@@ -78,18 +79,27 @@ def extra_count(summary: ModelSummary, target: CapabilityClass | None = None) ->
     Without a `target`, the fastest simulator is assumed.
     """
     if (stream := summary.stream) is None:
-        total = _STATE_WORK if has_variables(summary) else _WORK
-        usual = _inputs_within(summary, target, total, _BYTES, MAX_EXTRA_INPUTS)
-        for_classes = min(_count_classes(summary) + _BORDER_INPUTS, _MAX_VARIED)
-        return max(usual, _inputs_within(summary, target, _CLASSES_WORK, _BYTES, for_classes))
+        total = _STATEFUL_OPS if has_variables(summary) else _BASE_OPS
+        affordable = _inputs_within(summary, target, total, _MAX_GENERATED_BYTES, MAX_EXTRA_INPUTS)
+        for_classes = min(_count_classes(summary) + _BORDER_INPUTS, _MAX_RANDOM_INPUTS)
+        return max(
+            affordable,
+            _inputs_within(summary, target, _CLASSES_OPS, _MAX_GENERATED_BYTES, for_classes),
+        )
     # The reference computes each window whole, and the module only its share of it.
-    saved = min(max(summary.macs // max(stream.macs, 1), 1), _STREAM_EFFORT)
-    usual = _inputs_within(summary, target, saved * _WORK, _BYTES, _HOPS)
-    windows = _WINDOWS * stream.window.hops if stream.window else 0
+    streaming_factor = min(max(summary.macs // max(stream.macs, 1), 1), _MAX_STREAM_FACTOR)
+    affordable = _inputs_within(
+        summary, target, streaming_factor * _BASE_OPS, _MAX_GENERATED_BYTES, _MAX_STREAM_HOPS
+    )
+    windows = _STREAM_WINDOWS * stream.window.hops if stream.window else 0
     return max(
-        usual,
+        affordable,
         _inputs_within(
-            summary, target, saved * _GIVEN_WORK // 4, _BYTES, min(windows, MAX_EXTRA_INPUTS)
+            summary,
+            target,
+            streaming_factor * _USER_SAMPLE_OPS // 4,
+            _MAX_GENERATED_BYTES,
+            min(windows, MAX_EXTRA_INPUTS),
         ),
     )
 
@@ -108,7 +118,7 @@ def has_variables(summary: ModelSummary) -> bool:
 
 def random_count(summary: ModelSummary) -> int:
     """Return how many of a module's additional test inputs are generated at random."""
-    return min(extra_count(summary), _MAX_VARIED)
+    return min(extra_count(summary), _MAX_RANDOM_INPUTS)
 
 
 def trial_count(summary: ModelSummary) -> int:
@@ -118,7 +128,7 @@ def trial_count(summary: ModelSummary) -> int:
 
 def step_count(summary: ModelSummary) -> int:
     """Return how many more inputs may be tried to make every class win."""
-    affordable = min(_SEARCH_WORK // max(count_ops(summary), 1), _count_keepable_inputs(summary))
+    affordable = min(_SEARCH_OPS // max(count_ops(summary), 1), _count_keepable_inputs(summary))
     return min(max(affordable, _MIN_STEPS), _MAX_STEPS, 16 * trial_count(summary))
 
 
@@ -139,8 +149,8 @@ def recording_count(task: CompileTask) -> int:
         _inputs_within(
             task.summary,
             task.target,
-            total=_RECORDING_WORK,
-            room=_GIVEN_BYTES,
+            total=_RECORDING_OPS,
+            room=_MAX_USER_BYTES,
             most=_MAX_RECORDING_CALLS,
         ),
     )
@@ -149,27 +159,35 @@ def recording_count(task: CompileTask) -> int:
 def user_count(task: CompileTask) -> int:
     """Return how many of a user's samples to verify the module of a compile `task` on."""
     summary = task.summary
-    total = _GIVEN_WORK
+    total = _USER_SAMPLE_OPS
     if PACKED.items() <= task.options.items():
         total = (
             total
             * count_ops(summary)
-            // max(count_ops(summary) + _UNPACKING * summary.parameters, 1)
+            // max(count_ops(summary) + _MACS_PER_UNPACKING * summary.parameters, 1)
         )
-    return max(1, _inputs_within(summary, task.target, total, _GIVEN_BYTES, MAX_USER_SAMPLES))
+    return max(1, _inputs_within(summary, task.target, total, _MAX_USER_BYTES, MAX_USER_SAMPLES))
 
 
 def _inputs_within(
     summary: ModelSummary, target: CapabilityClass | None, total: int, room: int, most: int
 ) -> int:
-    each = count_ops(summary) * (1 if target is None else _simulator_slowdown(summary, target))
-    return min(max(total // max(each, 1), _MIN_INPUTS), room // max(_io_bytes(summary), 1), most)
+    """Return how many inputs fit a budget of `total` operations and `room` bytes, up to `most`.
+
+    The operations always allow `_MIN_INPUTS`. The bytes are those of inputs and outputs.
+    """
+    ops_per_input = count_ops(summary) * (
+        1 if target is None else _simulator_slowdown(summary, target)
+    )
+    return min(
+        max(total // max(ops_per_input, 1), _MIN_INPUTS), room // max(_io_bytes(summary), 1), most
+    )
 
 
 def _simulator_slowdown(summary: ModelSummary, target: CapabilityClass) -> int:
     real = summary.dtype in (DType.FLOAT32, DType.FLOAT16)
     soft = real and not target.core.hosted and target.fpu is Fpu.NONE
-    return record_of(target.core).slowness * (_SOFT_FLOAT if soft else 1)
+    return record_of(target.core).slowness * (_SOFT_FLOAT_SLOWDOWN if soft else 1)
 
 
 def _io_bytes(summary: ModelSummary) -> int:

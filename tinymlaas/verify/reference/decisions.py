@@ -18,8 +18,8 @@ from tinymlaas.models.numerics import is_discrete
 
 SOFTMAX = ("SOFTMAX", "Softmax", "LOG_SOFTMAX", "LogSoftmax")
 SIGMOID = ("LOGISTIC", "Sigmoid")
-_LEAD = 0.125
-_SUM_ERROR = 0.02  # of probabilities, beside the rounding of each
+_MIN_CLEAR_MARGIN = 0.125
+_SUM_ERROR = 0.02  # by which the sum of probabilities may differ from 1, apart from quantisation
 
 
 def dequantise(values: Array, spec: TensorSpec) -> Array:
@@ -49,8 +49,8 @@ def wins_clearly(scores: Array, spec: TensorSpec) -> bool:
     """
     real = np.sort(dequantise(scores.ravel(), spec))
     if spec.size < 2:
-        return is_discrete(spec) or bool((np.abs(real - 0.5) > _LEAD).all())
-    return bool(real[-1] - real[-2] > 2 * _LEAD * (real[-1] - real[0]))
+        return is_discrete(spec) or bool((np.abs(real - 0.5) > _MIN_CLEAR_MARGIN).all())
+    return bool(real[-1] - real[-2] > 2 * _MIN_CLEAR_MARGIN * (real[-1] - real[0]))
 
 
 def is_saturated(scores: Array) -> bool:

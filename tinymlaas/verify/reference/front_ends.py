@@ -11,7 +11,7 @@ from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import Reference
 
-# bits of a sound's level: the loudest are clipped
+# The range of a sound's amplitude, as powers of two. The loudest sounds are clipped to int16.
 _QUIETEST = 1.0
 _LOUDEST = 16.0
 _PARTIALS = 4
@@ -59,16 +59,19 @@ def make_signals(front_end: AnyFrontEnd, random: np.random.RandomState, count: i
     """
     if isinstance(front_end, ImageFrontEnd):
         return np.stack([_generate_test_frame(front_end, random) for _ in range(count)])
-    found = front_end.features.definition
-    signal = np.zeros((count * front_end.samples, found.axes))
+    definition = front_end.features.definition
+    signal = np.zeros((count * front_end.samples, definition.axes))
     start = 0
     while start < len(signal):
-        part = signal[start : start + random.randint(1, 12) * max(found.hop, found.window)]
+        part = signal[
+            start : start + random.randint(1, 12) * max(definition.hop, definition.window)
+        ]
         start += len(part)
-        for axis in range(found.axes if random.randint(10) else 0):
+        # One part in ten stays silent.
+        for axis in range(definition.axes if random.randint(10) else 0):
             level = 2.0 ** random.uniform(_QUIETEST, _LOUDEST)
             resting = random.standard_normal()  # always drawn, to keep the random sequence
-            offset = resting if found.kind == "motion" else 0.0
+            offset = resting if definition.kind == "motion" else 0.0
             part[:, axis] = level * (_generate_test_sound(random, len(part)) + offset)
     steps = np.round(signal).clip(-32768, 32767).astype(np.int16)
     return steps.reshape(count, *front_end.input.shape)

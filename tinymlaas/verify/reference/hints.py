@@ -97,7 +97,7 @@ class Tracer:
         no = np.zeros(size, bool)
         self.hints = Hints(np.zeros(size), np.ones(size), nothing, nothing.copy(), no, no.copy())
         self.traced: dict[Name, AffineTensor] = {}
-        self._room = _MAX_TRACED
+        self._elements_left = _MAX_TRACED
         start = 0
         for spec, name in zip(specs, names, strict=True):
             places = np.arange(start, start + spec.size).reshape(spec.shape)
@@ -105,8 +105,8 @@ class Tracer:
             start += spec.size
 
     def _record(self, name: Name, tensor: AffineTensor) -> None:
-        self._room -= tensor.places.size
-        if self._room >= 0 and tensor.places.size:
+        self._elements_left -= tensor.places.size
+        if self._elements_left >= 0 and tensor.places.size:
             self.traced[name] = tensor
 
     def rearrange(self, result: Name, source: Name, move: Callable[[Array], Array] | None) -> None:
@@ -161,7 +161,7 @@ class Tracer:
         if tensor is None:
             return
         changed = (tensor.places, tensor.gain * gain, tensor.offset * gain + offset)
-        if np.broadcast(*changed).size > self._room:
+        if np.broadcast(*changed).size > self._elements_left:
             return
         places, gains, offsets = np.broadcast_arrays(*changed)
         scaled = AffineTensor(places, gains, offsets, tensor.shaped)
@@ -187,24 +187,24 @@ class Tracer:
         if tensor is None or not low <= high:
             return
         ends = (tensor.inputs_for(low), tensor.inputs_for(high))
-        least, most = np.minimum(*ends), np.maximum(*ends)
-        usable = (np.abs(least) < _MAX_VALUE) & (np.abs(most) < _MAX_VALUE)
+        lower, upper = np.minimum(*ends), np.maximum(*ends)
+        usable = (np.abs(lower) < _MAX_VALUE) & (np.abs(upper) < _MAX_VALUE)
         places = tensor.places[usable]
-        np.fmax.at(hints.low, places, least[usable])
-        np.fmin.at(hints.high, places, most[usable])
+        np.fmax.at(hints.low, places, lower[usable])
+        np.fmin.at(hints.high, places, upper[usable])
         hints.index[places] |= index
 
     def record_comparison(self, source: Name, values: Array) -> None:
         """Record the input values at which a comparison of `source` with `values` flips."""
         tensor = self._get_if_alignable(source, values)
-        if tensor is not None and np.broadcast(tensor.places, values).size <= self._room:
+        if tensor is not None and np.broadcast(tensor.places, values).size <= self._elements_left:
             places, found = np.broadcast_arrays(tensor.places, tensor.inputs_for(values))
             self.record_thresholds(places.ravel(), found.ravel())
 
     def record_thresholds(self, places: Array, values: Array) -> None:
         """Record that the model compares its input elements at `places` with these `values`."""
         usable = np.abs(values) < _MAX_VALUE
-        self._room -= places.size
+        self._elements_left -= places.size
         if usable.any():
             self.hints.thresholds.append((places[usable], values[usable]))
 
@@ -217,6 +217,8 @@ class Tracer:
         if weights.ndim != 2 or len(weights) != tensor.places.size or weights.size > _MAX_SOLVED:
             return
         places = tensor.places.ravel()
+        # Find by least squares the inputs at which the layer's outputs are nearest to 0. Each input
+        # is scaled by the size of its weights (`widths`), whose inverse is taken as its spread.
         slopes = tensor.gain.reshape(-1, 1) * weights
         start = hints.centre[places]
         at_start = start @ slopes + tensor.offset.ravel() @ weights + np.ravel(bias)

@@ -65,11 +65,13 @@ def plan_inner_tensors(files: ModelFiles, count: int) -> tuple[list[Place], list
     from tinymlaas.models.tflite.model import read_tflite
 
     data = files.static
-    form = files.summary.format
+    model_format = files.summary.format
     graph = read_tflite(data).graphs[0]
     places = list[Place]()
     size = 0
-    for layer, output in sorted({*list_places(data, form), *list_state_places(data, form)})[::-1]:
+    for layer, output in sorted(
+        {*list_places(data, model_format), *list_state_places(data, model_format)}
+    )[::-1]:
         operator = graph.operators[layer]
         variables = (n for n in operator.inputs if n >= 0 and graph.tensors[n].variable)
         written = (*operator.outputs, *variables)
@@ -80,7 +82,8 @@ def plan_inner_tensors(files: ModelFiles, count: int) -> tuple[list[Place], list
         if nbytes and size + nbytes <= MAX_BYTES // 8 and len(places) < MAX_PLACES:
             places.append((layer, output))
             size += nbytes
-    most = min(MAX_BYTES // max(size, 1), MAX_SAMPLES, count)
-    first = min(_FIRST, most // 2)
-    spread = np.linspace(first, count - 1, most - first).round().astype(int)
-    return places[::-1], [*range(first), *spread.tolist()]
+    sample_count = min(MAX_BYTES // max(size, 1), MAX_SAMPLES, count)
+    # Record the first samples without gaps, and spread the others evenly over the rest.
+    leading = min(_FIRST, sample_count // 2)
+    spread = np.linspace(leading, count - 1, sample_count - leading).round().astype(int)
+    return places[::-1], [*range(leading), *spread.tolist()]

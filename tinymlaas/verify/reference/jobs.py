@@ -38,11 +38,12 @@ from tinymlaas.verify.reference.streams import split_into_hops
 from tinymlaas.verify.reference.tflite_hints import tflite_hints
 from tinymlaas.verify.sample_errors import Errors, sample_errors
 
-_SECOND_SAMPLES = 12
+_CROSS_CHECKED_SAMPLES = 12
 _MAX_WATCHABLE = 1024  # tensors
-_FLOAT_MARGIN = 10  # times a module's tolerance, between two references
-_STEP_BOUNDS = (0.02, QUANTIZED_TOLERANCE)  # shares of the range: notable, and gross
-_OFTEN = 0.25  # of the samples
+_FLOAT_MARGIN = 10  # two references may differ by this many times a module's tolerance
+# For a quantised model, the shares of the range above which an error is notable, and gross.
+_STEP_BOUNDS = (0.02, QUANTIZED_TOLERANCE)
+_MIN_GROSS_SHARE = 0.25  # references differ by much if this share of the samples has a gross error
 
 Opener = Callable[[], Reference]
 
@@ -109,67 +110,78 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
         return _ReferenceRunner(files, None, samples[0], effort, sequence=True).run_checked(samples)
     hints = find_input_hints(files)
     non_negative = effort is Effort.BOTH and needs_non_negative_inputs(files)
-    drawing = InputGenerator(summary, hints, non_negative=non_negative)
-    usual, _ = drawing.generate_golden_inputs(budget.GOLDEN_SAMPLES)
-    examiner = _ReferenceRunner(files, drawing, usual[0], effort, sequence=True)
+    generator = InputGenerator(summary, hints, non_negative=non_negative)
+    golden, _ = generator.generate_golden_inputs(budget.GOLDEN_SAMPLES)
+    runner = _ReferenceRunner(files, generator, golden[0], effort, sequence=True)
     if effort is Effort.PLAIN:
-        found = examiner.run_checked(usual)
+        found = runner.run_checked(golden)
         return replace(found, remark=found.remark or _ONLY_USUAL_INPUTS)
-    watch = examiner.choose_watch(usual[0])
-    search = InputSearch(summary, drawing, examiner.open_fastest(watch.places).run, watch)
+    watch = runner.choose_watch(golden[0])
+    search = InputSearch(summary, generator, runner.open_fastest(watch.places).run, watch)
     chosen = search.choose(replace_golden=not summary.stateful)
     samples = [*chosen.golden, *chosen.further]
     searched = search.calls
     if summary.stateful:
-        quick = examiner.open_fastest(watch.only_logits().places)
-        episodes = SequenceSearch(summary, drawing, quick.run)
+        fast_reference = runner.open_fastest(watch.only_logits().places)
+        episodes = SequenceSearch(summary, generator, fast_reference.run)
         calls = episodes.choose(budget.extra_count(summary) - len(chosen.further))
         # The first episode is the most telling. It ships with the golden inputs, for self-tests.
         first = calls[: budget.EPISODE_CALLS]
         rest = calls[budget.EPISODE_CALLS :]
         samples = [*chosen.golden, *first, *chosen.further, *rest]
+        # A count of 0 stays 0. Any other grows by the calls that now come before those inputs.
         chosen = replace(chosen, needed=chosen.needed and chosen.needed + len(first))
         searched += episodes.calls
     needed = len(chosen.golden) + chosen.needed if hints.all_leaves else NEVER
-    return replace(examiner.run_checked(samples), needed=needed, searched=searched)
+    return replace(runner.run_checked(samples), needed=needed, searched=searched)
 
 
 def _signal_test_vectors(files: ModelFiles, front_end: FrontEnd, effort: Effort) -> GoldenVectors:
     """Generate one continuous test signal for a streaming front end, with expected outputs."""
-    drawing = InputGenerator(files.summary, find_input_hints(files))
+    generator = InputGenerator(files.summary, find_input_hints(files))
     signal = make_signals(
-        front_end, drawing.random, budget.GOLDEN_SAMPLES + budget.extra_count(files.summary)
+        front_end, generator.random, budget.GOLDEN_SAMPLES + budget.extra_count(files.summary)
     )
-    samples = [[each, *drawing.to_sample(drawing.generate_typical_input())[1:]] for each in signal]
-    examiner = _ReferenceRunner(files, drawing, samples[0], effort, sequence=True)
-    found = examiner.run_checked(samples)
+    samples = [
+        [each, *generator.to_sample(generator.generate_typical_input())[1:]] for each in signal
+    ]
+    runner = _ReferenceRunner(files, generator, samples[0], effort, sequence=True)
+    found = runner.run_checked(samples)
     start = find_telling_start(files.summary, found.answers.outputs)
-    return examiner.run_checked(samples[start:] + samples[:start]) if start else found
+    return runner.run_checked(samples[start:] + samples[:start]) if start else found
 
 
 def _stream_test_vectors(files: ModelFiles, stream: Stream, effort: Effort) -> GoldenVectors:
     """Join informative test windows into a recording for a stream, with expected outputs."""
-    whole = replace(files, summary=files.summary.unstreamed())
-    non_negative = effort is Effort.BOTH and needs_non_negative_inputs(whole)
-    drawing = InputGenerator(whole.summary, find_input_hints(whole), non_negative=non_negative)
-    windows, _ = drawing.generate_golden_inputs(1)
+    unstreamed = replace(files, summary=files.summary.unstreamed())
+    non_negative = effort is Effort.BOTH and needs_non_negative_inputs(unstreamed)
+    generator = InputGenerator(
+        unstreamed.summary, find_input_hints(unstreamed), non_negative=non_negative
+    )
+    windows, _ = generator.generate_golden_inputs(1)
     if effort is not Effort.PLAIN and not stream.state:  # extremes would stay in a state
-        examiner = _ReferenceRunner(whole, drawing, windows[0], effort, sequence=True)
-        watch = examiner.choose_watch(windows[0]).only_logits()
-        search = InputSearch(whole.summary, drawing, examiner.open_fastest(watch.places).run, watch)
+        runner = _ReferenceRunner(unstreamed, generator, windows[0], effort, sequence=True)
+        watch = runner.choose_watch(windows[0]).only_logits()
+        search = InputSearch(
+            unstreamed.summary, generator, runner.open_fastest(watch.places).run, watch
+        )
         windows[:0] = search.choose_stream_windows()
-    more = (drawing.to_sample(drawing.generate_typical_input()) for _ in count())
+    more = (generator.to_sample(generator.generate_typical_input()) for _ in count())
     hops = split_into_hops(chain(windows, more), stream)
     samples = list(islice(hops, budget.GOLDEN_SAMPLES + budget.extra_count(files.summary)))
-    own = InputGenerator(files.summary, find_input_hints(files), non_negative=non_negative)
-    examiner = _ReferenceRunner(files, own, samples[0], effort, sequence=True)
-    watch = examiner.choose_watch(samples[0]).only_logits() if stream.state else Watch()
+    hop_generator = InputGenerator(
+        files.summary, find_input_hints(files), non_negative=non_negative
+    )
+    runner = _ReferenceRunner(files, hop_generator, samples[0], effort, sequence=True)
+    watch = runner.choose_watch(samples[0]).only_logits() if stream.state else Watch()
     if watch.logits is not None:  # a detector's state averages independent inputs away
-        episodes = SequenceSearch(files.summary, own, examiner.open_fastest(watch.places).run)
+        episodes = SequenceSearch(
+            files.summary, hop_generator, runner.open_fastest(watch.places).run
+        )
         first = budget.GOLDEN_SAMPLES
         episode = episodes.choose(min(budget.EPISODE_CALLS, len(samples) - first))
         samples[first : first + len(episode)] = episode
-    return examiner.run_checked(samples)
+    return runner.run_checked(samples)
 
 
 def vectors_for_samples(files: ModelFiles, samples: list[Sample], effort: Effort) -> GoldenVectors:
@@ -180,12 +192,12 @@ def vectors_for_samples(files: ModelFiles, samples: list[Sample], effort: Effort
     Raises:
         UnsupportedModel: no reference can run the model, or any of the samples.
     """
-    drawing = InputGenerator(files.summary, find_input_hints(files))
-    examiner = _ReferenceRunner(files, drawing, samples[0], effort, sequence=True)
-    valid = InputSearch(files.summary, drawing, examiner.open_fastest().run).keep_finite(samples)
+    generator = InputGenerator(files.summary, find_input_hints(files))
+    runner = _ReferenceRunner(files, generator, samples[0], effort, sequence=True)
+    valid = InputSearch(files.summary, generator, runner.open_fastest().run).keep_finite(samples)
     if not valid:
         raise UnsupportedModel("the reference has no finite outputs for any of the samples")
-    return examiner.run_checked(valid)
+    return runner.run_checked(valid)
 
 
 def classify_samples(files: ModelFiles, samples: list[Sample]) -> list[int]:
@@ -194,8 +206,8 @@ def classify_samples(files: ModelFiles, samples: list[Sample]) -> list[int]:
     Raises:
         UnsupportedModel: the reference cannot run the model.
     """
-    examiner = _ReferenceRunner(files, None, samples[0], Effort.BOTH, sequence=True)
-    run = examiner.open_fastest().run
+    runner = _ReferenceRunner(files, None, samples[0], Effort.BOTH, sequence=True)
+    run = runner.open_fastest().run
     scored = guess_scores_output(files.summary)
     spec = files.summary.outputs[scored]
     if not 0 < spec.size <= MAX_WATCHED_CLASSES:
@@ -209,10 +221,10 @@ def rank_samples(files: ModelFiles, samples: list[Sample], count: int) -> list[i
     Raises:
         UnsupportedModel: the reference cannot run the model.
     """
-    drawing = InputGenerator(files.summary, find_input_hints(files))
-    examiner = _ReferenceRunner(files, drawing, samples[0], Effort.BOTH, sequence=True)
-    watch = examiner.choose_watch(samples[0])
-    search = InputSearch(files.summary, drawing, examiner.open_fastest(watch.places).run, watch)
+    generator = InputGenerator(files.summary, find_input_hints(files))
+    runner = _ReferenceRunner(files, generator, samples[0], Effort.BOTH, sequence=True)
+    watch = runner.choose_watch(samples[0])
+    search = InputSearch(files.summary, generator, runner.open_fastest(watch.places).run, watch)
     return search.rank_samples(samples, count)
 
 
@@ -226,16 +238,16 @@ def run_samples(
     Raises:
         UnsupportedModel: it cannot run the model.
     """
-    examiner = _ReferenceRunner(files, None, samples[0], Effort.BOTH, sequence=sequence)
-    return examiner.run_first(samples, resets)
+    runner = _ReferenceRunner(files, None, samples[0], Effort.BOTH, sequence=sequence)
+    return runner.run_first(samples, resets)
 
 
 def measure_tolerance(files: ModelFiles, samples: list[Sample], name: str, sequence: bool) -> Array:
     """Return the extra tolerance that rounding justifies, measured with the reference `name`."""
-    drawing = InputGenerator(files.summary, find_input_hints(files))
-    examiner = _ReferenceRunner(files, drawing, samples[0], Effort.BOTH, sequence=sequence)
-    return examiner.rounding_margin(
-        next(each for each in examiner.openers if each().name == name), samples
+    generator = InputGenerator(files.summary, find_input_hints(files))
+    runner = _ReferenceRunner(files, generator, samples[0], Effort.BOTH, sequence=sequence)
+    return runner.rounding_margin(
+        next(each for each in runner.openers if each().name == name), samples
     )
 
 
@@ -349,10 +361,10 @@ class _ReferenceRunner:
         self, opener: Opener, samples: Sequence[Sample], resets: Sequence[int] = ()
     ) -> ReferenceOutputs:
         reference = opener()
-        anew = set(resets)
+        reset_indices = set(resets)
         outputs = []
         for number, sample in enumerate(samples):
-            if number in anew:
+            if number in reset_indices:
                 reference.reset()
             outputs.append(self._run_sample(reference, sample))
         return ReferenceOutputs(reference.name, list(stack(outputs)), reference.exact)
@@ -399,20 +411,20 @@ class _ReferenceRunner:
         """Compute the expected outputs of `samples`, and check that both references agree."""
         ran = self._run_with_inner_tensors(samples)
         first, inner = ran or (self._run_with(self.openers[0], samples), InnerTensors())
-        second = self._run_second_reference(samples[:_SECOND_SAMPLES])
-        found = GoldenVectors(list(stack(samples)), first, None, self._as_given, inner=inner)
+        second = self._run_second_reference(samples[:_CROSS_CHECKED_SAMPLES])
+        vectors = GoldenVectors(list(stack(samples)), first, None, self._as_given, inner=inner)
         if second is None or _dtypes_and_shapes(second) != _dtypes_and_shapes(first):
-            return replace(found, remark=self._runners.remark)
-        both = samples[: len(second.outputs[0])]
-        remark, gross = self._check_disagreement(first, second, both)
-        if gross and first.exact and (third := self._break_tie(first, both)) is not None:
+            return replace(vectors, remark=self._runners.remark)
+        cross_checked = samples[: len(second.outputs[0])]
+        remark, gross = self._check_disagreement(first, second, cross_checked)
+        if gross and first.exact and (third := self._break_tie(first, cross_checked)) is not None:
             second = third
         elif gross and first.exact:
             # LiteRT on the user's file defines the model; TFLM only says how to round.
-            first, second = self._run_with(self.openers[1], samples), first.head(len(both))
-            found = replace(found, inner=InnerTensors())
+            first, second = self._run_with(self.openers[1], samples), first.head(len(cross_checked))
+            vectors = replace(vectors, inner=InnerTensors())
         remark = remark and f"{remark}; modules are compared with {first.name}"
-        return replace(found, answers=first, second=second, remark=remark)
+        return replace(vectors, answers=first, second=second, remark=remark)
 
     def _break_tie(self, first: ReferenceOutputs, samples: list[Sample]) -> ReferenceOutputs | None:
         """Break a tie between references: return LiteRT's fast outputs if they match TFLM's."""
@@ -429,16 +441,18 @@ class _ReferenceRunner:
         notable = gross = np.array(float_tolerances(files.summary.outputs)) * _FLOAT_MARGIN
         steps = np.zeros(len(expected))
         if files.quantised:
-            real = [each.dtype.kind == "f" for each in expected]
-            rounded = [spec.quantization is not None for spec in files.summary.outputs]
-            steps = QUANTIZED_STEPS * np.where(real, _quantisation_steps(first, second), rounded)
-            notable, gross = (np.logical_or(real, rounded) * n for n in _STEP_BOUNDS)
+            is_float = [each.dtype.kind == "f" for each in expected]
+            is_quantised = [spec.quantization is not None for spec in files.summary.outputs]
+            steps = QUANTIZED_STEPS * np.where(
+                is_float, _quantisation_steps(first, second), is_quantised
+            )
+            notable, gross = (np.logical_or(is_float, is_quantised) * n for n in _STEP_BOUNDS)
         if not errors.exceeding(notable, steps).any():
             return "", False
-        room = steps + self.rounding_margin(self.openers[0], samples)
-        if not (wrong := errors.exceeding(notable, room)).any():
+        leeway = steps + self.rounding_margin(self.openers[0], samples)
+        if not (wrong := errors.exceeding(notable, leeway)).any():
             return "", False
-        often = errors.exceeding(gross, room).any(axis=1).mean() >= _OFTEN
+        often = errors.exceeding(gross, leeway).any(axis=1).mean() >= _MIN_GROSS_SHARE
         return _describe_mismatch(first, second, errors, wrong), bool(often)
 
 

@@ -83,6 +83,8 @@ class MixedReference(Interpreter):
         self._tree = unpack(data)
         self._declared = read_tflite(data).graphs
         self._intercept = intercept
+        # The index of each operator of the main graph, by the id() of its node. `_prepare` fills
+        # it.
         self._layers: dict[int, int] = {}
         super().__init__(data)
 
@@ -167,6 +169,7 @@ def _extract_operator(tree: Any, layer: int, inputs: Sequence[int], *, calls: bo
         model.subgraphs = [graph]
         model.operatorCodes = [tree.operatorCodes[operator.opcodeIndex]]
         operator.opcodeIndex = 0
+    # This maps old buffer numbers to new ones. In TFLite, buffer 0 is always the empty one.
     buffers = {0: 0}
     for subgraph in model.subgraphs:
         subgraph.tensors = [*map(copy, subgraph.tensors or ())]

@@ -37,7 +37,7 @@ _MAGNITUDES = (
     ),
 )
 _FLOATS = (DType.FLOAT32, DType.FLOAT16)
-_COUNTS = (DType.INT32, DType.INT64)
+_WIDE_INTEGERS = (DType.INT32, DType.INT64)
 
 
 class InputGenerator:
@@ -52,26 +52,38 @@ class InputGenerator:
         self.random = np.random.RandomState(list(bytes.fromhex(summary.digest)))
         self._summary = summary
         self._hints = hints
-        self._ends = np.cumsum([spec.size for spec in summary.inputs])[:-1]
-        self._whole = hints.index | self._expand([s.dtype not in _FLOATS for s in summary.inputs])
-        self._unsigned = ~self._whole & non_negative
+        self._tensor_ends = np.cumsum([spec.size for spec in summary.inputs])[:-1]
+        # The masks and limits below have one entry for each element of a point.
+        self._is_integer = hints.index | self._expand(
+            [s.dtype not in _FLOATS for s in summary.inputs]
+        )
+        self._unsigned = ~self._is_integer & non_negative
         limits = [_dtype_range(spec) for spec in summary.inputs]
-        self._least, self._most = (self._expand(side) for side in zip(*limits, strict=True))
-        self._places = np.concatenate([np.zeros(0, int), *(each for each, _ in hints.thresholds)])
-        self._values = np.concatenate([np.zeros(0), *(each for _, each in hints.thresholds)])
-        counts = self._expand([spec.dtype in _COUNTS for spec in summary.inputs])
-        narrow = self._whole & ~counts & ~hints.index
+        self._min_valid, self._max_valid = (
+            self._expand(side) for side in zip(*limits, strict=True)
+        )
+        self._threshold_places = np.concatenate(
+            [np.zeros(0, int), *(each for each, _ in hints.thresholds)]
+        )
+        self._threshold_values = np.concatenate(
+            [np.zeros(0), *(each for _, each in hints.thresholds)]
+        )
+        # A wide integer is taken for an index or a count, unless the model reads it as a real
+        # number or compares it with a threshold. A narrow one is a quantised value.
+        counts = self._expand([spec.dtype in _WIDE_INTEGERS for spec in summary.inputs])
+        narrow = self._is_integer & ~counts & ~hints.index
         counts &= ~hints.real & ~hints.index
-        counts[self._places] = False
-        self._least[counts] = 0
-        self._most[counts] = INDEX_LIMIT - 1
-        self._least[hints.index] = np.fmax(self._least, np.ceil(hints.low))[hints.index]
-        self._most[hints.index] = np.fmin(self._most, np.floor(hints.high))[hints.index]
-        self._discrete = counts | hints.index | (self._most - self._least == 1)
-        self._low = np.where(narrow, self._least, hints.low)
-        self._high = np.where(narrow, self._most, hints.high)
-        self._ranged = (self._low < self._high) & ~self._discrete
-        self._domains = self._find_input_distributions()
+        counts[self._threshold_places] = False
+        self._min_valid[counts] = 0
+        self._max_valid[counts] = INDEX_LIMIT - 1
+        self._min_valid[hints.index] = np.fmax(self._min_valid, np.ceil(hints.low))[hints.index]
+        self._max_valid[hints.index] = np.fmin(self._max_valid, np.floor(hints.high))[hints.index]
+        self._discrete = counts | hints.index | (self._max_valid - self._min_valid == 1)
+        # This is the range that the model can tell apart; both ends are NaN if it is not known.
+        self._low = np.where(narrow, self._min_valid, hints.low)
+        self._high = np.where(narrow, self._max_valid, hints.high)
+        self._has_range = (self._low < self._high) & ~self._discrete
+        self._distributions = self._find_input_distributions()
 
     def _expand(self, values: Sequence[float]) -> Array:
         """Expand one value per input tensor to one value per element of the flattened inputs."""
@@ -80,14 +92,20 @@ class InputGenerator:
     def _find_input_distributions(self) -> list[tuple[Array, Array]]:
         """Return plausible (centre, spread) distributions of real inputs, the likeliest first."""
         hints = self._hints
-        ranged = self._ranged
-        size = self._ranged.size
+        ranged = self._has_range
+        size = self._has_range.size
         spread = np.where(ranged, (self._high - self._low) / 4, hints.spread)
         found = [(np.where(ranged, (self._low + self._high) / 2, hints.centre), spread)]
-        if self._places.size:
-            number = np.bincount(self._places, minlength=size)
-            mean = np.bincount(self._places, self._values, size) / np.maximum(number, 1)
-            squares = np.bincount(self._places, (self._values - mean[self._places]) ** 2, size)
+        if self._threshold_places.size:
+            number = np.bincount(self._threshold_places, minlength=size)
+            mean = np.bincount(self._threshold_places, self._threshold_values, size) / np.maximum(
+                number, 1
+            )
+            squares = np.bincount(
+                self._threshold_places,
+                (self._threshold_values - mean[self._threshold_places]) ** 2,
+                size,
+            )
             wide = np.maximum(np.sqrt(squares / np.maximum(number, 1)), spread)
             found.insert(0, (np.where(number > 0, mean, found[0][0]), wide))
         if hints.middle is not None:
@@ -102,29 +120,31 @@ class InputGenerator:
     def to_samples(self, points: Array) -> list[Sample]:
         """Return `to_sample` of each row of `points`."""
         valid = self._make_valid(points)
-        parts = zip(np.split(valid, self._ends, axis=1), self._summary.inputs, strict=True)
+        parts = zip(np.split(valid, self._tensor_ends, axis=1), self._summary.inputs, strict=True)
         tensors = [x.astype(spec.dtype.value).reshape(len(x), *spec.shape) for x, spec in parts]
         return [[each[number, ...] for each in tensors] for number in range(len(points))]
 
     def _make_valid(self, points: Array) -> Array:
-        valid = np.where(self._whole, np.round(points), points)
+        valid = np.where(self._is_integer, np.round(points), points)
         np.abs(valid, out=valid, where=self._unsigned)
-        return np.asarray(np.clip(valid, self._least, self._most))
+        return np.asarray(np.clip(valid, self._min_valid, self._max_valid))
 
     def clip(self, points: Array) -> Array:
         """Limit points to what the model can tell apart, so that a search does not drift off."""
-        return np.where(self._ranged, np.clip(points, self._low, self._high), points)
+        return np.where(self._has_range, np.clip(points, self._low, self._high), points)
 
     def _split_into_tensors(self, valid: Array) -> Sample:
         return [
             part.astype(spec.dtype.value).reshape(spec.shape)
-            for part, spec in zip(np.split(valid, self._ends), self._summary.inputs, strict=True)
+            for part, spec in zip(
+                np.split(valid, self._tensor_ends), self._summary.inputs, strict=True
+            )
         ]
 
     def generate_golden_inputs(self, usual: int) -> tuple[list[Sample], list[Sample]]:
         """Return golden test inputs: `usual` random ones and two extremes, with valid indices."""
         plain = [flatten_sample(each) for each in golden_inputs(self._summary, usual)]
-        quantised = self._ranged & ~self._whole
+        quantised = self._has_range & ~self._is_integer
         for point in plain[1:3]:  # values near 1 may be a single step of a quantiser
             share = self.random.random_sample(point.size)
             point[quantised] = (self._low + share * (self._high - self._low))[quantised]
@@ -132,12 +152,12 @@ class InputGenerator:
         for point in plain:
             point[index] = self._draw_ints()[index]
         edges = [flatten_sample(each) for each in edge_inputs(self._summary)]
-        edges[1][index] = self._most[index]
+        edges[1][index] = self._max_valid[index]
         return [*map(self.to_sample, plain)], [*map(self.to_sample, edges)]
 
     def _draw_ints(self) -> Array:
-        steps = np.where(self._discrete, self._most - self._least + 1, 0)
-        return np.asarray(self._least + np.floor(self.random.random_sample(steps.size) * steps))
+        steps = np.where(self._discrete, self._max_valid - self._min_valid + 1, 0)
+        return np.asarray(self._min_valid + np.floor(self.random.random_sample(steps.size) * steps))
 
     def _randomise_discrete_elements(self, point: Array) -> Array:
         return np.where(self._discrete, self._draw_ints(), point) if self._discrete.any() else point
@@ -145,13 +165,13 @@ class InputGenerator:
     def generate_typical_input(self) -> Array:
         """Generate one realistic random test input, as a flat vector of reals."""
         random = self.random
-        centre, spread = self._domains[random.randint(len(self._domains))]
+        centre, spread = self._distributions[random.randint(len(self._distributions))]
         pattern = np.concatenate([self._draw_pattern(spec.shape) for spec in self._summary.inputs])
         level = random.randint(2) * random.standard_normal()
         point = centre + spread * (level + 2.0 ** random.randint(-2, 3) * pattern)
-        if self._places.size and random.randint(2):
-            chosen = random.randint(self._places.size, size=point.size)
-            point[self._places[chosen]] = self._values[chosen]
+        if self._threshold_places.size and random.randint(2):
+            chosen = random.randint(self._threshold_places.size, size=point.size)
+            point[self._threshold_places[chosen]] = self._threshold_values[chosen]
         if (front_end := self._summary.front_end) is not None:
             point[: front_end.input.size] = make_signals(front_end, random, 1).ravel()
         return self._randomise_discrete_elements(point)
@@ -161,7 +181,7 @@ class InputGenerator:
         draw = self._draw_box if self.random.randint(2) else self._draw_pattern
         pattern = np.concatenate([draw(spec.shape) for spec in self._summary.inputs])
         gain = 2.0 ** self.random.randint(-2, 1)
-        return np.where(self._discrete, 0, gain * self._domains[0][1] * pattern)
+        return np.where(self._discrete, 0, gain * self._distributions[0][1] * pattern)
 
     def _draw_box(self, shape: tuple[int, ...]) -> Array:
         box = np.zeros(shape)
@@ -176,7 +196,7 @@ class InputGenerator:
 
     def add_noise(self, points: Array) -> Array:
         """Return `points` with independent noise of one random strength."""
-        gain = self.random.choice((0, 1 / 8, 1 / 2)) * self._domains[0][1]
+        gain = self.random.choice((0, 1 / 8, 1 / 2)) * self._distributions[0][1]
         noise = self.random.standard_normal(points.shape)
         return np.where(self._discrete, points, points + gain * noise)
 
@@ -195,19 +215,20 @@ class InputGenerator:
 
     def generate_extreme_inputs(self) -> Iterator[Array]:
         """Endlessly yield test inputs with much larger or smaller values than usual."""
-        centre, spread = self._domains[0]
+        centre, spread = self._distributions[0]
         for offset, gain in cycle(_MAGNITUDES):
             noise = self.random.standard_normal(centre.size)
             # Beyond a quantiser's range all values are the same.
-            level = np.where(self._ranged, np.sign(offset), offset)
+            level = np.where(self._has_range, np.sign(offset), offset)
             yield self._randomise_discrete_elements(centre + spread * (level + gain * noise))
 
     def generate_coverage_inputs(self) -> Iterator[Array]:
         """Yield test inputs that reach every decision tree leaf and every embedding table row."""
         yield from map(self._complete_input, self._hints.leaves)
         index = self._hints.index
-        rows = (self._most - self._least + 1)[index]
+        rows = (self._max_valid - self._min_valid + 1)[index]
         # Indices with the same range, as the words of a sentence, probably share a table.
+        # Each turn gives the indices that share a table its next rows, until all were read.
         _, kinds, sharing = np.unique(rows, return_inverse=True, return_counts=True)
         rank = np.empty(rows.size)
         rank[np.argsort(kinds, kind="stable")] = np.arange(rows.size)
@@ -215,7 +236,9 @@ class InputGenerator:
             if not (turn * sharing[kinds] < rows).any():
                 return
             point = self.generate_typical_input()
-            point[index] = self._least[index] + (rank + turn * sharing[kinds]) % np.maximum(rows, 1)
+            point[index] = self._min_valid[index] + (rank + turn * sharing[kinds]) % np.maximum(
+                rows, 1
+            )
             yield point
 
     def generate_border_inputs(self) -> Iterator[Array]:
@@ -242,13 +265,13 @@ class InputGenerator:
         last_place = self._expand([_machine_epsilon(spec) for spec in self._summary.inputs])
         size = np.abs(point) * last_place * self.random.uniform(ulps / 2, ulps, point.size)
         if steps:
-            step = np.where(self._whole, 1.0, (self._high - self._low) / 255)
-            size = np.where(self._ranged, step, size)
+            step = np.where(self._is_integer, 1.0, (self._high - self._low) / 255)
+            size = np.where(self._has_range, step, size)
         size[self._discrete] = 0
-        size[self._places[point[self._places] == self._values]] = 0
+        size[self._threshold_places[point[self._threshold_places] == self._threshold_values]] = 0
         change = size * (np.sign(point) if outwards else self.random.choice((-1, 1), point.size))
         # A user's sample may lie outside of what is drawn here, and must not be moved there.
-        inside = (self._least <= point) & (point <= self._most) & (size > 0)
+        inside = (self._min_valid <= point) & (point <= self._max_valid) & (size > 0)
         one, other = (flatten_sample(self.to_sample(point + side * change)) for side in (1, -1))
         return self._split_into_tensors(np.where(inside, one, point)), self._split_into_tensors(
             np.where(inside, other, point)

@@ -37,10 +37,11 @@ from tinymlaas.verify.reference.random_inputs import InputGenerator, Sample
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.verify.sample_errors import max_differences
 
-_SHAKES = 4
+_PERTURBATIONS = 4
 _ULPS = 4
-_STEP_MARGIN = 2.0
+_QUANTISED_MARGIN = 2.0
 _SUM_MARGIN = 6.0  # a plain loop over a short sum errs more than the vector lanes of a reference
+# Two scores are tied if they differ by at most this share of the largest magnitude.
 _TIE = 1e-5
 _TIE_WITH_INT8_WEIGHTS = 5e-4  # such layers round their inputs to 16 bits
 
@@ -61,7 +62,7 @@ def measure_rounding_error(
     expected = run(samples)
 
     def moved(turns: int, *, outwards: bool) -> Array:
-        found = np.zeros((len(samples), len(expected)))
+        errors = np.zeros((len(samples), len(expected)))
         for _ in range(turns):
             pairs = [
                 drawing.perturb(sample, _ULPS, steps=files.quantised, outwards=outwards)
@@ -69,33 +70,33 @@ def measure_rounding_error(
             ]
             for side in zip(*pairs, strict=True):
                 try:
-                    found = np.maximum(found, max_differences(expected, run(side)))
+                    errors = np.maximum(errors, max_differences(expected, run(side)))
                 except Rejection:  # a sample lies at the end of what the model takes
                     continue
-        return found
+        return errors
 
     dynamic = has_dynamic_range(files)
-    margin = _STEP_MARGIN if files.quantised or dynamic else NOISE_MARGIN
-    found = moved(1 if dynamic else _SHAKES, outwards=False) * margin
+    margin = _QUANTISED_MARGIN if files.quantised or dynamic else NOISE_MARGIN
+    errors = moved(1 if dynamic else _PERTURBATIONS, outwards=False) * margin
     if not files.quantised and not dynamic:
         # Changes in random directions cancel in a mean, and hardly change how it is rounded.
-        found = np.maximum(found, moved(_SHAKES, outwards=True) * _SUM_MARGIN)
+        errors = np.maximum(errors, moved(_PERTURBATIONS, outwards=True) * _SUM_MARGIN)
     models: Iterable[bytes] = ()
     if dynamic:
-        models = make_noisy_models(files.static, _SHAKES)
+        models = make_noisy_models(files.static, _PERTURBATIONS)
     elif files.summary.int8_weights:
-        form = files.summary.format
+        model_format = files.summary.format
         # Beside a loud input, the rounding of a quiet one is larger than that noise.
-        rounding = add_input_rounding(files.static, form)
-        models = chain(make_noisy_weights(files.static, form, _SHAKES), [rounding])
+        rounding = add_input_rounding(files.static, model_format)
+        models = chain(make_noisy_weights(files.static, model_format, _PERTURBATIONS), [rounding])
     for model in models:
         noisy = RuntimeFactory(replace(files, static=model, source=None), samples[0])
-        apart = max_differences(expected, run(samples, noisy.open_standard))
-        found = np.maximum(found, apart * margin)
+        differences = max_differences(expected, run(samples, noisy.open_standard))
+        errors = np.maximum(errors, differences * margin)
     discrete = [is_discrete(spec) for spec in files.summary.outputs]
     if any(discrete):
-        found[np.ix_(_find_near_ties(files, samples), discrete)] = WORST
-    return found
+        errors[np.ix_(_find_near_ties(files, samples), discrete)] = WORST
+    return errors
 
 
 def measure_summation_error(files: ModelFiles, samples: Sequence[Sample]) -> Array:
@@ -144,6 +145,7 @@ def _find_near_ties(files: ModelFiles, samples: Sequence[Sample]) -> list[bool]:
     tied = []
     for sample in samples:
         kept = reference.run(sample)[len(summary.outputs) :]
+        # Each choice is a place, an axis and a sign.
         tied.append(any(_is_tie(s, *c[1:], tie) for s, c in zip(kept, choices, strict=True)))
     return tied
 

@@ -37,11 +37,12 @@ _MAX_SWEPT = 256
 _FEW_CLASSES = 16  # a longer output without a softmax is seldom a row of logits
 _OUTPUT_WEIGHT = 2  # of new outputs, beside 1 for the channels of a tensor
 _NOTHING_WATCHED = Watch()
-_WATCHED = 64  # elements of each output
-_HALVINGS = 4
-_NARROW = 0.01  # range over magnitude at which the tolerance is eight of a float's last places
-_FIRST = 3  # varied inputs before those for leaves and rows
-_ENOUGH_KINDS = 3  # of outputs, among the golden ones
+_MAX_WATCHED_ELEMENTS = 64  # elements of each output
+_BISECTION_STEPS = 4
+# With this ratio of range to magnitude, an output's tolerance is only eight ULPs of a float.
+_MIN_RELATIVE_RANGE = 0.01
+_LEADING_INPUTS = 3  # varied inputs that come before those for tree leaves and table rows
+_MIN_DISTINCT_OUTPUTS = 3  # golden inputs are replaced if they give fewer distinct outputs
 
 
 @dataclass(frozen=True, eq=False)
@@ -95,31 +96,33 @@ class InputSearch:
     def choose(self, *, replace_golden: bool) -> ChosenInputs:
         """Choose test inputs, the most informative first, as a slow simulator runs only a few."""
         summary = self._summary
-        varied = budget.random_count(summary)
+        random_count = budget.random_count(summary)
         pool = self._candidates(budget.trial_count(summary))
         extreme = self._try_points(
-            islice(self._drawing.generate_extreme_inputs(), (varied + 2) // 3)
+            islice(self._drawing.generate_extreme_inputs(), (random_count + 2) // 3)
         )
         if all(spec.quantization for spec in summary.inputs):
             # These only saturate, as some typical inputs do too, so they have to compete.
             pool = pool + extreme
             extreme = []
-        novel = self._pick_by_new_coverage(pool, varied - len(extreme))
+        novel = self._pick_by_new_coverage(pool, random_count - len(extreme))
         further = _interleave_trials(novel, extreme)
-        points = self._drawing.generate_coverage_inputs()
-        reaching = self._try_points(
-            islice(points, budget.extra_count(summary) - min(len(further), _FIRST))
+        coverage_points = self._drawing.generate_coverage_inputs()
+        coverage_trials = self._try_points(
+            islice(
+                coverage_points, budget.extra_count(summary) - min(len(further), _LEADING_INPUTS)
+            )
         )
-        needed = min(len(further), _FIRST) + len(reaching) if reaching else 0
-        further[_FIRST:_FIRST] = reaching
+        needed = min(len(further), _LEADING_INPUTS) + len(coverage_trials) if coverage_trials else 0
+        further[_LEADING_INPUTS:_LEADING_INPUTS] = coverage_trials
         room = max(budget.extra_count(summary) - len(further), 0)
         further += self._try_points(islice(self._drawing.generate_border_inputs(), room))
         if not summary.stateful:
             room = budget.extra_count(summary) - len(further)
             further += self._sweep_logit(pool, min(room, _MAX_SWEPT))
         samples = [trial.sample for trial in further[: budget.extra_count(summary)]]
-        usual, edges = self._drawing.generate_golden_inputs(budget.GOLDEN_SAMPLES)
-        ordinary = []
+        random_golden, edges = self._drawing.generate_golden_inputs(budget.GOLDEN_SAMPLES)
+        golden_edges = []
         for edge in edges:
             outputs = self._try_sample(edge)
             # Golden outputs share one range, so a huge one would let a self-test accept anything.
@@ -127,10 +130,13 @@ class InputSearch:
                 samples = [edge, *samples][: budget.extra_count(summary)]
                 needed += bool(needed)
             elif outputs:
-                ordinary.append(edge)
-        golden = [*usual[: len(usual) - len(ordinary)], *ordinary]
+                golden_edges.append(edge)
+        golden = [*random_golden[: len(random_golden) - len(golden_edges)], *golden_edges]
         golden = self._improve_golden_inputs(golden, novel if replace_golden else [], pool)
-        return ChosenInputs(golden, samples, needed if next(points, None) is None else NEVER)
+        # If the generator of coverage inputs is not exhausted, the budget has cut them short.
+        return ChosenInputs(
+            golden, samples, needed if next(coverage_points, None) is None else NEVER
+        )
 
     def choose_stream_windows(self) -> list[Sample]:
         """Choose test windows for a streaming model, those with the most unusual outputs first.
@@ -138,14 +144,16 @@ class InputSearch:
         Hops soon use up a check's time, and most inputs saturate a classifier's scores.
         """
         pool = self._candidates(budget.trial_count(self._summary))
-        varied = budget.random_count(self._summary)
+        random_count = budget.random_count(self._summary)
         extreme = self._try_points(
-            islice(self._drawing.generate_extreme_inputs(), (varied + 2) // 3)
+            islice(self._drawing.generate_extreme_inputs(), (random_count + 2) // 3)
         )
-        novel = self._pick_by_new_coverage(pool, varied - len(extreme))
+        novel = self._pick_by_new_coverage(pool, random_count - len(extreme))
         if novel:
-            usual = np.median([trial.outputs[self._scored].astype(float) for trial in pool], axis=0)
-            novel.sort(key=lambda trial: -np.abs(trial.outputs[self._scored] - usual).sum())
+            median_scores = np.median(
+                [trial.outputs[self._scored].astype(float) for trial in pool], axis=0
+            )
+            novel.sort(key=lambda trial: -np.abs(trial.outputs[self._scored] - median_scores).sum())
         return [trial.sample for trial in _interleave_trials(novel, extreme)]
 
     def rank_samples(self, samples: Sequence[Sample], count: int) -> list[int]:
@@ -200,7 +208,7 @@ class InputSearch:
             return pool
         pool += self._seek_unseen_classes(pool, tries // 4)
         starts = pool[:]
-        for turn in range(tries // 4 // _HALVINGS):
+        for turn in range(tries // 4 // _BISECTION_STEPS):
             one = starts[turn % len(starts)]
             others = [each for each in starts if each.winner != one.winner]
             if others:
@@ -224,27 +232,28 @@ class InputSearch:
         steps = list[Trial]()
         best = [max(pool, key=lambda trial: trial.margins[n]) for n in classes]
         seen = {trial.winner for trial in pool if trial.clear}
-        end = self.calls + tries
-        while self.calls < end:
-            lacking = [n for n in classes if n not in seen]
-            if not lacking:
-                end = min(end, self.calls + _SATURATING_STEPS)
-                lacking = self._find_class_to_saturate(best)
-            if not lacking:
+        last_call = self.calls + tries
+        while self.calls < last_call:
+            unseen = [n for n in classes if n not in seen]
+            if not unseen:
+                last_call = min(last_call, self.calls + _SATURATING_STEPS)
+                unseen = self._find_class_to_saturate(best)
+            if not unseen:
                 break
-            wanted = lacking[self._drawing.random.randint(len(lacking))]
+            wanted = unseen[self._drawing.random.randint(len(unseen))]
             start = best[wanted]
             change = self._drawing.draw_change()
             for sign in (1, -1):
                 if (
-                    found := self._try_point(self._drawing.clip(start.point + sign * change))
+                    candidate := self._try_point(self._drawing.clip(start.point + sign * change))
                 ) is None:
                     continue
-                nearer = [n for n in lacking if found.margins[n] >= best[n].margins[n]]
+                nearer = [n for n in unseen if candidate.margins[n] >= best[n].margins[n]]
                 for number in nearer:
-                    best[number] = found
-                steps += [found] * bool(nearer or found.winner not in seen)
-                seen |= {found.winner} if found.clear else set()
+                    best[number] = candidate
+                # Keep the candidate only if it has come nearer to a class, or a new class has won.
+                steps += [candidate] * bool(nearer or candidate.winner not in seen)
+                seen |= {candidate.winner} if candidate.clear else set()
                 if wanted in nearer:
                     break
         return steps
@@ -268,19 +277,20 @@ class InputSearch:
         has_table = spec.dtype.itemsize == 1 or in_mixed_model
         if self._watch.logits is None or spec.size != 1 or not has_table or count <= 0:
             return []
-        found = {trial.margins[1]: trial for trial in pool}
-        gaps = deque(pairwise(found[logit] for logit in sorted(found)))
+        # A detector's logit is its margin for class 1. Gaps between known logits are bisected.
+        trials_by_logit = {trial.margins[1]: trial for trial in pool}
+        gaps = deque(pairwise(trials_by_logit[logit] for logit in sorted(trials_by_logit)))
         end = self.calls + 2 * count
         while gaps and self.calls < end:
             low, high = gaps.popleft()
             if high.margins[1] - low.margins[1] > 1:
                 for middle in self._try_points([(low.point + high.point) / 2]):
-                    found.setdefault(middle.margins[1], middle)
+                    trials_by_logit.setdefault(middle.margins[1], middle)
                     gaps += [(low, middle), (middle, high)]
-        return list(found.values())[:count]
+        return list(trials_by_logit.values())[:count]
 
     def _find_boundary(self, one: Trial, other: Trial) -> Iterator[Trial]:
-        for _ in range(_HALVINGS):
+        for _ in range(_BISECTION_STEPS):
             for middle in self._try_points([(one.point + other.point) / 2]):
                 one, other = (middle, other) if middle.winner == one.winner else (one, middle)
                 yield middle
@@ -306,9 +316,13 @@ class InputSearch:
         """Return a test input's coverage of the outputs: their signs and magnitudes."""
         found: set[tuple[int, int, float]] = set()
         for number, spec in enumerate(self._summary.outputs):
-            values = dequantise(trial.outputs[number].ravel()[:: spec.size // _WATCHED + 1], spec)
+            values = dequantise(
+                trial.outputs[number].ravel()[:: spec.size // _MAX_WATCHED_ELEMENTS + 1], spec
+            )
             if not is_discrete(spec):
                 # A saturated score hides the errors of its layer, so it counts for nothing.
+                # Magnitudes fall into ten bins, numbered from 1, each four times as large as the
+                # last. A score within 1/200 of 1 is saturated.
                 powers = np.clip(np.frexp(values)[1] // 2, -5, 4) + 6
                 values = np.sign(values) * powers * (np.abs(values - 1) > 1 / 200)
             found |= {(number, *each) for each in enumerate(values.tolist())}
@@ -327,21 +341,24 @@ class InputSearch:
         known = [each for each in outputs if each is not None]
         if len(known) < len(golden):  # where a model gives NaN, so must its module
             return golden
-        alike = [n for n in range(len(known)) if self._matches_any(known[n], known[:n], known)]
+        duplicates = [n for n in range(len(known)) if self._matches_any(known[n], known[:n], known)]
         if _has_tiny_output_range(known):  # the first input is traced for the cycles, and stays
-            alike = sorted({*alike, 1, 2})
-        elif len(known) - len(alike) >= _ENOUGH_KINDS:
+            duplicates = sorted({*duplicates, 1, 2})
+        elif len(known) - len(duplicates) >= _MIN_DISTINCT_OUTPUTS:
             return golden
         for trial in novel:
             everything = [*known, trial.outputs]
-            if alike and not self._matches_any(trial.outputs, known, everything):
-                place = alike[0]
-                shaken = self._drawing.perturb(trial.sample, 1, steps=True)
-                moved = [self._try_sample(each) for each in shaken]
+            if duplicates and not self._matches_any(trial.outputs, known, everything):
+                place = duplicates[0]
+                perturbed = self._drawing.perturb(trial.sample, 1, steps=True)
+                perturbed_outputs = [self._try_sample(each) for each in perturbed]
                 # Firmware must repeat a golden output, so rounding must not move it.
-                if all(e and self._matches_any(e, [trial.outputs], everything, 4) for e in moved):
+                if all(
+                    e and self._matches_any(e, [trial.outputs], everything, 4)
+                    for e in perturbed_outputs
+                ):
                     golden[place] = trial.sample
-                    known[alike.pop(0)] = trial.outputs
+                    known[duplicates.pop(0)] = trial.outputs
         return golden
 
     def _is_refused(self, sample: Sample) -> bool:
@@ -370,7 +387,7 @@ def _has_tiny_output_range(samples: list[list[Array]]) -> bool:
     """Return whether a float output varies so little that rounding exceeds its tolerance."""
     outputs = (np.stack(each) for each in zip(*samples, strict=True))
     real = (each for each in outputs if each.dtype == np.float32 and each.size)
-    return any(0 < np.ptp(each) < _NARROW * np.abs(each).max() for each in real)
+    return any(0 < np.ptp(each) < _MIN_RELATIVE_RANGE * np.abs(each).max() for each in real)
 
 
 def class_margins(logits: Array) -> Array:

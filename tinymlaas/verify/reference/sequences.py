@@ -21,8 +21,9 @@ from tinymlaas.verify.reference.random_inputs import InputGenerator, Sample
 from tinymlaas.verify.reference.search import MAX_SOUGHT_CLASSES, class_margins
 
 _CALLS = budget.EPISODE_CALLS
-_STARTS = 8  # episodes from the best of which a search begins
-_KEPT_STEPS = 6  # of a search's way; they show scores between the two extremes
+_STARTS = 8  # random episodes that are tried first; the search continues from the best
+_KEPT_STEPS = 6  # intermediate episodes of a search, whose scores lie between the extremes
+# The lengths, in calls, from which those of plateaus, ramps and changes are drawn.
 _SPANS = (1, 2, 4, 4, 8, 8, 16, 32)
 
 
@@ -98,12 +99,12 @@ class SequenceSearch:
         best = [max(pool, key=lambda episode: episode.margins[n]) for n in classes]
         seen = set().union(*(episode.classes for episode in pool))
         for turn in range(budget.sequence_trial_count(self._summary) // _CALLS // 2):
-            lacking = [n for n in classes if n not in seen]
-            if not lacking and not best[-1].saturated:
-                lacking = [classes[-1]]
-            if not lacking:
+            unseen = [n for n in classes if n not in seen]
+            if not unseen and not best[-1].saturated:
+                unseen = [classes[-1]]
+            if not unseen:
                 break
-            wanted = lacking[turn % len(lacking)]
+            wanted = unseen[turn % len(unseen)]
             start = best[wanted]
             change = self._draw_change()
             for sign in (1, -1):
@@ -113,8 +114,9 @@ class SequenceSearch:
                     seen = seen | found.classes
                     steps.append(found)
                     break
-        way = steps[:: len(steps) // _KEPT_STEPS + 1]
-        return list({id(each): each for each in (*best[::-1], *way)}.values())
+        intermediate = steps[:: len(steps) // _KEPT_STEPS + 1]
+        # An episode may be in both lists. It holds arrays, so repeats are dropped by identity.
+        return list({id(each): each for each in (*best[::-1], *intermediate)}.values())
 
     def _draw_episode(self) -> Array:
         """Generate a short random input sequence, a row for each call: noisy plateaus and ramps."""
@@ -125,6 +127,7 @@ class SequenceSearch:
             start, end = end, drawing.generate_typical_input()
             span = drawing.random.choice(_SPANS)
             glides = drawing.random.randint(2)
+            # A ramp goes from `start` to `end`, and a plateau stays at `end`.
             shares = np.linspace(1 - glides, 1, span + 1)[1:, None]
             parts.append(drawing.add_noise(drawing.blend(start, end, shares)))
         return drawing.clip(np.concatenate(parts)[:_CALLS])

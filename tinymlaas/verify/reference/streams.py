@@ -69,7 +69,12 @@ class StreamReference:
         return shown + kept_tensors
 
     def _has_overflowed(self, given: int, computed: int) -> bool:
-        """Return whether a state is past the limit, and unlike a cache depends on itself."""
+        """Return whether the state in the input `given` has overflowed; output `computed` feeds it.
+
+        It has if it is past the limit and depends on its own earlier value, which a cache of past
+        inputs does not. To find out, the model is run on arbitrary ordinary inputs with two
+        different states. The result must differ, and must not be a mere copy of the state.
+        """
         state = self._inputs[given]
         if self._has_variables or (np.abs(state) < self._limit).all():
             return False

@@ -128,6 +128,7 @@ class _TreeSearch:
         self._row = row
         self._steps = 0
         self._sets: dict[Branch, int] = {}
+        # For each feature, the mask of all its values without NaN, and then with NaN if allowed.
         self._numbers = {n: (1 << len(each) + 1) - 1 - _NAN for n, each in values.items()}
         self._allowed = {n: mask | _NAN * (n in missing) for n, mask in self._numbers.items()}
         self._roots = [self._build(tree, self._allowed, by_numbers=True) for tree in trees]
@@ -145,6 +146,8 @@ class _TreeSearch:
         values = self._values[tree.feature]
         allowed = box[feature]
         left = allowed & self._left_mask(tree)
+        # Try the values on both sides of a threshold, or a set's members and one value outside it.
+        # Bit 0, which is NaN, is added below.
         if tree.members is None:
             bits = [passing := bisect_right(values, tree.threshold), passing + 1]
         else:
@@ -163,6 +166,7 @@ class _TreeSearch:
         return node
 
     def _left_mask(self, branch: Branch) -> int:
+        """Return the mask of the values that `branch` sends to its left child."""
         values = self._values[branch.feature]
         if branch.members is None:  # not stored: the masks of a large forest would fill the memory
             numbers = (2 << bisect_right(values, branch.threshold)) - 2
@@ -200,6 +204,7 @@ class _TreeSearch:
             yield self._pick_input(box, self._numbers)
 
     def _narrow_to_leaf(self, box: Box, root: _Node) -> None:
+        """Narrow `box` to a leaf below `root` that no input has reached yet, if it allows one."""
         pending = [([root], Box())] if root.open_leaves else []
         while pending:
             path, narrowed = pending.pop()
@@ -234,13 +239,13 @@ class _TreeSearch:
             path, narrowed = pending.pop()
             node = path[-1]
             for bit in node.untried[:]:
-                telling = self._make_branch_matter(node, bit, narrowed, box)
-                if telling is not None or give_up:
+                decisive_box = self._make_branch_matter(node, bit, narrowed, box)
+                if decisive_box is not None or give_up:
                     node.untried.remove(bit)
                     for each in path:
                         each.open_values -= 1
-                if telling is not None:
-                    box |= telling
+                if decisive_box is not None:
+                    box |= decisive_box
                     return True
             children = [each for each in self._children(node, narrowed, box) if each[0].open_values]
             children.sort(key=lambda each: each[0].open_values)

@@ -289,8 +289,8 @@ def run_with_board(
     resets: Collection[int] = (),
 ) -> RunResult:
     """Run `samples` by `on_board`, with the same resets as `run_archive` makes in a simulator."""
-    anew = set(resets if sequence else range(len(samples))) - {0}
-    return on_board(archive, samples, anew if may_keep_state(archive) else ())
+    reset_indices = set(resets if sequence else range(len(samples))) - {0}
+    return on_board(archive, samples, reset_indices if may_keep_state(archive) else ())
 
 
 def make_serial_runner(place: str, patience: float, progress: Progress | None = None) -> BoardRun:
@@ -422,19 +422,24 @@ def verify_golden(archive: Archive, golden: Vectors, ran: RunResult) -> Verifica
 
 
 def _tolerances(archive: Archive, expected: Sequence[Sequence[Array]]) -> list[float]:
+    """Return the relative tolerance of each output, from the one in the archive's certificate."""
     outputs = _input_output_specs(archive)[1]
-    before = archive.manifest.verification
+    certificate = archive.manifest.verification
     # The certificate has one tolerance for all outputs. It is 0 if all have 0 (see `compare`).
-    if before is not None and (len(outputs) == 1 or before.numerics.tolerance == 0):
-        return [before.numerics.tolerance] * len(outputs)
-    known = before.numerics.tolerance if before is not None else 0.0
-    reference = before.reference if before is not None else ""
+    if certificate is not None and (len(outputs) == 1 or certificate.numerics.tolerance == 0):
+        return [certificate.numerics.tolerance] * len(outputs)
+    certified_tolerance = certificate.numerics.tolerance if certificate is not None else 0.0
+    reference = certificate.reference if certificate is not None else ""
     mixed = reference.endswith((IN_STRETCHES, PARTLY_IN_STRETCHES, BY_OUTPUTS))
     rounds = mixed or reference.startswith("onnxruntime")
-    stepped = known >= QUANTIZED_TOLERANCE and (rounds or not any(s.quantization for s in outputs))
-    bounds = widen_tolerances(outputs, tolerances(outputs, expected, stepped=stepped), known)
+    stepped = certified_tolerance >= QUANTIZED_TOLERANCE and (
+        rounds or not any(s.quantization for s in outputs)
+    )
+    bounds = widen_tolerances(
+        outputs, tolerances(outputs, expected, stepped=stepped), certified_tolerance
+    )
     # The steps of the model's layers may have added up to more.
-    return [max(bound, known) if stepped and bound else bound for bound in bounds]
+    return [max(bound, certified_tolerance) if stepped and bound else bound for bound in bounds]
 
 
 def _input_output_specs(archive: Archive) -> tuple[list[TensorSpec], list[TensorSpec]]:

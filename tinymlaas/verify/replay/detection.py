@@ -37,14 +37,14 @@ def check_module(detector: Detector, manifest: ModuleManifest, classes: Sequence
 def as_scores(values: Array, manifest: ModuleManifest, starts: Sequence[int] = ()) -> StreamScores:
     """Return the `values` of the module's scores, for files that begin at the hops `starts`."""
     number = scores_index([each.spec for each in manifest.outputs]) or 0
-    steps = manifest.outputs[number].spec.quantization
+    quantization = manifest.outputs[number].spec.quantization
     window = window_of(manifest.stream, manifest.front_end)
     return StreamScores(
         values,
         np.array(starts or [0]),
         filling=window.hops - 1 if window else 0,
-        scale=steps.scale if steps else 1.0,
-        zero_point=steps.zero_point if steps else 0,
+        scale=quantization.scale if quantization else 1.0,
+        zero_point=quantization.zero_point if quantization else 0,
     )
 
 
@@ -67,7 +67,7 @@ def hits(
     values = np.array([sample[number].ravel() for sample in outputs])
     smoothed = SmoothedScores(as_scores(values, manifest, starts), detector.smooth, ignored)
     hops = smoothed.find_hits(detector.threshold, detector.pause)
-    end = manifest.front_end
+    front_end = manifest.front_end
     columns = (hops.tolist(), smoothed.best[hops].tolist(), smoothed.best_means(hops).tolist())
     return [
         Hit(
@@ -75,8 +75,8 @@ def hits(
             class_number=best,
             name=classes[best] if len(classes) == values.shape[1] else None,
             score=score,
-            seconds=(hop + 1) * end.samples / end.features.sample_rate
-            if end is not None and end.continuous
+            seconds=(hop + 1) * front_end.samples / front_end.features.sample_rate
+            if front_end is not None and front_end.continuous
             else None,
         )
         for hop, best, score in zip(*columns, strict=True)
@@ -92,27 +92,30 @@ def detector_warnings(
     """Return warnings on detector settings that can never fire, or that firmware cannot use."""
     number = scores_index([each.spec for each in manifest.outputs]) or 0
     spec = manifest.outputs[number].spec
-    found = []
-    steps = spec.quantization
-    asked = f"--threshold {detector.threshold:g}"
-    scale, zero = (steps.scale, steps.zero_point) if steps else (1.0, 0)
+    messages = []
+    quantization = spec.quantization
+    option = f"--threshold {detector.threshold:g}"
+    scale, zero = (quantization.scale, quantization.zero_point) if quantization else (1.0, 0)
     scores = np.array([sample[number].ravel() for sample in outputs], np.float64)
     highest = (np.fmax.reduce(scores, axis=None, initial=-np.inf) - zero) * scale
-    if steps and (top := (np.iinfo(spec.dtype.value).max - zero) * scale) < detector.threshold:
-        found.append(f"no score can reach {asked}: this module's scores end at {top:.4g}")
+    if (
+        quantization
+        and (top := (np.iinfo(spec.dtype.value).max - zero) * scale) < detector.threshold
+    ):
+        messages.append(f"no score can reach {option}: this module's scores end at {top:.4g}")
     elif highest < detector.threshold:
-        found.append(f"no score reached {asked}: the highest was {highest:.4g}")
+        messages.append(f"no score reached {option}: the highest was {highest:.4g}")
     window = window_of(manifest.stream, manifest.front_end)
     shortest = min(end - first for first, end in pairwise([0, *starts[1:], len(scores)]))
     if shortest < (needed := (window.hops if window else 1) + detector.smooth - 1):
         which = "the shortest recording" if len(starts) > 1 else "the recording"
-        found.append(
+        messages.append(
             f"{which} has {shortest:,} hops; filling the window and smoothing take "
             f"{needed:,} before there can be a hit"
         )
     if detector.smooth > MAX_SMOOTHED:
-        found.append(
+        messages.append(
             f"the firmware's detector smooths over at most {MAX_SMOOTHED} hops, unless you define "
             f"{manifest.name.upper()}_MOST_SMOOTHED as {detector.smooth} before its header"
         )
-    return found
+    return messages

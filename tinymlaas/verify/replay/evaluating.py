@@ -71,23 +71,23 @@ def evaluate_outputs(
     )
 
     def evaluated(arrays: Sequence[Array]) -> list[Array]:
-        highest = find_peak_hops(manifest, tensors, loaded, arrays[loaded.output])
-        taken = [each[highest or calls] for each in arrays]
+        peak_hops = find_peak_hops(manifest, tensors, loaded, arrays[loaded.output])
+        taken = [each[peak_hops or calls] for each in arrays]
         judged = taken[loaded.output]
         if loaded.labels is not None and judged[0].size > 1 and judged.dtype.kind != "f":
             taken[loaded.output] = judged.astype(np.float64)  # scores, although they are integers
         return taken
 
-    got = evaluated(list(map(real_values, stack_outputs(outputs), tensors.outputs)))
-    want = None if original is None else evaluated(original)
+    actual = evaluated(list(map(real_values, stack_outputs(outputs), tensors.outputs)))
+    expected = None if original is None else evaluated(original)
     if loaded.labels is not None and not (is_judged := loaded.labels != UNJUDGED).all():
         context = context.select_samples(is_judged)
-        got = [each[is_judged] for each in got]
-        want = None if want is None else [each[is_judged] for each in want]
-    understood = infer_meanings(got if want is None else want, context)
+        actual = [each[is_judged] for each in actual]
+        expected = None if expected is None else [each[is_judged] for each in expected]
+    inferred_meanings = infer_meanings(actual if expected is None else expected, context)
     if not clips and manifest.front_end is None and window is None:
         context = with_estimated_overlap(context, loaded.samples)
-    return evaluate(want, got, context, limits, understood)
+    return evaluate(expected, actual, context, limits, inferred_meanings)
 
 
 def find_peak_hops(
@@ -115,7 +115,10 @@ def find_peak_hops(
     lead = np.nan_to_num(lead, nan=-np.inf)
     filling = window.hops - 1 if window else 0
     firsts = np.minimum(np.add(loaded.starts, filling), lasts).tolist()
-    return [a + int(lead[a : z + 1].argmax()) for a, z in zip(firsts, lasts, strict=True)]
+    return [
+        first + int(lead[first : last + 1].argmax())
+        for first, last in zip(firsts, lasts, strict=True)
+    ]
 
 
 def pick_peaks(

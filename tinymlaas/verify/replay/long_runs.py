@@ -25,8 +25,8 @@ Call = tuple[Hop, bool]
 _PIECE_BYTES = 8 << 20
 _PIECE_HOPS = 20_000
 # Instructions of the module in a piece, which keep it far below the time limit of a run.
-_SIMULATED = 2 * 10**9
-_NATIVE = 5 * 10**10
+_MAX_SIMULATED_INSTRUCTIONS = 2 * 10**9
+_MAX_NATIVE_INSTRUCTIONS = 5 * 10**10
 
 
 @dataclass(frozen=True)
@@ -56,6 +56,7 @@ class PieceRunner:
         arena: bytes | None = None
         carries = self.sequence and self.resumes
 
+        # This reads the current `held`, `resets`, `done` and `arena`, which the loop below rebinds.
         def run_held(*, last: bool) -> RunResult:
             announce(done, done + len(held))
             if not carries or (last and arena is None):
@@ -85,18 +86,22 @@ def choose_fast_runner(
     outputs; the second result then says so. With `simulate` they are never used.
     """
     manifest = archive.manifest
-    proof = archive.manifest.verification
-    size = max(sum(tensor.spec.nbytes for tensor in manifest.inputs), 1)
-    work = (proof.instructions if proof else None) or 1
+    verification = archive.manifest.verification
+    input_bytes = max(sum(tensor.spec.nbytes for tensor in manifest.inputs), 1)
+    call_instructions = (verification.instructions if verification else None) or 1
 
     def at_once(instructions: int) -> int:
-        return max(min(_PIECE_BYTES // size, _PIECE_HOPS, instructions // work), 1)
+        return max(
+            min(_PIECE_BYTES // input_bytes, _PIECE_HOPS, instructions // call_instructions), 1
+        )
 
     native = manifest.target.core is Core.HOST
-    if not (simulate or native) and (found := _build_sources(archive, cache)) is not None:
-        return PieceRunner(found[0], at_once(_NATIVE), sequence=True, resumes=True), found[1]
+    if not (simulate or native) and (built := _build_sources(archive, cache)) is not None:
+        return PieceRunner(
+            built[0], at_once(_MAX_NATIVE_INSTRUCTIONS), sequence=True, resumes=True
+        ), built[1]
     run = partial(run_archive, archive, cache=cache, runners=runners)
-    hops = at_once(_NATIVE if native else _SIMULATED)
+    hops = at_once(_MAX_NATIVE_INSTRUCTIONS if native else _MAX_SIMULATED_INSTRUCTIONS)
     return PieceRunner(run, hops, sequence=True, resumes=can_resume(manifest)), None
 
 

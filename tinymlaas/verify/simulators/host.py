@@ -95,6 +95,8 @@ def run_on_host(job: RunJob) -> JobResult:
     ran = _run_harness(bench, command)
     if not job.places[0].counter:
         return ran
+    # The plugin writes the instruction count before and after each call. The second call is an
+    # empty one, and its count is the overhead.
     marks = [int(line) for line in (bench.folder / "counts.out").read_text().split()]
     calls = [end - begin for begin, end in zip(marks[::2], marks[1::2], strict=False)]
     return replace(ran, instructions=tuple(count - calls[1] for count in calls[_CALLS_BEFORE:]))
@@ -114,10 +116,10 @@ def time_interleaved(jobs: list[RunJob]) -> list[int]:
             bench, command = _prepare_run(job)
             (bench.folder / STOPWATCH).write_text(str(_TURN_MICROSECONDS), newline="\n")
             programs.append((replace(bench, folder=bench.folder.resolve()), command))
-    least = [1 << 62] * len(jobs)
+    fastest = [1 << 62] * len(jobs)
     for _ in range(_ROUNDS):
         for number, (bench, command) in enumerate(programs):
             stream = _run_harness(bench, command).parts[0].stream
             (sample,) = harness_streams.decode(stream, 1, bench.job.outputs).samples
-            least[number] = min(least[number], sample.count)
-    return least
+            fastest[number] = min(fastest[number], sample.count)
+    return fastest

@@ -23,7 +23,7 @@ from tinymlaas.verify.run_job import HarnessRun, JobResult, RunFailed, RunFolder
 SIMULATOR = "mspdebug"
 MACHINE = "mspdebug-msp430"
 SOURCES = ("harness_streams.c", "measure.c", "port_mspdebug.c")
-_PIECE = 256  # bytes of input at a time, as in harness/port_mspdebug.c
+_PIECE_BYTES = 256  # bytes of input at a time, as in harness/port_mspdebug.c
 _RAM = MemoryRegion(name="ram", kind=MemoryKind.RAM, origin=0x200, length=0x3000)
 _FLASH = MemoryRegion(name="flash", kind=MemoryKind.FLASH, origin=0x3200, length=0xCE00)
 _START = (
@@ -37,7 +37,7 @@ _START = (
 _CLOCK = "simio info clock"
 _CALL = ("run", _CLOCK) * 2  # the clock is read before and after it
 _FIRST_INFERENCE = 3  # among the calls: after two empty ones, and init
-_PRICED = 4096  # instructions, which gives their mean to about 1%
+_SAMPLED_INSTRUCTIONS = 4096  # this many give the mean cycles of an instruction to about 1%
 # After a step, mspdebug prints the registers, a label, and the next instructions.
 _NEXT_WORD = re.compile(r"\(R15: .*\n\S.*:\n +[0-9a-f]+: ([0-9a-f]{2}) ([0-9a-f]{2})")
 # A MAC takes about 1,400 instructions in floats and 260 in int8. With the golden inputs, these
@@ -88,6 +88,7 @@ def run_in_mspdebug(job: RunJob) -> JobResult:
     stream = bytes.fromhex("".join(re.findall(r"^data: ((?:[0-9a-f]{2})*)$", text, re.MULTILINE)))
     marks = [int(count) for count in re.findall(r"^Instruction count: (\d+)", text, re.MULTILINE)]
     calls = [after - before for before, after in zip(marks[::2], marks[1::2], strict=False)]
+    # The second call is an empty one, and its count is the overhead.
     counts = tuple(count - calls[1] for count in calls[_FIRST_INFERENCE:])
     work = _estimate_cycles(bench, counts[0]) if counts and counts[0] > 0 else None
     return JobResult(0, (HarnessRun(len(job.samples), stream),), work, instructions=counts)
@@ -111,7 +112,9 @@ def _estimate_cycles(bench: RunFolder, instructions: int) -> ModuleWork | None:
     commands = list(_mspdebug_commands(bench.job))
     begin = [at for at, each in enumerate(commands) if each == _CLOCK][2 * _FIRST_INFERENCE]
     repeatable = random.Random(0)  # noqa: S311 - no secret
-    points = sorted(repeatable.sample(range(1, instructions + 1), min(instructions, _PRICED)))
+    points = sorted(
+        repeatable.sample(range(1, instructions + 1), min(instructions, _SAMPLED_INSTRUCTIONS))
+    )
     steps = (f"step {after - before}" for before, after in pairwise((0, *points)))
     text = _simulate(bench, (*commands[: begin + 1], *steps)).rpartition("Instruction count")[2]
     prices = [msp430.count_cycles(int(high + low, 16)) for low, high in _NEXT_WORD.findall(text)]
@@ -126,10 +129,13 @@ def _mspdebug_commands(job: RunJob) -> Iterator[str]:
     loaded = read = 0
     stream = harness_streams.encode(job.samples, job.inputs, job.outputs, job.script)
     word = 4 if job.script else 0  # the guard's size, and each sample's order
+    # Each pair is the bytes that the harness reads next, and the calls that it then measures. A
+    # sample has its inputs, each after its size, then one call, then the sizes of its outputs. The
+    # stream's header has 12 bytes.
     sample = [(word + sum(4 + spec.nbytes for spec in job.inputs), 1), (4 * len(job.outputs), 0)]
     for size, calls in [(12 + word, _FIRST_INFERENCE), *sample * len(job.samples)]:
         read += size
         while loaded < read:
-            yield from ("run", f"mw port_piece {stream[loaded : loaded + _PIECE].hex(' ')}")
-            loaded += _PIECE
+            yield from ("run", f"mw port_piece {stream[loaded : loaded + _PIECE_BYTES].hex(' ')}")
+            loaded += _PIECE_BYTES
         yield from _CALL * calls

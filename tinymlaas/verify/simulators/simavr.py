@@ -45,6 +45,7 @@ _SAFE_STACK = 256
 _LARGE_RAM = 8 << 10
 _DATA_SPACE = 0x80_0000  # where the linker puts address 0 of the RAM
 _CRASHED = "avr_gdb_init"  # printed after a crash, before it waits for a debugger forever
+# A line of the harness: D has data in hexadecimal, and E ends the run, with any error message.
 _LINE = re.compile(r"O:([DE])([^\x1b\n]*)")
 
 
@@ -121,6 +122,7 @@ def _read_sample_cycles(bench: RunFolder) -> list[int]:
     calls = [after - before for before, after in zip(times[::2], times[1::2], strict=False)]
     if scale is None:
         return []
+    # The second call is an empty one, and its time is the overhead. Samples begin at the fourth.
     ticks = (max(0, each - calls[1]) * int(scale[1]) for each in calls[3:])
     return [round(each / 1000) if scale[2] == "n" else each for each in ticks]
 

@@ -16,9 +16,8 @@ from tinymlaas.verify.run_job import INPUTS, OUTPUTS, RunFolder
 
 _SCRIPT = Path(__file__).with_name("unicorn_script.py")
 _OWN_ERROR = 70  # the exit status if Unicorn or the script has failed, and not the module
-# Windows needs the ending, others ignore it
 _SETTINGS = "unicorn.json"
-_HOOKS = "hooks.dll"
+_HOOKS = "hooks.dll"  # Windows needs this suffix, and other systems ignore it
 
 # Instructions as a mask and a value for their first four bytes, read as a little-endian number.
 _Patterns = tuple[tuple[int, int], ...]

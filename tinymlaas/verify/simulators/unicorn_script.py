@@ -82,6 +82,7 @@ def read_flash(program: str, origin: int) -> bytes:
     """Return the contents of the flash at `origin`: the loaded segments of an ELF32 file."""
     with open(program, "rb") as file:
         elf = file.read()
+    # These are the ELF header's e_phoff, e_phentsize and e_phnum. A segment of kind 1 is PT_LOAD.
     table, entry_bytes, entries = struct.unpack_from("<I10xHH", elf, 28)
     image = bytearray()
     for number in range(entries):
@@ -126,7 +127,7 @@ class Machine:
         self.engine.mem_write(self.origin, flash)
         self.counter = (ctypes.c_uint64 * (PAGE // 8))()
         self.engine.mem_map_ptr(SETTINGS["counter"], PAGE, uc.UC_PROT_READ, self.counter)
-        self.lent: list[Any] = []  # to the hooks
+        self.lent: list[Any] = []  # keeps the memory alive that the hooks have allocated
         self.trace = bytearray()
         self.shared = Shared(
             Allocate(self._allocate),
@@ -145,6 +146,7 @@ class Machine:
 
     def _add_hook(self, kinds: int, function: Any) -> None:
         """Add a hook in C for all addresses; Unicorn's binding takes only Python functions."""
+        # To Unicorn, a range that begins after its end means all addresses.
         everywhere = ctypes.c_uint64(1), ctypes.c_uint64(0)
         handle = ctypes.byref(ctypes.c_size_t())
         if error := uclib.uc_hook_add(
@@ -298,7 +300,7 @@ class Rv32(Machine):
 
     def _on_exception(self, engine: Any, cause: int, _: object) -> None:
         self.cause = cause
-        engine.reg_write(self.PC, engine.reg_read(self.PC) - 4)  # Unicorn has added them
+        engine.reg_write(self.PC, engine.reg_read(self.PC) - 4)  # Unicorn has advanced it by 4
         engine.emu_stop()
 
     def enter_fault_handler(self, error: int, pc: int) -> int:

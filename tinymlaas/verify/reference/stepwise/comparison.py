@@ -147,32 +147,34 @@ class _Comparison:
         The errors exceed the returned tolerance only if rounding cannot explain them.
         """
         rule = self._model.rules[position]
-        got = np.stack([sample[position] for sample in self._shown])
+        actual = np.stack([sample[position] for sample in self._shown])
         values = np.stack([each.values[position] for each in self._expected])
-        numerics = compare([[values]], [[got]], [0.0])
-        errors = sample_errors([values], [got], [values], stepped=False)
+        numerics = compare([[values]], [[actual]], [0.0])
+        errors = sample_errors([values], [actual], [values], stepped=False)
         if values.dtype.kind == "f":
             bound = relative_rounding_error([values])
             judged = errors
         else:
             bound = 0.0
             target = np.stack([_targets(each)[position] for each in self._expected])
-            target = np.where(np.isnan(target), got, target)  # no format defines a quantised NaN
-            judged = sample_errors([target], [got], [target], stepped=True)
-        beyond = judged.exceeding([bound], rule.allowed)[:, 0] & (errors.absolute[:, 0] > 0)
-        wrong = beyond
-        undecided = np.full(len(got), rule.precision is Precision.LOOSE)
-        if beyond.any() and Precision.EXACT < rule.precision < Precision.LOOSE:
+            target = np.where(np.isnan(target), actual, target)  # no format defines a quantised NaN
+            judged = sample_errors([target], [actual], [target], stepped=True)
+        over_tolerance = judged.exceeding([bound], rule.allowed)[:, 0] & (errors.absolute[:, 0] > 0)
+        wrong = over_tolerance
+        # A sample is undecided if a rounding that the module does not expose may explain its error.
+        undecided = np.full(len(actual), rule.precision is Precision.LOOSE)
+        if over_tolerance.any() and Precision.EXACT < rule.precision < Precision.LOOSE:
             leeway = self._leeway.tensors[position][:, None]
-            wrong = beyond & judged.exceeding([bound], rule.allowed + leeway)[:, 0]
+            wrong = over_tolerance & judged.exceeding([bound], rule.allowed + leeway)[:, 0]
             if rule.precision is Precision.UNLESS_TIED:
                 undecided = wrong & self._leeway.tied
-            self.inconclusive |= beyond & (undecided | ~wrong)
+            self.inconclusive |= over_tolerance & (undecided | ~wrong)
         if position < len(self._specs):
             wrong = wrong & ~undecided
             if rule.precision is Precision.LOOSE or not is_discrete(self._specs[position]):
-                got[undecided] = values[undecided]
-            self.outputs.append(got)
+                actual[undecided] = values[undecided]
+            # `StepwiseResult` describes which values these are.
+            self.outputs.append(actual)
         elif values.dtype.kind == "f":  # the quantiser's result is compared too
             wrong = wrong & ~undecided
         else:
@@ -208,6 +210,7 @@ class _Comparison:
             _widen_leeway(hidden, margins, steps, [each.hidden for each in noisy])
         tied = np.zeros(count, bool)
         for key, leeway in hidden.items():
+            # A value in quantisation steps is at a tie if its fraction is 0.5.
             distances = [np.abs(each[key] % 1 - 0.5).min(initial=np.inf) for each in steps]
             tied |= ~(np.array(distances) > leeway)  # also true for NaN
         return _Leeway(

@@ -29,7 +29,7 @@ from tinymlaas.verify.reference.stepwise.rules import (
 )
 from tinymlaas.verify.reference.streams import StreamReference
 
-_ONE_STEP = 1.5  # from the unrounded value
+_ONE_STEP = 1.5  # one step from the rounded value is up to 1.5 from the unrounded one
 _PRODUCTS = ("Conv", "Gemm", "MatMul")
 _SELECTING = ("Flatten", "MaxPool", "Relu", "Reshape", "Slice", "Squeeze", "Transpose", "Unsqueeze")
 _APPROXIMATED = ("Erf", "GRU", "LSTM", "Sigmoid", "Tanh")
@@ -60,14 +60,16 @@ class OnnxStretches:
         self._writers = {name: node for node in graph.node for name in node.output}
         self._constants = {each.name: each for each in graph.initializer}
         self._taps = dict(enumerate(taps, len(summary.outputs)))
-        self._fed = {  # positions by the index of their node
+        # A position is an index into the module's outputs followed by its taps. These are the
+        # positions of the taps that the reference continues from, by the index of their node.
+        self._fed = {
             tap.layer: position
             for position, tap in self._taps.items()
             if graph.node[tap.layer].op_type in STATIC_ROUNDING and not tap.channels
         }
         uncut = _CutModel(data, self._output_count, [(layer, 0) for layer in self._fed])
         self._with_state(uncut).run(sample)
-        self._likes = dict(zip(self._fed.values(), uncut.tensors, strict=True))
+        self._example_tensors = dict(zip(self._fed.values(), uncut.tensors, strict=True))
         self._names: dict[int, str] = {}  # of the compared taps' tensors in the cut model
         self._quantisers: dict[int, tuple[str, Quantiser]] = {}
         self.rules: dict[int, Rule] = {}
@@ -91,7 +93,7 @@ class OnnxStretches:
 
         for layer, position in self._fed.items():
             node = graph.node[layer]
-            like = self._likes[position]
+            like = self._example_tensors[position]
             kind = helper.np_dtype_to_tensor_dtype(like.dtype)
             graph.input.append(helper.make_tensor_value_info(node.output[0], kind, like.shape))
             node.output[0] = f"tinymlaas_stepwise_{layer}"
@@ -123,7 +125,7 @@ class OnnxStretches:
             node = graph.node[layer]
             source = node.input[0]
             allowed = 1.0
-            if quantiser := self._read_quantiser(node, self._likes[position]):
+            if quantiser := self._read_quantiser(node, self._example_tensors[position]):
                 self._quantisers[position] = source, quantiser
                 allowed = quantiser.max_error_steps + negligible / quantiser.scale
                 if source in floats:
@@ -197,12 +199,14 @@ class OnnxStretches:
         taps = self._taps
         found = []
         for given, tensors in zip(inputs, shown, strict=True):
-            model.fed = [from_tap_layout(taps[n], tensors[n], x) for n, x in self._likes.items()]
+            model.fed = [
+                from_tap_layout(taps[n], tensors[n], x) for n, x in self._example_tensors.items()
+            ]
             values = dict(enumerate(reference.run(given)))
             kept = dict(zip(self._kept, model.tensors, strict=True))
             values |= {n: to_tap_layout(taps[n], kept[name]) for n, name in self._names.items()}
             unrounded = {
-                n: to_tap_layout(taps[n], quantiser.to_steps(kept[name]), self._likes[n])
+                n: to_tap_layout(taps[n], quantiser.to_steps(kept[name]), self._example_tensors[n])
                 for n, (name, quantiser) in self._quantisers.items()
             }
             found.append(Expected(values, unrounded))

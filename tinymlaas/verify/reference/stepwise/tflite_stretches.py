@@ -30,6 +30,7 @@ Promises = Collection[tuple[str, str]]
 """The type and name of each operator for which a compiler promises TFLM's bits."""
 
 _SELECTING = ("GATHER", "GATHER_ND", "REDUCE_MAX", "REDUCE_MIN", "SELECT", "SELECT_V2", "TOPK_V2")
+# By how many steps an integer layer may differ if the compiler does not promise TFLM's bits.
 _UNPROMISED_STEPS = {
     "INT8": QUANTIZED_STEPS,
     "UINT8": QUANTIZED_STEPS,
@@ -64,11 +65,14 @@ class TfliteStretches:
             for each in graph.operators
             if each.name == "QUANTIZE" and graph.tensors[each.inputs[0]].type == "FLOAT32"
         }
+        # The float tensors that are quantised, each with its quantiser. A stretch ends there.
         float_ends = dict(self._quantisers.values())
         exposed = summary.stream.shown if summary.stream else range(len(graph.outputs))
         self._indices = dict(enumerate(graph.outputs[number] for number in exposed))
         self._taps = dict(enumerate(taps, len(self._indices)))
-        self._fed: dict[int, int] = {}  # positions by the index of their tensor
+        # A position is an index into the module's outputs followed by its taps. These are the
+        # positions of the taps that the reference continues from, by the index of their tensor.
+        self._fed: dict[int, int] = {}
         for position, tap in self._taps.items():
             index = graph.operators[tap.layer].outputs[tap.output]
             if _is_quantised(graph.tensors[index]):
@@ -77,6 +81,7 @@ class TfliteStretches:
                 self._indices[position] = index
 
         self._hidden: set[int] = set()
+        # The state carries its imprecision into the next call, so repeat until it gets no worse.
         rules, state = self._derive_rules(Precision.EXACT)
         before = Precision.EXACT
         while state > before:
