@@ -5,6 +5,9 @@
 A request is acknowledged only when its job's end is stored and published. So if this scheduler
 stops, the next one receives all unfinished requests, finds what is finished in the store, and does
 the rest.
+
+A *term* is one period as the active scheduler. It begins when this process gets the lock on the
+broker, and ends when it loses that lock.
 """
 
 from __future__ import annotations
@@ -321,14 +324,14 @@ class Core:
         with self._current.mark_in_progress(key):
             self._term.turns.on_record_write_finished(key)
             job = self._term.jobs.get(key)
-            own = job is None or has_same_order(job, record)
-            if job is not None and not own:
+            is_same_order = job is None or has_same_order(job, record)
+            if job is not None and not is_same_order:
                 self._term.intake.refuse_reused_id(job)
             elif job is not None and job.end is not None and job.end.time == record.time:
                 job.saved = True
             elif job is not None and job.end is not None:  # it had ended before
                 self.finished_jobs.add_unpublished(key, record, self._clock.utc())
-        return own
+        return is_same_order
 
     def on_module_lost(self, key: JobKey, why: str) -> None:
         """Have a job's module made again, since it could not be copied to the tenant."""
@@ -374,17 +377,18 @@ class Core:
         if heartbeat.has_store is not None:
             self.descriptions.relay_store_report(heartbeat.pool, heartbeat.has_store, now)
         if heartbeat.board is not None:
-            news = self._board_pools.on_heartbeat(heartbeat, now)
+            description_to_store = self._board_pools.on_heartbeat(heartbeat, now)
         elif self.actions.is_long(heartbeat.action) and workers.count() > 1:
-            news = None  # it may drain for minutes: new tasks need the version of the others
+            # It may drain for minutes: new tasks need the version of the others.
+            description_to_store = None
         elif self._may_predate_upgrade(heartbeat, now):
-            news = None
+            description_to_store = None
         else:
             if self.known.contradicts_store(heartbeat):
                 self._term.lifecycle.discard_candidates(heartbeat.pool)
-            news = self.known.on_heartbeat(heartbeat, now, self._clock.utc())
-        if news is not None:
-            self._emit(StorePool(news))
+            description_to_store = self.known.on_heartbeat(heartbeat, now, self._clock.utc())
+        if description_to_store is not None:
+            self._emit(StorePool(description_to_store))
         if not heartbeat.leaving and workers.last_heartbeat_time(heartbeat.worker) is None:
             self.faults.on_worker_started(heartbeat.pool)
         self.faults.on_heartbeat(heartbeat, now)
@@ -406,6 +410,7 @@ class Core:
             latest = plan_of(self._term.jobs[key]).progress
             if latest.get(progress.action) == progress:  # repeated, in case it was lost
                 continue
+            # Inserting it anew keeps the most recent report last.
             latest.pop(progress.action, None)
             latest[progress.action] = progress
             self._status.publish_change(self._term.jobs[key])
@@ -423,6 +428,7 @@ class Core:
         self._meter.task_ended(end, wanted.item.label if wanted else infer_label(end))
         if action is None:
             return
+        # The jobs that waited for the task share its time equally, as their usage.
         share = min(max(0.0, end.seconds), self._policy.build_seconds) / max(1, len(action.waiters))
         for key in self._current.iterate_marking_current(list(action.waiters)):
             job = self._term.jobs[key]
@@ -476,9 +482,9 @@ class Core:
 
     def _all_planned(self) -> bool:
         """Return whether all jobs that can be planned now have asked for their builds."""
-        coming = self._clock.seconds() < self._term.began_at + _REDELIVERY_SECONDS
+        expects_redeliveries = self._clock.seconds() < self._term.began_at + _REDELIVERY_SECONDS
         if (
-            coming
+            expects_redeliveries
             or self._term.turns.has_pending_store_reads()
             or self.actions.has_work(PREPARE_POOL)
         ):

@@ -37,9 +37,9 @@ def farm_overview(
     which are a few thousand at most, as all jobs are counted only once a second.
     """
     jobs: dict[str, dict[JobState, int]] = {}
-    for (tenant, state), now in core.unfinished.cached_counts().items():
+    for (tenant, state), load in core.unfinished.cached_counts().items():
         if of in {None, tenant}:
-            jobs.setdefault(tenant, {})[state] = now.number
+            jobs.setdefault(tenant, {})[state] = load.number
     return FarmView(
         tenants=tuple(TenantQueue(tenant=each, jobs=jobs[each]) for each in sorted(jobs)),
         pools=tuple(_pool_queue_statuses(core)),
@@ -71,17 +71,17 @@ def _count_paused_workers(core: Core, pool: str) -> dict[str, int]:
 
 def _pool_queue_statuses(core: Core) -> Iterator[PoolQueue]:
     oldest = core.actions.oldest_requests()
-    seconds = core.unfinished.clock_seconds()
+    now = core.unfinished.clock_seconds()
     missing = core.known.missing_kernels()
-    for name, now in sorted(core.current_pool_loads().items()):
+    for name, load in sorted(core.current_pool_loads().items()):
         yield PoolQueue(
             pool=name,
-            workers=now.workers,
-            busy=now.busy,
-            sent=now.running,
-            waiting=now.waiting,
+            workers=load.workers,
+            busy=load.busy,
+            sent=load.running,
+            waiting=load.waiting,
             seconds=core.actions.pool(name).average,
-            oldest_seconds=max(0.0, seconds - oldest[name]) if name in oldest else None,
+            oldest_seconds=max(0.0, now - oldest[name]) if name in oldest else None,
             missing_kernels=missing.get(name, {}),
             paused=_count_paused_workers(core, name),
         )
@@ -108,9 +108,14 @@ def _matching_jobs(jobs: Iterator[FarmJob], wanted: JobFilter | None) -> Iterato
     if not wanted.can_match_unfinished:
         return iter(())
     texts = [*wanted.labels.values(), *([wanted.board.lower()] if wanted.board else ())]
-    marks = [json.dumps(text, ensure_ascii=False).encode(errors="replace") for text in texts]
+    # An order can match only if its JSON contains each of these texts.
+    encoded_texts = [
+        json.dumps(text, ensure_ascii=False).encode(errors="replace") for text in texts
+    ]
     states = wanted.states or tuple(JobState)
-    likely = (j for j in jobs if j.state in states and all(map(j.order.__contains__, marks)))
+    likely = (
+        j for j in jobs if j.state in states and all(map(j.order.__contains__, encoded_texts))
+    )
     return (job for job in likely if wanted.matches(job.state, *_name_board_and_labels(job)[1:]))
 
 

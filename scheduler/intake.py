@@ -40,7 +40,7 @@ from tinymlaas.scheduler.phases.job_end import (
 from tinymlaas.scheduler.phases.lifecycle import Lifecycle
 from tinymlaas.scheduler.rules.plan import Phase
 
-_BUSY_REJECTIONS = 10_000
+_MAX_BUSY_REJECTIONS = 10_000
 _TOO_LATE = (
     "its deadline passed before the scheduler received it: send it again with a later deadline"
 )
@@ -71,7 +71,7 @@ class RequestIntake:
         self._backlog = TakeoverBacklog(shared.clock)
         self._awaiting_record: dict[AckToken, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
         self._doubtful_cancellations: dict[AckToken, tuple[JobKey, float]] = {}  # with their time
-        # With the reasons, and the request's sending.
+        # The latest jobs that were told to try later, each with the reasons and its submission id.
         self._rejected_as_busy: OrderedDict[JobKey, tuple[tuple[str, ...], str]] = OrderedDict()
 
     def on_compile_request(self, delivery: Delivery) -> None:
@@ -166,7 +166,7 @@ class RequestIntake:
         """Tell the client that the farm is busy. Nothing is stored, so the job id stays free."""
         self._shared.meter.count_busy_refusal(job.tenant)
         self._rejected_as_busy[job.key] = busy.reasons, job.sendings[0]
-        if len(self._rejected_as_busy) > _BUSY_REJECTIONS:
+        if len(self._rejected_as_busy) > _MAX_BUSY_REJECTIONS:
             self._rejected_as_busy.popitem(last=False)
         reply = job.replies[0] if job.replies else None
         self._emit(ReplyBusy(delivery.token, reply, busy_event(job, busy), delivery.correlation_id))
@@ -184,6 +184,11 @@ class RequestIntake:
     def _admit(
         self, delivery: Delivery, job: FarmJob, files: tuple[bytes, ...], *, has_read_record: bool
     ) -> None:
+        """Take in a job that is not in memory: refuse it, end it at once, or start it.
+
+        If it may have been cancelled, or the farm is busy, its stored record is read first. The
+        request then comes here again, with `has_read_record`.
+        """
         self._cancellations.drop_if_after_refusal(job)
         if not has_read_record and job.key in self._cancellations:
             self._read_record(delivery, job, files)

@@ -44,9 +44,8 @@ from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.system.recent_values import RecentValues
 
 _SENT_MODELS_BYTES = 4 << 20
-_NO_END = frozenset(
-    {TaskStatus.KILLED, TaskStatus.RETRY, TaskStatus.SUSPECT}
-)  # task ends after which the work is still to be done
+# The ends of a task after which the work is still to be done.
+_UNFINISHED_STATUSES = frozenset({TaskStatus.KILLED, TaskStatus.RETRY, TaskStatus.SUSPECT})
 _MAX_PROMPT_SENDINGS = 10  # of a task that no worker begins
 _MAX_PAUSE_DOUBLINGS = 5
 _UNNEEDED_TIMES = 3  # times `unseen_seconds`: long enough for an autoscaler to see a wake-up call
@@ -231,9 +230,8 @@ class Actions:
         if action is None:
             return None
         if action.state is TaskState.SUSPECTED and progress.task_id == action.task_id:
-            action.begun[progress.worker] = (
-                progress  # progress comes by another queue, so it may be late
-            )
+            # Progress comes by another queue, so it may be late.
+            action.begun[progress.worker] = progress
         if self._copies.is_late_report(progress.task_id, progress.worker):
             return None
         self._mark_running(action, progress.task_id, now)
@@ -280,8 +278,10 @@ class Actions:
         action = self._find_action_in_pool(end.pool, digest)
         if action is None:
             return None
-        older = not action.has_task or end.task_id != action.task_id
-        if older and (status in _NO_END or self._retries.is_misdelivered(action, end)):
+        is_of_earlier_task = not action.has_task or end.task_id != action.task_id
+        if is_of_earlier_task and (
+            status in _UNFINISHED_STATUSES or self._retries.is_misdelivered(action, end)
+        ):
             return None  # the latest task's result is to come
         pool.out.discard(digest)
         if status is TaskStatus.DONE:
@@ -408,6 +408,7 @@ class Actions:
         end = partial(
             TaskEnd, task_id=action.task_id, action=digest, pool=pool.name, worker="unknown"
         )
+        # The empty name excludes no worker.
         capable = pool.workers.other_capable_workers(action.item, "")
         if is_dropped_by_older_workers(action.item.kind) and len(capable) < pool.workers.count():
             return end(status=TaskStatus.STALE)
@@ -437,8 +438,8 @@ class Actions:
                     self._publish(pool, wake_message(pool.name, f"{pool.name} {now!r}"), now)
                 continue
             self._release_siblings(pool)
-            window = max(pool.workers.count(), 1) * self._policy.per_worker
-            while len(pool.out) < window:
+            max_sent = max(pool.workers.count(), 1) * self._policy.per_worker
+            while len(pool.out) < max_sent:
                 lanes = self._open_lanes(pool, now)
                 found = (self._pop_next_action(pool, lane, now) for lane in lanes)
                 if (action := next(filter(None, found), None)) is None:
@@ -453,14 +454,14 @@ class Actions:
         workers go only before their tenant's other jobs, or they would hold up all tenants.
         """
         lane = pool.short
-        further = []
+        without_worker = []
         for action in filter(None, map(self._actions.get, pool.siblings.release())):
             action.held_once = True
             if len(lane.ready) < pool.workers.count():
                 lane.ready.append(action.item.digest)
             elif not action.has_task:
-                further.append(action)
-        for action in reversed(further):
+                without_worker.append(action)
+        for action in reversed(without_worker):
             job = next(iter(action.waiters.values()))
             lane.add(job, action.item.digest)
             lane.queue.move_to_front(job.tenant, job.priority, job.key)
@@ -488,9 +489,9 @@ class Actions:
             return True
         workers = pool.workers.confirmed_workers()
         tasks = [each.action for each in workers if each.action is not None]
-        taken = [each for each in tasks if each not in self._actions or self.is_long(each)]
-        taken += filter(self.is_long, pool.out.difference(taken))
-        return len(workers) - len(taken) >= 2
+        long_tasks = [each for each in tasks if each not in self._actions or self.is_long(each)]
+        long_tasks += filter(self.is_long, pool.out.difference(long_tasks))
+        return len(workers) - len(long_tasks) >= 2
 
     def is_long(self, digest: str | None) -> bool:
         """Return whether `digest` is that of a pending action of the long lane."""
@@ -498,6 +499,7 @@ class Actions:
         return action is not None and action.item.is_long
 
     def _pop_next_action(self, pool: Pool, lane: Lane, now: float) -> Action | None:
+        """Return the next action to send, skipping those that run already or wait for a sibling."""
         while (digest := lane.pop()) is not None:
             action = self._actions.get(digest)
             if action is None or action.state is not TaskState.QUEUED:
@@ -510,6 +512,7 @@ class Actions:
 
     def _send(self, pool: Pool, action: Action, now: float) -> None:
         self._sendings += 1
+        # These make the id of the task differ from that of any other sending.
         facts = f"{action.item.digest} {now!r} {self._sendings} {id(self)}"
         action.send(sha256(facts.encode())[:32], now)
         pool.out.add(action.item.digest)

@@ -21,6 +21,7 @@ class BoardPools:
         """Start with no offer. A worker counts as gone after `worker_seconds` of silence."""
         self.boards = dict(boards)
         self._worker_seconds = worker_seconds
+        # By pool and worker, each with the time of its heartbeat.
         self._offers: dict[str, dict[str, tuple[BoardOffer, float]]] = {}
 
     def on_heartbeat(self, heartbeat: WorkerStanding, now: float) -> PoolDescription | None:

@@ -28,8 +28,8 @@ class Descriptions:
         """Start with an empty cache. Requests for workers' heartbeats are appended to `effects`."""
         self._effects = effects
         self._known: dict[str, dict[str, CompilerDescription]] = defaultdict(dict)
-        self._called: dict[str, float] = {}
-        self._relayed: dict[tuple[str, bool], float] = {}
+        self._roll_call_times: dict[str, float] = {}
+        self._relay_times: dict[tuple[str, bool], float] = {}
 
     def complete(self, heartbeat: WorkerStanding, now: float) -> WorkerStanding | None:
         """Return a worker's heartbeat with the cached compiler description filled in.
@@ -44,14 +44,15 @@ class Descriptions:
             return heartbeat
         known = self._known[pool]
         was_short = heartbeat.description is None
+        # Inserting it anew keeps the least recently used description first, to be dropped.
         description = known.pop(digest, None) if was_short else heartbeat.description
         if description is not None:
             known[digest] = description
             if len(known) > _MAX_DESCRIPTIONS:
                 del known[next(iter(known))]
         pause = _RENEW_SECONDS if was_short and description is not None else _MIN_PAUSE_SECONDS
-        if not heartbeat.leaving and now - self._called.get(pool, -math.inf) >= pause:
-            self._called[pool] = now
+        if not heartbeat.leaving and now - self._roll_call_times.get(pool, -math.inf) >= pause:
+            self._roll_call_times[pool] = now
             self._effects.append(PollWorkers(pool, heartbeat_request_message(pool, now, (*known,))))
         if description is None:
             return None
@@ -59,8 +60,8 @@ class Descriptions:
 
     def relay_store_report(self, pool: str, has_store: bool, now: float) -> None:
         """Tell a pool whether one of its workers has the store; they cannot tell each other."""
-        if now - self._relayed.get((pool, has_store), -math.inf) >= _RELAY_SECONDS:
-            self._relayed[pool, has_store] = now
+        if now - self._relay_times.get((pool, has_store), -math.inf) >= _RELAY_SECONDS:
+            self._relay_times[pool, has_store] = now
             message = heartbeat_request_message(pool, now, (*self._known[pool],), has_store)
             self._effects.append(PollWorkers(pool, message))
 
@@ -69,4 +70,7 @@ class Descriptions:
 
         The next scheduler may be of an older version, which cannot read short ones.
         """
-        return [PollWorkers(pool, heartbeat_request_message(pool, now)) for pool in self._called]
+        return [
+            PollWorkers(pool, heartbeat_request_message(pool, now))
+            for pool in self._roll_call_times
+        ]

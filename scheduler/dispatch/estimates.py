@@ -39,6 +39,11 @@ class _Unknown(Exception):
 def _end_in_lane(
     job: FarmJob, own: Sequence[Action], pool: Pool, lane: Lane, actions: Actions, now: float
 ) -> float:
+    """Return the seconds until `own`, the job's actions in one lane, have ended.
+
+    The tasks that are ahead of them are spread evenly over the workers. Each waiting action then
+    goes to the worker that is free first.
+    """
     if not pool.workers.count():
         raise _Unknown
     ends = [_seconds_left(each, pool, now) for each in own if each.has_task]
@@ -47,11 +52,14 @@ def _end_in_lane(
         return max(ends)
     free_at = _when_workers_are_free(pool, lane, actions, now)
     if job.key in lane.groups:
+        # Tenants take turns, so each other tenant is served once for each turn of this one.
         turns = (lane.count_jobs_ahead(job) + 1) * lane.queue.tenant_count() - 1
-        if before := turns + len(lane.ready):
-            usual = _known(lane.average)
-            rounds, rest = divmod(before, len(free_at))
-            free_at = [at + usual * (rounds + (n < rest)) for n, at in enumerate(sorted(free_at))]
+        if tasks_ahead := turns + len(lane.ready):
+            average_seconds = _known(lane.average)
+            rounds, rest = divmod(tasks_ahead, len(free_at))
+            free_at = [
+                at + average_seconds * (rounds + (n < rest)) for n, at in enumerate(sorted(free_at))
+            ]
     for action in waiting:
         first = free_at.index(min(free_at))
         free_at[first] += _seconds_left(action, pool, now)
@@ -74,11 +82,11 @@ def _when_workers_are_free(pool: Pool, lane: Lane, actions: Actions, now: float)
 
 
 def _seconds_left(action: Action, pool: Pool, now: float) -> float:
-    usual = _known(pool.averages.get(action.item.label))
+    average_seconds = _known(pool.averages.get(action.item.label))
     spent = now - action.sent_at if action.has_task and action.begun else 0.0
-    if spent > _OVERDUE * usual + _OVERDUE_SLACK_SECONDS:
+    if spent > _OVERDUE * average_seconds + _OVERDUE_SLACK_SECONDS:
         raise _Unknown
-    return max(usual - spent, _MIN_SHARE_LEFT * usual)
+    return max(average_seconds - spent, _MIN_SHARE_LEFT * average_seconds)
 
 
 def _known(seconds: float | None) -> float:

@@ -32,6 +32,7 @@ class PoolVersions:
         else:
             known.heard_at = now
         self._live = [each for each in self._live if now - each.heard_at <= self._worker_seconds]
+        # Of equals, `max` takes the first, which is the newest.
         best = max(self._live, key=lambda each: each.description.service == self._own).description
         if best is self.chosen:
             return None

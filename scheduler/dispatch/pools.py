@@ -26,7 +26,8 @@ from tinymlaas.scheduler.rules.former_names import required_pools, served_under_
 from tinymlaas.scheduler.work_items import WorkItem
 
 _RENEWAL_INTERVAL = timedelta(minutes=15)  # of the time in a stored description
-_DOUBTFUL = 2 / 3  # of the time after which a worker counts as gone: two heartbeats are missing
+# A share of the time after which a worker counts as gone: two heartbeats are missing.
+_OVERDUE_SHARE = 2 / 3
 
 
 @dataclass(slots=True)
@@ -136,7 +137,9 @@ class LiveWorkers:
 
     def has_overdue_heartbeat(self, now: float) -> bool:
         """Return whether heartbeats of a worker are missing, so that it may soon count as gone."""
-        return any(now - worker.seen > _DOUBTFUL * self._limit for worker in self._workers.values())
+        return any(
+            now - worker.seen > _OVERDUE_SHARE * self._limit for worker in self._workers.values()
+        )
 
     def last_heartbeat_time(self, worker: str) -> float | None:
         """Return the time of the last heartbeat of `worker`, or None if it is not known."""
@@ -172,9 +175,9 @@ class LiveWorkers:
         """Return the unavailable service that blocks the worker on `action`, or else
         all workers.
         """
-        if at_it := self._by_action.get(action or ""):
-            words = [worker.waits_for for worker in at_it.values()]
-            return words[0] if all(words) else None
+        if workers := self._by_action.get(action or ""):
+            services = [worker.waits_for for worker in workers.values()]
+            return services[0] if all(services) else None
         if len(self._blocked) < len(self._workers):
             return None
         paused = (heartbeat.waits_for for heartbeat, _ in self.without_store.values())
@@ -226,6 +229,7 @@ class KnownPools:
         self._descriptions: dict[str, PoolDescription] = {}
         self._policy = policy or Policy()
         self._versions: dict[str, PoolVersions] = {}
+        # The pools that are known from the store, and have sent no heartbeat yet.
         self._only_stored: set[str] = set()
         self._unconfirmed: set[str] = set()
         self._overdue: set[str] = set()
@@ -233,6 +237,7 @@ class KnownPools:
         self._heard_at: dict[str, datetime | None] = {}
         self._stored_at: dict[str, datetime] = {}
         self._described: tuple[CompilerDescription, ...] | None = None
+        # When a job first waited for a missing pool.
         self._since: float | None = None
         self.has_read_store = False
         self.not_installed = not_installed

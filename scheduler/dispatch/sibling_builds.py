@@ -25,8 +25,9 @@ class SiblingBuilds:
         `out` has the digests of the tasks that were sent to the pool. The caller keeps it current.
         """
         self._out = out
-        self._first: dict[Hashable, tuple[str, CapabilityClass]] = {}  # action, target; by family
-        self._families: dict[str, Hashable] = {}  # of the first ones, by action
+        # A family is a set of siblings. This has the digest and target of the one that was sent.
+        self._first: dict[Hashable, tuple[str, CapabilityClass]] = {}
+        self._families: dict[str, Hashable] = {}  # the family of each digest in `_first`
         self._held: dict[str, list[str]] = {}  # by the action that they wait for
 
     def hold(self, item: WorkItem) -> bool:

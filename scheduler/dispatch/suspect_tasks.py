@@ -20,8 +20,9 @@ from tinymlaas.scheduler.dispatch.worker_deaths import (
     is_guilty,
 )
 
-_MAX_PAUSE = 20.0  # the longest wait, in multiples of the time after which a worker counts as gone
-_WATCH = 2.0  # likewise the time to watch: deaths in its first half are known at its end
+# These two are multiples of the time after which a silent worker counts as gone.
+_MAX_HOLD_FACTOR = 20.0  # the longest that a task is held
+_WATCH = 2.0  # heartbeats must arrive for so long; deaths in its first half are known at its end
 _LATE_SECONDS = 1.0  # a message may arrive this late, after later ones from other queues
 
 
@@ -35,18 +36,18 @@ class SuspectTasks:
     def __init__(self, seconds: float) -> None:
         """Start with no suspect tasks. A worker counts as dead after `seconds` of silence."""
         self._seconds = seconds
-        self._toll = RecentDeaths()
+        self._deaths = RecentDeaths()
         self._held: dict[str, Action] = {}
         self._sent_again: dict[str, Action] = {}  # tasks sent again although workers have died
         self._last_heartbeat = -math.inf  # time of the last heartbeat of any worker
-        self._listening = 0.0  # since when heartbeats come without a gap
+        self._listening_since = 0.0  # since when heartbeats come without a gap
 
     def on_heartbeat(self, worker: str, now: float) -> None:
         """Record that a worker is alive, so no task has killed it."""
         if now - self._last_heartbeat > self._seconds:
-            self._listening = now
+            self._listening_since = now
         self._last_heartbeat = now
-        self._toll.retract_death(worker)
+        self._deaths.retract_death(worker)
         for action in self._sent_again.values():
             action.died.pop(worker, None)
         for action in self._held.values():
@@ -60,7 +61,7 @@ class SuspectTasks:
 
     def on_worker_died(self, worker: str, action: str | None, now: float) -> None:
         """Record that a worker has fallen silent while it did `action`, or while it was idle."""
-        self._toll.add(Death(worker, action, now))
+        self._deaths.add(Death(worker, action, now))
 
     def add(self, action: Action, now: float) -> None:
         """Hold back a task that a worker returned unstarted because it was redelivered
@@ -81,23 +82,27 @@ class SuspectTasks:
         off.
         """
         now = self._last_heartbeat
-        clear = not any(pool.workers.has_overdue_heartbeat(now) for pool in pools)
-        known = {pool.name: pool for pool in pools}
+        no_heartbeat_overdue = not any(pool.workers.has_overdue_heartbeat(now) for pool in pools)
+        pools_by_name = {pool.name: pool for pool in pools}
         found = []
         for action in self._held.values():
-            held = now - action.suspected_at - self._hold_seconds(action)
-            if held <= 0.0:
+            seconds_past_hold = now - action.suspected_at - self._hold_seconds(action)
+            if seconds_past_hold <= 0.0:
                 continue
-            harmless = not can_blame(self._dead_workers_reports(action, known[action.item.pool]))
-            watched = now - self._listening >= _WATCH * self._seconds
-            if harmless or (watched and (clear or held > _WATCH * self._seconds)):
+            harmless = not can_blame(
+                self._dead_workers_reports(action, pools_by_name[action.item.pool])
+            )
+            watched = now - self._listening_since >= _WATCH * self._seconds
+            if harmless or (
+                watched and (no_heartbeat_overdue or seconds_past_hold > _WATCH * self._seconds)
+            ):
                 found.append(action)
         return found
 
     def _hold_seconds(self, action: Action) -> float:
         """Return how long to hold a task. The time grows with the number of workers that died."""
         times = 2.0 ** (action.suspicions - 1) if action.died else 1.0
-        return self._seconds * min(times, _MAX_PAUSE)
+        return self._seconds * min(times, _MAX_HOLD_FACTOR)
 
     def _dead_workers_reports(self, action: Action, pool: Pool) -> dict[str, TaskStanding]:
         """Return the last report of each worker that died while it did `action`.
@@ -118,15 +123,15 @@ class SuspectTasks:
         """
         action.died = self._dead_workers_reports(action, pool)
         for each in self._held.values():
-            self._toll.attribute_to_action(each.item.digest, {*each.begun, *each.died})
-        others = self._toll.count_other_causes(action.item.digest, self._held, now)
+            self._deaths.attribute_to_action(each.item.digest, {*each.begun, *each.died})
+        others = self._deaths.count_other_causes(action.item.digest, self._held, now)
         action.begun = {}
         self.forget(action.item.digest)
         if not is_guilty(len(action.died), action.suspicions, others):
             if action.died:
                 self._sent_again[action.item.digest] = action
             return None
-        self._toll.forget_caused_by(action.item.digest)
+        self._deaths.forget_caused_by(action.item.digest)
         return TaskEnd(
             task_id=action.task_id,
             action=action.item.digest,

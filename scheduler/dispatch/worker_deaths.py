@@ -39,7 +39,7 @@ from tinymlaas.contract.job.pool_messages import TaskStanding, WorkerStanding
 DEATHS = 2
 _BEFORE_SECONDS = 300.0
 _SUSPICIONS = 8  # then the task is quarantined, whatever else has died
-_REMEMBERED = 1000  # deaths
+_MAX_DEATHS_KEPT = 1000
 STARTING = "starting"
 UNKNOWN = "at an unknown stage"
 
@@ -63,7 +63,7 @@ class RecentDeaths:
     def add(self, death: Death) -> None:
         """Record that a worker has died, dropping the oldest record if there are too many."""
         self._dead[death.worker] = death
-        while len(self._dead) > _REMEMBERED:
+        while len(self._dead) > _MAX_DEATHS_KEPT:
             del self._dead[next(iter(self._dead))]
 
     def retract_death(self, worker: str) -> None:
@@ -86,6 +86,7 @@ class RecentDeaths:
         """
         own = (each.at for each in self._dead.values() if each.action == action)
         since = min(own, default=now) - _BEFORE_SECONDS
+        # All deaths at one action are one cause, and each death of an idle worker is its own.
         others = {each.action or each.worker for each in self._dead.values() if each.at >= since}
         return len(others - {action, *suspects})
 

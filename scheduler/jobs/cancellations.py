@@ -2,6 +2,8 @@
 
 Requests and cancellations have different queues, so a cancellation may overtake its request. But it
 may also come after its job has failed or was refused, and must then leave the next try alone.
+
+A *sending* is one submission of a request. It is named by its id, as in `FarmJob.sendings`.
 """
 
 from __future__ import annotations

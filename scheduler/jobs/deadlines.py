@@ -8,7 +8,7 @@ from typing import Protocol
 
 from tinymlaas.scheduler.effects import JobKey
 
-_STALE = 1000
+_MIN_STALE_ENTRIES = 1000
 
 
 class _UnfinishedJobKeys(Sized, Container[JobKey], Protocol):
@@ -29,7 +29,8 @@ class Deadlines:
     def add(self, at: float, key: JobKey) -> None:
         """Add a deadline."""
         heapq.heappush(self._heap, (at, key))
-        if len(self._heap) > 2 * len(self._jobs) + _STALE:
+        if len(self._heap) > 2 * len(self._jobs) + _MIN_STALE_ENTRIES:
+            # A sorted list is a heap.
             self._heap = sorted(entry for entry in self._heap if entry[1] in self._jobs)
 
     def pop_expired(self, now: float) -> Iterator[tuple[float, JobKey]]:

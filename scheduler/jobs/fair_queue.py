@@ -41,6 +41,7 @@ class _TenantQueue(Generic[K]):
     def __init__(self, tag: float, order: int) -> None:
         self.tag = tag
         self.order = order
+        # For each priority, the cost of each key.
         self.levels: dict[int, OrderedDict[K, float]] = {}
 
     def highest_priority(self) -> int:
@@ -184,7 +185,7 @@ class PlanningQueue:
         self._policy = policy
         self.queue: FairQueue[JobKey] = FairQueue(policy.weight)
         self.workers = 0  # of all pools: one tenant's jobs may keep them all busy
-        self._asking: set[JobKey] = set()
+        self._reading_store: set[JobKey] = set()
         self._saving: set[JobKey] = set()
         self._planned: dict[JobKey, FarmJob] = {}
         self._by_level: Counter[tuple[str, int]] = Counter()
@@ -220,13 +221,15 @@ class PlanningQueue:
 
     def is_full(self) -> bool:
         """Return whether so many jobs wait for the store that no other may be planned."""
-        return len(self._asking) + len(self._saving) >= self._policy.planning
+        return len(self._reading_store) + len(self._saving) >= self._policy.planning
 
     def _may_plan_another_job(self, min_weight: float, tenant: str, priority: int) -> bool:
-        most = self._policy.planned
+        max_planned = self._policy.planned
         total = len(self._planned)
-        room = total < most if self._by_tenant[tenant] else total < 2 * most
-        return room and self._by_level[tenant, priority] < self._max_lookahead(tenant, min_weight)
+        has_room = total < max_planned if self._by_tenant[tenant] else total < 2 * max_planned
+        return has_room and self._by_level[tenant, priority] < self._max_lookahead(
+            tenant, min_weight
+        )
 
     def _min_planned_tenant_weight(self) -> float:
         """Return the smallest weight among the tenants that have planned jobs."""
@@ -239,9 +242,9 @@ class PlanningQueue:
         limits would then give equal shares, so the limit grows with the tenant's weight.
         """
         policy = self._policy
-        usual = max(policy.lookahead, self.workers)
-        weighted = round(usual * policy.weight(tenant) / min_weight)
-        return max(usual, min(weighted, policy.planned // 4))
+        unweighted = max(policy.lookahead, self.workers)
+        weighted = round(unweighted * policy.weight(tenant) / min_weight)
+        return max(unweighted, min(weighted, policy.planned // 4))
 
     def list_surplus_jobs(self) -> list[FarmJob]:
         """Return the planned jobs that hold up other tenants, the newest first.
@@ -302,11 +305,11 @@ class PlanningQueue:
 
     def on_store_read_started(self, key: JobKey) -> None:
         """Record that a job is waiting for a read from the store."""
-        self._asking.add(key)
+        self._reading_store.add(key)
 
     def on_store_read_finished(self, key: JobKey) -> None:
         """Record that a job's read from the store has finished."""
-        self._asking.discard(key)
+        self._reading_store.discard(key)
 
     def on_record_write_started(self, key: JobKey) -> None:
         """Record that a job's final record is being written to the store."""
@@ -318,11 +321,11 @@ class PlanningQueue:
 
     def has_pending_store_reads(self) -> bool:
         """Return whether any job is waiting for a read from the store."""
-        return bool(self._asking)
+        return bool(self._reading_store)
 
     def is_idle(self) -> bool:
         """Return whether no job waits or is planned."""
-        waiting = len(self.queue) or self._asking or self._saving
+        waiting = len(self.queue) or self._reading_store or self._saving
         return not (waiting or self._planned or self._parked) and not (
             self._by_level or self._by_tenant or self._parked_by_tenant
         )

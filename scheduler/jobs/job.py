@@ -13,8 +13,8 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.rules.plan import Phase, Plan
 
-_ORDERS = 128  # parsed orders; each has up to `Policy.order_bytes`, and its class names
-_REPLIES = 8  # queues that get one job's result; a client that reconnects has a new one
+_MAX_CACHED_ORDERS = 128  # each has up to `Policy.order_bytes`, and its class names
+_MAX_REPLIES = 8  # queues that get one job's result; a client that reconnects has a new one
 # A queued job reaches its pools within this time, unless other work holds it up.
 _MAX_PLANNING_SECONDS = 30.0
 
@@ -95,14 +95,14 @@ class FarmJob:
         """
         (token,) = other.tokens
         self.sent = max(filter(None, (self.sent, other.sent)), default=None)
-        self.replies = tuple(dict.fromkeys(self.replies + other.replies))[-_REPLIES:]
-        self.sendings = tuple(dict.fromkeys(self.sendings + other.sendings))[-_REPLIES:]
+        self.replies = tuple(dict.fromkeys(self.replies + other.replies))[-_MAX_REPLIES:]
+        self.sendings = tuple(dict.fromkeys(self.sendings + other.sendings))[-_MAX_REPLIES:]
         same = (t for t in self.tokens if (t.source, t.epoch) == (token.source, token.epoch))
         others = (t for t in self.tokens if t.source != token.source)
         self.tokens = (*others, *same, token)
 
 
-@functools.lru_cache(maxsize=_ORDERS)
+@functools.lru_cache(maxsize=_MAX_CACHED_ORDERS)
 def read_order(order: bytes) -> CompileOrder:
     """Parse an order. The result is cached, as many jobs in a row may have the same order."""
     return CompileOrder.model_validate_json(order)

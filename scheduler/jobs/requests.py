@@ -89,7 +89,8 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
     check_sender(delivery, message.data.tenant, "compile")
     order = _with_resolved_board(message.data.by_reference())
     encoded = order.asked("reply")
-    omitted = (order.deadline, order.device, order.labels, order.prepared)  # by the mark
+    # An order's mark may omit these. Without them it is the digest of `encoded`, which is quicker.
+    omitted = (order.deadline, order.device, order.labels, order.prepared)
     whole = all(each is None for each in omitted)
     mark = sha256(encoded)[:32] if whole else order.mark()
     now = clock.seconds()

@@ -156,8 +156,10 @@ class JobPhase:
         Only a limited number of jobs are active at once, and a parked job does not count.
         """
         wants = self.plan.wants
-        away = bool(wants) and all(map(self.shared.actions.has_no_workers, wants))
-        self.shared.turns.set_parked(self.job, away or self.job.phase is Phase.WAITING_FOR_POOL)
+        lacks_workers = bool(wants) and all(map(self.shared.actions.has_no_workers, wants))
+        self.shared.turns.set_parked(
+            self.job, lacks_workers or self.job.phase is Phase.WAITING_FOR_POOL
+        )
 
     def end_job(
         self, state: JobState, reasons: tuple[str, ...], result: CompileResult | None = None

@@ -47,7 +47,7 @@ from tinymlaas.scheduler.work_items import (
 )
 
 _MAX_JUDGED_FOR_FASTEST = 3
-_OUTCLASSED = 3  # times the loss
+_OUTCLASSED_FACTOR = 3  # see `_postpone_outclassed_forms`
 _CALIBRATED = (
     "the int8 model was calibrated with the samples that measure its loss, so the loss may be "
     "underestimated: give other samples as --data"
@@ -262,7 +262,9 @@ class Compress(BudgetedPhase):
         student_losses = (
             e.form.expected_loss for e in self.forms if e.form.student and e.form.fits
         )
-        max_expected_loss = _OUTCLASSED * max(max_loss, min(student_losses, default=float("inf")))
+        max_expected_loss = _OUTCLASSED_FACTOR * max(
+            max_loss, min(student_losses, default=float("inf"))
+        )
         kept = [
             each
             for each in self.forms

@@ -51,7 +51,7 @@ from tinymlaas.system.recent_values import RecentValues
 
 _RESULT_BYTES = 8 << 20
 _RESULT_SECONDS = 60.0
-_PARSED = 8  # approximate bytes of memory for each byte of a result's JSON
+_MEMORY_PER_JSON_BYTE = 8  # roughly, once a result is parsed
 _STATES = {
     ResultStatus.DONE: JobState.DONE,
     ResultStatus.FAILED: JobState.FAILED,
@@ -250,7 +250,7 @@ class JobFinisher:
         state, result = final_state_and_result(plan)
         if state is JobState.DONE and all(each.cached for each in facts[0] if each.module_digest):
             self._results.put(
-                order_digest, (facts, result), _PARSED * len(result.model_dump_json())
+                order_digest, (facts, result), _MEMORY_PER_JSON_BYTE * len(result.model_dump_json())
             )
         return state, result
 

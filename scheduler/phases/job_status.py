@@ -126,20 +126,21 @@ def job_details(job: FarmJob, actions: Actions, now: float) -> JobDetails:
 
 
 def _candidate_statuses(plan: Plan, actions: Actions) -> Iterator[CandidateStanding]:
+    # The action that runs a row on the samples, by the identity of that row.
     judging = {id(row): action for action, rows in plan.rows_by_judge.items() for row in rows}
-    for place in plan.table:
-        report = place.report
+    for candidate in plan.table:
+        report = candidate.report
         if report is not None:
             status = report.status if report.applicable else CandidateStatus.SKIPPED
             yield CandidateStanding(name=name_of(report), status=status, report=report)
-        elif place.item is not None:
-            digest = judging.get(id(place), place.item.digest)
+        elif candidate.item is not None:
+            digest = judging.get(id(candidate), candidate.item.digest)
             action = actions.get(digest)
             begun = action is not None and bool(action.begun)
             progress = plan.progress.get(digest) if begun else None
             facts = progress.model_dump(include=_PROGRESS_FIELDS) if progress else {}
-            name = _candidate_name_for_row(place)
-            yield CandidateStanding(name=name, running=begun or id(place) in judging, **facts)
+            name = _candidate_name_for_row(candidate)
+            yield CandidateStanding(name=name, running=begun or id(candidate) in judging, **facts)
 
 
 def _latest_progress(plan: Plan) -> TaskStanding | None:
@@ -194,23 +195,23 @@ def _candidate_name(plan: Plan, action: str) -> str | None:
     it.
     """
     judged = plan.rows_by_judge.get(action, [])
-    place = judged[0] if judged else plan.rows_by_build.get(action)
-    return None if place is None or place.item is None else _candidate_name_for_row(place)
+    row = judged[0] if judged else plan.rows_by_build.get(action)
+    return None if row is None or row.item is None else _candidate_name_for_row(row)
 
 
-def _candidate_name_for_row(place: CandidateRow) -> str:
-    assert place.item is not None  # noqa: S101 - for the type checker: the caller has asked
-    job = candidate_of(place.item)
-    quantised = place.quantisation is not None
+def _candidate_name_for_row(row: CandidateRow) -> str:
+    assert row.item is not None  # noqa: S101 - for the type checker: the caller has asked
+    job = candidate_of(row.item)
+    quantised = row.quantisation is not None
     return candidate_name(
         job.compiler,
         job.task.kernels,
         job.task.options,
         quantised=quantised,
-        mixed=place.quantisation is not None and place.quantisation.mixed,
-        int8_weights=place.quantisation is not None and place.quantisation.int8_weights,
+        mixed=row.quantisation is not None and row.quantisation.mixed,
+        int8_weights=row.quantisation is not None and row.quantisation.int8_weights,
         whole=bool(job.task.target.vendor_chip),
-        compression=place.compression,
+        compression=row.compression,
     )
 
 
@@ -322,17 +323,18 @@ class UnfinishedJobs:
         There may be 50,000 jobs, so only a few fields of each are read. Jobs are in order of
         arrival, so the first of a kind is the oldest.
         """
-        alike: dict[tuple[str, JobState], list[float]] = {}
+        # Each value is the number of such jobs, and the time at which the first arrived.
+        groups: dict[tuple[str, JobState], list[float]] = {}
         for job in self._jobs.values():
             kind = job.tenant, job.state
-            if kind in alike:
-                alike[kind][0] += 1
+            if kind in groups:
+                groups[kind][0] += 1
             else:
-                alike[kind] = [1, job.received]
+                groups[kind] = [1, job.received]
         now = self._clock.seconds()
         return {
             kind: TenantLoad(int(number), max(0.0, now - received))
-            for kind, (number, received) in alike.items()
+            for kind, (number, received) in groups.items()
         }
 
     def count_messages(self, queue: str) -> int:

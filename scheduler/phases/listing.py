@@ -201,6 +201,7 @@ class ListCandidates(JobPhase):
         order = self.plan.order
         found = make_build_work_items(order, inspection, compilers, board, pools.service_version)
         uses = inspection.summary.operators
+        # The cache needs only a rough size, with 50 bytes for each of the model's operators.
         size = _ENTRY_BYTES * (len(found) + len(uses)) + 50 * sum(len(u.indices) for u in uses)
         self.shared.listed.put(key, ListedCandidates(inspection, board, compilers, found), size)
         return found

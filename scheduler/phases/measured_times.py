@@ -40,7 +40,7 @@ def timing_work_item(plan: Plan, pools: KnownPools) -> WorkItem | None:
     modules = _rival_modules(plan.reports(), limited=plan.order.race.limits.seconds is not None)
     if all(r.milliseconds for r in plan.reports() if r.module_digest in modules):
         return None
-    # Workers from before the added cores do not know this task either.
+    # Workers too old to describe `added_cores` do not know the task of timing either.
     able = {each.name for each in pools.all_compilers() if each.added_cores} & {*modules.values()}
     if not able:
         return None
@@ -52,9 +52,9 @@ def apply_measured_times(plan: Plan, end: TaskEnd) -> None:
     if end.times is None:
         plan.notes += (Code.NOT_TIMED(why="; ".join(end.reasons)),)
         return
-    for place in plan.table:
-        if place.report is not None:
-            place.record(_with_timing(place.report, end.times))
+    for row in plan.table:
+        if row.report is not None:
+            row.record(_with_timing(row.report, end.times))
 
 
 def with_stored_times(

@@ -21,27 +21,27 @@ class Outages:
         """Start with no outage."""
         self._shared = shared
         self._faults = faults
-        self._any = False
-        self._at = shared.clock.seconds()
+        self._has_outage = False
+        self._last_tick = shared.clock.seconds()
 
     def tick(self, away: Unreachable) -> None:
         """Update what blocks each job, if there is an outage or fault now or was one last time."""
         shared = self._shared
         now = self._shared.clock.seconds()
-        seconds = now - self._at
-        self._at = now
-        if own := bool(away.store or away.broker):
+        seconds = now - self._last_tick
+        self._last_tick = now
+        if is_cut_off := bool(away.store or away.broker):
             shared.pools.restart_wait_timer()  # a missing pool had no way to make itself known
-        before = self._any
-        self._any = own or bool(self._faults) or shared.actions.any_blocked()
-        for job in shared.jobs.values() if before or self._any else ():
-            service = self._find_blocking_cause(job, away)
-            if service is not None and job.until is not None:
+        had_outage = self._has_outage
+        self._has_outage = is_cut_off or bool(self._faults) or shared.actions.any_blocked()
+        for job in shared.jobs.values() if had_outage or self._has_outage else ():
+            cause = self._find_blocking_cause(job, away)
+            if cause is not None and job.until is not None:
                 job.until += seconds
             # As for any pool without workers, the budget goes on.
-            service = service or self._find_worker_start_fault(job)
-            if service != job.held_up:
-                job.held_up = service
+            cause = cause or self._find_worker_start_fault(job)
+            if cause != job.held_up:
+                job.held_up = cause
                 if job.phase is not Phase.QUEUED and not job.saved:  # those may be 50,000
                     shared.status.publish_change(job)
 
@@ -49,8 +49,8 @@ class Outages:
         if job.plan is None or job.plan.reads_store:
             return self._find_store_fault(job) or away.store or away.broker
         wants = sorted(job.plan.wants)
-        words = chain(map(self._faults.wait_text, wants), map(self._shared.actions.blocker, wants))
-        return away.broker or next(filter(None, words), None)
+        causes = chain(map(self._faults.wait_text, wants), map(self._shared.actions.blocker, wants))
+        return away.broker or next(filter(None, causes), None)
 
     def _find_store_fault(self, job: FarmJob) -> str | None:
         """Return the store fault that blocks a job, directly or by keeping it from

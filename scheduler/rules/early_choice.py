@@ -9,15 +9,15 @@ from tinymlaas.contract.results.report import CandidateReport, Objective
 from tinymlaas.scheduler.rules.plan import Plan
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 
-_SLOW = {"specialise": "off", **PACKED}.items()
+_SLOW_OPTIONS = {"specialise": "off", **PACKED}.items()
 
 
 def is_fallback(options: Mapping[str, str], plan: Plan) -> bool:
     """Return whether a compiler variant optimises for something other than the job's objective."""
-    counted = plan.order.race.of(plan.order.objective)
-    if Objective.LATENCY in counted and not _SLOW.isdisjoint(options.items()):
+    objectives = plan.order.race.of(plan.order.objective)
+    if Objective.LATENCY in objectives and not _SLOW_OPTIONS.isdisjoint(options.items()):
         return True
-    return "objective" in options and options["objective"] not in counted
+    return "objective" in options and options["objective"] not in objectives
 
 
 def _emulates_integers(item: WorkItem) -> bool:
@@ -30,12 +30,12 @@ def fallbacks_last_sort_key(item: WorkItem, plan: Plan) -> tuple[bool, bool]:
 
 
 def _is_earlier_variant_pending(report: CandidateReport, plan: Plan) -> bool:
-    place = next(number for number, row in enumerate(plan.table) if row.report is report)
+    index = next(number for number, row in enumerate(plan.table) if row.report is report)
     return any(
         row.item is not None
-        and row.summary is plan.table[place].summary
+        and row.summary is plan.table[index].summary
         and candidate_of(row.item).compiler == report.compiler
-        for row in plan.table[:place]
+        for row in plan.table[:index]
     )
 
 

@@ -22,7 +22,7 @@ from tinymlaas.contract.compiler_names import (
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.compiler import CompilerDescription
 
-_ARM = "cmsis-nn"
+_CMSIS_NN = "cmsis-nn"
 
 
 def is_outdated(compiler: CompilerDescription) -> bool:
@@ -58,11 +58,13 @@ def _is_renamed(choice: str, described: Sequence[CompilerDescription]) -> bool:
 
 def resolve_compiler_choices(choice: str, described: Sequence[CompilerDescription]) -> list[str]:
     """Return each ``NAME`` or ``NAME/KERNELS`` of the `described` compilers that `choice` means."""
-    there = {each.name: each for each in described}
+    by_name = {each.name: each for each in described}
     asked = [choice]
     if means_native(choice, described) or not is_former_compiler_name(choice):
-        asked = [each for each in expand_choice(choice) if each.partition("/")[0] in there] or asked
-    return [_with_current_kernels(each, there.get(TFLM)) for each in asked]
+        asked = [
+            each for each in expand_choice(choice) if each.partition("/")[0] in by_name
+        ] or asked
+    return [_with_current_kernels(each, by_name.get(TFLM)) for each in asked]
 
 
 def _with_current_kernels(choice: str, tflm: CompilerDescription | None) -> str:
@@ -109,10 +111,10 @@ def without_slower(
 def former_name_note(choice: str, described: Sequence[CompilerDescription]) -> str:
     """Return the note for a user who asked for a compiler by the name of an earlier release."""
     name = choice.partition("/")[0]
-    lacks_tree = any(each.unavailable for each in described if each.name == name == _ARM)
+    lacks_tree = any(each.unavailable for each in described if each.name == name == _CMSIS_NN)
     return renamed_compiler_note(choice, lacks_tree=lacks_tree)
 
 
 def is_integer_only_choice(choice: str) -> bool:
     """Return whether `choice` is ``cmsis-nn``, a former name that never fell back to float."""
-    return choice.partition("/")[0] == _ARM
+    return choice.partition("/")[0] == _CMSIS_NN

@@ -19,7 +19,7 @@ from tinymlaas.contract.results.report import (
 from tinymlaas.scheduler.rules.plan import Plan
 from tinymlaas.targets.unused_npus import find_unused_npu
 
-_REASON = 300  # characters; the candidate's report has all of it
+_MAX_REASON_CHARS = 300  # the candidate's report has all of it
 
 
 def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
@@ -34,16 +34,22 @@ def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     if board is not None and (npu := find_unused_npu(board)):
         yield Code.NPU_NOT_USED(board=board.name, npu=npu)
     accelerator = board.accelerator if board else ""
-    own = COMPILER_OF.get(accelerator)
-    unusable = [each for each in result.candidates if each.compiler == own and _is_farm_fault(each)]
-    if own and unusable and winner.compiler != own:
+    accelerator_compiler = COMPILER_OF.get(accelerator)
+    unusable = [
+        each
+        for each in result.candidates
+        if each.compiler == accelerator_compiler and _is_farm_fault(each)
+    ]
+    if accelerator_compiler and unusable and winner.compiler != accelerator_compiler:
         why = shorten_first_reason(unusable[-1])
-        yield Code.ACCELERATOR_UNUSED(chip=accelerator, compiler=own, why=why)
+        yield Code.ACCELERATOR_UNUSED(chip=accelerator, compiler=accelerator_compiler, why=why)
     failed: dict[str, list[str]] = {}
     for each in result.candidates:
-        for_another = each.compiler != own and each.compiler in COMPILER_OF.values()
-        told = each in unusable and winner.compiler != own
-        if each.status is CandidateStatus.FAILED and not for_another and not told:
+        is_for_other_chip = (
+            each.compiler != accelerator_compiler and each.compiler in COMPILER_OF.values()
+        )
+        is_noted_above = each in unusable and winner.compiler != accelerator_compiler
+        if each.status is CandidateStatus.FAILED and not is_for_other_chip and not is_noted_above:
             failed.setdefault(shorten_first_reason(each), []).append(name_of(each))
     for why, names in failed.items():
         yield Code.CANDIDATES_FAILED(candidates=" and ".join(names), why=why)
@@ -57,4 +63,4 @@ def _is_farm_fault(report: CandidateReport) -> bool:
 def shorten_first_reason(report: CandidateReport) -> str:
     """Return the beginning of a candidate's first reason, for a note."""
     reason = next(iter(report.reasons), "no reason was given")
-    return reason if len(reason) <= _REASON else f"{reason[:_REASON]}…"
+    return reason if len(reason) <= _MAX_REASON_CHARS else f"{reason[:_MAX_REASON_CHARS]}…"

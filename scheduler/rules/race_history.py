@@ -21,8 +21,9 @@ from tinymlaas.contract.requests.race import objective_value
 from tinymlaas.contract.results.history import PastCandidateResult, PastVariantResults, RaceRecord
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
 
-_USELESS = log(10)  # cost of a candidate that did not work, relative to the best
-_UNKNOWN = log(1.5)  # cost of a candidate that was never tried with a similar model
+_UNUSABLE_COST = log(10)  # cost of a candidate that did not work, relative to the best
+_UNTRIED_COST = log(1.5)  # cost of a candidate that was never tried with a similar model
+# The similarity of two models is multiplied by this if their formats or element types differ.
 _OTHER_DTYPE = 0.25
 
 
@@ -121,7 +122,7 @@ def _score_from_history(
                 if _is_same_candidate(entry, job):
                     total += similarity * cost
                     weight += similarity
-    return total / weight if weight else _UNKNOWN
+    return total / weight if weight else _UNTRIED_COST
 
 
 def _is_same_candidate(entry: PastCandidateResult, job: CandidateJob) -> bool:
@@ -137,7 +138,13 @@ def _relative_costs(
     raw = [[_cost(entry, weights) for entry in form.entries] for form in record.forms]
     least = min((cost for form in raw for cost in form if cost is not None), default=0.0)
     return [
-        (form, [_USELESS if cost is None else min(cost - least, _USELESS) for cost in costs])
+        (
+            form,
+            [
+                _UNUSABLE_COST if cost is None else min(cost - least, _UNUSABLE_COST)
+                for cost in costs
+            ],
+        )
         for form, costs in zip(record.forms, raw, strict=True)
     ]
 

@@ -38,6 +38,7 @@ def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
         )
     ]
     winner = None if result.chosen is None else rows[result.chosen]
+    # Each entry is a row and its cycles. The winner comes first, and then the fastest.
     usable.sort(key=lambda each: (each[0] is not winner, each[1]))
     # If the winner's compiler lacks the option, the next best module of the same model is used.
     same_model = (row for row, _ in usable if row.quantisation is usable[0][0].quantisation)
@@ -71,8 +72,10 @@ def _estimate_in_ram(row: CandidateRow, max_ram: int | None) -> tuple[int, int] 
             moved += size
     if not moved:
         return None
-    left = 1 - moved / max(weights.total_bytes, moved)
-    lines = tuple(tuple(round(left * count) for count in each) for each in work.flash.lines)
+    share_in_flash = 1 - moved / max(weights.total_bytes, moved)
+    lines = tuple(
+        tuple(round(share_in_flash * count) for count in each) for each in work.flash.lines
+    )
     faster = work.model_copy(update={"flash": work.flash.model_copy(update={"lines": lines})})
     cycles = report.cycles * estimate_cycles(faster, board) / estimate_cycles(work, board)
     return ceil(cycles), moved

@@ -12,7 +12,7 @@ from tinymlaas.contract.results.report import CandidateReport, CompileResult, na
 from tinymlaas.scheduler.rules.race_rules import broken_limits
 from tinymlaas.targets.speed import with_cpu_load
 
-_MOST_OF_THE_BOARD = 0.5
+_CROWDED_SHARE = 0.5
 _MUCH_SMALLER = 2 / 3
 _MIN_SAVED_BYTES = 16 << 10  # less is not worth a note on every small model
 _ESTIMATE_MARGIN = 1.25  # so that the suggested limit admits the variant once it is linked
@@ -44,8 +44,8 @@ def smaller_module_notes(
             return
     usable += (each for each in estimated if _can_replace(each, chosen, limits))
     used = _bytes_of(chosen, "flash")
-    most = min(_MUCH_SMALLER * used, used - _MIN_SAVED_BYTES)
-    if smaller := [each for each in usable if 0 < _bytes_of(each, "flash") < most]:
+    max_flash = min(_MUCH_SMALLER * used, used - _MIN_SAVED_BYTES)
+    if smaller := [each for each in usable if 0 < _bytes_of(each, "flash") < max_flash]:
         best = min(smaller, key=lambda each: each.cycles or 0)
         needed = _bytes_of(best, "flash")
         is_estimate = best in estimated
@@ -85,14 +85,14 @@ def estimate_report(first: CandidateReport, variant: VariantEstimate) -> Candida
 
 
 def crowded_memories(report: CandidateReport) -> dict[str, float]:
-    """Return the share that a module takes of the board's flash and RAM, where that is most."""
-    rooms = {region.region: region.length for region in report.regions}
+    """Return the share that a module takes of the board's flash and RAM, if it is over half."""
+    capacities = {region.region: region.length for region in report.regions}
     shares = {
-        memory: _bytes_of(report, memory) / room
+        memory: _bytes_of(report, memory) / capacity
         for memory in ("flash", "RAM")
-        if (room := rooms.get(memory.lower()))
+        if (capacity := capacities.get(memory.lower()))
     }
-    return {memory: share for memory, share in shares.items() if share > _MOST_OF_THE_BOARD}
+    return {memory: share for memory, share in shares.items() if share > _CROWDED_SHARE}
 
 
 def _bytes_of(report: CandidateReport, memory: str) -> int:

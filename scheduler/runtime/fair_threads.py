@@ -46,4 +46,5 @@ class FairThreads:
                 call()
             finally:
                 with self._lock:
+                    # Subtracting a `Counter` also removes the tenant once its count is zero.
                     self._running -= Counter([tenant])

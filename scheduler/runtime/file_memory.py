@@ -11,7 +11,8 @@ from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectStore, ObjectTooLarge, check_size, read_at_most
 
 _SMALL_BYTES = 1 << 20  # every thread may hold files of this size
-_LARGE_BYTES = 128 << 20  # of the largest files of all other copies together
+# A copy with a larger file reserves its size. This is the limit for all reservations together.
+_LARGE_BYTES = 128 << 20
 
 T = TypeVar("T")
 Read = Callable[[Key, int], bytes]

@@ -153,19 +153,19 @@ class FinalRecords:
         again.
         """
         later = self._core.reply_queues_of(effect.key, effect.received)
-        left = [r for r in (*effect.replies, *later) if r not in replied_to]
-        if not left:
+        unanswered = [r for r in (*effect.replies, *later) if r not in replied_to]
+        if not unanswered:
             self._core.on_finished(effect.key, state, effect.received)
             return
         send = partial(self._reply_with_final_record, effect, state, body)
-        reply = next((each for each in left if each not in refused_by), None)
+        reply = next((each for each in unanswered if each not in refused_by), None)
         if reply is None:
             self._calls.retry_later(tries, partial(send, replied_to, (), tries + 1))
             return
 
         def answered(error: Exception | None) -> None:
-            passing = isinstance(error, TinymlaasError) and error.retryable
-            if not passing or tries >= _REPLY_TRIES:
+            is_temporary = isinstance(error, TinymlaasError) and error.retryable
+            if not is_temporary or tries >= _REPLY_TRIES:
                 send((*replied_to, reply), refused_by, tries)
                 return
             log.warning("a job's result was not sent to its client", extra=reason_field(error))

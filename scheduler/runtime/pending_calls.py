@@ -28,6 +28,7 @@ class PendingCalls:
         self.inbox: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
         self.term = 0
         self._clock = clock
+        # A heap of the due time, a serial number that breaks ties, and the call.
         self._retries: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
 

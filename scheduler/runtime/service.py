@@ -43,7 +43,7 @@ from tinymlaas.scheduler.runtime.store_queries import StoreQueries
 from tinymlaas.system.recent_values import RecentValues
 
 _TICK_SECONDS = 1.0
-_BATCH = 256
+_MAX_CALLS_PER_TURN = 256
 _PLANNED_JOBS_BYTES = 4 << 20
 _REFUSAL_CHECKS_AT_ONCE = 4  # the other threads are left to the jobs that were accepted
 _UPLOAD_THREADS = 8  # at 75 ms a request, they store 50 models a second
@@ -102,14 +102,16 @@ class Service:
         self.budget = MessageMemoryBudget()
         # Cancellations and workers' messages never wait for the store.
         self._other_budget = MessageMemoryBudget()
-        self._taken = self._reading = 0
+        # The bytes of requests that the core has got since the last effects, and the reads of job
+        # records that are under way.
+        self._request_bytes = self._refusal_checks = 0
         self._upload_bytes = 0
         self._unstored_pools: dict[str, PoolDescription] = {}
         self._pending_refusals: deque[do.ReadJobRecord] = deque()
         self._record_was_read = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
         self._model_is_new = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
         intake = MessageDispatcher(core, name)
-        self._takers: dict[QueueRole, Callable[[Delivery], None]] = {
+        self._handlers: dict[QueueRole, Callable[[Delivery], None]] = {
             QueueRole.REQUESTS: core.on_compile_request,
             QueueRole.CONTROL: intake.handle_control_message,
             QueueRole.WORKERS: intake.handle_worker_message,
@@ -191,7 +193,7 @@ class Service:
             first = self._calls.inbox.get(timeout=max(seconds, 0.001))
             with self._loop_load:
                 first()
-                for _ in range(_BATCH):
+                for _ in range(_MAX_CALLS_PER_TURN):
                     self._calls.inbox.get_nowait()()
         except queue.Empty:
             pass
@@ -202,9 +204,9 @@ class Service:
                 key = getattr(effect, "key", None)
                 with bind(self._core.job_log_fields(key) if key else {}):
                     self._perform_effect(effect)
-        if self._taken:  # only now, as files of requests count until they are stored
-            self.budget.release(self._taken)
-            self._taken = 0
+        if self._request_bytes:  # only now, as files of requests count until they are stored
+            self.budget.release(self._request_bytes)
+            self._request_bytes = 0
 
     def _deliver(self, delivery: Delivery) -> None:
         """Accept a message in the source's thread, which waits while too much is in memory."""
@@ -216,13 +218,13 @@ class Service:
     def _pass_to_core(self, delivery: Delivery, role: QueueRole) -> None:
         """Pass a broker message to the scheduler's state machine."""
         if role is QueueRole.REQUESTS:
-            self._taken += len(delivery.body)
+            self._request_bytes += len(delivery.body)
         else:
             self._other_budget.release(len(delivery.body))
         if self.failed or self._is_deactivated:  # the broker delivers it again
             return
         try:
-            self._takers[role](delivery)
+            self._handlers[role](delivery)
         except Exception as error:
             self._stop_on_internal_error(error, delivery.token)
 
@@ -238,6 +240,7 @@ class Service:
         self.failed = True
         self._stopping.set()
         reason = internal_error_message(error)
+        # Whether to dead-letter each message. A job's are kept if its failure was not published.
         dead = dict.fromkeys(tokens, True)
         for key in self._core.jobs_at_fault:
             ended = self._records.fail_job_on_internal_error(key, reason)
@@ -314,17 +317,17 @@ class Service:
                 self._check_next_refusal()
 
     def _check_next_refusal(self) -> None:
-        if not self._pending_refusals or self._reading >= _REFUSAL_CHECKS_AT_ONCE:
+        if not self._pending_refusals or self._refusal_checks >= _REFUSAL_CHECKS_AT_ONCE:
             return
         effect = self._pending_refusals.popleft()
-        self._reading += 1
+        self._refusal_checks += 1
 
         def read() -> JobEnded | None:
             self._ports.read_usage(effect.key[0])
             return self._ports.store.read_job_record(*effect.key)
 
         def found(record: JobEnded | None) -> None:
-            self._reading -= 1
+            self._refusal_checks -= 1
             self.budget.release(effect.size)
             self._check_next_refusal()
             try:

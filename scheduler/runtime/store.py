@@ -121,16 +121,17 @@ class FarmStore:
         self._is_authentic = is_authentic
         self._finish = finish or StoreWriter(store).perform
         names = partial(RecentValues[str, int], _NAME_BYTES, _REMEMBERED_SECONDS, now)
-        self._files = names()  # uploads that their tenants are known to have
+        self._uploads = names()  # uploads that their tenants are known to have
         self._shared = names()  # uploads that workers can read
         # The modules already copied to their tenants, each with the state of the keys then.
-        self._given = RecentValues[str, Hashable](_NAME_BYTES, _BURST_CHECK_SECONDS, now)
+        self._delivered = RecentValues[str, Hashable](_NAME_BYTES, _BURST_CHECK_SECONDS, now)
         # The copies that a job has just got.
         self._in_burst = RecentValues[str, bool](_NAME_BYTES, _BURST_GAP_SECONDS, now)
-        # Files that were not stored again because `_files` had them, in case that was wrong.
+        # Files that were not stored again because `_uploads` had them, in case that was wrong.
         self._skipped = RecentValues[str, bytes](_INLINE_BYTES, _REMEMBERED_SECONDS, now)
         # Uploads that were new to the farm, until the first job with them is planned.
         self._new = RecentValues[str, bool](2 * _NAME_BYTES, _NEW_SECONDS, now)
+        # Grows when a module must be signed again, so that the copies of tenants are checked anew.
         self._rotations = 1
         seconds = _REMEMBERED_SECONDS
         self._inspections = RecentValues[Hashable, Inspection](_INSPECTION_BYTES, seconds, now)
@@ -147,14 +148,14 @@ class FarmStore:
     def store_files(self, tenant: str, files: Sequence[bytes]) -> None:
         """Store the files of a request in the tenant's folder, unless that was done recently."""
         by_path = {keys.tenant_blob(tenant, sha256(data)).path: data for data in files}
-        unstored = {path: data for path, data in by_path.items() if self._files.get(path) is None}
+        unstored = {path: data for path, data in by_path.items() if self._uploads.get(path) is None}
         for path in by_path.keys() - unstored:
             self._skipped.put(path, by_path[path], len(by_path[path]))
         if not unstored:
             return
         receipt = self._finish(StoreUploads(tenant=tenant, files=tuple(unstored.values())))
         for path in unstored:
-            self._files.put(path, 1)
+            self._uploads.put(path, 1)
         for digest in receipt.new:
             self._shared.put(digest, 1)
             self._new.put(keys.tenant_blob(tenant, digest).path, True)
@@ -188,7 +189,7 @@ class FarmStore:
             missing = tuple(f"{each.filename} {each.digest[:12]}…" for each in lacking)
             return OrderFacts(missing=missing)
         for file in files:
-            self._files.put(keys.tenant_blob(tenant, file.digest).path, 1)
+            self._uploads.put(keys.tenant_blob(tenant, file.digest).path, 1)
             if file.share:
                 self._shared.put(file.digest, 1)
         for payload in order.payloads():
@@ -215,7 +216,7 @@ class FarmStore:
         for digest in dict.fromkeys(each.digest for each in order.payloads()):
             path = keys.tenant_blob(tenant, digest).path
             share = digest in for_workers and (repair or self._shared.get(digest) is None)
-            if (share or self._files.get(path) is None) and not self._new.get(path):
+            if (share or self._uploads.get(path) is None) and not self._new.get(path):
                 files.append(InputFile(digest=digest, share=share))
         return tuple(files)
 
@@ -398,7 +399,7 @@ class FarmStore:
         if receipt.lost is not None and (receipt.record is None or gives_way):
             raise ModuleLost(receipt.lost)
         if to_copy and receipt.lost is None:
-            self._given.put(to_copy, key_state)
+            self._delivered.put(to_copy, key_state)
             self._in_burst.put(to_copy, True)
         if not receipt.written:
             if receipt.record is None:
@@ -415,7 +416,7 @@ class FarmStore:
 
     def _reuse_check_of_copy(self, path: str, key_state: Hashable) -> bool:
         """Add a job to the burst of the tenant's copy `path`; False if the copy must be checked."""
-        if not self._in_burst.get(path) or self._given.get(path) != key_state:
+        if not self._in_burst.get(path) or self._delivered.get(path) != key_state:
             return False
         self._in_burst.put(path, True)
         return True

@@ -83,16 +83,17 @@ class StoreQueries:
         is dropped, or its result would be published by two schedulers. `submit` replaces the usual
         threads.
         """
-        here = contextvars.copy_context()
-        there = contextvars.copy_context()
+        # Both keep the job's log fields. A context can be entered by only one thread at a time.
+        loop_context = contextvars.copy_context()
+        thread_context = contextvars.copy_context()
         in_term = partial(self._calls.call_in_term, None if job is None else self._calls.term)
 
-        def then(call: Callable[[], None], fault: Fault | None = None) -> None:
+        def hand_to_loop(call: Callable[[], None], fault: Fault | None = None) -> None:
             if tries >= _FAULT_TRIES:
                 self._calls.inbox.put(partial(in_term, partial(self._set_fault, job or ask, fault)))
-            self._calls.inbox.put(partial(here.run, in_term, call))
+            self._calls.inbox.put(partial(loop_context.run, in_term, call))
 
-        def asked() -> None:
+        def ask_in_thread() -> None:
             try:
                 with self.load:
                     found = ask()
@@ -101,14 +102,16 @@ class StoreQueries:
                 problem = "the store does not answer" if fault is None else fault.summary
                 log.warning(problem, extra=reason_field(error))
                 again = partial(self.query, ask, answer, broken, job, tries + 1, submit)
-                then(partial(self._calls.retry_later, tries, partial(in_term, again)), fault)
+                hand_to_loop(
+                    partial(self._calls.retry_later, tries, partial(in_term, again)), fault
+                )
             except Exception as error:
                 log.exception("internal error in the scheduler")
-                then(partial(broken, internal_error_message(error)))
+                hand_to_loop(partial(broken, internal_error_message(error)))
             else:
-                then(partial(answer, found))
+                hand_to_loop(partial(answer, found))
 
-        (submit or self.threads.submit)(partial(there.run, in_term, asked))
+        (submit or self.threads.submit)(partial(thread_context.run, in_term, ask_in_thread))
 
     def _set_fault(self, request: Hashable, fault: Fault | None) -> None:
         if fault is None:

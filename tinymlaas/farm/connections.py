@@ -20,9 +20,9 @@ from tinymlaas.observability.logs import get_logger
 from tinymlaas.settings import FarmSettings
 from tinymlaas.storage.s3 import S3Store, open_s3
 
-_SAY_AGAIN_SECONDS = 30.0
+_LOG_AGAIN_SECONDS = 30.0
 _DECLARE_AGAIN_SECONDS = 15.0
-_SOON_SECONDS = 2.0
+_DECLARE_AFTER_RETURN_SECONDS = 2.0
 _CHECK_SECONDS = 60.0
 _log = get_logger(__name__)
 
@@ -46,7 +46,7 @@ def open_services(farm: FarmSettings, wanted: Topology, stop: Stop) -> Services:
     """Return the store and the declared topology; wait while one of them is unreachable.
 
     Raises:
-        Interrupted: `stop` came first.
+        StartupInterrupted: `stop` came first.
         BrokerError, StoreError: one of them refuses us or cannot be used.
     """
     names = Names(farm.prefix)
@@ -86,17 +86,17 @@ def retry_until_success(ask: Callable[[], T], stop: Stop) -> T:
     """Call `ask` until it succeeds, pausing after each temporary failure; return its result.
 
     Raises:
-        Interrupted: `stop` came first.
+        StartupInterrupted: `stop` came first.
         TinymlaasError: a failure that will not pass.
     """
-    logged_at = -_SAY_AGAIN_SECONDS
+    logged_at = -_LOG_AGAIN_SECONDS
     for pause in reconnect_delays():
         try:
             return ask()
         except TinymlaasError as error:
             if not error.retryable:
                 raise
-            if time.monotonic() - logged_at >= _SAY_AGAIN_SECONDS:
+            if time.monotonic() - logged_at >= _LOG_AGAIN_SECONDS:
                 _log.warning("service unavailable; retrying", reasons=error.reasons)
                 logged_at = time.monotonic()
         if stop.wait(pause):
@@ -140,8 +140,9 @@ class TopologyDeclarer:
         self._wanted = wanted
         self._publisher = publisher
         self._needed = needed
+        # A publisher's epoch counts its connections. The first needs no new declaration.
         self._epoch = 1
-        self._at = time.monotonic()
+        self._declared_at = time.monotonic()
         self._busy = threading.Lock()
 
     def on_message_returned(self) -> None:
@@ -152,23 +153,23 @@ class TopologyDeclarer:
         """Redeclare RabbitMQ's queues in the background if needed. Call this every few seconds."""
         epoch = self._publisher.epoch
         ready = self._publisher.is_ready
-        seconds = time.monotonic() - self._at
-        again = (
+        seconds = time.monotonic() - self._declared_at
+        must_declare = (
             epoch != self._epoch
-            or (self._returned and seconds > _SOON_SECONDS)
+            or (self._returned and seconds > _DECLARE_AFTER_RETURN_SECONDS)
             or (seconds > _DECLARE_AGAIN_SECONDS and not self._needed.is_ready)
         )
-        due = again or (self._checks and seconds > _CHECK_SECONDS)
+        due = must_declare or (self._checks and seconds > _CHECK_SECONDS)
         # A declaration publishes the lock's message, so it would hang during an alarm.
         if ready and due and self._publisher.alarm is None and self._busy.acquire(blocking=False):
-            self._epoch, self._at, self._returned = epoch, time.monotonic(), False
+            self._epoch, self._declared_at, self._returned = epoch, time.monotonic(), False
             threading.Thread(
-                target=self._declare, args=[again], name="declare", daemon=True
+                target=self._declare, args=[must_declare], name="declare", daemon=True
             ).start()
 
-    def _declare(self, anyway: bool) -> None:
+    def _declare(self, must_declare: bool) -> None:
         try:
-            if anyway or not is_declared(self._url, self._wanted):
+            if must_declare or not is_declared(self._url, self._wanted):
                 declare_all(self._url, self._wanted)
         except TinymlaasError as error:
             _log.warning("queues not declared", reasons=error.reasons)

@@ -41,8 +41,9 @@ _LOOPBACK = "127.0.0.1"
 _ADDRESS = re.compile(
     r"(?:coaps://)?([\w.-]{1,200}|\[[0-9a-fA-F:.]+\])(?::([0-9]{1,5}))?/?", re.ASCII
 )
-_LOOK_SECONDS = 0.2
+_POLL_SECONDS = 0.2
 _CONNECT_SECONDS = 1.0
+# The number of new objects after which the garbage collector runs.
 _YOUNG_OBJECTS = 20_000
 _STALE_SECONDS = 600.0  # requests to a store that is away take minutes to fail
 _log = get_logger(__name__)
@@ -181,7 +182,7 @@ class _DeviceServerProcess:
             self._service = DeviceService(*self._parts)
             task = asyncio.create_task(self._service.run(addresses))
             while not stop.stop_requested and not task.done():
-                await asyncio.sleep(_LOOK_SECONDS)
+                await asyncio.sleep(_POLL_SECONDS)
             task.cancel()
             with contextlib.suppress(asyncio.CancelledError, ServerSuperseded):
                 await task

@@ -85,51 +85,55 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
     Raises:
         UsageError: variables are missing or malformed; each has its reason.
     """
-    wrong: list[str] = []
+    mistakes: list[str] = []
 
     def read(reader: Callable[[], T]) -> T | None:
         try:
             return reader()
         except UsageError as error:
-            wrong.extend(error.reasons)
+            mistakes.extend(error.reasons)
             return None
 
-    def one(name: str, meaning: Callable[[str, str], T]) -> T | None:
+    def read_variable(name: str, parser: Callable[[str, str], T]) -> T | None:
         text = environment.get(name, "").strip()
-        return read(lambda: meaning(name, text)) if text else None
+        return read(lambda: parser(name, text)) if text else None
 
     for secret in SECRETS:
         environment = read(partial(with_secrets, environment, [secret])) or environment
     read(lambda: _check_certificate_files(environment))
     farm = read(lambda: settings.farm_from_environment(environment))
     own = read(lambda: settings.from_environment(environment))
-    memory = one(MEMORY_VARIABLE, _parse_memory_bytes)
+    memory = read_variable(MEMORY_VARIABLE, _parse_memory_bytes)
     contained = read(lambda: sandbox_settings.from_environment(environment, memory))
     # Read before anything is refused, so that all that is wrong is told at once.
     complete = partial(
         Environment,
-        pools=one(POOLS_VARIABLE, _parse_pool_names),
-        policy=one(POLICY_VARIABLE, lambda _, text: Path(text)),
+        pools=read_variable(POOLS_VARIABLE, _parse_pool_names),
+        policy=read_variable(POLICY_VARIABLE, lambda _, text: Path(text)),
         contained=contained or sandbox.Settings(),
-        drain_seconds=one(DRAIN_VARIABLE, lambda name, text: parse(parse_seconds, text, name)),
+        drain_seconds=read_variable(
+            DRAIN_VARIABLE, lambda name, text: parse(parse_seconds, text, name)
+        ),
         http_host=environment.get(HTTP_HOST_VARIABLE) or "127.0.0.1",
-        http_port=one(HTTP_PORT_VARIABLE, _parse_port) or 0,
+        http_port=read_variable(HTTP_PORT_VARIABLE, _parse_port) or 0,
         log=LogSettings(
-            one(LOG_LEVEL_VARIABLE, _parse_level) or logging.INFO,
-            one(LOG_FORMAT_VARIABLE, _parse_format) or CONSOLE,
+            read_variable(LOG_LEVEL_VARIABLE, _parse_level) or logging.INFO,
+            read_variable(LOG_FORMAT_VARIABLE, _parse_format) or CONSOLE,
         ),
         traces=read(lambda: traces_wanted(environment)) or False,
         status=read(lambda: status.from_environment(environment)),
         api=read(lambda: tokens.from_environment(environment)) or tokens.Tokens(),
         webhooks=read(lambda: hosts.from_environment(environment)) or hosts.AllowedHosts(),
         boards=read(lambda: board_pools(environment)) or {},
-        removed=one(REMOVED_VARIABLE, _parse_tenants) or frozenset(),
-        http_prefix=one(PREFIX_VARIABLE, lambda _, text: parse_prefix(text)) or "",
-        answers_early=one(EARLY_ANSWER_VARIABLE, lambda name, text: parse(on_off, text, name))
+        removed=read_variable(REMOVED_VARIABLE, _parse_tenants) or frozenset(),
+        http_prefix=read_variable(PREFIX_VARIABLE, lambda _, text: parse_prefix(text)) or "",
+        answers_early=read_variable(
+            EARLY_ANSWER_VARIABLE, lambda name, text: parse(on_off, text, name)
+        )
         or False,
     )
-    if wrong or farm is None or own is None:
-        raise UsageError(*dict.fromkeys(wrong))
+    if mistakes or farm is None or own is None:
+        raise UsageError(*dict.fromkeys(mistakes))
     return complete(farm, own)
 
 
@@ -149,15 +153,15 @@ def metrics_and_log_settings(
         UsageError: a variable is malformed.
     """
 
-    def one(name: str, meaning: Callable[[str, str], T], default: str) -> T:
-        return meaning(name, environment.get(name, "").strip() or default)
+    def read_variable(name: str, parser: Callable[[str, str], T], default: str) -> T:
+        return parser(name, environment.get(name, "").strip() or default)
 
     log = LogSettings(
-        one(LOG_LEVEL_VARIABLE, _parse_level, "INFO"),
-        one(LOG_FORMAT_VARIABLE, _parse_format, CONSOLE),
+        read_variable(LOG_LEVEL_VARIABLE, _parse_level, "INFO"),
+        read_variable(LOG_FORMAT_VARIABLE, _parse_format, CONSOLE),
     )
     host = environment.get(HTTP_HOST_VARIABLE) or Environment.http_host
-    return host, one(HTTP_PORT_VARIABLE, _parse_port, "0"), log
+    return host, read_variable(HTTP_PORT_VARIABLE, _parse_port, "0"), log
 
 
 def board_pools(environment: Mapping[str, str] = os.environ) -> dict[str, str]:

@@ -21,7 +21,7 @@ from tinymlaas.farm.signals import WRONG_ENVIRONMENT
 
 _PAGE_SECONDS = 5.0
 _TAIL_BYTES = 4000
-_DIRECTLY = urllib.request.build_opener(urllib.request.ProxyHandler({}))  # not by a proxy
+_OPENER_WITHOUT_PROXY = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 class FarmMember(ServerProcess):
@@ -53,7 +53,7 @@ class FarmMember(ServerProcess):
         self.name = name
         self.log = folder / f"{name}.log"
         self.url = f"http://{_connectable_address(environment.get(HTTP_HOST_VARIABLE, ''))}:{port}"
-        self._logged = 0
+        self._log_size_at_start = 0
 
     def start(self) -> None:
         """Start the farm process. `last_log_line` ignores what was logged before.
@@ -61,13 +61,13 @@ class FarmMember(ServerProcess):
         Raises:
             Failure: the program cannot be run.
         """
-        self._logged = self.log.stat().st_size if self.log.exists() else 0
+        self._log_size_at_start = self.log.stat().st_size if self.log.exists() else 0
         super().start()
 
     def fetch_page(self, path: str) -> tuple[int, str]:
         """Return status and text of a page such as ``/readyz``; status 0 if nobody answers."""
         try:
-            with _DIRECTLY.open(self.url + path, timeout=_PAGE_SECONDS) as answer:
+            with _OPENER_WITHOUT_PROXY.open(self.url + path, timeout=_PAGE_SECONDS) as answer:
                 return int(answer.status), answer.read().decode()
         except urllib.error.HTTPError as error:
             with contextlib.suppress(OSError, HTTPException):
@@ -123,7 +123,8 @@ class FarmMember(ServerProcess):
         try:
             with self.log.open("rb") as log:
                 size = self.log.stat().st_size
-                begun = self._logged if self._logged <= size else 0  # the log was shortened since
+                # The log may have been shortened since the start.
+                begun = self._log_size_at_start if self._log_size_at_start <= size else 0
                 log.seek(max(begun, size - _TAIL_BYTES))
                 lines = [line.strip() for line in log.read().decode(errors="replace").splitlines()]
         except OSError:  # the log was removed; the process is restarted all the same

@@ -2,6 +2,10 @@
 
 It collects them into batches, which a finisher stores. The records stay the truth: whatever a
 killed or earlier scheduler has left out is read from them when this one becomes active.
+
+A tenant's *ledger* holds its usage, and the time up to which its history is complete
+(`whole_until`). The *catch-up scan* compares the records with the history. A job that ends
+meanwhile may come both from that scan and from `add`, so whichever *claims* it first writes it.
 """
 
 from __future__ import annotations
@@ -34,12 +38,12 @@ from tinymlaas.system.recent_values import RecentValues
 
 _PAUSE_SECONDS = 1.0
 _AFTER_A_FAULT_SECONDS = 5.0
-_EARLY = 150  # jobs after which it writes at once: a scheduler remembers 200 for its lists
+_URGENT_JOBS = 150  # so many are written at once, as a scheduler remembers only 200 for its lists
 _MAX_QUEUED_JOBS = 20_000  # beyond that they are read from their records later
-_SKEW = timedelta(minutes=15)  # S3 refuses a client whose clock is further from its own
-# records that are put in order of time, and read, at a time
-_SORTED = 20_000
-_READ = 200
+# S3 refuses a client whose clock is further from its own.
+_MAX_CLOCK_SKEW = timedelta(minutes=15)
+_MAX_SORTED_RECORDS = 20_000  # the scan sorts so many records by time at once
+_MAX_READ_RECORDS = 200  # it reads so many for one batch
 _SIZES_BYTES = 4 << 20
 _CLAIM_SECONDS = 60.0  # a finisher's answer may come after the scan has found its record
 _MAX_DOUBTFUL_AGE = timedelta(days=1)  # retention may have removed an older job from the history
@@ -93,9 +97,9 @@ class HistoryWriter:
         self._added = self._written = 0
         self._ledgers: dict[str, UsageLedger] = {}
         self._sizes = RecentValues[str, int](_SIZES_BYTES)
-        self._due = True  # the records are to be compared with the history
-        self._comparing: Iterator[_Batch] | None = None
-        self._taken: set[tuple[str, str, datetime]] = set()  # by either way, during that
+        self._needs_scan = True
+        self._scan: Iterator[_Batch] | None = None
+        self._claimed: set[tuple[str, str, datetime]] = set()  # by tenant, job id and time
         self._claim_until = 0.0
         self._doubtful: list[_Entry] = []  # jobs that may be in the history already
         self._urgent = self._closed = False
@@ -104,7 +108,7 @@ class HistoryWriter:
     def schedule_catch_up_scan(self) -> None:
         """Schedule a scan for finished jobs that an earlier scheduler left out of the history."""
         with self._changed:
-            self._due = self._urgent = True
+            self._needs_scan = self._urgent = True
             self._ledgers.clear()
             self._changed.notify_all()
 
@@ -118,14 +122,14 @@ class HistoryWriter:
         entry = _entry_from_record(record, now)
         with self._changed:
             if self._added - self._written + len(self._doubtful) >= _MAX_QUEUED_JOBS:
-                self._due = True
+                self._needs_scan = True
             elif not is_new:
                 if record.time is not None and now - record.time < _MAX_DOUBTFUL_AGE:
                     self._doubtful.append(entry)
             elif not self._needs_claims or self._claim_job(entry.line):
                 self._waiting[entry.line.tenant].append(entry)
                 self._added += 1
-            if self._added - self._written == _EARLY:
+            if self._added - self._written == _URGENT_JOBS:
                 self._urgent = True
                 self._changed.notify_all()
 
@@ -193,7 +197,7 @@ class HistoryWriter:
                 self._fault = ""
                 self._changed.notify_all()
                 if not more:  # a scheduler is activated a moment before it counts as active
-                    pause = _PAUSE_SECONDS / 10 if self._due else _PAUSE_SECONDS
+                    pause = _PAUSE_SECONDS / 10 if self._needs_scan else _PAUSE_SECONDS
                     self._changed.wait_for(lambda: self._urgent, pause)
                 self._urgent = False
 
@@ -221,33 +225,33 @@ class HistoryWriter:
                 self._waiting.clear()
                 self._batches.clear()
                 self._doubtful.clear()
-                self._taken.clear()
+                self._claimed.clear()
                 self._written = self._added
-                self._due = True
-                self._comparing = None
+                self._needs_scan = True
+                self._scan = None
                 return False
-            if self._due:
-                self._due, self._comparing = False, self._missing_from_history()
+            if self._needs_scan:
+                self._needs_scan, self._scan = False, self._missing_from_history()
             added = self._added
-            whole = None if self._comparing else datetime.now(UTC)
+            whole = None if self._scan else datetime.now(UTC)
             self._batches += (_Batch(*pair, whole) for pair in self._waiting.items())
             self._waiting.clear()
             doubtful = len(self._doubtful)
         self._write_batches()
         self._written = added
-        if self._comparing is None:
+        if self._scan is None:
             self._write_doubtful_jobs(doubtful)
             if not self._needs_claims:
-                self._taken.clear()
+                self._claimed.clear()
             return False
         try:
-            batch = next(self._comparing, None)
+            batch = next(self._scan, None)
         except Exception:
-            self._due = True
+            self._needs_scan = True
             raise
         if batch is None:
             self._claim_until = time.monotonic() + _CLAIM_SECONDS
-            self._comparing = None
+            self._scan = None
             return False
         self._batches.append(batch)
         self._write_batches()
@@ -255,7 +259,7 @@ class HistoryWriter:
 
     @property
     def _is_catching_up(self) -> bool:
-        return self._due or self._comparing is not None
+        return self._needs_scan or self._scan is not None
 
     @property
     def _needs_claims(self) -> bool:
@@ -263,7 +267,7 @@ class HistoryWriter:
 
     def _write_doubtful_jobs(self, count: int) -> None:
         """Write those of the first `count` doubtful jobs that are not in the history."""
-        for entry in self._doubtful[: min(count, _READ)]:
+        for entry in self._doubtful[: min(count, _MAX_READ_RECORDS)]:
             line = entry.line
             if not self._is_in_history(line) and self._claim_job(line):
                 self._batches.append(_Batch(line.tenant, [entry]))
@@ -274,8 +278,8 @@ class HistoryWriter:
         """Claim a job for the history; return False if `add` or the catch-up scan already has."""
         name = line.tenant, line.job_id, line.time
         with self._changed:
-            first = name not in self._taken
-            self._taken.add(name)
+            first = name not in self._claimed
+            self._claimed.add(name)
         return first
 
     def _write_batches(self) -> None:
@@ -286,6 +290,8 @@ class HistoryWriter:
                 lines = (each.line for each in batch.entries)
                 batch.segments = self._appender.make_segments(batch.tenant, lines)
             ledger = self._ledgers.get(batch.tenant) or read_ledger(self._store, batch.tenant)
+            # A ledger names the last batch that it counts, so a retry counts nothing twice.
+            # If another writer has taken the next version, the batch is added on top of that.
             while ledger.batch != batch.name:
                 months = {m: ledger.months.get(m, Amounts()) + more for m, more in counted.items()}
                 ledger = UsageLedger(
@@ -327,7 +333,7 @@ class HistoryWriter:
         )
         for tenant, own in groupby(records, key=lambda pair: pair[0][0]):
             ledger = self._ledgers[tenant] = read_ledger(self._store, tenant)
-            since = ledger.whole_until and ledger.whole_until - _SKEW
+            since = ledger.whole_until and ledger.whole_until - _MAX_CLOCK_SKEW
             known = self._read_listed_jobs(tenant, since)
             # A finisher may still hold a batch of the previous scheduler. An empty batch takes the
             # ledger's next version, after which that batch can no longer be counted.
@@ -335,14 +341,18 @@ class HistoryWriter:
             self._write_batches()
             if self._ledgers.get(tenant, ledger).number != ledger.number + 1:
                 known = self._read_listed_jobs(tenant, since)  # the finisher has written first
+            # In `known`, None marks a job that is listed and cannot run again. It needs no look.
             doubtful = (
                 (at, job_id)
                 for (_, job_id), at in own
                 if (since is None or at >= since) and known.get(job_id, began) is not None
             )
-            while chunk := sorted(islice(doubtful, _SORTED), reverse=True):
-                for start in range(0, len(chunk), _READ):
-                    read = (self._read_job(tenant, *each) for each in chunk[start : start + _READ])
+            while chunk := sorted(islice(doubtful, _MAX_SORTED_RECORDS), reverse=True):
+                for start in range(0, len(chunk), _MAX_READ_RECORDS):
+                    read = (
+                        self._read_job(tenant, *each)
+                        for each in chunk[start : start + _MAX_READ_RECORDS]
+                    )
                     new = [e for e in read if e and self._is_unwritten(e.line, known, since, began)]
                     yield _Batch(tenant, new)
             yield _Batch(tenant, [], began)
@@ -351,9 +361,14 @@ class HistoryWriter:
                 yield _Batch(tenant, [], began)  # its first job has ended meanwhile
 
     def _read_listed_jobs(self, tenant: str, since: datetime | None) -> dict[str, datetime | None]:
-        """Return the ids in the history, with the latest end of each job that can run again."""
+        """Return the ids of the jobs in the history.
+
+        Each has the time of its latest end if the job can run again, and else None.
+        """
         known: dict[str, datetime | None] = {}
-        for line in job_history.summaries_since(self._store, tenant, since and since - _SKEW):
+        for line in job_history.summaries_since(
+            self._store, tenant, since and since - _MAX_CLOCK_SKEW
+        ):
             before = known.get(line.job_id, line.time)
             known[line.job_id] = (
                 before and max(before, line.time) if line.state.repeatable else None
@@ -376,13 +391,14 @@ class HistoryWriter:
         since: datetime | None,
         began: datetime,
     ) -> bool:
+        """Return whether the scan that `began` must add this job, and claim a recent one."""
         if known.get(line.job_id) == line.time:
             return False
-        if since is not None and line.time < since - _SKEW and self._is_in_history(line):
+        if since is not None and line.time < since - _MAX_CLOCK_SKEW and self._is_in_history(line):
             return False  # stored long after its end: the store was away, or the bucket was copied
         with self._changed:
-            if line.time < began - _SKEW:
-                return (line.tenant, line.job_id, line.time) not in self._taken
+            if line.time < began - _MAX_CLOCK_SKEW:
+                return (line.tenant, line.job_id, line.time) not in self._claimed
             return self._claim_job(line)
 
     def _is_in_history(self, line: EndLine) -> bool:

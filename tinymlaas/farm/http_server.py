@@ -27,9 +27,9 @@ _IDLE_SECONDS = 620
 _REQUEST_SECONDS = 10.0  # for a request's headers, from their first byte
 _DRAIN_SECONDS = 20.0
 _DRAIN_POLL_SECONDS = 0.02
-_SEND_SECONDS = 20.0  # in which a client must read on
+_SEND_SECONDS = 20.0  # a client that reads nothing for so long is disconnected
 _REQUEST_BYTES = 64 << 10  # of headers that have not ended, with all of a domain's cookies
-_CONNECTIONS = 256  # without a request
+_CONNECTIONS = 256  # the most idle ones; beyond that the oldest is closed
 _SWITCH_SECONDS = 0.0002
 _USUAL_SWITCH_SECONDS = sys.getswitchinterval()
 _log = logging.getLogger(__name__)
@@ -58,6 +58,7 @@ class HttpServer:
             self._handle_asgi_request,
             interface="asgi3",
             loop="asyncio",
+            # A subclass for each server, so that each has its own table of idle connections.
             http=type("Connection", (_TimeoutConnection,), {"idle": {}}),
             ws="none",
             lifespan="off",

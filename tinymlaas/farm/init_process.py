@@ -42,4 +42,5 @@ def _reap_until_exit(child: int) -> None:
         pid, status = os.wait()
         if pid == child:
             code = os.waitstatus_to_exitcode(status)
+            # A negative code is a signal, which shells report as 128 plus its number.
             os._exit(code if code >= 0 else 128 - code)

@@ -33,7 +33,7 @@ from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 
-_BAD = (JobState.FAILED, JobState.QUARANTINED)
+_ERROR_STATES = (JobState.FAILED, JobState.QUARANTINED)
 _log = get_logger(__name__)
 
 
@@ -55,7 +55,7 @@ class JobLoggerAndTracer:
         self._requests = requests
         self._results = results
         self._jobs: dict[JobKey, _JobSpans] = {}
-        self._logged = ""  # the task whose end was logged last
+        self._last_logged_task = ""
 
     def on_planning_started(self, job: FarmJob) -> str | None:
         """Log that a job starts planning, and open its spans.
@@ -142,8 +142,8 @@ class JobLoggerAndTracer:
         reasons = {"reasons": end.reasons} if end.reasons else {}
         seconds = round(end.seconds, 3)
         # Thousands of jobs may wait for one task: its end is logged once.
-        log = _log.debug if end.task_id == self._logged else _log.info
-        self._logged = end.task_id
+        log = _log.debug if end.task_id == self._last_logged_task else _log.info
+        self._last_logged_task = end.task_id
         log("task ended", **names, **facts, seconds=seconds, **reasons, **_job_log_fields(job))
         known = self._jobs.get(job.key)
         if known is None or (span := known.works.pop(end.action, None)) is None:
@@ -178,7 +178,9 @@ class JobLoggerAndTracer:
     def on_finished(self, job: FarmJob, state: JobState) -> None:
         """Log that a job has ended, and end all of its spans."""
         _log.info("job ended", state=state.value, **_job_log_fields(job))
-        self._end_spans(job.key, state.value, f"the job is {state.value}" if state in _BAD else "")
+        self._end_spans(
+            job.key, state.value, f"the job is {state.value}" if state in _ERROR_STATES else ""
+        )
 
     def on_request_refused(self, job: FarmJob, reason: str) -> None:
         """Log that a job was refused for `reason`, and end all of its spans."""

@@ -10,7 +10,7 @@ from tinymlaas.broker.errors import BrokerUnavailable
 from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.observability.logs import get_logger
 
-_TELL_SECONDS = 300.0  # for a worker that is to stop; then the task goes back into its queue
+_CONFIRM_SECONDS = 300.0  # for a worker that is to stop; then the task goes back into its queue
 _LOOK_SECONDS = 1.0
 _log = get_logger(__name__)
 
@@ -32,7 +32,7 @@ class BrokerOutbox:
         """
         answers: queue.SimpleQueue[Exception | None] = queue.SimpleQueue()
         self._publisher.send_task_outcome(body, answers.put)
-        until = time.monotonic() + _TELL_SECONDS
+        until = time.monotonic() + _CONFIRM_SECONDS
         logged = False
         while not self._stopping() or time.monotonic() < until:
             try:
@@ -46,7 +46,7 @@ class BrokerOutbox:
             time.sleep(_LOOK_SECONDS)
             self._publisher.send_task_outcome(body, answers.put)
         raise BrokerUnavailable(
-            f"RabbitMQ did not confirm a task's result within {_TELL_SECONDS:g} s"
+            f"RabbitMQ did not confirm a task's result within {_CONFIRM_SECONDS:g} s"
         )
 
     def mention(self, body: bytes) -> None:

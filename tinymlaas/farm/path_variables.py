@@ -7,22 +7,22 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-_ONE = re.compile(
+_PATH_VARIABLES = re.compile(
     r"TINYMLAAS_(API_ACCESS|KEYRING|KEYS|POLICY|SIGNER|STORE|\w+_ROOT)|XDG_(CACHE|CONFIG)_HOME"
     r"|AWS_(CA_BUNDLE|(CONFIG|SHARED_CREDENTIALS|WEB_IDENTITY_TOKEN)_FILE)|SSL_CERT_FILE"
     r"|TINYMLAAS_\w+_FILE|AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY)_FILE|REQUESTS_CA_BUNDLE"
     r"|OTEL_EXPORTER_OTLP_(TRACES_)?(CERTIFICATE|CLIENT_CERTIFICATE|CLIENT_KEY)"
 )
-_SEVERAL = re.compile(r"TINYMLAAS_(BOARDS|COMPILERS|TOOLCHAIN)|SSL_CERT_DIR")
+_PATH_LIST_VARIABLES = re.compile(r"TINYMLAAS_(BOARDS|COMPILERS|TOOLCHAIN)|SSL_CERT_DIR")
 
 
 def with_absolute_paths(environment: Mapping[str, str]) -> dict[str, str]:
     """Return `environment` with its relative paths joined to the current folder."""
     found = dict(environment)
     for name, value in environment.items():
-        if _ONE.fullmatch(name):
+        if _PATH_VARIABLES.fullmatch(name):
             found[name] = _make_absolute(value)
-        elif _SEVERAL.fullmatch(name):
+        elif _PATH_LIST_VARIABLES.fullmatch(name):
             found[name] = os.pathsep.join(map(_make_absolute, value.split(os.pathsep)))
     return found
 

@@ -38,8 +38,8 @@ from tinymlaas.contract.text import decode
 from tinymlaas.scheduler.jobs.admission import Policy
 
 STANDARD = "standard"
-_TOTAL = 55_000  # the broker delivers more than that at once, so that the rest can be refused
-_CLASSES = 16  # each is the value of a metric's label
+_MAX_TOTAL = 55_000  # the broker delivers more than that at once, so that the rest can be refused
+_MAX_CLASSES = 16  # each is the value of a metric's label
 
 
 class _TenantClassConfig(Model):
@@ -50,7 +50,7 @@ class _TenantClassConfig(Model):
 
 class _PolicyFile(Model):
     waiting: Annotated[int, Field(ge=1, le=1_000_000)] = Policy.waiting
-    total: Annotated[int, Field(ge=1, le=_TOTAL)] = Policy.total
+    total: Annotated[int, Field(ge=1, le=_MAX_TOTAL)] = Policy.total
     order_bytes: Annotated[int, Field(ge=1024, le=1 << 20), SIZE] = Policy.order_bytes
     total_bytes: Annotated[int, Field(ge=1 << 20), SIZE] = Policy.total_bytes
     build_seconds: Annotated[float, Field(gt=0, le=7 * 24 * 3600), SECONDS] = Policy.build_seconds
@@ -62,7 +62,7 @@ class _PolicyFile(Model):
     monthly: MonthlyLimits = MonthlyLimits()
     classes: Annotated[
         dict[Annotated[str, Field(pattern=r"^[a-z][a-z0-9-]{0,31}$")], _TenantClassConfig],
-        Field(max_length=_CLASSES),
+        Field(max_length=_MAX_CLASSES),
     ] = {}
 
 

@@ -79,15 +79,16 @@ from tinymlaas.webhooks.queues import with_webhook_queues
 from tinymlaas.webhooks.registry import Registry
 from tinymlaas.workers.compilers import registry
 
-_LOOK_SECONDS = 0.5
+_POLL_SECONDS = 0.5
 _PROBE_SECONDS = 5.0
 _STALE_SECONDS = 30.0
 _TAKEOVER_SECONDS = 5.0  # from getting the lock until requests are read
 _KEYRING_SECONDS = 1.0
 _NO_KEYRING_SECONDS = 120.0  # a farm that is coming up writes it once all pools have their keys
+# The number of new objects after which the garbage collector runs.
 _YOUNG_OBJECTS = 20_000
-_PATIENCE_SECONDS = 10.0  # of the HTTP API with RabbitMQ
-_DOWNLOADS = 64  # by the HTTP API at a time
+_PATIENCE_SECONDS = 10.0  # for which the HTTP API waits for RabbitMQ
+_DOWNLOADS = 64  # that the HTTP API serves at a time
 _log = get_logger(__name__)
 
 
@@ -244,10 +245,12 @@ class _Scheduler:
         self._metrics.init_labels(pools, classes.class_names())
         self._metrics.set_board_pools(policy.boards)
         self._metrics.export_loop_age(self._seconds_since_last_loop)
-        self._open = False
+        self._is_running = False
         self._service: Service | None = None
         self._records: Records | None = None
-        self._line: BrokerLink | None = None
+        self._broker_link: BrokerLink | None = None
+        # The pages are served before the farm's services answer. So their callbacks read attributes
+        # that are set only further down.
         access = environment.status
         api = Api(
             environment.api,
@@ -265,7 +268,7 @@ class _Scheduler:
             OFF,
             self._metrics.count_page_view,
             api,
-            lambda: backlog_response(self._line.asking if self._line else None),
+            lambda: backlog_response(self._broker_link.asking if self._broker_link else None),
             app=files.serve_app_file,
             prefix=environment.http_prefix,
         )
@@ -328,12 +331,12 @@ class _Scheduler:
             purge_pool=sender.purge,
         )
         self._service = Service(core, ports, name=own_name)
-        self._line = BrokerLink(
+        self._broker_link = BrokerLink(
             amqp, names, self._publisher.publish, lambda: self._publisher.is_ready
         )
         if site is not None:
             self._records = Records(services.store)
-            site.set_status_client(self._line.asking)
+            site.set_status_client(self._broker_link.asking)
         self._farm = RemoteFarm(environment.farm, _PATIENCE_SECONDS, services.store)
         self._webhooks = self._start_http_api(api, environment, services, store)
         self._redeclaring = TopologyDeclarer(
@@ -423,10 +426,10 @@ class _Scheduler:
         loop = threading.Thread(target=self._service.run, name="scheduler", daemon=True)
         loop.start()
         threading.Thread(target=self._history.run, name="history", daemon=True).start()
-        self._open = True
+        self._is_running = True
         state = ""
         probe_at = 0.0
-        while not self._stop.wait(_LOOK_SECONDS) and loop.is_alive():
+        while not self._stop.wait(_POLL_SECONDS) and loop.is_alive():
             self._redeclaring.redeclare_if_needed()
             self._step_back_if_unwell()
             if time.monotonic() >= probe_at:
@@ -444,8 +447,8 @@ class _Scheduler:
         self._history.close()
         self._service.stop()
         loop.join()
-        if self._line is not None:
-            self._line.close()
+        if self._broker_link is not None:
+            self._broker_link.close()
         self._farm.connection.close()
         self._peers.close()
         self._finishers.close()
@@ -497,14 +500,14 @@ class _Scheduler:
 
     def _check_liveness(self) -> Health:
         """Answer the liveness probe. It fails only if the main loop is stuck, not for an outage."""
-        if self._service is None or not self._open:
+        if self._service is None or not self._is_running:
             return Health(True, "starting")
         age = self._seconds_since_last_loop()
         return Health(age < _STALE_SECONDS, f"the main loop last ran {age:.1f} s ago")
 
     def _seconds_since_last_loop(self) -> float:
         """Return the seconds since the loop's last turn; 0 before the first."""
-        if self._service is None or not self._open:
+        if self._service is None or not self._is_running:
             return 0.0
         return self._clock.seconds() - self._service.last_turn
 

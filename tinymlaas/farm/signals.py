@@ -34,11 +34,11 @@ class Stop:
         The second signal calls `hurry` on a thread of its own, to end what the main thread waits
         for. Without `hurry` the second signal kills.
         """
-        self._asked = False
+        self._is_requested = False
         self._hurry = hurry
         # Pipes, since a handler must not take a lock that the interrupted thread may hold.
-        self._first = os.pipe()
-        self._second = os.pipe()
+        self._first_signal = os.pipe()
+        self._second_signal = os.pipe()
         self._signals = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
         for number in self._signals:
             if signal.getsignal(number) is not signal.SIG_IGN:
@@ -49,23 +49,24 @@ class Stop:
     @property
     def stop_requested(self) -> bool:
         """Whether a stop was requested."""
-        return self._asked
+        return self._is_requested
 
     def wait(self, seconds: float) -> bool:
         """Wait up to `seconds`; return whether a stop was requested."""
-        select.select([self._first[0]], [], [], seconds)
-        return self._asked
+        select.select([self._first_signal[0]], [], [], seconds)
+        return self._is_requested
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
-        last = self._asked or self._hurry is None
+        # After the last signal that is handled here, the default action returns, which kills.
+        last = self._is_requested or self._hurry is None
         for each in self._signals if last else ():
             signal.signal(each, signal.SIG_DFL)
-        pipe = self._second if self._asked else self._first
-        self._asked = True
+        pipe = self._second_signal if self._is_requested else self._first_signal
+        self._is_requested = True
         os.write(pipe[1], b"!")
 
     def _await_second_signal(self) -> None:
-        os.read(self._second[0], 1)
+        os.read(self._second_signal[0], 1)
         if self._hurry is not None:
             self._hurry()
 

@@ -12,8 +12,8 @@ class StallDetector:
     def __init__(self, seconds: float = SECONDS) -> None:
         """Report a stall after `seconds`."""
         self._seconds = seconds
-        self._looked: float | None = None
-        self._good_since: float | None = None
+        self._checked_at: float | None = None
+        self._ready_since: float | None = None
         self.is_stuck = False
 
     def is_stalled(self, now: float, ready: bool, turned_at: float) -> bool:
@@ -21,12 +21,12 @@ class StallDetector:
 
         Call every second.
         """
-        away = self._looked is None or now - self._looked > _AWAY_SECONDS
-        self._looked = now
-        if not ready or away:
-            self._good_since = None
-        if ready and self._good_since is None:
-            self._good_since = now
-        since = self._good_since
+        was_suspended = self._checked_at is None or now - self._checked_at > _AWAY_SECONDS
+        self._checked_at = now
+        if not ready or was_suspended:
+            self._ready_since = None
+        if ready and self._ready_since is None:
+            self._ready_since = now
+        since = self._ready_since
         self.is_stuck = since is not None and now - max(since, turned_at) > self._seconds
         return self.is_stuck

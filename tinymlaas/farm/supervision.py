@@ -10,8 +10,8 @@ from typing import Protocol
 from tinymlaas.broker.connection import reconnect_delays
 from tinymlaas.contract.errors import TinymlaasError
 
-_LOOK_SECONDS = 0.2
-_STABLE_SECONDS = 3.0  # after this time it is restarted without a long pause
+_POLL_SECONDS = 0.2
+_STABLE_SECONDS = 3.0  # a process that has run so long is restarted without a long pause
 _MAX_PAUSE_SECONDS = 10.0
 
 Say = Callable[[str], None]
@@ -45,7 +45,7 @@ class Supervisor:
 
     def __init__(self, what: SupervisedProcess, say: Say) -> None:
         """Watch the running process `what` on a new thread, reporting each restart to `say`."""
-        self._what = what
+        self._process = what
         self._say = say
         self._released = threading.Event()
         self._began = time.monotonic()
@@ -58,21 +58,21 @@ class Supervisor:
         self._thread.join()
 
     def _keep_up(self) -> None:
-        wait = reconnect_delays(first=_LOOK_SECONDS, longest=_MAX_PAUSE_SECONDS)
-        while not self._released.wait(_LOOK_SECONDS):
-            if self._what.running:
-                self._what.rotate_log()
+        pauses = reconnect_delays(first=_POLL_SECONDS, longest=_MAX_PAUSE_SECONDS)
+        while not self._released.wait(_POLL_SECONDS):
+            if self._process.running:
+                self._process.rotate_log()
                 continue
             if time.monotonic() - self._began > _STABLE_SECONDS:
-                wait = reconnect_delays(first=_LOOK_SECONDS, longest=_MAX_PAUSE_SECONDS)
-            self._say(f"{self._what.name} {self._what.describe_exit()}; starting it again")
-            if self._released.wait(next(wait)):
+                pauses = reconnect_delays(first=_POLL_SECONDS, longest=_MAX_PAUSE_SECONDS)
+            self._say(f"{self._process.name} {self._process.describe_exit()}; starting it again")
+            if self._released.wait(next(pauses)):
                 return
             self._start()
 
     def _start(self) -> None:
         self._began = time.monotonic()
         try:
-            self._what.start()
+            self._process.start()
         except TinymlaasError as error:
-            self._say(f"{self._what.name}: {error}")
+            self._say(f"{self._process.name}: {error}")

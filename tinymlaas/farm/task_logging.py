@@ -44,7 +44,7 @@ STAGES = {
     "packing": "pack",
     "running labelled samples": "judge",
 }
-_STORE = {"get": "fetch", "put": "store", "put_if_absent": "store"}
+_SPAN_OF_STORE_REQUEST = {"get": "fetch", "put": "store", "put_if_absent": "store"}
 _log = get_logger(__name__)
 
 
@@ -69,18 +69,20 @@ class TaskTracer:
             | message_attrs("process", self._queue, message.id),
         )
         sent_in = SpanRef(message.traceparent) if message.traceparent else None
-        here = reference_to(self._task) or sent_in
+        context = reference_to(self._task) or sent_in
         names = {"task_id": message.data.task_id, "action": message.data.action}
-        one = _TracedTask(self._tracing, self._task, here, self._exchange)
-        with bind({**names, **(here.ids if here else {}), **_trace_fields(message, self._task)}):
+        traced = _TracedTask(self._tracing, self._task, context, self._exchange)
+        with bind(
+            {**names, **(context.ids if context else {}), **_trace_fields(message, self._task)}
+        ):
             _log.info("task begun", work=logged_name(message.data.work), attempt=deliveries)
             try:
-                yield one
+                yield traced
             except Exception as error:
-                one.finish(f"{type(error).__name__}: its result could not be reported")
+                traced.finish(f"{type(error).__name__}: its result could not be reported")
                 raise
             else:
-                one.finish("")
+                traced.finish("")
             finally:
                 self._task = INVALID_SPAN
 
@@ -93,7 +95,7 @@ class TaskTracer:
             case EventKind.STAGE:
                 name = STAGES.get(note.name, note.name)
             case EventKind.STORE:
-                name = _STORE.get(note.name, "")
+                name = _SPAN_OF_STORE_REQUEST.get(note.name, "")
             case EventKind.SIGNATURE:
                 name = "sign"
             case EventKind.STOP:
@@ -111,7 +113,7 @@ class _TracedTask:
     def __init__(self, tracing: Tracing, task: Span, here: SpanRef | None, exchange: str) -> None:
         self._tracing = tracing
         self._task = task
-        self._here = here
+        self._context = here
         self._exchange = exchange
         self._publish: Span = INVALID_SPAN
         self._end: TaskEnd | None = None
@@ -120,7 +122,7 @@ class _TracedTask:
     @property
     def traceparent(self) -> str | None:
         """The W3C trace context of the running task, or None if it has none."""
-        return self._here.traceparent if self._here else None
+        return self._context.traceparent if self._context else None
 
     def start_publish_span(self, end: TaskEnd) -> str | None:
         """Open the span for publishing a task's result, and return the trace context to send."""
@@ -132,7 +134,7 @@ class _TracedTask:
             kind=SpanKind.PRODUCER,
             facts=message_attrs("send", self._exchange, f"{end.task_id}-end"),
         )
-        published = reference_to(self._publish) or self._here
+        published = reference_to(self._publish) or self._context
         return published.traceparent if published else None
 
     def finish(self, error: str) -> None:

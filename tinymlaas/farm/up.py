@@ -75,8 +75,7 @@ _MAX_WORKERS = 64
 _DEFAULT_WORKERS = {PREPARE_POOL: 2}  # so that one is left for new models while one trains
 TOKEN_FILE = "status-token"  # noqa: S105 - a file's name
 _TOKEN_BYTES = 24
-# The variables that a client needs.
-_CLIENTS = (
+_CLIENT_VARIABLES = (
     settings.AMQP_VARIABLE,
     settings.ENDPOINT_VARIABLE,
     settings.BUCKET_VARIABLE,
@@ -320,10 +319,13 @@ def _load_or_create_token(path: Path) -> str:
 
 @dataclass
 class _Farm:
+    """The child processes of `farm up`, which it starts, supervises and drains."""
+
     wanted: FarmSpec
     environment: dict[str, str]
     private: PrivateServers | None
     say: Say
+    # The variable with the status page's token, if this farm has made one.
     opened: Mapping[str, str] = field(default_factory=dict)
     scheduler: FarmMember = field(init=False)
     workers: list[FarmMember] = field(init=False)
@@ -468,6 +470,7 @@ class _Farm:
                 # As for lack of a right or a port; the farm compiles without it.
                 self.say(f"{server.name} is left out: it {server.describe_exit()}")
                 self.device_servers.remove(server)
+                # Its name is "devices" and the tenant.
                 del self._device_ports[server.name.split()[-1]]
             waiting = [each for each in waiting if each in self.members]
             needed = [each for each in waiting if each not in self.device_servers]
@@ -519,7 +522,7 @@ def _temporary_env_file(
     It is written atomically, and only its owner can read it. Beside it goes one that leaves AWS's
     variables alone, for a client that also uses a bucket of its own.
     """
-    values = {name: environment[name] for name in _CLIENTS if name in environment}
+    values = {name: environment[name] for name in _CLIENT_VARIABLES if name in environment}
     values.setdefault(settings.PREFIX_VARIABLE, "")
     for name in (*STORE_SECRETS, s3_options.REGION_VARIABLE):  # empty, they undo an earlier file
         values[name] = environment.get(name, "")

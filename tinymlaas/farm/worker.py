@@ -110,6 +110,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         configure(environment.log, {"service": WORKER_SERVICE, **process}, with_secrets(os.environ))
         for remark in remarks:
             _log.warning(remark)
+        # The signal handler is needed before the worker exists, and finds it in this list later.
         worker: list[WorkerProcess] = []
         stop = Stop(lambda: worker[0].announce_stop_and_die() if worker else kill_own_process())
         try:
@@ -198,7 +199,9 @@ class _CompilingWorker(WorkerProcess):
                         f"{self._pool_name}, so work may be repeated: {step}"
                     )
                 self._has_checked_key = True
-        return _opener(self._pool_name, self._environment, self._socket, services.store)
+        return _create_tools_factory(
+            self._pool_name, self._environment, self._socket, services.store
+        )
 
     def _do_maintenance(self, *, heartbeat: bool) -> None:
         assert self._worker is not None  # noqa: S101 - made by __init__
@@ -323,7 +326,7 @@ def _open_signer(pool: str, environment: Environment) -> tuple[SignerProcess | N
     return None, socket
 
 
-def _opener(
+def _create_tools_factory(
     pool: str, environment: Environment, signer: Path | None, store: S3Store
 ) -> ToolsFactory:
     compiler = None if pool == PREPARE_POOL else pool

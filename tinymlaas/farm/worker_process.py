@@ -50,11 +50,11 @@ from tinymlaas.workers.tasks.pool_worker import BaseWorker, HeartbeatTiming, Out
 if TYPE_CHECKING:
     from dramatiq.worker import Worker
 
-_HELLO_SECONDS = 5.0
+_HEARTBEAT_SECONDS = 5.0
 _TURN_SECONDS = 1.0
 _READY_SECONDS = 15.0
 _STALE_SECONDS = 30.0
-LIMITS = HeartbeatTiming(heartbeat_seconds=_HELLO_SECONDS)
+LIMITS = HeartbeatTiming(heartbeat_seconds=_HEARTBEAT_SECONDS)
 _log = get_logger(__name__)
 
 
@@ -72,10 +72,11 @@ class WorkerProcess(ABC):
         self._environment = environment
         self._pool_name = pool
         self._stop = stop
-        self._turn = time.monotonic()
+        self._last_turn = time.monotonic()
         self._stall_detector = StallDetector()
         self._worker: BaseWorker | None = None
-        self._taking: tuple[QuorumBroker, Worker] | None = None
+        # dramatiq's broker and worker, while tasks are taken from the pool's queue.
+        self._consuming: tuple[QuorumBroker, Worker] | None = None
         self._paused = False
         self._idle = True
         self._checks = SelfChecks()
@@ -98,7 +99,7 @@ class WorkerProcess(ABC):
         stop = self._stop
         farm = environment.farm
         services = open_services(farm, worker_topology(pool, Names(farm.prefix)), stop)
-        self._turn = time.monotonic()  # opening the services may have taken long
+        self._last_turn = time.monotonic()  # opening the services may have taken long
         name = self._name = worker_name(pool)
         add_process_fields(worker=name)
         self._store = ObservedStore(services.store, self._metrics.record_store_request)
@@ -175,18 +176,19 @@ class WorkerProcess(ABC):
         heartbeat_at = time.monotonic()
         epoch = self._kills.epoch
         while not self._stop.wait(_TURN_SECONDS):
-            self._turn = time.monotonic()
+            self._last_turn = time.monotonic()
             self._redeclaring.redeclare_if_needed()
             self._worker.on_broker_checked(
-                self._turn, is_connected=self._process_health.reaches_broker
+                self._last_turn, is_connected=self._process_health.reaches_broker
             )
+            # The connection was made anew. The old epoch is read before the new one is assigned.
             if epoch != (epoch := self._kills.epoch):
                 self._worker.forget_roll_call()
-            heartbeat = self._turn - heartbeat_at >= _HELLO_SECONDS
+            heartbeat = self._last_turn - heartbeat_at >= _HEARTBEAT_SECONDS
             self._do_maintenance(heartbeat=heartbeat)
             self._metrics.export_faults((self._pool_name, each) for each in self._checks.faults())
             if self._take_tasks_if_able() or heartbeat:
-                heartbeat_at = self._turn
+                heartbeat_at = self._last_turn
                 self._worker.send_heartbeat()
             if self._idle and (reason := self._restart_reason(self._worker)):
                 self._worker.announce_leaving()
@@ -200,16 +202,16 @@ class WorkerProcess(ABC):
         Return True if consuming was started or stopped.
         """
         hindrance = self._find_hindrance()
-        if self._taking is not None and self._idle and (hindrance or self._paused):
+        if self._consuming is not None and self._idle and (hindrance or self._paused):
             _log.warning("taking no tasks", reason=hindrance)
             self._stop_consuming()
             return True
-        if self._taking is None and hindrance is None:
+        if self._consuming is None and hindrance is None:
             broker = QuorumBroker(self._environment.farm.amqp_url, self._name, limited=True)
             make_actor(broker, self._queue, self._run_task)
-            self._taking = (broker, make_worker(broker, self._queue))
+            self._consuming = (broker, make_worker(broker, self._queue))
             self._paused = False
-            self._taking[1].start()
+            self._consuming[1].start()
             _log.info("ready for tasks")
             return True
         return False
@@ -219,18 +221,18 @@ class WorkerProcess(ABC):
 
         A task that was fetched but not started goes to another worker.
         """
-        if self._taking is not None:
-            broker, consumer = self._taking
-            stop_gracefully(consumer, self._heartbeat_while_draining, _HELLO_SECONDS)
+        if self._consuming is not None:
+            broker, consumer = self._consuming
+            stop_gracefully(consumer, self._heartbeat_while_draining, _HEARTBEAT_SECONDS)
             broker.close()
-            self._taking = None
+            self._consuming = None
 
     def _restart_reason(self, worker: BaseWorker) -> str | None:
         """Return why this worker has to be restarted, or None."""
         if worker.outdated:
             return "the compiler has changed since this worker started"
         now = time.monotonic()
-        turned = self._taking[0].last_consumer_loop_time() if self._taking else now
+        turned = self._consuming[0].last_consumer_loop_time() if self._consuming else now
         if self._stall_detector.is_stalled(now, self._publisher.is_ready, turned):
             return "RabbitMQ does not answer the request for tasks"
         return None
@@ -282,8 +284,9 @@ class WorkerProcess(ABC):
             while not (self._stop.stop_requested or self._publisher.await_ready(_TURN_SECONDS)):
                 pass  # take no task whose result could not be sent
         finally:
-            if self._find_hindrance() is not None and self._taking is not None:
-                stop_consuming(self._taking[1])  # the main loop would be too late for the next task
+            if self._find_hindrance() is not None and self._consuming is not None:
+                # The main loop would be too late for the next task.
+                stop_consuming(self._consuming[1])
                 self._paused = True
             self._idle = True
         self._record_task_metrics(end)
@@ -314,7 +317,7 @@ class WorkerProcess(ABC):
     def _seconds_since_last_loop(self) -> float:
         """Return the seconds since the loop's last turn; 0 while it does not run."""
         turns = self._worker is not None and not self._stop.stop_requested
-        return time.monotonic() - self._turn if turns else 0.0
+        return time.monotonic() - self._last_turn if turns else 0.0
 
     def _check_readiness(self) -> Health:
         if self._worker is None:
@@ -323,7 +326,7 @@ class WorkerProcess(ABC):
             return Health(False, "draining")
         if (reason := self._process_health.why_unready()) is not None:
             return Health(False, reason)
-        if (taking := self._taking) is not None and taking[0].nodes.failure is not None:
+        if (taking := self._consuming) is not None and taking[0].nodes.failure is not None:
             return Health(False, "no connection to RabbitMQ for tasks")
         awaited = self._worker.describe_store_outage()
         waits = [each for each in (awaited, self._reason_to_pause()) if each]

@@ -24,8 +24,8 @@ HIDDEN = "***"
 
 _MAX_CHARS = 2048  # characters of one value
 _MARGIN = 512  # so that a cut leaves no half of a secret
-_TRACE = 16 * 1024  # characters of a traceback, from its end, where the error is
-_SHORT = 128
+_MAX_TRACEBACK_CHARS = 16 * 1024  # the end is kept, where the error is
+_MAX_CACHED_CHARS = 128
 _MAX_DEPTH = 6
 _MIN_SECRET_LENGTH = 6  # characters; a shorter one would match harmless words
 _LONG_SECRET = 16  # characters; from that length on it is hidden within a word as well
@@ -55,9 +55,9 @@ _SECRETS = (
         HIDDEN,
     ),
 )
-_BARE = re.compile(r"[\w./:@+*,-]+", re.ASCII)
-_FIRST = ("timestamp", "level", "event", "logger", "service", "process", "pool")
-_SHOWN_BEFORE = frozenset({*_FIRST, "exception", "host"})
+_NEEDS_NO_QUOTES = re.compile(r"[\w./:@+*,-]+", re.ASCII)
+_LEADING_FIELDS = ("timestamp", "level", "event", "logger", "service", "process", "pool")
+_NOT_SHOWN_AS_FIELDS = frozenset({*_LEADING_FIELDS, "exception", "host"})
 
 
 class Redactor:
@@ -68,16 +68,20 @@ class Redactor:
         known = {form for each in secrets for form in (each, quote(each, ""), unquote(each))}
         longest = sorted((s for s in known if len(s) >= _MIN_SECRET_LENGTH), key=len, reverse=True)
         # Most short texts come again: names of fields, processes, tenants, actions.
-        self._short = functools.lru_cache(maxsize=4096)(self._redact_and_truncate)
+        self._redact_cached = functools.lru_cache(maxsize=4096)(self._redact_and_truncate)
         self._known = re.compile("|".join(map(_secret_pattern, longest))) if longest else None
 
     def redact_text(self, text: str) -> str:
         """Return `text` without secrets, shortened if it is long."""
-        return self._redact_and_truncate(text) if len(text) > _SHORT else self._short(text)
+        return (
+            self._redact_and_truncate(text)
+            if len(text) > _MAX_CACHED_CHARS
+            else self._redact_cached(text)
+        )
 
     def redact_traceback(self, text: str) -> str:
         """Return a traceback without secrets, or the end of a long one."""
-        return self._mask_secrets(text[-8 * _TRACE :])[-_TRACE:]
+        return self._mask_secrets(text[-8 * _MAX_TRACEBACK_CHARS :])[-_MAX_TRACEBACK_CHARS:]
 
     def _redact_and_truncate(self, text: str) -> str:
         size = len(text)
@@ -148,17 +152,18 @@ def find_secrets(environment: Mapping[str, str]) -> list[str]:
 
 def as_json(event: Mapping[str, object]) -> str:
     """Format a log event as one line of ASCII JSON, so that no value can break the line."""
-    first = {name: event[name] for name in _FIRST if event.get(name) is not None}
+    first = {name: event[name] for name in _LEADING_FIELDS if event.get(name) is not None}
     return json.dumps(first | {k: v for k, v in event.items() if k not in first})
 
 
 def as_text(event: Mapping[str, object]) -> str:
     """Format a log event as a line of text, followed by its indented traceback if it has one."""
+    # Only the time of day, as HH:MM:SS.
     at = str(event.get("timestamp", ""))[11:19]
     level = str(event.get("level", "info")).upper()
     text = str(event.get("event", ""))
     text = _quote(text) if "=" in text else _escape(text)  # it must not look like a field
-    rest = (f"{_escape(k)}={_quote(v)}" for k, v in event.items() if k not in _SHOWN_BEFORE)
+    rest = (f"{_escape(k)}={_quote(v)}" for k, v in event.items() if k not in _NOT_SHOWN_AS_FIELDS)
     line = " ".join([f"{at}Z", str(event.get("process", "")), level, text, *rest])
     trace = str(event.get("exception") or "")
     return "\n".join([line, *(f"  | {_escape(each)}" for each in trace.splitlines())])
@@ -177,7 +182,7 @@ def _escape(text: str) -> str:
 
 def _quote(value: object) -> str:
     text = value if isinstance(value, str) else json.dumps(value)
-    if not isinstance(value, str) or _BARE.fullmatch(text):
+    if not isinstance(value, str) or _NEEDS_NO_QUOTES.fullmatch(text):
         return text
     return '"' + _escape(text.replace("\\", "\\\\").replace('"', '\\"')) + '"'
 

@@ -29,10 +29,11 @@ _DROPPED = ("dramatiq.worker.ConsumerThread",)
 # They log pages about a lost connection, which this project logs in a line.
 _MUTED = ("pika", "opentelemetry")
 _QUIET = ("boto3", "botocore", "dramatiq", "requests", "urllib3")
-_FRAMES = 40
+_MAX_FRAMES = 40
 
-_FIELDS = "tinymlaas_fields"  # in one attribute, as a field may be called like one of a record
-_OF_A_RECORD = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime"})
+# All our fields go into this one attribute of a log record, so that none clashes with its own.
+_FIELDS = "tinymlaas_fields"
+_STANDARD_ATTRIBUTES = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime"})
 
 
 @dataclass(frozen=True)
@@ -80,7 +81,8 @@ def configure(
     handler.setFormatter(_Formatter(style.form, cleaner))
     handler.addFilter(lambda record: not record.name.startswith(_DROPPED))
     logging.basicConfig(level=style.level, handlers=[handler], force=True)
-    # No line has these; Python's Logging HOWTO, "Optimization", says how to save finding them.
+    # No line shows the caller, thread or process, so they are not looked up. See Python's Logging
+    # HOWTO, "Optimization".
     logging._srcfile = None
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging.captureWarnings(capture=True)
@@ -126,7 +128,9 @@ class _Formatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Format a log record. This runs on the logging thread, so it sees that thread's fields."""
-        event = {name: value for name, value in vars(record).items() if name not in _OF_A_RECORD}
+        event = {
+            name: value for name, value in vars(record).items() if name not in _STANDARD_ATTRIBUTES
+        }
         event |= event.pop(_FIELDS, {})
         for name, value in log_context.current_fields().items():
             event.setdefault(name, value)
@@ -144,7 +148,7 @@ def _traceback_processor(form: str) -> Any:
     if form == CONSOLE:
         return structlog.processors.format_exc_info
     frames = structlog.tracebacks.ExceptionDictTransformer(
-        show_locals=False, max_frames=_FRAMES, use_rich=False
+        show_locals=False, max_frames=_MAX_FRAMES, use_rich=False
     )
     return structlog.processors.ExceptionRenderer(frames)
 

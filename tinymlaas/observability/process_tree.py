@@ -12,6 +12,7 @@ _TRIES = 5
 def list_tree_pids(root: int) -> list[int]:
     """Return the process ids of `root` and all its descendants."""
     found = [root]
+    # The loop goes on to the children that it appends.
     for pid in found:
         with contextlib.suppress(OSError):  # it has ended
             for thread in Path(f"/proc/{pid}/task").iterdir():

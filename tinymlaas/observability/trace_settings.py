@@ -16,9 +16,15 @@ _COMPRESSIONS = ("OTEL_EXPORTER_OTLP_TRACES_COMPRESSION", "OTEL_EXPORTER_OTLP_CO
 _QUEUE = "OTEL_BSP_MAX_QUEUE_SIZE"
 _BATCH = "OTEL_BSP_MAX_EXPORT_BATCH_SIZE"
 _COUNTS = (_QUEUE, _BATCH, "OTEL_BSP_SCHEDULE_DELAY", "OTEL_BSP_EXPORT_TIMEOUT")
-_USUAL = {_QUEUE: 2048, _BATCH: 512}
-_RATIOS = ("traceidratio", "parentbased_traceidratio")
-_SAMPLERS = ("always_on", "always_off", "parentbased_always_on", "parentbased_always_off", *_RATIOS)
+_DEFAULT_SIZES = {_QUEUE: 2048, _BATCH: 512}
+_RATIO_SAMPLERS = ("traceidratio", "parentbased_traceidratio")
+_SAMPLERS = (
+    "always_on",
+    "always_off",
+    "parentbased_always_on",
+    "parentbased_always_off",
+    *_RATIO_SAMPLERS,
+)
 
 
 def traces_wanted(environment: Mapping[str, str]) -> bool:
@@ -31,6 +37,7 @@ def traces_wanted(environment: Mapping[str, str]) -> bool:
     """
 
     def value_of(*names: str) -> tuple[str, str]:
+        """Return the name and the value of the first of these variables that is set."""
         found = ((name, environment.get(name, "").strip()) for name in names)
         return next(((name, text) for name, text in found if text), (names[-1], ""))
 
@@ -40,16 +47,16 @@ def traces_wanted(environment: Mapping[str, str]) -> bool:
         return False
     sampler = value_of("OTEL_TRACES_SAMPLER")
     samplers = "|".join(_SAMPLERS)
-    squeezed = "none|gzip|deflate"
+    compressions = "none|gzip|deflate"
     wrong = [
         *_validate(value_of("OTEL_TRACES_EXPORTER"), "otlp", "otlp or none"),
         *_validate(value_of(*_PROTOCOLS), "http/protobuf", "http/protobuf"),
         *_validate(value_of(*_TIMEOUTS), r"[0-9]{1,9}", "whole milliseconds"),
-        *_validate(value_of(*_COMPRESSIONS), squeezed, squeezed.replace("|", ", ")),
+        *_validate(value_of(*_COMPRESSIONS), compressions, compressions.replace("|", ", ")),
         *_validate(sampler, samplers, f"one of {', '.join(_SAMPLERS)}"),
         *_batch_setting_errors([value_of(name) for name in _COUNTS]),
     ]
-    if sampler[1].lower() in _RATIOS:
+    if sampler[1].lower() in _RATIO_SAMPLERS:
         ratio = value_of("OTEL_TRACES_SAMPLER_ARG")
         wrong += _validate(ratio, r"0(\.[0-9]+)?|1(\.0+)?", "a ratio from 0 to 1")
     name, address = value_of(*ENDPOINTS)
@@ -90,7 +97,7 @@ def _batch_setting_errors(variables: Sequence[tuple[str, str]]) -> list[str]:
     ]
     if not wrong:
         found = {name: int(text) for name, text in variables if text}
-        queue, batch = (found.get(name, _USUAL[name]) for name in (_QUEUE, _BATCH))
+        queue, batch = (found.get(name, _DEFAULT_SIZES[name]) for name in (_QUEUE, _BATCH))
         if batch > queue:
             wrong.append(f"{_BATCH} ({batch}) must be {_QUEUE} ({queue}) or less")
     return wrong

@@ -42,6 +42,7 @@ def find_disabling_variable() -> str | None:
         UsageError: a variable is malformed.
     """
     names = (sandbox_choice.VARIABLE, UNSAFE_VARIABLE)
+    # A list, so that a malformed second variable is refused even if the first is on.
     return next(iter([name for name in names if _is_on(name, os.environ)]), None)
 
 

@@ -38,14 +38,14 @@ from tinymlaas.webhooks.registry import RegisteredWebhook, Registry
 from tinymlaas.webhooks.sending import Answer, post, signed_headers
 
 # Each tenant has its own threads and a share of the prefetch, so a slow server delays nobody else.
-_AT_ONCE = 4
-_HELD = 128
+_THREADS_PER_TENANT = 4
+_MAX_HELD_PER_TENANT = 128
 _PREFETCH = 8192
 _EVENTS_PREFETCH = 64
-_CROWDED_SECONDS = 60
+_CROWDED_SECONDS = 60  # an attempt is postponed so long if its tenant holds too many
 _FRESH_SECONDS = 1.0  # for so long after its deletion a webhook may still be called
 _CONFIRM_SECONDS = 30.0
-_AWAY_SECONDS = 5.0
+_OUTAGE_PAUSE_SECONDS = 5.0
 _log = get_logger(__name__)
 
 
@@ -87,6 +87,7 @@ class Dispatcher:
         self._guard = threading.Lock()
         self._senders: dict[str, ThreadPoolExecutor] = {}
         self._held: Counter[str] = Counter()
+        # Each tenant's enabled webhooks, with the time at which they were read.
         self._known: dict[str, tuple[float, list[RegisteredWebhook]]] = {}
 
     def open(self) -> None:
@@ -124,7 +125,7 @@ class Dispatcher:
                         "webhooks are waiting for RabbitMQ or the store", reasons=error.reasons
                     )
                 logged = True
-                self._closed.wait(_AWAY_SECONDS)
+                self._closed.wait(_OUTAGE_PAUSE_SECONDS)
             except (wire.MalformedMessage, ValidationError) as error:
                 _log.warning(
                     "a malformed message was skipped; no webhook is sent", reason=str(error)[:300]
@@ -161,10 +162,12 @@ class Dispatcher:
         with self._guard:
             if self._closed.is_set():
                 return
-            if self._held[tenant] < _HELD:
+            if self._held[tenant] < _MAX_HELD_PER_TENANT:
                 self._held[tenant] += 1
                 if tenant not in self._senders:
-                    self._senders[tenant] = ThreadPoolExecutor(_AT_ONCE, f"webhooks-{tenant}")
+                    self._senders[tenant] = ThreadPoolExecutor(
+                        _THREADS_PER_TENANT, f"webhooks-{tenant}"
+                    )
                 self._senders[tenant].submit(send)
                 return
         self._postpone(delivery, attempt, _CROWDED_SECONDS)

@@ -11,9 +11,9 @@ from tinymlaas.contract.results.report import name_of
 from tinymlaas.contract.webhooks import ROLLOUT_END, EndedJob, WebhookEvent, WebhookType
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, loads, parse
 
-# of reasons and notes; a body should stay under 20 kB
-_LINES = 8
-_CHARACTERS = 400
+# A job's reasons and its notes are each cut to this, so that a body stays under 20 kB.
+_MAX_LINES = 8
+_MAX_LINE_CHARS = 400
 _MAX_TENANT_EVENT_BYTES = 1 << 18  # device servers are the tenants' own
 
 
@@ -57,4 +57,4 @@ def _job_payload(ended: JobEnded) -> EndedJob:
 
 
 def _truncate_lines(lines: Sequence[str]) -> tuple[str, ...]:
-    return tuple(each[:_CHARACTERS] for each in lines[:_LINES])
+    return tuple(each[:_MAX_LINE_CHARS] for each in lines[:_MAX_LINES])

@@ -20,7 +20,7 @@ from tinymlaas.webhooks.deliveries import DeliveryLog
 from tinymlaas.webhooks.hosts import AllowedHosts
 from tinymlaas.webhooks.sending import SECRET_PREFIX, Answer
 
-MAX_PER_TENANT = 10  # of a tenant
+MAX_PER_TENANT = 10
 MAX_RETIRING = 10  # secrets of a webhook, each of which adds a signature to every request
 _SECRET_BYTES = 32
 _KEPT_ROTATIONS = 8  # so that whoever has just listed the latest can still read it
@@ -87,9 +87,9 @@ class Registry:
 
     def list_for_tenant(self, tenant: str) -> list[RegisteredWebhook]:
         """Return the tenant's webhooks, the oldest first."""
-        there = {each.key for each in self._store.list(f"{WEBHOOKS}{tenant}/")}
-        ids = (key.path.split("/")[-2] for key in there if key.path.endswith("/webhook.json"))
-        found = (self._read(tenant, each, there) for each in ids)
+        stored_keys = {each.key for each in self._store.list(f"{WEBHOOKS}{tenant}/")}
+        ids = (key.path.split("/")[-2] for key in stored_keys if key.path.endswith("/webhook.json"))
+        found = (self._read(tenant, each, stored_keys) for each in ids)
         return sorted(filter(None, found), key=lambda each: each.created)
 
     def exists(self, tenant: str, webhook_id: str) -> bool:
@@ -105,8 +105,8 @@ class Registry:
             TooManySecrets: too many earlier secrets would still sign.
         """
         while _is_id(webhook_id):
-            there = self._list_store_keys(tenant, webhook_id)
-            if (webhook := self._read(tenant, webhook_id, there)) is None:
+            stored_keys = self._list_store_keys(tenant, webhook_id)
+            if (webhook := self._read(tenant, webhook_id, stored_keys)) is None:
                 break
             now = datetime.now(UTC)
             ends = now + overlap
@@ -118,7 +118,7 @@ class Registry:
                     "overlap ends, or rotate with an overlap of 0"
                 )
             rotation = _Rotation(secret=_new_secret(), rotated=now, retiring=retiring)
-            versions = _rotation_keys(tenant, webhook_id, there)
+            versions = _rotation_keys(tenant, webhook_id, stored_keys)
             number = int(versions[-1].path.split(".")[-2]) + 1 if versions else 1
             key = _store_key(tenant, webhook_id, f"secret.{number:010}")
             # If another rotation was first, ours is made again on top of it.
@@ -141,7 +141,9 @@ class Registry:
     def _list_store_keys(self, tenant: str, webhook_id: str) -> set[Key]:
         return {each.key for each in self._store.list(f"{WEBHOOKS}{tenant}/{webhook_id}/")}
 
-    def _read(self, tenant: str, webhook_id: str, there: set[Key]) -> RegisteredWebhook | None:
+    def _read(
+        self, tenant: str, webhook_id: str, stored_keys: set[Key]
+    ) -> RegisteredWebhook | None:
         """Read a webhook with its latest secret and failure, given its listed keys; None if
         deleted.
         """
@@ -149,12 +151,12 @@ class Registry:
             found = wire.parse_stored(
                 self._store.get(_store_key(tenant, webhook_id)), RegisteredWebhook
             )
-            if versions := _rotation_keys(tenant, webhook_id, there):
+            if versions := _rotation_keys(tenant, webhook_id, stored_keys):
                 rotation = wire.parse_stored(self._store.get(versions[-1]), _Rotation)
                 found = found.model_copy(update=dict(rotation))
         except ObjectNotFound:
             return None
-        if (last := _store_key(tenant, webhook_id, "failure")) in there:
+        if (last := _store_key(tenant, webhook_id, "failure")) in stored_keys:
             with contextlib.suppress(ObjectNotFound):  # an attempt has succeeded meanwhile
                 found = found.model_copy(
                     update=dict(wire.parse_stored(self._store.get(last), _Failure))
@@ -180,10 +182,10 @@ def _is_id(text: str) -> bool:
     return re.fullmatch(WEBHOOK_ID, text) is not None
 
 
-def _rotation_keys(tenant: str, webhook_id: str, there: set[Key]) -> list[Key]:
+def _rotation_keys(tenant: str, webhook_id: str, stored_keys: set[Key]) -> list[Key]:
     """Return the keys of a webhook's rotations, the latest last."""
     prefix = f"{WEBHOOKS}{tenant}/{webhook_id}/secret."
-    return sorted(key for key in there if key.path.startswith(prefix))
+    return sorted(key for key in stored_keys if key.path.startswith(prefix))
 
 
 def _store_key(tenant: str, webhook_id: str, name: str = "webhook") -> Key:

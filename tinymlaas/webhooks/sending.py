@@ -26,7 +26,7 @@ from tinymlaas.webhooks.hosts import HOSTS_VARIABLE, AllowedHosts, AllowedUrl
 SECRET_PREFIX = "whsec_"  # noqa: S105 - no secret
 SECONDS = 15.0
 _CONNECT_SECONDS = 5.0
-_ADDRESSES = 3
+_MAX_ADDRESSES_TRIED = 3
 
 
 @dataclass(frozen=True)
@@ -78,7 +78,7 @@ def _connect_if_allowed(allowed: AllowedHosts, target: AllowedUrl) -> socket.soc
     addresses = [str(each[4][0]) for each in found]
     if not all(allowed.allows_address(target, ipaddress.ip_address(each)) for each in addresses):
         raise UsageError(f"{target.host} has an address that {HOSTS_VARIABLE} does not allow")
-    *others, last = addresses[:_ADDRESSES]
+    *others, last = addresses[:_MAX_ADDRESSES_TRIED]
     for address in others:
         with contextlib.suppress(OSError):
             return socket.create_connection((address, target.port), _CONNECT_SECONDS)
@@ -100,6 +100,7 @@ def _post_on_socket(
     connection = http.client.HTTPConnection(target.host, target.port)
     connection.default_port = 443 if target.secure else 80
     try:
+        # TLS takes over the socket that it wraps, and `cut` still needs `plain`.
         connection.sock = plain.dup()
         if target.secure:
             # No client certificate: a tenant chooses the URL, and must not act as the farm.

@@ -52,10 +52,10 @@ from tinymlaas.workers.compilers import external_compiler, registry
 from tinymlaas.workers.compilers.interface import Compiler
 
 _USUAL_BOARD = "nucleo-l4r5zi"
-_LOG_LINES = 40
-_LISTED = 5
+_MAX_LOG_LINES = 40
+_MAX_LISTED_NAMES = 5
 _MAX_SAMPLES = 8
-_RENAMED = re.compile(rb"^#define (\w+)", re.MULTILINE)
+_RENAMED_SYMBOL = re.compile(rb"^#define (\w+)", re.MULTILINE)
 Result = tuple[Mark, tuple[str, ...]]
 
 
@@ -93,14 +93,14 @@ def _boards_for(compiler: Compiler, described: CompilerDescription) -> list[Devi
         wanted = described.accelerators or ("",)
         return board.accelerator in wanted and described.has_core(board.capability_class())
 
-    own = []
+    in_folder = []
     for path in sorted(Path(compiler.origin).glob("*.toml")):
         with contextlib.suppress(Rejection):  # not every TOML file is a profile
-            own.append(load_file(path))
+            in_folder.append(load_file(path))
     known = sorted(catalog.all_boards(), key=lambda b: (b.name != _USUAL_BOARD, not b.simulator))
-    small = [board for board in known if served(board) and board.core is not Core.HOST]
+    microcontrollers = [board for board in known if served(board) and board.core is not Core.HOST]
     hosts = [board for board in known if served(board) and board.core is Core.HOST]
-    found = [*filter(served, own)] or [*small[:1], *hosts[:1]]
+    found = [*filter(served, in_folder)] or [*microcontrollers[:1], *hosts[:1]]
     if not found:
         raise UsageError(
             f"no known board suits the compiler {described.name}: give a profile with --board"
@@ -128,6 +128,7 @@ class _ConformanceSuite:
         self._progress = progress
         self._store = MemoryStore()
         self._cache = cache
+        # The latest build that gave a module.
         self._last: tuple[_TestBuild, CandidateJob, CandidateReport, Archive] | None = None
         self.done: list[CompilerTest] = []
 
@@ -146,8 +147,8 @@ class _ConformanceSuite:
             mark = Mark.FAILED
             reasons = error.reasons
         lines = self._log.read_text(errors="replace").splitlines() if mark is Mark.FAILED else []
-        if len(lines) > _LOG_LINES:  # the cause is often the first thing that it says
-            lines[_LOG_LINES // 2 : -_LOG_LINES // 2] = ["…"]
+        if len(lines) > _MAX_LOG_LINES:  # the cause is often the first thing that it says
+            lines[_MAX_LOG_LINES // 2 : -_MAX_LOG_LINES // 2] = ["…"]
         log = tuple(one_line(line[:400]) for line in lines)
         self.done.append(CompilerTest(name=name, mark=mark, reasons=reasons, log=log))
         return mark in (Mark.PASSED, Mark.NOTE)
@@ -185,6 +186,7 @@ class _ConformanceSuite:
         )
         if described.estimates:
             self.run_test("estimate", lambda: self._test_size_estimate(job, report))
+        # The seed 1 gives the same test model with other weights.
         twin = case.model if own else MODELS[case.file](1)
         what = "another name" if twin == case.model else "another name and other weights"
         self._run_and_record_build(what, replace(case, model=twin, name="second_2"))
@@ -270,13 +272,17 @@ class _ConformanceSuite:
         if again.digest == archive.digest:
             return Mark.PASSED, ()
         changed = sorted({path for path, _ in archive.members.items() ^ again.members.items()})
-        return Mark.FAILED, (f"these differ: {', '.join(changed[:_LISTED]) or 'manifest.json'}",)
+        return Mark.FAILED, (
+            f"these differ: {', '.join(changed[:_MAX_LISTED_NAMES]) or 'manifest.json'}",
+        )
 
     def _test_unknown_operator(self, job: CandidateJob) -> Result:
         task, model = self._compile_task_and_model(job)
         summary = task.summary
-        odd = tuple(use.model_copy(update={"name": "Unheard"}) for use in summary.operators)
-        changed = summary.model_copy(update={"operators": odd})
+        unknown_operators = tuple(
+            use.model_copy(update={"name": "Unheard"}) for use in summary.operators
+        )
+        changed = summary.model_copy(update={"operators": unknown_operators})
         if self._compiler.supports(task.model_copy(update={"summary": changed}), model).ok:
             return Mark.NOTE, (
                 "'supports' accepted an unknown operator; only its description keeps such a model "
@@ -289,17 +295,17 @@ class _ConformanceSuite:
         if found is None or report.flash_bytes is None or report.ram_bytes is None:
             return Mark.SKIPPED, ("there is nothing to compare",)
         notes = []
-        for what, said, least, real in (
+        for what, estimated, lower_bound, measured in (
             ("flash", found.flash_bytes, found.flash_at_least, report.flash_bytes),
             ("RAM", found.ram_bytes, found.ram_at_least, report.ram_bytes),
         ):
-            if least > real:  # a module that fits would be rejected
+            if lower_bound > measured:  # a module that fits would be rejected
                 raise Failure(
-                    f"the compiler's estimate promises at least {least:,} B of {what}; "
-                    f"it takes {real:,} B"
+                    f"the compiler's estimate promises at least {lower_bound:,} B of {what}; "
+                    f"it takes {measured:,} B"
                 )
-            if abs(said - real) > ESTIMATE_ERROR * real:
-                notes.append(f"{what}: {said:,} B estimated, {real:,} B taken")
+            if abs(estimated - measured) > ESTIMATE_ERROR * measured:
+                notes.append(f"{what}: {estimated:,} B estimated, {measured:,} B taken")
         return Mark.NOTE if notes else Mark.PASSED, tuple(notes)
 
 
@@ -311,6 +317,8 @@ def _test_symbol_prefixes(archive: Archive) -> Result:
     header = archive.members.get(f"src/{symbols_header(archive.manifest.name)}")
     if header is None:
         return Mark.PASSED, ()
-    names = [each.decode() for each in _RENAMED.findall(header)]
-    listed = ", ".join(names[:_LISTED]) + (", …" if len(names) > _LISTED else "")
+    names = [each.decode() for each in _RENAMED_SYMBOL.findall(header)]
+    listed = ", ".join(names[:_MAX_LISTED_NAMES]) + (
+        ", …" if len(names) > _MAX_LISTED_NAMES else ""
+    )
     return Mark.NOTE, (f"tinymlaas has to add the module's prefix to {listed or 'those of C++'}",)

@@ -13,7 +13,7 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.tflite.editing import add_buffer, pack
 
 Shape = tuple[int, ...]
-_STEP = 1 / 128
+_SCALE = 1 / 128
 
 
 def _make_onnx_model(
@@ -38,12 +38,15 @@ def _make_onnx_model(
 
 
 def _new(kind: Any, **fields: object) -> Any:
+    """Return an object of a class of TFLite's schema, with the given `fields`."""
     made = kind()
     vars(made).update(fields)
     return made
 
 
-def _make_tflite(operator: str, shapes: tuple[Shape, Shape, Shape], real: bool, seed: int) -> bytes:
+def _make_tflite(
+    operator: str, shapes: tuple[Shape, Shape, Shape], is_float: bool, seed: int
+) -> bytes:
     """Return a one-layer TFLite model with a bias, and a dynamic batch size like Keras's."""
     from ai_edge_litert import schema_py_generated as schema
 
@@ -53,24 +56,24 @@ def _make_tflite(operator: str, shapes: tuple[Shape, Shape, Shape], real: bool, 
 
     def tensor(name: str, shape: Shape, kind: str, scale: float, *, fixed: bool = False) -> Any:
         made = _new(schema.TensorT, name=name, shape=list(shape))
-        made.type = getattr(schema.TensorType, "FLOAT32" if real else kind.upper())
-        if not real:
+        made.type = getattr(schema.TensorType, "FLOAT32" if is_float else kind.upper())
+        if not is_float:
             zero = 0 if fixed else -3
             parameters = schema.QuantizationParametersT
             made.quantization = _new(parameters, scale=[scale], zeroPoint=[zero])
         if fixed:
             values = random.integers(-127, 128, shape)
-            stored = (values * scale).astype("f4") if real else values.astype(kind)
+            stored = (values * scale).astype("f4") if is_float else values.astype(kind)
             made.buffer = add_buffer(tree, stored.tobytes())
         else:
             made.shapeSignature = [-1, *shape[1:]]
         return made
 
     tensors = [
-        tensor("x", given, "int8", _STEP),
-        tensor("w", weights, "int8", _STEP, fixed=True),
-        tensor("b", result[-1:], "int32", _STEP**2, fixed=True),
-        tensor("y", result, "int8", 4 * _STEP),
+        tensor("x", given, "int8", _SCALE),
+        tensor("w", weights, "int8", _SCALE, fixed=True),
+        tensor("b", result[-1:], "int32", _SCALE**2, fixed=True),
+        tensor("y", result, "int8", 4 * _SCALE),
     ]
     window = {"strideW": 1, "strideH": 1}
     name, options = {
@@ -100,6 +103,7 @@ def make_samples(inputs: Sequence[TensorSpec], count: int) -> bytes:
     return file.getvalue()
 
 
+# The shapes of the input, the weights and the output.
 _DENSE = ((1, 16), (8, 16), (1, 8))
 _ROW = (1, 4)
 _IMAGE = (1, 6, 6, 4)

@@ -91,14 +91,14 @@ def run_checks(test: FarmOptions = FarmOptions(), *, farm_only: bool = False) ->
     Raises:
         UsageError: a variable is malformed, or `test` needs a farm and none is named.
     """
-    named = settings.api_url() is not None or settings.is_farm_configured()
-    if not named and (farm_only or test.pools):
+    has_farm = settings.api_url() is not None or settings.is_farm_configured()
+    if not has_farm and (farm_only or test.pools):
         raise UsageError(
             f"there is no farm to test: set {settings.API_URL_VARIABLE}, or "
             f"{settings.AMQP_VARIABLE} and the store's variables"
         )
     found = [] if farm_only else [*_check_this_machine()]
-    usable, farm = _check_farm(test) if named else (None, [])
+    usable, farm = _check_farm(test) if has_farm else (None, [])
     notes = [] if farm_only else [*_notes()]
     if settings.api_url() is None and any(each.ok for each in farm):
         notes += _warn_of_old_broker()
@@ -210,7 +210,9 @@ def _check_simulators() -> Iterator[Finding]:
     from tinymlaas.verify import avr_chips
     from tinymlaas.verify.simulators import mspdebug
 
-    served: dict[tuple[str, str], list[Core]] = {}
+    # The key is a program, and the Debian package that has it.
+    cores_by_simulator: dict[tuple[str, str], list[Core]] = {}
+    # The emulators for which Unicorn could stand in.
     replaceable: set[str] = set()
     in_unicorn: list[Core] = []
     for core in Core:
@@ -219,13 +221,15 @@ def _check_simulators() -> Iterator[Finding]:
             if machine.unicorn_cpu and choice.unicorn_replaces(machine.emulator):
                 in_unicorn.append(core)
                 continue
-            served.setdefault((machine.emulator, machine.package), []).append(core)
+            cores_by_simulator.setdefault((machine.emulator, machine.package), []).append(core)
             if machine.unicorn_cpu:
                 replaceable.add(machine.emulator)
         if record.runner:
-            served.setdefault((record.runner, record.tools.packages), []).append(core)
-    served[avr_chips.SIMAVR, avr_chips.SIMAVR] = [*cores_in_families(CoreFamily.AVR)]
-    served[mspdebug.SIMULATOR, mspdebug.SIMULATOR] = [*cores_in_families(CoreFamily.MSP430)]
+            cores_by_simulator.setdefault((record.runner, record.tools.packages), []).append(core)
+    cores_by_simulator[avr_chips.SIMAVR, avr_chips.SIMAVR] = [*cores_in_families(CoreFamily.AVR)]
+    cores_by_simulator[mspdebug.SIMULATOR, mspdebug.SIMULATOR] = [
+        *cores_in_families(CoreFamily.MSP430)
+    ]
 
     def version(program: str, package: str) -> str:
         path = tools.require(program, package)
@@ -240,13 +244,13 @@ def _check_simulators() -> Iterator[Finding]:
 
     if in_unicorn:
         yield _try_run("simulators", choice.UNICORN, ", ".join(in_unicorn), choice.unicorn_version)
-    for (program, package), cores in served.items():
+    for (program, package), cores in cores_by_simulator.items():
         found = _try_run(
             "simulators", program, ", ".join(cores), partial(version, program, package)
         )
         if program in replaceable and not found.ok:
-            ways = (f"or {choice.how_to_use_unicorn()}",)
-            found = found.model_copy(update={"alternatives": ways})
+            alternatives = (f"or {choice.how_to_use_unicorn()}",)
+            found = found.model_copy(update={"alternatives": alternatives})
         yield found
 
 

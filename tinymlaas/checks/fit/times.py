@@ -37,18 +37,26 @@ def add_times(
     `profiles` has each board's profile by name, and `options` must be `checked`.
     """
     able = [board for board in boards if board.verdict in (Verdict.FITS, Verdict.TIGHT)]
+    # The last board of each kind of core stays in `roomiest`, and the model is compiled for it.
     able.sort(key=lambda board: (board.verdict is Verdict.FITS, board.ram_capacity))
     roomiest = {core_group_key(profiles[board.board]): profiles[board.board] for board in able}
     modules = {core: _compile(model, options, each, progress) for core, each in roomiest.items()}
     judged = {}
     for board in able:
         profile = profiles[board.board]
-        module, mean, worst, error = modules[core_group_key(profile)] or (None, 1.0, 1.0, None)
+        module, mean_factor, worst_factor, error = modules[core_group_key(profile)] or (
+            None,
+            1.0,
+            1.0,
+            None,
+        )
         priced = None if module is None else profile_of(module, profile)
         if priced is not None and priced.milliseconds is not None:
-            found = {"milliseconds": mean * priced.milliseconds, "time_error": error}
+            found = {"milliseconds": mean_factor * priced.milliseconds, "time_error": error}
             priced = priced.model_copy(update=found)
-        judged[board.board] = apply_time_limit(board, priced, options["max_time"], worst / mean)
+        judged[board.board] = apply_time_limit(
+            board, priced, options["max_time"], worst_factor / mean_factor
+        )
     return [judged.get(board.board, board) for board in boards]
 
 
@@ -57,8 +65,8 @@ def _compile(
 ) -> tuple[Archive, float, float, TimeError | None] | None:
     """Compile the model for `board`, preferring the native compiler because it is quick.
 
-    Return the module, its mean and its worst time over that of the one input whose trace it
-    holds, and their error. Return None if no compiler succeeds.
+    The module holds the trace of one input. Return the module, its mean time and its worst time as
+    multiples of that input's time, and their error. Return None if no compiler succeeds.
     """
     for compiler in (NATIVE, "auto") if options.compiler == "auto" else (options.compiler,):
         plain = replace(options, compiler=compiler, first=True, max_time=None, clock=None)
@@ -73,9 +81,9 @@ def _compile(
             if result.module is not None and result.chosen is not None:
                 module = read_archive(Path(result.module).read_bytes())
                 report = result.candidates[result.chosen]
-                one = profile_of(module, board)
-                if not (report.worst_case and report.cycles and one and one.cycles):
+                traced = profile_of(module, board)
+                if not (report.worst_case and report.cycles and traced and traced.cycles):
                     return module, 1.0, 1.0, report.time_error
-                worst = report.worst_case.cycles / one.cycles
-                return module, report.cycles / one.cycles, worst, report.time_error
+                worst = report.worst_case.cycles / traced.cycles
+                return module, report.cycles / traced.cycles, worst, report.time_error
     return None

@@ -108,6 +108,7 @@ class ModelEntry(build_options_model(File)):  # type: ignore[misc]
     @model_validator(mode="before")
     @classmethod
     def _classes_as_labels(cls, given: object) -> object:
+        # `labels` may hold class names, which then count as `classes` unless that is given.
         if isinstance(given, dict) and is_class_name_list(given.get("labels")):
             return {"classes": given["labels"]} | given | {"labels": None}
         return given

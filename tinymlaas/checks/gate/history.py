@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import Failure, UsageError
 
-_DEEPER = "fetch more history (GitHub: fetch-depth: 0, GitLab: GIT_DEPTH: 0)"
+_FETCH_ADVICE = "fetch more history (GitHub: fetch-depth: 0, GitLab: GIT_DEPTH: 0)"
 
 
 class Repository:
@@ -33,7 +33,7 @@ class Repository:
         found = self._try_resolve_commit(revision)
         if found is None:
             raise UsageError(
-                f"git cannot find the commit {revision[:80]}: check the name, or {_DEEPER}"
+                f"git cannot find the commit {revision[:80]}: check the name, or {_FETCH_ADVICE}"
             )
         return found
 
@@ -51,7 +51,7 @@ class Repository:
             return head
         parent = self._try_resolve_commit("HEAD~1")
         if parent is None and b"\nparent " in self._run_git("cat-file", "commit", head):
-            raise UsageError(f"this clone does not have the previous commit: {_DEEPER}")
+            raise UsageError(f"this clone does not have the previous commit: {_FETCH_ADVICE}")
         return parent
 
     def copy_from_commit(self, commit: str, file: Path, into: Path) -> Path | None:
@@ -77,6 +77,7 @@ class Repository:
         """Return the regular files that git has under `path` in `commit`."""
         listed = self._run_git("ls-tree", "-z", *options, commit, "--", path)
         lines = listed.decode(errors="surrogateescape").split("\0")
+        # A line begins with the mode, which is 100644 or 100755 for a regular file.
         found = (line.partition("\t")[2] for line in lines if line.startswith("100"))
         return [each for each in found if ".." not in Path(each).parts]
 

@@ -60,19 +60,19 @@ def regressions(before: Figures, now: Figures, allow: AllowedRegressions) -> Ite
         old, new = getattr(before, field), getattr(now, field)
         if old is None:
             continue
-        most = old + int(old * share + _ROUNDING) + extra
+        limit_of_growth = old + int(old * share + _ROUNDING) + extra
         if new is None:
             yield f"{what} is no longer known"
-        elif new > most:
-            yield f"{what} grew from {old:,} to {new:,} {shown}; the limit is {most:,}"
+        elif new > limit_of_growth:
+            yield f"{what} grew from {old:,} to {new:,} {shown}; the limit is {limit_of_growth:,}"
     if before.accuracy is not None:
-        least = before.accuracy - allow.accuracy
+        min_accuracy = before.accuracy - allow.accuracy
         if now.accuracy is None:
             yield "accuracy is no longer known"
-        elif now.accuracy < least - _ROUNDING:
+        elif now.accuracy < min_accuracy - _ROUNDING:
             yield (
                 f"accuracy fell from {before.accuracy:.2%} to {now.accuracy:.2%}; the limit is "
-                f"{least:.2%}"
+                f"{min_accuracy:.2%}"
             )
     for name, old, new, allowed in (
         (MetricName.MISSES, before.misses, now.misses, allow.misses),
@@ -111,6 +111,7 @@ def markdown(report: CheckReport) -> Iterator[str]:
     detected = [_detection_cells(row) for row in report.rows]
     if any(cells != ["-", "-"] for cells in detected):
         for cells, more in zip(table, [["misses", "false accepts"], *detected], strict=True):
+            # They go before the last column, the result.
             cells[-1:-1] = more
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]
     for cells in (table[0], ["-" * width for width in widths], *table[1:]):

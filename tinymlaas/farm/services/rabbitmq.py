@@ -21,14 +21,14 @@ from tinymlaas.system import files
 AMQP_VARIABLE = "TINYMLAAS_AMQP_URL"
 PROGRAM_VARIABLE = "TINYMLAAS_RABBITMQ_SERVER"
 # Not the wrapper in /usr/sbin, which insists on becoming the user rabbitmq.
-_DEBIAN = "/usr/lib/rabbitmq/bin/rabbitmq-server"
+_DEBIAN_PROGRAM = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 _READY_SECONDS = 300.0  # on a busy machine, its start takes minutes
 _DATA = "mnesia"
 
 # Erlang's idle threads would spin before they sleep, which on a machine of few cores slows the
 # busy ones: a start under load took 12 s with it and 9 s without.
 # RabbitMQ would also bind them to processors, and make tables for a million Erlang processes.
-_ERLANG = (
+_ERLANG_FLAGS = (
     "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none "
     "+stbt u +P 262144"
 )
@@ -188,7 +188,7 @@ def _read_user_names(definitions_file: Path) -> list[str]:
 
 
 def _find_server_program() -> Path:
-    program = Path(os.environ.get(PROGRAM_VARIABLE) or _DEBIAN).absolute()
+    program = Path(os.environ.get(PROGRAM_VARIABLE) or _DEBIAN_PROGRAM).absolute()
     if not program.is_file():
         remedy = f"apt-get install rabbitmq-server, or name another in {PROGRAM_VARIABLE}"
         raise Failure(f"there is no {program}: {remedy}")
@@ -213,7 +213,7 @@ def _environment(folder: Path, amqp: int, distribution: int, mapper: int) -> dic
         "RABBITMQ_CONFIG_FILE": str(folder / "rabbitmq.conf"),
         "RABBITMQ_CONF_ENV_FILE": str(folder / "no-such-file"),
         "RABBITMQ_ADVANCED_CONFIG_FILE": str(folder / "no-such-file"),
-        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": _ERLANG,
+        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": _ERLANG_FLAGS,
         "ERL_CRASH_DUMP_BYTES": "0",
     }
 

@@ -132,10 +132,10 @@ class FarmMetrics(ProcessMetrics):
 
     def export_faults(self, present: Iterable[tuple[str | None, Fault]]) -> None:
         """Export the faults that are `present`, each of a pool or (None) of the scheduler."""
-        now = {(pool or "scheduler", fault.cause.value) for pool, fault in present}
-        self._fault_labels |= now
+        present_labels = {(pool or "scheduler", fault.cause.value) for pool, fault in present}
+        self._fault_labels |= present_labels
         for labels in self._fault_labels:
-            self._fault.labels(*labels).set(labels in now)
+            self._fault.labels(*labels).set(labels in present_labels)
 
     def export_cut_off(self, is_cut_off: Callable[[], bool]) -> None:
         """Export whether a peer has the store that this process lacks."""
@@ -167,8 +167,8 @@ class _BrokerLinkCollector(Collector):
         connected = GaugeMetricFamily(state.name, state.about, labels=state.labels)
         connections = CounterMetricFamily(opened.name, opened.about, labels=opened.labels)
         for name, link in list(self._links.items()):  # a starting process adds to them
-            now, count = link.standing
-            connected.add_metric([name], now)
+            is_connected, count = link.standing
+            connected.add_metric([name], is_connected)
             if count:  # zero would make each start of a process look like a lost connection
                 connections.add_metric([name], count)
         yield connected

@@ -22,14 +22,13 @@ from tinymlaas.observability.metrics.worker import task_outcome_label
 PUBLISHES = ("task", "result", "reply", "dead_letter")
 STAGES = ("planning", "compiling", "publishing")
 _UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
-_COMPILED = tuple(each.value for each in CandidateStatus if each is not CandidateStatus.SKIPPED)
-_PREPARED = ("inspect", "quantise", "compress", "train")
+_BUILD_OUTCOMES = tuple(
+    each.value for each in CandidateStatus if each is not CandidateStatus.SKIPPED
+)
+_PREPARE_KINDS = ("inspect", "quantise", "compress", "train")
 _FINISHER_WORK = ("uploads", "inputs", "result", "race", "history")
-_DONE = ("done", "refused", "failed")
-_WORKED = (
-    TaskStatus.DONE,
-    TaskStatus.FAILED,
-)  # the others did no whole task
+_TASK_OUTCOMES = ("done", "refused", "failed")
+_WORKED = (TaskStatus.DONE, TaskStatus.FAILED)  # with any other status, no whole task was done
 _VARIABLE = re.compile(r"TINYMLAAS_[A-Z0-9_]+")
 
 ClassOf = Callable[[str], str]
@@ -42,6 +41,7 @@ class SchedulerMetrics(FarmMetrics):
         """Create the scheduler's metrics. `class_of` returns a tenant's class, for labels."""
         super().__init__(version, "scheduler", PUBLISHES)
         self._class = class_of
+        # Each state and class that was ever exported, so that its gauges return to zero.
         self._seen: set[tuple[str, str]] = set()
         self._active = self.gauge(table.SCHEDULER_ACTIVE)
         self._finishers = self.gauge(table.SCHEDULER_FINISHERS)
@@ -107,7 +107,7 @@ class SchedulerMetrics(FarmMetrics):
         for stage in STAGES:
             self._stage.labels(stage)
         for kind in ("inspect", "quantise"):
-            for outcome in _DONE:
+            for outcome in _TASK_OUTCOMES:
                 self._prepare.labels(kind, outcome)
         for name in classes:
             self._accepted.labels(name)
@@ -124,13 +124,13 @@ class SchedulerMetrics(FarmMetrics):
         self._lost.labels(pool)
         self._doubled.labels(pool)
         self._quarantines.labels(pool)
-        for kind in _PREPARED if pool == PREPARE_POOL else ("build",):
+        for kind in _PREPARE_KINDS if pool == PREPARE_POOL else ("build",):
             self._task_wait.labels(pool, kind)
         if pool != PREPARE_POOL:
             self._failed.labels(pool)
-            for outcome in _COMPILED:
+            for outcome in _BUILD_OUTCOMES:
                 self._compile.labels(pool, outcome)
-            for outcome in _DONE:
+            for outcome in _TASK_OUTCOMES:
                 self._judge.labels(pool, outcome)
 
     def count_accepted_job(self, tenant: str) -> None:
@@ -216,13 +216,13 @@ class SchedulerMetrics(FarmMetrics):
         oldest: dict[tuple[str, str], float] = {}
         for (tenant, state), found in jobs.items():
             if state in _UNFINISHED:
-                alike = state.value, self._class(tenant)
-                counted[alike] += found.number
-                oldest[alike] = max(oldest.get(alike, 0.0), found.oldest)
+                labels = state.value, self._class(tenant)
+                counted[labels] += found.number
+                oldest[labels] = max(oldest.get(labels, 0.0), found.oldest)
         self._seen |= counted.keys()
-        for alike in self._seen:
-            self._jobs.labels(*alike).set(counted[alike])
-            self._oldest_job.labels(*alike).set(oldest.get(alike, 0.0))
+        for labels in self._seen:
+            self._jobs.labels(*labels).set(counted[labels])
+            self._oldest_job.labels(*labels).set(oldest.get(labels, 0.0))
         for name, pool in pools.items():
             self._workers.labels(name, "busy").set(pool.busy)
             self._workers.labels(name, "idle").set(pool.workers - pool.busy)
@@ -232,14 +232,14 @@ class SchedulerMetrics(FarmMetrics):
 
     def set_missing_kernels(self, pools: Mapping[str, Mapping[str, str]]) -> None:
         """Export the kernel libraries that each pool cannot build with, given with the reasons."""
-        now = {
+        present = {
             (pool, kernels, next(iter(_VARIABLE.findall(reason)), ""))
             for pool, missing in pools.items()
             for kernels, reason in missing.items()
         }
-        self._missing_labels |= now
+        self._missing_labels |= present
         for labels in self._missing_labels:
-            self._missing.labels(*labels).set(labels in now)
+            self._missing.labels(*labels).set(labels in present)
 
     def board_timing(self, pool: str, outcome: TimingOutcome) -> None:
         """Count the outcome of a job's request to be timed on a real board."""

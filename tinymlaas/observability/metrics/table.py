@@ -459,4 +459,5 @@ def _collect_metrics(found: Sequence[object]) -> tuple[Metric, ...]:
     return tuple(each for each in found if isinstance(each, Metric))
 
 
+# Every `Metric` that is defined above, in that order.
 METRICS = _collect_metrics(tuple(globals().values()))

@@ -36,7 +36,7 @@ class WorkerMetrics(FarmMetrics):
         self.registry.register(self._busy)
         self._tree = _ProcessTreeCollector(pool)
         self.registry.register(self._tree)
-        self._now = self.gauge(table.WORKER_BUSY).labels(pool)
+        self._is_busy = self.gauge(table.WORKER_BUSY).labels(pool)
         self._paused = self.gauge(table.WORKER_PAUSED)
         self._tasks = self.counter(table.WORKER_TASKS)
         self._stages = self.histogram(table.TASK_STAGE_SECONDS)
@@ -75,14 +75,14 @@ class WorkerMetrics(FarmMetrics):
     @contextlib.contextmanager
     def track_busy_time(self) -> Iterator[None]:
         """Count the time in this context as busy."""
-        self._now.set(1)
+        self._is_busy.set(1)
         self._busy.begin()
         try:
             with self._tree.sample_in_background():
                 yield
         finally:
             self._busy.end()
-            self._now.set(0)
+            self._is_busy.set(0)
 
     def task_ended(self, end: TaskEnd) -> None:
         """Count the end of a task."""
@@ -115,10 +115,7 @@ class _BusyTimeCollector(Collector):
     def __init__(self, pool: str) -> None:
         self._pool = pool
         # Busy seconds before, and the start of the present task: replaced as one value.
-        self._spent: tuple[float, float | None] = (
-            0.0,
-            None,
-        )
+        self._spent: tuple[float, float | None] = (0.0, None)
 
     def begin(self) -> None:
         self._spent = (self.seconds(), time.monotonic())
