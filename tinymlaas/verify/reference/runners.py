@@ -242,7 +242,7 @@ class _NumPyReference:
         self.name = name
         self._summary = summary
         self._calls_left = most_calls
-        self._compute = self._call_wrapping_errors(load)
+        self._compute: Compute = self._call_wrapping_errors(load)
 
     def _call_wrapping_errors(self, function: Callable[..., Any], *arguments: Any) -> Any:
         try:
