@@ -99,7 +99,7 @@ def compile_simulator(folder: Path, *flags: str, code: Mapping[str, bytes] | Non
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         advice = "; compile the module with --board host" if code else ""
-        problem = done.stderr.strip().splitlines()[0]
+        problem = done.stderr.strip().partition("\n")[0] or f"exit status {done.returncode}"
         raise Failure(f"gcc cannot compile the simulator: {problem}{advice}")
     return program
 
