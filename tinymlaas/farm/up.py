@@ -127,7 +127,7 @@ def parse_listen(text: str) -> tuple[str, int]:
 
 
 def parse_workers(pools: Sequence[str]) -> dict[str, int]:
-    """Return the number of workers for each pool from ``NAME`` and ``NAME=N``.
+    """Return the number of workers for each pool from ``NAME``, ``NAME=N`` and lists of them.
 
     The pools `native` and `prepare` are always included. Without a number, `prepare` has two
     workers and every other pool one.
@@ -138,7 +138,7 @@ def parse_workers(pools: Sequence[str]) -> dict[str, int]:
     own = settings.from_environment()
     pools = pools or registry.list_compiler_names(own.compilers)
     wanted: dict[str, int] = {}
-    for text in pools:
+    for text in (each for listed in pools for each in listed.split(",")):
         name, equals, number = text.partition("=")
         (pool,) = parse_pools(name) or ("",)
         if equals and not (number.isdecimal() and 1 <= int(number) <= _MAX_WORKERS):
