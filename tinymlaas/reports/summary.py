@@ -209,7 +209,7 @@ def _precision(
     if (own := chosen.own_arithmetic) is not None and own.calibration_samples:
         return f"{types}; quantised by {chosen.compiler} with {own.calibration_samples:,} samples"
     changed = chosen.quantised or chosen.compression is not None
-    return types if changed else f"{types}; inside, the layers keep the model's types"
+    return types if changed else f"{types}; it computes in the number types of your model file"
 
 
 def _time_rows(chosen: CandidateReport, board: DeviceProfile | None) -> Iterator[tuple[str, str]]:

@@ -259,7 +259,7 @@ def test_a_loaded_module_displays_predicts_and_exports_as_it_did(network, tmp_pa
     shown, _ = DisplayFormatter().format(pickle.loads(pickle.dumps(loaded)))
     assert f"yes, on {M4}" in shown["text/html"]
     assert "verified bit for bit" in shown["text/plain"]
-    assert "keep the model's types" not in shown["text/plain"]
+    assert "number types of your model file" not in shown["text/plain"]
     assert "not measured" not in shown["text/plain"], "only its job knows"
     exports = loaded.export("arduino"), network.export("arduino", tmp_path / "before")
     assert Path(exports[0].path).read_bytes() == Path(exports[1].path).read_bytes()

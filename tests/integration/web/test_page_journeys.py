@@ -161,7 +161,7 @@ def test_a_folder_of_recordings_becomes_an_arduino_library(page, tmp_path):
     assert read_matrix(page) == [list(row) for row in report.confusion]
     accuracy = f"{report.accuracy.value:.1%}"
     assert f"{accuracy}\naccuracy, on data kept out of training" in shown(page, "figures")
-    assert "such estimates were off by" in shown(page, "figures")
+    assert "such estimates of time were off by" in shown(page, "figures")
     titles = [text(page).index(each) for each in ("Your data", "Confusion matrix", "The race")]
     assert titles == sorted(titles)
     listed = (shown(page, "job-title"), accuracy)
@@ -211,7 +211,7 @@ def test_the_reading_comes_first_and_a_role_can_be_corrected(page, tmp_path):
     emulate(page, WIDTH, 740)
 
     Select(page.find_element(By.CSS_SELECTOR, "[aria-label$=rssi]")).select_by_value("unused")
-    activate(page, "button Start again with these roles")
+    activate(page, "button Train again with these column roles")
     until(lambda: read_roles()["<b>rssi"] == "unused", seconds=COMPILE_SECONDS)
     await_result(page)
     assert shown(page, "data-set-facts") == facts
