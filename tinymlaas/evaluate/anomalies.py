@@ -46,12 +46,14 @@ def find_original_threshold(
 
     There is none unless labels or a stated meaning say that the samples are normal.
     """
-    found = [at for at, each in enumerate(meanings) if each.meaning is Meaning.RECONSTRUCTION]
-    if len(found) != 1 or context.signal is None:
+    reconstructions = [
+        at for at, each in enumerate(meanings) if each.meaning is Meaning.RECONSTRUCTION
+    ]
+    if len(reconstructions) != 1 or context.signal is None:
         return None
-    if context.labels is None and not meanings[found[0]].stated:
+    if context.labels is None and not meanings[reconstructions[0]].stated:
         return None
-    scores = anomaly_scores(outputs[found[0]], context.signal)
+    scores = anomaly_scores(outputs[reconstructions[0]], context.signal)
     normal = scores if context.labels is None else scores[context.labels == 0]
     return threshold_for_false_alarms(normal) if len(normal) else None
 
@@ -73,23 +75,26 @@ def alarm_metrics(
         name: MetricName, rows: Array, of_original: float | None, of_module: float
     ) -> Metric:
         before = None if original is None or of_original is None else original[rows] > of_original
-        own = dependence.select(np.flatnonzero(rows), len(rows))
-        return paired_metric(name, output, before, module[rows] > of_module, own)
+        of_rows = dependence.select(np.flatnonzero(rows), len(rows))
+        return paired_metric(name, output, before, module[rows] > of_module, of_rows)
 
     # The thresholds that the two models are held to.
     of_original, of_module = context.original_threshold, in_header
     if normal.any():
-        known = (module if original is None else original)[normal]
-        of_original = threshold_for_false_alarms(known) if of_original is None else of_original
+        normal_scores = (module if original is None else original)[normal]
+        of_original = (
+            threshold_for_false_alarms(normal_scores) if of_original is None else of_original
+        )
         if in_header is not None:
-            found = alarms(MetricName.FALSE_ALARMS, normal, None, in_header)
-            yield found.model_copy(update={"threshold": in_header})
+            at_header = alarms(MetricName.FALSE_ALARMS, normal, None, in_header)
+            yield at_header.model_copy(update={"threshold": in_header})
         # Without anomalies, only the original's threshold shows that the scores have risen.
         if in_header is None or (original is not None and normal.all()):
-            kept = alarms(MetricName.FALSE_ALARMS, normal, of_original, of_original)
-            yield kept.model_copy(update={"threshold": of_original})
+            at_original = alarms(MetricName.FALSE_ALARMS, normal, of_original, of_original)
+            yield at_original.model_copy(update={"threshold": of_original})
         else:
-            of_original = threshold_for_false_alarms(known, found.module.value)
+            # Give the original as many false alarms as the module, so that their recalls compare.
+            of_original = threshold_for_false_alarms(normal_scores, at_header.module.value)
     if (
         not normal.all()
         and (of_module := of_original if of_module is None else of_module) is not None

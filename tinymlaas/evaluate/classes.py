@@ -144,6 +144,7 @@ def paired_metric(
     loss = None
     if before is not None:
         count = dependence.count_independent(_mean_per_sample(before) - _mean_per_sample(after))
+        # The effective numbers of samples that are true only before, and only after.
         fell, rose = (np.array([x.mean() * count]) for x in (before & ~after, after & ~before))
         worse, better = (fell, rose) if name.higher_is_better else (rose, fell)
         (loss,) = intervals.paired_drop_intervals(worse, better, np.array([count]))
@@ -169,11 +170,14 @@ def _overall_accuracy(
 
 
 class _PerClassCounts:
-    """Per-class counts for recall and precision. All pixels of a sample count as one sample."""
+    """Per-class counts for recall and precision. All pixels of a sample count as one sample.
+
+    `kinds` are the sorted class numbers. Each result has one entry for each of them.
+    """
 
     def __init__(self, truth: Array, kinds: Array, dependence: Dependence) -> None:
         self._truth = truth
-        self._kinds = kinds
+        self._class_numbers = kinds
         self._dependence = dependence
         self.samples = self.count_samples_per_class(truth)
         self._sizes = np.maximum(self._count(truth), 1)
@@ -211,7 +215,7 @@ class _PerClassCounts:
             return samples / self._dependence.design_effect(_mean_per_sample(results))
         order = np.argsort(classes[:, 0], kind="stable")
         counts = samples.astype(np.float64)
-        firsts = np.searchsorted(classes[order, 0], self._kinds)
+        firsts = np.searchsorted(classes[order, 0], self._class_numbers)
         for at in np.flatnonzero(samples > 1).tolist():
             rows = order[firsts[at] : firsts[at] + samples[at]]
             own = self._dependence.select(rows, len(classes))
@@ -219,6 +223,11 @@ class _PerClassCounts:
         return counts
 
     def _count(self, classes: Array) -> Array:
+        """Return how often each class occurs in `classes`; numbers of no class are ignored."""
         flat = classes.ravel()
-        places = np.minimum(np.searchsorted(self._kinds, flat), len(self._kinds) - 1)
-        return np.bincount(places[self._kinds[places] == flat], minlength=len(self._kinds))
+        places = np.minimum(
+            np.searchsorted(self._class_numbers, flat), len(self._class_numbers) - 1
+        )
+        return np.bincount(
+            places[self._class_numbers[places] == flat], minlength=len(self._class_numbers)
+        )

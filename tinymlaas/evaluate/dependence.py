@@ -27,10 +27,13 @@ from tinymlaas.evaluate.truth import Array
 Z = 1.959964
 """The normal distribution's quantile for a 95% interval."""
 _FOLDS = 16
+# Serial correlation is tested with the samples cut into 8, 16, 32 and more blocks. Up to 32, the
+# blocks count as long.
 _MIN_BLOCKS = 8
 _MAX_LONG_BLOCKS = 32
 _SIGNIFICANT = 3.0  # standard deviations of a variance ratio; about ten block lengths are tested
-_PRIOR_ERRORS = 2.0  # so many errors weigh as much as the assumption that is made without any
+# The assumed design effect weighs as much as a measurement on this many errors.
+_PRIOR_ERRORS = 2.0
 
 
 def student_t(count: float) -> float:
@@ -80,6 +83,7 @@ class Dependence:
         if self.groups is not None:
             return Dependence(self.groups[rows], self.overlap)
         episodes = _number_runs(np.diff(rows) > 1)
+        # The number of runs that the rows would form if they were scattered at random.
         by_chance = len(rows) * (1 - len(rows) / total)
         is_episodic = 2 * len(rows) < total and 2 * (episodes[-1] + 1) < by_chance
         return Dependence(episodes if is_episodic else None, self.overlap)
@@ -97,18 +101,21 @@ class Dependence:
         if (count := len(values)) < 2:
             return 1.0
         residuals = values.astype(np.float64) - values.mean(dtype=np.float64)
-        groups, size = self._number_groups()
-        assumed = min(max(self.overlap, sqrt(max(size, self.episode))), count)
+        groups, group_size = self._number_groups()
+        assumed = min(max(self.overlap, sqrt(max(group_size, self.episode))), count)
         if not 0 < (largest := float(np.abs(residuals).max())) < np.inf:
             return assumed
         residuals /= largest
         measured = max(_effect_of_order(self._centre_in_strata(residuals)), 1.0)
         if groups is not None:
-            ratio = _variance_ratio(np.bincount(groups, residuals), residuals, count / size)
-            measured = max(measured, min(ratio * _allow_for_few(count / size), size))
+            ratio = _variance_ratio(np.bincount(groups, residuals), residuals, count / group_size)
+            measured = max(
+                measured, min(ratio * _small_sample_factor(count / group_size), group_size)
+            )
         squares = residuals**2
-        errors = float(squares.sum() ** 2 / (squares @ squares))  # their number, if they are few
-        blended = (errors * measured + _PRIOR_ERRORS * assumed) / (errors + _PRIOR_ERRORS)
+        # If a few samples are wrong and the rest are right, this is about the number of wrong ones.
+        error_count = float(squares.sum() ** 2 / (squares @ squares))
+        blended = (error_count * measured + _PRIOR_ERRORS * assumed) / (error_count + _PRIOR_ERRORS)
         return min(max(measured, blended), count)
 
     def assign_folds(self, count: int) -> Array:
@@ -163,7 +170,7 @@ def _variance_ratio(sums: Array, residuals: Array, clusters: float) -> float:
     )
 
 
-def _allow_for_few(clusters: float) -> float:
+def _small_sample_factor(clusters: float) -> float:
     """Return the factor that enlarges a variance if it was estimated from few `clusters`.
 
     See Korn and Graubard, 1998.
@@ -187,6 +194,6 @@ def _effect_of_order(residuals: Array) -> float:
         if ratio > 1 + _SIGNIFICANT * sqrt(2 / (blocks - 1)):
             significant_ratios.append(ratio)
         if blocks <= _MAX_LONG_BLOCKS:
-            long_block_ratios.append(ratio * _allow_for_few(blocks))
+            long_block_ratios.append(ratio * _small_sample_factor(blocks))
         blocks *= 2
     return max(*significant_ratios, *long_block_ratios) if significant_ratios else 1.0

@@ -14,6 +14,7 @@ from tinymlaas.evaluate.objects import Coordinates, Objects
 from tinymlaas.evaluate.overlaps import count_per_class, overlap_share
 from tinymlaas.evaluate.truth import Array, Truth
 
+# COCO averages the precision over these IoU thresholds and these levels of recall.
 _IOUS = np.linspace(0.5, 0.95, 10)
 _RECALLS = np.linspace(0, 1, 101)
 
@@ -22,16 +23,16 @@ def box_figures(
     truth: Truth | None, original: Array | None, module: Array, names: Sequence[str], folds: Array
 ) -> Replicates | None:
     """Return the AP of each class, from outputs of (samples, candidates, channels)."""
-    known = module if original is None else original
-    layout = objects.ScoreLayout.of(known, names)
-    order = objects.guess_coordinates(known)
+    reference = module if original is None else original
+    layout = objects.ScoreLayout.of(reference, names)
+    order = objects.guess_coordinates(reference)
     decode = partial(objects.decode_boxes, layout=layout)
     if truth is not None:
-        expected = objects.true_boxes(truth, known)
+        expected = objects.true_boxes(truth, reference)
         # Take the order of coordinates that matches most true boxes. The guess wins a tie.
         order = max(
             [order, *(each for each in Coordinates if each is not order)],
-            key=lambda each: int(_match(decode(known, each), expected, _IOUS[:1]).sum()),
+            key=lambda each: int(_match(decode(reference, each), expected, _IOUS[:1]).sum()),
         )
     elif original is not None:
         expected = decode(original, order).best(objects.CONFIDENT)
@@ -39,13 +40,13 @@ def box_figures(
         decode = partial(decode, left_out=objects.find_duplicates(original, order, layout))
     else:
         return None
-    wanted = count_per_class(expected.classes, expected.scores > 0, layout.classes)
+    true_counts = count_per_class(expected.classes, expected.scores > 0, layout.classes)
 
     def precisions(rows: Array) -> Array:
-        return average_precisions(decode(rows, order), expected, wanted, folds)
+        return average_precisions(decode(rows, order), expected, true_counts, folds)
 
     before = None if truth is None or original is None else precisions(original)
-    counts = (wanted > 0).sum(axis=0)
+    counts = (true_counts > 0).sum(axis=0)
     return Replicates(MetricName.MAP, before, precisions(module), counts, original is not None)
 
 
@@ -83,13 +84,13 @@ def average_precisions(found: Objects, expected: Objects, wanted: Array, folds: 
     matched = _match(found, expected, _IOUS)
     masks = replicate_masks(folds)
     result = np.full((len(masks), wanted.shape[1]), np.nan)
-    for kind in np.flatnonzero(wanted.any(axis=0)).tolist():
-        samples, places = np.nonzero((found.scores > 0) & (found.classes == kind))
+    for class_number in np.flatnonzero(wanted.any(axis=0)).tolist():
+        samples, places = np.nonzero((found.scores > 0) & (found.classes == class_number))
         order = np.argsort(-found.scores[samples, places], kind="stable")
         samples, hits = samples[order], matched[samples[order], places[order]]
         for at, mask in enumerate(masks):
-            if total := int(wanted[mask, kind].sum()):
-                result[at, kind] = _mean_precision(hits[mask[samples]].T, total)
+            if total := int(wanted[mask, class_number].sum()):
+                result[at, class_number] = _mean_precision(hits[mask[samples]].T, total)
     return result
 
 
@@ -103,19 +104,23 @@ def _mean_precision(hits: Array, total: int) -> float:
 
 
 def _match(found: Objects, expected: Objects, ious: Array) -> Array:
-    """Return whether each found object has a true one, for each of the least `ious`.
+    """Return [samples, objects, ious]: whether each found object matches a true one.
 
-    The best object chooses first, and takes the free one of its class that it overlaps most.
+    `ious` are ascending thresholds, and each has its own matching. The object with the highest
+    score chooses first. It takes the unmatched true object of its class that it overlaps most.
     """
     matched = np.zeros((*found.scores.shape, len(ious)), bool)
-    free = np.repeat(expected.scores[:, None] > 0, len(ious), axis=1)
-    for at in range(found.scores.shape[1]):
-        alive = np.flatnonzero(found.scores[:, at])
-        overlap = objects.box_iou(found.boxes[alive, at], expected.boxes[alive])
-        overlap *= expected.classes[alive] == found.classes[alive, at, None]
+    is_unmatched = np.repeat(expected.scores[:, None] > 0, len(ious), axis=1)
+    for rank in range(found.scores.shape[1]):
+        samples = np.flatnonzero(found.scores[:, rank])
+        overlap = objects.box_iou(found.boxes[samples, rank], expected.boxes[samples])
+        overlap *= expected.classes[samples] == found.classes[samples, rank, None]
         near = overlap.max(axis=1) >= ious[0]
-        alive, offered = alive[near], overlap[near, None] * free[alive[near]]
-        matched[alive, at] = hit = offered.max(axis=2) >= ious
+        samples, unmatched_overlap = (
+            samples[near],
+            overlap[near, None] * is_unmatched[samples[near]],
+        )
+        matched[samples, rank] = hit = unmatched_overlap.max(axis=2) >= ious
         rows, levels = np.nonzero(hit)
-        free[alive[rows], levels, offered.argmax(axis=2)[hit]] = False
+        is_unmatched[samples[rows], levels, unmatched_overlap.argmax(axis=2)[hit]] = False
     return matched

@@ -87,17 +87,20 @@ def evaluate(
             case = _Case(
                 meaning, want, got, output_context, _scores_beside(position, original, module)
             )
-            found = [*_MEASURES[meaning.task](case)]
+            of_output = [*_MEASURES[meaning.task](case)]
             if (
                 limits_disagreement
                 and want is not None
-                and found
-                and found[0].name is MetricName.ACCURACY
+                and of_output
+                and of_output[0].name is MetricName.ACCURACY
             ):
-                # With labels the loss is that of the accuracy, so this one counts for no loss.
+                # Add the disagreement that the user has limited. It gets no loss, since with labels
+                # the loss is that of the accuracy.
                 unlabelled = replace(case, context=replace(output_context, labels=None))
-                found.insert(1, next(_class_metrics(unlabelled)).model_copy(update={"loss": None}))
-            metrics += found
+                of_output.insert(
+                    1, next(_class_metrics(unlabelled)).model_copy(update={"loss": None})
+                )
+            metrics += of_output
     kept = _keep_worst_metrics(metrics, {limit.part for limit in limits if limit.part})
     return Evaluation(
         samples=len(module[0]),
@@ -227,13 +230,14 @@ def _measure_marks(case: _Case) -> Iterator[Metric]:
     truth = None if truth is None else by_label(truth.reshape(case.got.shape) != 0)
     before, after = case.both(lambda values: by_label(is_marked(values, output.meaning)))
     name = MetricName.IOU if is_mask else MetricName.F1
-    found = [*case.metrics(overlaps.mark_figures(name, truth, before, after, case.folds))]
-    yield from found
-    if truth is None or not found:  # the user's threshold may lie anywhere
+    metrics = [*case.metrics(overlaps.mark_figures(name, truth, before, after, case.folds))]
+    yield from metrics
+    if truth is None or not metrics:  # the user's threshold may lie anywhere
         yield from case.errors()
 
 
 def _measure_masks(case: _Case) -> Iterator[Metric]:
+    """Measure a segmentation by the IoU of each class; without true masks, by its classes too."""
     output = case.output
     truth = case.truth(TruthKind.MASKS)
     if output.axis is None and output.meaning is not Meaning.CLASS:
@@ -244,16 +248,17 @@ def _measure_masks(case: _Case) -> Iterator[Metric]:
     truth = truth.reshape(after.shape) if truth is not None and truth.size == after.size else None
     width = case.known.shape[axis]
     if output.meaning is Meaning.CLASS:
-        given = [after if before is None else before, *([] if truth is None else [truth])]
-        highest = max(int(each[each < _MAX_MASK_CLASSES - 1].max(initial=0)) for each in given)
+        class_maps = [after if before is None else before, *([] if truth is None else [truth])]
+        highest = max(int(each[each < _MAX_MASK_CLASSES - 1].max(initial=0)) for each in class_maps)
         width = max(highest + 1, len(case.context.classes))
-    found = [*case.metrics(overlaps.mask_figures(truth, before, after, width, case.folds))]
-    yield from found
-    if truth is None or not found:
+    metrics = [*case.metrics(overlaps.mask_figures(truth, before, after, width, case.folds))]
+    yield from metrics
+    if truth is None or not metrics:
         yield from _measure_classes(case)
 
 
 def _measure_boxes(case: _Case) -> Iterator[Metric]:
+    """Measure an object detector: its mAP if boxes and scores are found, and its numeric error."""
     known = case.known
     names = case.context.classes
     truth = case.context.truth if case.truth(TruthKind.BOXES) is not None else None
@@ -264,8 +269,13 @@ def _measure_boxes(case: _Case) -> Iterator[Metric]:
         after = _join_boxes(case.got, case.scores[1])
         yield from case.metrics(detections.box_figures(truth, before, after, names, case.folds))
     elif known.ndim > 1:
-        joined = score_channels(known)
-        axis = joined[0] if joined else min((known.ndim - 1, 1), key=lambda at: known.shape[at])
+        score_layout = score_channels(known)
+        # If the scores were not found, the shorter of the outer axes is taken for the channels.
+        axis = (
+            score_layout[0]
+            if score_layout
+            else min((known.ndim - 1, 1), key=lambda at: known.shape[at])
+        )
         if known.shape[axis] > COORDINATES:
             shape = (len(known), -1, known.shape[axis])
             before, after = case.both(lambda values: np.moveaxis(values, axis, -1).reshape(shape))
@@ -298,8 +308,8 @@ def _measure_peaks(case: _Case) -> Iterator[Metric]:
     figures = detections.peak_figures(
         truth, before, after, _THRESHOLD if has_background else _MIN_PEAK, case.folds
     )
-    found = [*case.metrics(figures, names[-after.shape[1] :])]
-    yield from found or case.errors()
+    metrics = [*case.metrics(figures, names[-after.shape[1] :])]
+    yield from metrics or case.errors()
 
 
 def _measure_values(case: _Case) -> Iterator[Metric]:
@@ -320,6 +330,7 @@ def _measure_embedding(case: _Case) -> Iterator[Metric]:
 
 
 def _measure_anomalies(case: _Case) -> Iterator[Metric]:
+    """Measure an anomaly detector, whose output is a reconstruction of its input or a score."""
     name = case.output.output
     labels = case.context.labels
     if case.output.meaning is Meaning.RECONSTRUCTION:

@@ -106,34 +106,41 @@ class DetectorClasses:
         labels = sorted({*marked, *folders, *filter(None, rows)})
         numbered = self._map_numeric_labels(rows)
         stated = self._map_positives(labels, positive)
-        found = dict[str, int | None]()
+        class_of_label = dict[str, int | None]()
         unknown = []
         numbers = {each for each in labels if each.isdecimal() and each not in self.names}
         numbers -= numbered.keys()
-        counted = any(self._lookup(each) is None for each in numbers)  # 1, 2, 3 … number the events
+        # If some number is no class, then labels such as 1, 2, 3 only count the events.
+        numbers_count_events = any(self._lookup(each) is None for each in numbers)
         for label in labels:
-            own = None if counted and label in numbers else numbered.get(label, self._lookup(label))
-            number = stated.get(label, own)
+            by_label = (
+                None
+                if numbers_count_events and label in numbers
+                else numbered.get(label, self._lookup(label))
+            )
+            number = stated.get(label, by_label)
             if (
                 number is None
                 and not positive
                 and (not label or _POSITIVE.fullmatch(_normalise(label)))
             ):
                 number = self._only_reportable_class
-            found[label] = (
+            class_of_label[label] = (
                 None if number is None or number < 0 or number in self.ignored else number
             )
             if number is None and not is_background_name(label):
                 unknown.append(label)
         if not unknown or positive:
-            return found, []
+            return class_of_label, []
         lone_folder = len(labels) == 1 and not marked and not rows
-        if any(number is not None for number in found.values()) or lone_folder:
-            said = f"{name_list(unknown)}: not among the module's classes, so counted as background"
-            return found, [f"{said}; to change that, use --positive"]
+        if any(number is not None for number in class_of_label.values()) or lone_folder:
+            remark = (
+                f"{name_list(unknown)}: not among the module's classes, so counted as background"
+            )
+            return class_of_label, [f"{remark}; to change that, use --positive"]
         if len(unknown) == 1 and self._only_reportable_class is not None:
-            found[unknown[0]] = self._only_reportable_class
-            return found, [
+            class_of_label[unknown[0]] = self._only_reportable_class
+            return class_of_label, [
                 f"{name_list(unknown)} is assumed to be the event that the detector should find"
             ]
         has = f"it has {name_list(self.names)}" if self.names else "it has no names for them"
@@ -144,15 +151,22 @@ class DetectorClasses:
         )
 
     def _map_positives(self, labels: Sequence[str], positive: Sequence[str]) -> dict[str, int]:
-        found: dict[str, int] = {}
+        """Return the class of each label that ``--positive`` matches, or raise UsageError."""
+        class_of_label: dict[str, int] = {}
         for text in positive:
             pattern, equals, name = text.rpartition("=") if text not in labels else ("", "", "")
             pattern = pattern if equals else text
             number = self._lookup(name) if equals else self._only_reportable_class
             if number is None and not equals:  # then the labels must be classes themselves
-                own = {label: self._lookup(label) for label in _labels_matching(labels, pattern)}
-                if own and all(n is not None and n not in self.ignored for n in own.values()):
-                    found |= {label: n for label, n in own.items() if n is not None}
+                named_classes = {
+                    label: self._lookup(label) for label in _labels_matching(labels, pattern)
+                }
+                if named_classes and all(
+                    n is not None and n not in self.ignored for n in named_classes.values()
+                ):
+                    class_of_label |= {
+                        label: n for label, n in named_classes.items() if n is not None
+                    }
                     continue
             if number is None or number < 0 or number in self.ignored:
                 has = name_list(self.names) or f"0 to {max(self.count - 1, 1)}"
@@ -163,8 +177,8 @@ class DetectorClasses:
             if not (fitting := _labels_matching(labels, pattern)):
                 has = f"they are {name_list(labels)}" if labels else "the recordings have none"
                 raise UsageError(f"--positive {text[:80]}: no label or folder has that name; {has}")
-            found |= dict.fromkeys(fitting, number)
-        return found
+            class_of_label |= dict.fromkeys(fitting, number)
+        return class_of_label
 
 
 def _labels_matching(labels: Sequence[str], pattern: str) -> list[str]:

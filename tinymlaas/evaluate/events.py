@@ -112,7 +112,9 @@ class HitMatcher:
         self._output = output
         self._names = classes
         self.background = sum(file.background_seconds for file in files)
+        # The hop at which each file's own signal begins, after the silence that leads into it.
         self._origins = scores.starts + scores.leads
+        # Each row is an event: the index of its file, its start, its end and its class.
         rows = [(n, *event) for n, file in enumerate(files) for event in sorted(file.events)]
         table = np.array(rows, np.float64).reshape(-1, 4)
         self._files = table[:, 0].astype(np.int64)
@@ -122,6 +124,7 @@ class HitMatcher:
         # A hit has the time at which its hop ends.
         origins = self._origins[self._files]
         beyond = np.append(scores.starts[1:], len(scores.values))[self._files]
+        # The first and the last hop at which a hit finds each event, within the event's file.
         self._first = np.minimum(origins + self._seconds_to_hops(self._starts), beyond)
         self._last = np.minimum(origins + self._seconds_to_hops(self._ends + tolerance), beyond) - 1
         self._of_class = {
@@ -148,16 +151,16 @@ class HitMatcher:
         found_by = np.full(len(self), -1)
         classes = smoothed.best[hits]
         for number, events in self._of_class.items():
-            own = np.flatnonzero(classes == number)
-            first = np.searchsorted(hits[own], self._first[events])
-            beyond = np.searchsorted(hits[own], self._last[events], "right")
+            hits_of_class = np.flatnonzero(classes == number)
+            first = np.searchsorted(hits[hits_of_class], self._first[events])
+            beyond = np.searchsorted(hits[hits_of_class], self._last[events], "right")
             # Where events are close, an earlier one may have taken the first hits already.
             contested = first[1:] < np.maximum.accumulate(beyond)[:-1]
             for at in (np.flatnonzero(contested) + 1).tolist():
                 taken = int(first[at - 1] < beyond[at - 1])
                 first[at] = max(first[at], first[at - 1] + taken)
-            found = first < beyond
-            found_by[events[found]] = own[first[found]]
+            is_found = first < beyond
+            found_by[events[is_found]] = hits_of_class[first[is_found]]
         return HitMatches(hits, found_by)
 
     def _detection_delays(self, tally: HitMatches) -> tuple[Floats, Floats]:

@@ -15,7 +15,7 @@ import numpy.typing as npt
 from tinymlaas.evaluate.meanings import Array
 
 Hops = npt.NDArray[np.int64]
-_AT_ONCE = 1 << 18  # scores
+_SCORES_PER_BATCH = 1 << 18
 
 
 @dataclass(frozen=True)
@@ -49,11 +49,14 @@ class SmoothedScores:
         """Average the scores over time, leaving out the classes whose indices are in `ignored`."""
         self.scores = scores
         self.smooth = smooth
+        # The calls after a reset until both the model's window and the moving average are full.
         waiting = scores.filling + smooth - 1
         count, classes = scores.values.shape
         # The detector skips a hop with NaN or +infinity, so it counts calls, and not hops.
         is_answer = np.asarray((scores.values < np.inf).all(axis=1))
         self._values = scores.values if is_answer.all() else scores.values[is_answer]
+        # `_calls` counts the detector's calls before each hop, and `_begun` those before it is
+        # started for each file.
         self._calls = np.concatenate([[0], np.cumsum(is_answer)])
         begun = scores.starts + np.maximum(scores.leads - waiting, 0)
         self._begun = self._calls[np.minimum(begun, count)]
@@ -62,7 +65,7 @@ class SmoothedScores:
         self.best = np.zeros(count, np.int64)
         self._sums = np.full(count, -np.inf)
         ready = np.flatnonzero(self._ready)
-        step = max(_AT_ONCE // classes, 1)
+        step = max(_SCORES_PER_BATCH // classes, 1)
         for first in range(0, len(ready), step):
             hops = ready[first : first + step]
             sums = self._moving_sums(hops)
@@ -116,10 +119,12 @@ def _suppress_hits_in_pauses(hops: Hops, files: Hops, pause: int) -> Hops:
     pause = min(pause, int(hops[-1]))
     begins = np.concatenate([[True], (np.diff(hops) > pause) | (np.diff(files) > 0)])
     bursts = np.append(np.cumsum(begins), 0)
+    # Link each hop to the first one after its pause. The index `count` ends a burst's chain.
     following = np.searchsorted(hops, hops + pause, "right")
     following = np.append(np.where(bursts[following] == bursts[:-1], following, count), count)
-    found = np.flatnonzero(begins)
-    while len(further := (after := following[found])[after < count]):
-        found = np.concatenate([found, further])
+    hits = np.flatnonzero(begins)
+    while len(further := (after := following[hits])[after < count]):
+        hits = np.concatenate([hits, further])
+        # Each link now skips twice as many hits.
         following = following[following]
-    return np.sort(found)
+    return np.sort(hits)

@@ -84,6 +84,7 @@ def rms_interval(
     mean = float(squares.mean())
     relative = float(squares.std(ddof=1)) / mean / sqrt(count) if mean and len(squares) > 1 else 0.0
     value = sqrt(mean) / unit
+    # The exponent is capped, so that the factor stays finite.
     factor = exp(min(student_t(count) * relative / 2, 10.0))
     high = hypot(value * factor, sqrt(3 * unseen / count) / unit)
     return Interval(value=value, low=value / factor, high=high)
@@ -130,6 +131,7 @@ def rate(count: int, time: float) -> Interval:
     high = n * (1 - 1 / (9 * n) + _Z_ONE_SIDED / (3 * sqrt(n))) ** 3
     if count <= _EXACT_COUNTS:
         for _ in range(4):  # Newton's method, from that approximation
+            # The Poisson probabilities of 0 to `count` events; at the bound they add up to 5%.
             chances = exp(-high) * np.cumprod([1.0, *(high / k for k in range(1, n))])
             high += float((chances.sum() - 0.05) / chances[-1])
     return Interval(value=count / time, low=0.0, high=high / time)

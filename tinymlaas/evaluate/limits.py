@@ -34,14 +34,16 @@ from tinymlaas.evaluate.text import (
 
 DAMAGING_NOISE = 0.25
 """A model is damaged if an output's error exceeds this fraction of its standard deviation."""
-_LOST_NOISE = 0.5  # such a value follows the original's too loosely for any limit on the loss
+# However small `--max-loss` is, a value's error may reach this fraction of its standard deviation.
+_LOST_NOISE = 0.5
 _ALARM_FACTORS = {
     MetricName.AUC: 2,
     MetricName.FALSE_ALARMS: 2,
 }
 _PART_FACTOR = 5
 """Those metrics, and each class or value, may lose this multiple of `--max-loss`."""
-_RARE = 5  # a class has so many times fewer samples than the others
+# A class is rare if the others have, on average, over this many times its samples.
+_RARE_CLASS_FACTOR = 5
 _EVENTS_NEED = {
     MetricName.MISSES: "recordings with events",
     MetricName.FALSE_ACCEPTS: "recordings with background between or beside the events",
@@ -49,16 +51,18 @@ _EVENTS_NEED = {
 }
 _MIN_LIMIT = 0.01  # a smaller limit on the mean does not tighten those on the parts
 _WITH_DATA = " with --data"
-_UNSEEN = 0.15  # so much more than is allowed must not hide in the interval of a class's loss
+# A class is in doubt if the interval of its loss reaches this far beyond the allowed loss.
+_MAX_HIDDEN_LOSS = 0.15
 _ROUNDING = 1e-9  # a loss of 10 in 1,000 samples is 1%
-# Fewer lost samples raise no suspicion: in all, of one class, and of one among many classes.
+# The fewest lost samples that make a loss suspect: overall, in one class, and in one of many
+# classes.
 _MIN_LOST = 2
 _MIN_LOST_OF_CLASS = 3
 _MIN_LOST_OF_MANY = 8
 # A loss is gross if it is so many times what is allowed, and amounts to so many samples.
-_GROSS = 2
+_GROSS_FACTOR = 2
 _MIN_GROSS_SAMPLES = 30
-_NOTHING = Evaluation(samples=0, labelled=False, outputs=(), metrics=())
+_EMPTY_EVALUATION = Evaluation(samples=0, labelled=False, outputs=(), metrics=())
 
 
 @dataclass(frozen=True)
@@ -84,13 +88,13 @@ def overall_loss(evaluation: Evaluation) -> Metric | None:
     compared = [each for each in evaluation.all_metrics if each.loss is not None]
     main = [each for each in main_metrics(evaluation) if each.loss is not None]
     # The original has a figure of its own only if the samples have a truth.
-    found = [each for each in main if each.original is not None]
-    if not found:
+    candidates = [each for each in main if each.original is not None]
+    if not candidates:
         clear = {each.output for each in evaluation.outputs if not each.unclear}
         settled = clear & {each.output for each in main}
         general = (MetricName.DISAGREEMENT, MetricName.ERROR)
-        found = main + [m for m in compared if m.name in general and m.output not in settled]
-    return max(found, key=lambda each: _loss_or_zero(each).value, default=None)
+        candidates = main + [m for m in compared if m.name in general and m.output not in settled]
+    return max(candidates, key=lambda each: _loss_or_zero(each).value, default=None)
 
 
 def main_metrics(evaluation: Evaluation) -> list[Metric]:
@@ -124,10 +128,10 @@ def check_default_limits(evaluation: Evaluation, *, names_option: bool = True) -
 
 def describe_unproven_damage(evaluation: Evaluation) -> str | None:
     """Return a warning if a measured loss is too large, although the samples do not prove it."""
-    if not (found := [each for each in evaluation.all_metrics if _is_suspect(each, evaluation)]):
+    if not (suspects := [each for each in evaluation.all_metrics if _is_suspect(each, evaluation)]):
         return None
-    means = [each for each in found if each.part is None]
-    change = format_change(max(means or found, key=relative_damage), evaluation)
+    means = [each for each in suspects if each.part is None]
+    change = format_change(max(means or suspects, key=relative_damage), evaluation)
     if evaluation.labelled:
         return Code.DOUBTFUL_LOSS(change=change)
     return Code.UNPROVEN_DAMAGE(change=change)
@@ -242,7 +246,7 @@ def check_by_default(
         limits: The user's limits on single metrics.
         accept_loss: Whether the user accepts damage.
     """
-    of_user_limits = check_user_limits(figures or _NOTHING, limits)
+    of_user_limits = check_user_limits(figures or _EMPTY_EVALUATION, limits)
     if compared is None or accept_loss:
         return of_user_limits
     found = check_default_limits(compared)
@@ -252,7 +256,9 @@ def check_by_default(
             f"quantising has damaged the model: {headline(found.broken)}; --accept-loss allows that"
         )
     return Findings(
-        tuple(broken), (*of_user_limits.doubts, *found.doubts), of_user_limits.unmeasured
+        tuple(broken),
+        (*of_user_limits.doubts, *found.doubts),
+        of_user_limits.unmeasured,
     )
 
 
@@ -287,7 +293,9 @@ def _exceeds(loss: Interval | None, allowed: float, samples: int) -> bool:
     """
     if loss is None:
         return False
-    is_gross = loss.value > _GROSS * allowed and min(loss.value, 1) * samples >= _MIN_GROSS_SAMPLES
+    is_gross = (
+        loss.value > _GROSS_FACTOR * allowed and min(loss.value, 1) * samples >= _MIN_GROSS_SAMPLES
+    )
     return loss.low > allowed or is_gross
 
 
@@ -295,12 +303,17 @@ def _certain_loss(metric: Metric) -> float:
     """Return the loss by which findings are ranked; a wide interval does not hide a gross one."""
     loss = metric.noise or _loss_or_zero(metric)
     is_many = loss.value * metric.samples >= _MIN_GROSS_SAMPLES
-    return max(loss.low, loss.value / _GROSS) if is_many else loss.low
+    return max(loss.low, loss.value / _GROSS_FACTOR) if is_many else loss.low
 
 
 def _check_losses(
     evaluation: Evaluation, allowed: Callable[[Metric], float], noise: float, how: str = _WITH_DATA
 ) -> Findings:
+    """Return the metrics whose loss exceeds what is `allowed`, the worst first, and any doubts.
+
+    `noise` limits an error, as a fraction of the output's standard deviation. `how` is the text
+    with which a doubt says how to give more samples.
+    """
     broken = [
         each
         for each in evaluation.all_metrics
@@ -320,19 +333,19 @@ def _warn_unsure(
     evaluation: Evaluation, allowed: Callable[[Metric], float], broken: Sequence[Metric], how: str
 ) -> Iterator[str]:
     """Yield a doubt about the classes that look lost, or are too rare for a loss to show."""
-    kinds = (MetricName.RECALL, MetricName.F1, MetricName.IOU, MetricName.MAP)
-    classes = [each for each in evaluation.all_metrics if each.name in kinds and each.part]
+    class_metrics = (MetricName.RECALL, MetricName.F1, MetricName.IOU, MetricName.MAP)
+    classes = [each for each in evaluation.all_metrics if each.name in class_metrics and each.part]
     total = sum(each.samples for each in classes)
     others = max(len(classes) - 1, 1)
 
     def matters(each: Metric) -> bool:
-        rare = _RARE * each.samples < (total - each.samples) / others
+        rare = _RARE_CLASS_FACTOR * each.samples < (total - each.samples) / others
         return rare or _loss_or_zero(each).value > allowed(each)
 
     doubted = (
         each
         for each in classes
-        if _loss_or_zero(each).high > allowed(each) + _UNSEEN and matters(each)
+        if _loss_or_zero(each).high > allowed(each) + _MAX_HIDDEN_LOSS and matters(each)
     )
     lost = {(each.output, each.part) for each in broken}
     by_class = {(each.output, each.part): each for each in doubted}
@@ -348,6 +361,6 @@ def _warn_unsure(
     else:
         most = max(each.samples for each in unsure)
         count = f"{most:,} sample" if most == 1 else f"{most:,} samples"
-        some = f"it has only {count}" if len(unsure) == 1 else f"each has at most {count}"
-        why = some if most else "there is no such sample"
+        too_few = f"it has only {count}" if len(unsure) == 1 else f"each has at most {count}"
+        why = too_few if most else "there is no such sample"
     yield Code.TOO_FEW_SAMPLES(what=what, why=why, how=how)

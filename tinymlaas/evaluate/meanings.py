@@ -25,13 +25,16 @@ from tinymlaas.evaluate.truth import Truth, TruthKind, take_truth
 
 Array = npt.NDArray[Any]
 _SUM_TOLERANCE = 0.05  # int8 probabilities add up only roughly
-_MAX_UNEXPLAINED = 0.5  # of the input's variance, for a reconstruction
-_LOGIT_SPREADS = 4.0  # the ratio between the standard deviations of a classifier's logits
+# A reconstruction's mean squared error is below this share of the input's variance.
+_MAX_UNEXPLAINED = 0.5
+# The standard deviations of a classifier's logits differ by at most this factor.
+_MAX_SPREAD_RATIO = 4.0
 _COORDINATES = 4
-# standard deviations by which the best class usually wins
+# The median lead of the largest logit over the next, in standard deviations.
 _MIN_LEAD = 0.1
 _MIN_LEAD_IN_MAP = 1.0
-_MAX_LIKENESS = 0.8  # the correlation of neighbouring logits; the steps of a forecast have more
+# Neighbouring logits correlate less than this; the steps of a forecast correlate more.
+_MAX_NEIGHBOUR_CORRELATION = 0.8
 _MAX_MAP_CLASSES = 256
 _MAX_LABELS = 32
 _MIN_SIDE = 8
@@ -248,7 +251,8 @@ def _are_scores(values: Array) -> bool:
     return bool(values.min(initial=0) > -0.01 and values.max(initial=0) < 1.01)
 
 
-def _some_samples(values: Array) -> Array:
+def _subsample(values: Array) -> Array:
+    """Return evenly spaced samples as float64, with 0 for each number that is not finite."""
     step = -(-len(values) // _SAMPLES_LOOKED_AT)
     return np.asarray(np.nan_to_num(values[::step].astype(np.float64), posinf=0.0, neginf=0.0))
 
@@ -263,7 +267,7 @@ def _infer_meaning(output: _Output) -> tuple[Meaning, bool]:
     if values.ndim == 1:
         meaning = _infer_scalar_meaning(values, output.labels, output.context)
         return meaning, meaning is Meaning.VALUES
-    subset = _some_samples(values)
+    subset = _subsample(values)
     if known := _meaning_by_truth(output, subset) or _meaning_by_form(output, subset):
         return known, False
     named = len(output.context.classes) in subset.shape[1:]
@@ -315,7 +319,7 @@ def _meaning_by_form(output: _Output, subset: Array) -> Meaning | None:
 def _is_reconstruction(subset: Array, labels: Array | None, context: Context) -> bool:
     if context.signal is None or context.signal[0].size != subset[0].size:
         return False
-    signal = _some_samples(context.signal).reshape(subset.shape)
+    signal = _subsample(context.signal).reshape(subset.shape)
     if np.mean((subset - signal) ** 2) < _MAX_UNEXPLAINED * signal.var():
         return True
     # Labels of only 0 and 1 are no classes of an output that is hardly ever largest at these.
@@ -342,6 +346,7 @@ def _argmax_matches_labels(values: Array, labels: Array) -> bool:
 
 
 def _infer_scalar_meaning(values: Array, labels: Array | None, context: Context) -> Meaning:
+    """Return the meaning of an output that has one real number for each sample."""
     whole = bool((values == np.rint(values)).all())
     if labels is not None and whole and not np.isin(labels, (0, 1)).all():
         return Meaning.CLASS
@@ -370,15 +375,18 @@ def _look_like_logits(output: _Output, subset: Array) -> bool:
     winners = np.unique(rows.argmax(axis=1))
     # Over half of the classes must win somewhere; with few rows, one for every 16 rows.
     competing = len(winners) > 1 and 2 * len(winners) > min(rows.shape[1], len(rows) / 8)
-    if not competing or spreads.max() > _LOGIT_SPREADS * spreads.min() or not spreads.all():
+    if not competing or spreads.max() > _MAX_SPREAD_RATIO * spreads.min() or not spreads.all():
         return False
     standard = (rows - rows.mean(axis=0)) / spreads
     neighbour_correlation = np.median((standard[:, 1:] * standard[:, :-1]).mean(axis=0))
     min_lead = (_MIN_LEAD_IN_MAP if is_map else _MIN_LEAD) * spreads.mean()
-    return bool(neighbour_correlation < _MAX_LIKENESS and _usual_lead(subset, axis) >= min_lead)
+    return bool(
+        neighbour_correlation < _MAX_NEIGHBOUR_CORRELATION
+        and _median_lead(subset, axis) >= min_lead
+    )
 
 
-def _usual_lead(values: Array, axis: int) -> float:
+def _median_lead(values: Array, axis: int) -> float:
     """Return the median distance between the two largest values along `axis`."""
     ordered = np.partition(values, -2, axis=axis)
     return float(np.median(ordered.take(-1, axis) - ordered.take(-2, axis)))
@@ -394,6 +402,7 @@ def _channel_axis(output: _Output, *, competing: bool) -> int | None:
         return None if output.rank > 2 and shape[1] > _MAX_LABELS and shape[1] != class_count else 1
     truth = output.context.truth_of(output.position)
     masks = truth.values.shape[1:] if truth and truth.kind is TruthKind.MASKS else None
+    # Prefer the axis that the true masks lack, and then one with an entry for each class name.
     axes = [at for at in (last, 1) if masks == shape[1:at] + shape[at + 1 :]]
     axes = axes or [at for at in (last, 1) if shape[at] == class_count]
     # An image with one channel, whose axis `squeeze_inner` has removed.
@@ -404,8 +413,8 @@ def _channel_axis(output: _Output, *, competing: bool) -> int | None:
     if len(axes) > 1 and values.ndim == 4 and (shape[1] == shape[2]) != (shape[2] == shape[3]):
         return last if shape[1] == shape[2] else 1
     if competing and len(axes) > 1:  # neighbouring positions are alike, and classes are not
-        subset = _some_samples(values)
-        return max(axes, key=lambda at: _usual_lead(subset, at))
+        subset = _subsample(values)
+        return max(axes, key=lambda at: _median_lead(subset, at))
     return min(axes, key=lambda at: shape[at])
 
 
@@ -427,11 +436,14 @@ def _find_task(meaning: Meaning, output: _Output, *, unclear: bool) -> tuple[Tas
 
 
 def _find_task_of_scores(meaning: Meaning, output: _Output) -> tuple[TaskName, int | None]:
+    """Return the task of several scores for each sample, and the axis of a map's channels."""
     values = output.values
     competing = meaning in (Meaning.PROBABILITIES, Meaning.LOGITS)
     competing = competing and output.truth is not TruthKind.MARKS
-    summed = class_axis(_some_samples(values)) if competing or meaning is Meaning.HEATMAP else None
-    axis = summed or _channel_axis(output, competing=competing)
+    probability_axis = (
+        class_axis(_subsample(values)) if competing or meaning is Meaning.HEATMAP else None
+    )
+    axis = probability_axis or _channel_axis(output, competing=competing)
     if meaning is Meaning.HEATMAP or output.truth is TruthKind.BOXES:
         return TaskName.PEAKS, axis if values.ndim > 2 else None
     if values.ndim == 2 and (axis or output.labels is not None):

@@ -9,6 +9,7 @@ from tinymlaas.contract.models.evaluation import Evaluation, Meaning, Metric, Me
 from tinymlaas.evaluate.text import describe_metric, format_value
 
 _MIN_SAMPLES = 10
+# A figure up to this multiple of the chance level counts as guessing.
 _NEAR_CHANCE = 1.2
 _CHANCE = {MetricName.AUC: 0.5, MetricName.R2: 0.0, MetricName.MAP: 0.01}
 _ORDER = "the labels are numbered in the order of the model's classes"
@@ -39,6 +40,7 @@ def warn_of_chance(evaluation: Evaluation | None) -> Iterator[str]:
 
 
 def _chance_level(metric: Metric, evaluation: Evaluation) -> float | None:
+    """Return the figure that guessing would give for an overall metric; None if it is unknown."""
     if metric.part is not None:
         return None
     if metric.name not in (MetricName.ACCURACY, MetricName.IOU):
@@ -55,6 +57,7 @@ def _warn_of_wrong_split(evaluation: Evaluation) -> Iterator[str]:
     """Warn if one number ranks two classes well, but 0 as its threshold loses one of them."""
     for output in evaluation.outputs:
         own = [each for each in evaluation.metrics if each.output == output.output]
+        # For each of the two metrics, the lowest upper end among its confidence intervals.
         auc, recall = (
             min(((m.original or m.module).high for m in own if m.name is name), default=None)
             for name in (MetricName.AUC, MetricName.RECALL)

@@ -16,11 +16,14 @@ CONFIDENT = 0.25
 NEIGHBOURS = 0.36
 """The IoU that two peaks exceed if they are at most one cell apart; see `_around_cells`."""
 _MIN_SCORE = 0.05
-_SAME_OBJECT = 0.5  # IoU
-# in one sample
+# Two boxes of one class that overlap more than this show the same object.
+_SAME_OBJECT_IOU = 0.5
+# The most boxes of one sample, before and after non-maximum suppression.
 _MAX_CANDIDATES = 300
 _MAX_OBJECTS = 100
-_MAX_SHARE = 2.0  # of the frame; larger coordinates are pixels
+# Coordinates up to this are shares of the frame; larger ones are pixels.
+_MAX_SHARE = 2.0
+# The weight of a cell's neighbourhood when cells with equal scores are ranked.
 _TIE_BREAK = 1e-3
 
 
@@ -85,6 +88,7 @@ class ScoreLayout(NamedTuple):
     def of(rows: Array, names: Sequence[str]) -> ScoreLayout:
         """Find the layout of `rows`. Channels after the scores, such as key points, are left."""
         rest = rows[..., COORDINATES:]
+        # Two channels are a score and a class number if the second holds whole numbers.
         if rest.shape[-1] == 2 and 1 <= rest[..., 1].max() < 1 << 12:
             numbers = rest[..., 1]
             if np.abs(numbers - np.rint(numbers)).max() < 0.01 and numbers.mean() > CONFIDENT:
@@ -110,7 +114,7 @@ def decode_boxes(
     found = _candidates(rows, coordinates, layout)
     if left_out is not None:
         found.scores[left_out] = 0
-    return _suppress(found.best(_MIN_SCORE, _MAX_CANDIDATES), _SAME_OBJECT)
+    return _suppress(found.best(_MIN_SCORE, _MAX_CANDIDATES), _SAME_OBJECT_IOU)
 
 
 def find_duplicates(rows: Array, coordinates: Coordinates, layout: ScoreLayout) -> Array:
@@ -123,6 +127,7 @@ def find_duplicates(rows: Array, coordinates: Coordinates, layout: ScoreLayout) 
 
 
 def _candidates(rows: Array, coordinates: Coordinates, layout: ScoreLayout) -> Objects:
+    """Return every row as an object, before any is dropped; a box without area scores 0."""
     rows = np.nan_to_num(rows, posinf=0.0, neginf=0.0)
     boxes = rows[..., :COORDINATES]
     rest = rows[..., COORDINATES:]
@@ -134,9 +139,9 @@ def _candidates(rows: Array, coordinates: Coordinates, layout: ScoreLayout) -> O
         scores = rest[..., 0]
         classes = np.rint(rest[..., 1]).astype(np.int64)
     else:
-        each = rest[..., int(layout.objectness) :][..., : layout.classes]
-        scores = each.max(axis=-1) * (rest[..., 0] if layout.objectness else 1)
-        classes = each.argmax(axis=-1)
+        class_scores = rest[..., int(layout.objectness) :][..., : layout.classes]
+        scores = class_scores.max(axis=-1) * (rest[..., 0] if layout.objectness else 1)
+        classes = class_scores.argmax(axis=-1)
     return Objects(boxes, np.where(_area(boxes) > 0, scores, 0), classes)
 
 
@@ -183,6 +188,7 @@ def _around_cells(columns: Array, rows: Array) -> Array:
 
 
 def _shifted(maps: Array) -> list[Array]:
+    """Return the nine copies of `maps` that are shifted by up to one cell, padded with zeros."""
     padded = np.pad(maps, ((0, 0), (0, 0), (1, 1), (1, 1)))
     (height, width) = maps.shape[2:]
     return [padded[..., y : y + height, x : x + width] for y in range(3) for x in range(3)]

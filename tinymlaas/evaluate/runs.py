@@ -21,11 +21,13 @@ _OF_CLASSES = (Meaning.PROBABILITIES, Meaning.LOGITS, Meaning.CLASS, Meaning.SCO
 _MIN_SAMPLES = 32  # samples; fewer show no pattern
 _MIN_RUNS = 16  # a longer stretch of similar samples is cut, so that it can be split
 _COLUMNS = 256  # elements of each input that are compared
-_NEAR = 0.4  # of the usual squared distance, which is a correlation of a little above a half
+# Two samples are similar below this share of the usual squared distance within their class. That is
+# a correlation of a little above a half.
+_SIMILAR_DISTANCE_SHARE = 0.4
 _MIN_PAIRS = 8
-_PROBES = 16
-_SHIFTS = 32
-_MIN_SHARED = 4
+_PROBED_PAIRS = 16
+_MAX_TRIED_SHIFTS = 32
+_MIN_DISTINCT_SHARED_VALUES = 4
 _SAMPLES_LOOKED_AT = 1000  # for the overlap of windows
 
 
@@ -77,25 +79,26 @@ def find_correlated_runs(inputs: Sequence[Array], classes: Array) -> SampleRuns 
     count = len(classes)
     if count < _MIN_SAMPLES:
         return None
-    shifted, overlap = _detect_overlapping_windows(inputs[0])
+    is_next_shifted, overlap = _detect_overlapping_windows(inputs[0])
     rows = _standardise_samples(inputs)
-    near = _similarity_thresholds(rows, classes)
-    if overlap == 1 and not near.any():
+    thresholds = _similarity_thresholds(rows, classes)
+    if overlap == 1 and not thresholds.any():
         return None
     numbers = np.zeros(count, np.int64)
     joined = [False]
-    first = 0
-    longest = count // _MIN_RUNS
+    run_start = 0
+    max_run_length = count // _MIN_RUNS
     overlaps = True
 
     def similar(one: int, other: int) -> bool:
-        return bool(_squared_distance(rows[one], rows[other]) < near[one])
+        return bool(_squared_distance(rows[one], rows[other]) < thresholds[one])
 
+    # A run goes on while its samples overlap its first one, or are similar to that one.
     for at in range(1, count):
-        overlaps = overlaps and shifted[at - 1] and at - first < overlap
-        if not overlaps and not (at - first < longest and similar(first, at)):
-            joined.append(shifted[at - 1] or similar(at - 1, at))
-            first = at
+        overlaps = overlaps and is_next_shifted[at - 1] and at - run_start < overlap
+        if not overlaps and not (at - run_start < max_run_length and similar(run_start, at)):
+            joined.append(is_next_shifted[at - 1] or similar(at - 1, at))
+            run_start = at
             overlaps = True
         numbers[at] = len(joined) - 1
     return SampleRuns(numbers, np.array(joined))
@@ -137,7 +140,7 @@ def _similarity_thresholds(rows: Array, classes: Array) -> Array:
             by_class[kind] = np.quantile(distances, 0.75)
     # A sample of unknown class takes that of the latest known one.
     latest = np.maximum.accumulate(np.where(classes != UNKNOWN, np.arange(len(rows)), known.min()))
-    near = _NEAR * by_class[classes[latest]]
+    near = _SIMILAR_DISTANCE_SHARE * by_class[classes[latest]]
     chance = float(np.mean(pair_distances < near[one]))
     of_neighbours = float(np.mean(_squared_distance(rows[1:], rows[:-1]) < near[:-1]))
     three_sigma = 3 * (chance * (1 - chance) / len(one)) ** 0.5
@@ -146,10 +149,10 @@ def _similarity_thresholds(rows: Array, classes: Array) -> Array:
 
 def _detect_overlapping_windows(x: Array) -> tuple[list[bool], int]:
     """Return whether each sample's successor is the next window, and how many windows overlap."""
-    probes = np.linspace(0, len(x) - 2, _PROBES).astype(int)
+    probes = np.linspace(0, len(x) - 2, _PROBED_PAIRS).astype(int)
     shifts = Counter(shift for at in probes if (shift := _find_window_shift(x[at], x[at + 1])))
     for (axis, hop), count in shifts.most_common(1):
-        if count >= _PROBES // 3:
+        if count >= _PROBED_PAIRS // 3:
             steps = np.moveaxis(x, axis + 1, 1)
             pairs = zip(steps[:-1, hop:], steps[1:, :-hop], strict=True)
             return [np.array_equal(*pair) for pair in pairs], -(-steps.shape[1] // hop)
@@ -160,9 +163,14 @@ def _find_window_shift(window: Array, following: Array) -> tuple[int, int] | Non
     """Return the axis and hop by which the sliding window `following` is shifted from `window`."""
     for axis, length in enumerate(window.shape):
         old, new = (np.moveaxis(each, axis, 0).reshape(length, -1) for each in (window, following))
-        for hop in (np.flatnonzero((old[1:] == new[0]).all(axis=1))[:_SHIFTS] + 1).tolist():
+        for hop in (
+            np.flatnonzero((old[1:] == new[0]).all(axis=1))[:_MAX_TRIED_SHIFTS] + 1
+        ).tolist():
             shared = old[hop:]
             # Silence, padding and the blank borders of images are equal by chance.
-            if np.array_equal(shared, new[:-hop]) and len(np.unique(shared)) >= _MIN_SHARED:
+            if (
+                np.array_equal(shared, new[:-hop])
+                and len(np.unique(shared)) >= _MIN_DISTINCT_SHARED_VALUES
+            ):
                 return axis, hop
     return None

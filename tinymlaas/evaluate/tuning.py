@@ -96,8 +96,11 @@ def choose_detector_settings(
         for pause in pauses:
             tried = _sweep_thresholds(timeline, smoothed, thresholds, pause, limits)
             for cost, equal in groupby(tried, lambda each: each[0]):
-                same = [threshold for _, threshold in equal]
-                options.append((cost, -len(same), smooth, pause, same[len(same) // 2]))
+                equally_good = [threshold for _, threshold in equal]
+                # The order of the fields is the order in which `min` breaks ties.
+                options.append(
+                    (cost, -len(equally_good), smooth, pause, equally_good[len(equally_good) // 2])
+                )
     *_, smooth, pause, threshold = min(options)
     return DetectorTuning(threshold, smooth, pause)
 

@@ -18,12 +18,16 @@ from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.dependence import Dependence
 from tinymlaas.evaluate.meanings import Array, batches, score_channels
 
-_FEW_VALUES = 32  # each of so few is judged alone
+# An output with at most this many values has each of them judged alone.
+_FEW_VALUES = 32
 _MAX_CHANNELS = 256
-_OTHER_UNIT = 8.0  # the gap between the ranges of channels that suggests different units
-_ACTIVE = 0.1  # of the highest score
-_PILED = 0.25  # of their range: half of a quiet detector's scores lie so near the lowest
-_WORST = 1e6  # ranges; the error of a result that is not a number
+_OTHER_UNIT_RATIO = 8.0  # the gap between the ranges of channels that suggests different units
+# A score is high from this value on; `_score_error` takes it as a share of the highest score.
+_ACTIVE = 0.1
+# If a detector never fires, its median score lies within this lowest share of the scores' range.
+_QUIET_MEDIAN_SHARE = 0.25
+# Errors are capped at this multiple of the output's range. NaN counts as that much.
+_MAX_ERROR_IN_RANGES = 1e6
 _TAIL = 10  # samples from which the length of a tail is estimated
 _MIN_SPREAD = 1e-6  # of a value's magnitude: what varies less is float32's rounding
 
@@ -63,7 +67,7 @@ def _never_fires(scores: Array) -> bool:
     Such scores are low, and most are near the lowest. A small quantity lies all over its range.
     """
     low, high = float(scores.min()), float(scores.max())
-    return high < _ACTIVE and float(np.median(scores)) - low <= _PILED * (high - low)
+    return high < _ACTIVE and float(np.median(scores)) - low <= _QUIET_MEDIAN_SHARE * (high - low)
 
 
 def _score_error(output: str, want: Array, got: Array, dependence: Dependence) -> Iterator[Metric]:
@@ -87,7 +91,7 @@ def mixed_unit_axis(values: Array) -> int | None:
             others = tuple(each for each in range(values.ndim) if each != axis)
             ranges = np.sort(np.ptp(values, axis=others))
             ranges = ranges[ranges > 0]
-            if len(ranges) > 1 and (ranges[1:] > _OTHER_UNIT * ranges[:-1]).any():
+            if len(ranges) > 1 and (ranges[1:] > _OTHER_UNIT_RATIO * ranges[:-1]).any():
                 return axis
     return None
 
@@ -100,6 +104,7 @@ def _has_variation(values: Array) -> bool:
 def _range_and_std(values: Array) -> tuple[float, float]:
     """Return the range and the standard deviation of the finite values, or a constant's size."""
     known = (values[rows][np.isfinite(values[rows])].astype(np.float64) for rows in batches(values))
+    # The statistics are computed for each batch and then pooled, to save memory.
     parts = [(x.size, x.min(), x.max(), x.mean(), x.var()) for x in known if x.size]
     sizes, lows, highs, means, variances = np.array(parts or [(1, 0, 0, 0, 0)], np.float64).T
     ends = np.array([lows.min(), highs.max()])
@@ -143,6 +148,7 @@ def _rms_error(
     got = module.reshape(len(original), -1)
     value_range, deviation = _range_and_std(want) if unit is None else (unit, unit)
     squares = np.empty(len(want))
+    # Each sample's largest value, and its smallest one negated.
     peaks = np.empty((2, len(want)))
     elements = 0
     largest = 0.0
@@ -152,7 +158,9 @@ def _rms_error(
         if counted is not None:
             mask &= counted[rows].reshape(block.shape)
         with np.errstate(invalid="ignore"):
-            errors = np.where(mask, np.fmin(np.abs(got[rows] - block), _WORST * value_range), 0.0)
+            errors = np.where(
+                mask, np.fmin(np.abs(got[rows] - block), _MAX_ERROR_IN_RANGES * value_range), 0.0
+            )
         squares[rows] = (errors**2).sum(axis=1)
         peaks[:, rows] = [np.where(mask, side, -np.inf).max(axis=1) for side in (block, -block)]
         elements = elements + int(mask.sum())

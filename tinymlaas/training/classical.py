@@ -34,14 +34,17 @@ from tinymlaas.training.model_files import (
 from tinymlaas.training.request import Design, Request
 from tinymlaas.training.windows import Pool
 
-_NEVER = -100.0  # the logit of a class that a fold lacks
-_LEAVES_PER_TREE = 4  # times the number of trees
+_ABSENT_CLASS_LOGIT = -100.0  # the logit of a class that a fold lacks
+# Each tree may have this many leaves for every tree in the forest.
+_LEAVES_FACTOR = 4
 _MIN_LEAVES = 2
-_MAX_KEPT_SHARE = 0.95  # of the leaves in each retry, so that a near miss takes few retries
+# Each retry keeps at most this share of the leaves, so that a near miss takes few retries.
+_MAX_KEPT_SHARE = 0.95
 _IR_VERSION = 8
 _VALUE = "value"
 _PENALTIES = np.geomspace(1e-3, 1e4, 15)
-_FEW_COLUMNS = 10  # of a table; a split tries at least so many
+# For a table or a regression, each split considers at least this many columns.
+_FEW_COLUMNS = 10
 
 
 def fit_linear(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
@@ -57,7 +60,7 @@ def fit_linear(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted
     known = np.unique(labels)
     x = scaler.apply(inputs).reshape(len(inputs), -1)
     weights = np.zeros((design.outputs, x.shape[1]))
-    bias = np.full(design.outputs, _NEVER)
+    bias = np.full(design.outputs, _ABSENT_CLASS_LOGIT)
     bias[known] = 0
     if len(known) > 1:
         with warnings.catch_warnings(action="ignore", category=ConvergenceWarning):
@@ -100,7 +103,7 @@ def fit_forest(design: Design, pool: Pool, rows: Array, request: Request) -> Fit
     if design.features is None or pool.values is not None:
         feature_share = min(max(feature_share, _FEW_COLUMNS / x.shape[1]), 1.0)
     settings = {
-        "max_leaf_nodes": max(_LEAVES_PER_TREE * design.size, 2 * design.outputs),
+        "max_leaf_nodes": max(_LEAVES_FACTOR * design.size, 2 * design.outputs),
         "max_features": feature_share,
         "random_state": pool.seed,
     }
@@ -150,9 +153,11 @@ def _write_forest(model: Any) -> ModelFile:
         votes = nodes.add("Concat", nodes.add("Sub", nodes.constant(1.0), votes), votes, axis=1)
     nodes.add("Identity", votes, output=output)
     io_shapes = (INPUT, shape), (output, (1, classes or 1))
-    given, made = ([helper.make_tensor_value_info(n, TensorProto.FLOAT, s)] for n, s in io_shapes)
+    input_infos, output_infos = (
+        [helper.make_tensor_value_info(n, TensorProto.FLOAT, s)] for n, s in io_shapes
+    )
     file = helper.make_model(
-        helper.make_graph(nodes.kept, "forest", given, made),
+        helper.make_graph(nodes.kept, "forest", input_infos, output_infos),
         opset_imports=[helper.make_opsetid(*each) for each in OPSETS.items()],
         ir_version=_IR_VERSION,
     )

@@ -40,19 +40,22 @@ MAX_AXES = 64
 MAX_CLASSES = 256
 _NORMAL = 0  # the class that an anomaly detector learns
 _MIN_RECORDINGS = 5  # of a class; fewer get a warning
+# The signal of a class with one source is cut into up to this many pieces, which count as groups.
 _PIECES = 4
 _MIN_PIECE_READINGS = 64
 _MIN_PIECE_SECONDS = 1.0
 _TEST_SHARE = 0.25
 _MIN_UNCUT_SHARE = 0.8  # of the recordings, for a data set to count as clips
 _MAX_PIECE_SHARE = 0.8  # of a class's readings; a longer recording is cut
-_MANY_GROUPS = 40  # of a class; a quarter of fewer is too small a test
-_MANY_ROWS = 1000  # the same for a table
+# With fewer groups in a class, or rows in a table's class, a quarter is too small a test.
+_MANY_GROUPS = 40
+_MANY_ROWS = 1000
 _MIN_DISTINCT_ROWS = 100  # with fewer, rows are equal by chance
 _MIN_DISTINCT_SHARE = 0.9
 _TABLE_PIECES = 16
 _TEST_FOLDS = 4
-_SAMPLES_PER_CLASS = 64  # that stand for a class's recordings when groups are drawn
+# When the test's groups are drawn, each class's recordings are repeated to about this many.
+_SAMPLES_PER_CLASS = 64
 _MAX_COMPARED_WINDOWS = 1000  # to see whether neighbours are alike
 
 

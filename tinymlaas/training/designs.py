@@ -13,6 +13,8 @@ from tinymlaas.training.front_ends import Keys, propose_mel, propose_spectra
 from tinymlaas.training.model_files import Scaler
 from tinymlaas.training.request import Design
 
+# The sizes to try: numbers of random filters, families and widths of networks, and numbers of
+# trees.
 _FILTERS = (32, 64, 384, MAX_FILTERS)
 _NETWORKS = (("separable", 8), ("plain", 12), ("separable", 20))
 _MIN_NETWORK_WINDOWS = 150
@@ -20,7 +22,8 @@ _MIN_NETWORK_STEPS = 8
 _FORESTS = (8, 32)
 _MAX_PLAIN_VALUES = 1024  # of a window that a regression takes without features
 _MIN_SHARED_VARIANCE = 0.3
-_MIN_INT8_STEPS = 2  # from one reading to the next, in a usual window
+# int8 loses the detail if a typical window changes by fewer steps from one reading to the next.
+_MIN_INT8_STEPS = 2
 
 
 def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False) -> list[Design]:
@@ -33,6 +36,7 @@ def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False
     if probing:
         spectra = spectra[-1:]
         mel = mel[:1]
+    # The front ends for models that read a sequence. None stands for the readings themselves.
     sequences: list[Keys | None] = [*mel, *([] if data.is_audio and (mel or spectra) else [None])]
 
     def make(features: Keys | None, family: str, size: int = 1, *, int8: bool = False) -> Design:
@@ -53,13 +57,17 @@ def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False
                 yield from (make(keys, "filters", size) for size in sizes[2:])
         if not probing and len(x) >= _MIN_NETWORK_WINDOWS and x.shape[1] >= _MIN_NETWORK_STEPS:
             for at, (family, width) in enumerate(_NETWORKS if sequences else ()):
+                # The first network gets the coarsest mel features and the others the finest.
+                # Without mel features, all get the readings.
                 keys = sequences[0] if at == 0 else sequences[min(len(mel), len(sequences)) - 1]
                 yield make(keys, family, width, int8=True)
 
     if data.is_table or data.has_values:
         featured = [*spectra, *mel[:1]]
         is_plain = x[0].size <= _MAX_PLAIN_VALUES or not featured
-        return list(iter_classical([*featured, *[None] * is_plain]))
+        # [None], which stands for the values without features, or else an empty list.
+        plain = [None] * is_plain
+        return list(iter_classical([*featured, *plain]))
     if outputs > 1:
         return list(iter_classifiers())
     # Synthetic faults favour spectra more than real ones do, so a rule makes this choice.

@@ -20,12 +20,14 @@ from tinymlaas.training.windows import Pool
 
 FAMILIES = ("distance", "variogram")
 THRESHOLD = 0.5
-_MAX_VALUES = 256  # of a window's shape
+# Without features, a window is averaged down to about this many values.
+_MAX_VALUES = 256
 _RANK = 16  # directions in which normal windows may vary more than in the others
 _LAGS = 6  # of a variogram, from one step to half the window
 _SHRINKAGE = 0.1  # of the mean variance, added to each
 _SAMPLES_PER_PROTOTYPE = 8
-_FAINTEST = 0.1  # of a generated fault: all detectors find the strong ones
+# A synthetic fault has a random strength from this to 1, since all detectors find strong ones.
+_MIN_FAULT_STRENGTH = 0.1
 
 
 def _build_summary(design: Design, shape: tuple[int, ...]) -> Graph:
@@ -152,21 +154,21 @@ def distort(x: Array, seed: int) -> Array:
         centred = x[at] - mean[at]
         sign = random.choice([-1, 1])
         kind = at % 6
-        if kind == 0:
+        if kind == 0:  # gain
             centred *= 1.5**sign
-        elif kind == 1:
+        elif kind == 1:  # noise
             centred += 0.4 * spread[at] * random.standard_normal(centred.shape)
-        elif kind == 2:
+        elif kind == 2:  # a tone
             centred += 0.6 * spread[at] * np.sin(time * np.pi * steps ** -random.uniform(0.05, 0.7))
-        elif kind == 3:
+        elif kind == 3:  # a bump
             distance = (time - random.integers(steps)) / (steps / 16)
             centred += 2 * sign * spread[at] * np.exp(-(distance**2))
-        elif kind == 4:
+        elif kind == 4:  # a reversed half
             half = slice(start := random.integers(steps // 2 + 1), start + steps // 2)
             centred[half] = centred[half][::-1].copy()
-        else:
+        else:  # three quarters of the speed
             centred = np.stack(
                 [np.interp(0.75 * time[:, 0], time[:, 0], axis) for axis in centred.T], 1
             )
-        result[at] = x[at] + random.uniform(_FAINTEST, 1) * (centred + mean[at] - x[at])
+        result[at] = x[at] + random.uniform(_MIN_FAULT_STRENGTH, 1) * (centred + mean[at] - x[at])
     return result

@@ -25,6 +25,7 @@ _MAX_FALSE_ALARMS = 0.5
 
 
 def _share(hits: Array, rows: Array, dependence: Dependence) -> Interval | None:
+    """Return the share of `hits` among the windows that `rows` marks; None if it marks none."""
     if not rows.any():
         return None
     own = dependence.select(np.flatnonzero(rows), len(rows))
@@ -72,15 +73,15 @@ def join_tests(tests: Sequence[tuple[Array, Windows]]) -> tuple[Array, Windows]:
 
 def _measure_regression(outputs: Array, values: Array, test: Windows) -> dict[str, Any]:
     folds = Dependence(test.groups, test.overlap).assign_folds(len(values))
-    found = {
+    by_name = {
         metric.name: metric.module
         for figures in regression_figures(values[:, None], None, outputs, folds)
         for metric in figures.metrics("", len(values), test.overlap)
     }
-    r2 = found.get(MetricName.R2)  # there is none if the test's values are all the same
+    r2 = by_name.get(MetricName.R2)  # there is none if the test's values are all the same
     return {
         "r2": r2,
-        "mae": found[MetricName.MAE],
+        "mae": by_name[MetricName.MAE],
         "median_mae": float(np.abs(values - np.median(values)).mean()),
         "learnt": r2 is not None and r2.low > 0,
     }
@@ -102,23 +103,25 @@ def measure_model(outputs: Array, test: Windows) -> dict[str, Any]:
     right = answers == labels
     dependence = Dependence.of(test.groups, test.overlap, labels)
     confusion = np.bincount(labels * count + answers, minlength=count**2).reshape(count, count)
-    found: dict[str, Any] = {
+    fields: dict[str, Any] = {
         **sizes,
         "recalls": tuple(_share(right, labels == each, dependence) for each in range(count)),
         "confusion": tuple(map(tuple, confusion.tolist())),
     }
-    tested = len(np.unique(labels))
+    tested_classes = len(np.unique(labels))
     if is_detector:
         alarms = _share(~right, labels == 0, dependence)
-        if tested == 1:  # without anomalies, only its silence on normal windows can be judged
+        if (
+            tested_classes == 1
+        ):  # without anomalies, only its silence on normal windows can be judged
             quiet = alarms is not None and alarms.value < _MAX_FALSE_ALARMS
-            return found | {"false_alarms": alarms, "learnt": quiet}
+            return fields | {"false_alarms": alarms, "learnt": quiet}
         auc = auc_metric("", None, outputs[:, 0], labels == 1, dependence).module
-        return found | {"false_alarms": alarms, "auc": auc, "learnt": auc.low > 0.5}
+        return fields | {"false_alarms": alarms, "auc": auc, "learnt": auc.low > 0.5}
     balanced = balanced_accuracy(right, labels, dependence)
-    return found | {
+    return fields | {
         "accuracy": _share(right, np.ones(len(right), bool), dependence),
         "balanced_accuracy": balanced,
         "commonest_accuracy": float(confusion.sum(axis=1).max() / len(labels)),
-        "learnt": balanced.low > 1 / max(tested, 2),
+        "learnt": balanced.low > 1 / max(tested_classes, 2),
     }

@@ -40,18 +40,23 @@ _FEW_FILTERS = 64  # a model with no more is a small one
 # The positions in a window at which a filter is applied, in a small model and in others.
 _FEW_POSITIONS = 128
 _MAX_POSITIONS = 768
-_PATCHES = 3  # one filter in so many is a patch of the data
-_MIN_DILATION = 4  # on a shortened signal
+# One filter in three is a patch of the data.
+_FILTERS_PER_PATCH = 3
+# A signal is downsampled only as far as this dilation remains.
+_MIN_DILATION = 4
 _MAX_MIXED = 9  # channels that a filter reads
 _CEILING = 6.0  # of RELU6
-_SLOPE = 32.0  # the rise over a filter's usual distance from its threshold: nearly a step
+# A filter's output rises by this much over its median distance from its threshold. RELU6 then makes
+# it nearly a step.
+_SLOPE = 32.0
 # Filters and thresholds are drawn from so many windows, and so many patches of them.
-_LOOKED_AT = 48
+_MAX_SAMPLED_WINDOWS = 48
 _MAX_PATCHES = 2000
-_PART_WEIGHTS = (0.15, 0.7)  # of the counts in the parts of a window, beside that of the whole
+# The weights to try in `_mix_parts`, and the penalties to try for the ridge regression.
+_PART_WEIGHTS = (0.15, 0.7)
 _PENALTIES = (0.0003, 0.003, 0.03, 0.3, 3.0)
 _MAX_TUNING_WINDOWS = 800
-_SHARPNESS = np.geomspace(1, 32, 11)
+_LOGIT_SCALES = np.geomspace(1, 32, 11)
 
 
 @dataclass(frozen=True)
@@ -125,6 +130,7 @@ def _draw_banks(x: Array, few: bool, random: np.random.Generator) -> list[_Bank]
     fewer positions, and not to the differences between steps.
     """
     _, steps, channels = x.shape
+    # Filters are shorter if the signal has many channels or few steps.
     taps = 9 if channels <= _MAX_MIXED and steps >= 16 else 5 if channels <= 16 else 3
     spacings = np.unique(np.geomspace(1, max((steps - 1) / (taps - 1), 1), _SCALES).astype(int))
     positions, views = (_FEW_POSITIONS, [False]) if few else (_MAX_POSITIONS, [False, True])
@@ -159,12 +165,13 @@ def _draw_weights(patches: Array, count: int, random: np.random.Generator) -> Ar
     """
     _, taps, channels = patches.shape
     rows = patches.reshape(len(patches), -1).astype(np.float64)
-    from_data = count // _PATCHES
+    from_data = count // _FILTERS_PER_PATCH
     variances, axes = np.linalg.eigh(rows.T @ rows / len(rows))
     whitening = axes / np.sqrt(np.maximum(variances, 0) + 1e-3 * variances.mean() + 1e-12) @ axes.T
     drawn = (rows[random.integers(len(rows), size=from_data)] @ whitening).reshape(
         from_data, taps, channels
     )
+    # The argsort of random numbers is a random permutation, so this sets a third of the taps.
     patterns = np.where(
         random.random((count - from_data, taps, 1)).argsort(axis=1) < taps // 3, 1.0, 0
     )
@@ -172,6 +179,7 @@ def _draw_weights(patches: Array, count: int, random: np.random.Generator) -> Ar
     weights = np.concatenate([drawn + 1e-3 * random.standard_normal(drawn.shape), patterns])
     # Most filters ignore the signal's level; a few must see it, as it shows a sensor's attitude.
     weights -= weights.mean(axis=1, keepdims=True) * (random.random((count, 1, 1)) > 1 / 8)
+    # Each filter reads a random subset of the channels, more often a small one.
     channels_read = 2 ** random.uniform(0, np.log2(min(channels, _MAX_MIXED) + 1), (count, 1, 1))
     weights *= random.random((count, 1, channels)).argsort(axis=2) < channels_read.astype(int)
     weights *= 127 / np.abs(weights).max(axis=(1, 2), keepdims=True)
@@ -180,18 +188,24 @@ def _draw_weights(patches: Array, count: int, random: np.random.Generator) -> Ar
 
 
 class _Features:
-    """The firing rates of all filters on the training windows, scaled for ridge regression."""
+    """The firing rates of all filters on the training windows, scaled for ridge regression.
+
+    `rows` is [windows, columns], with a column for each filter and each part of the window.
+    `owners` has each column's filter. The columns are centred by `mean`, scaled by `factor`, and
+    blended by `_mix_parts`. Cross-validation chooses `penalty`, `part_weight`, and `sharpness`,
+    which scales the ridge's outputs to logits.
+    """
 
     def __init__(self, design: Design, few: bool, pool: Pool) -> None:
         inputs = pool.inputs(design)
         random = np.random.default_rng(pool.seed)
         self.scaler = Scaler.fit(inputs)
-        some = inputs[random.permutation(len(inputs))[:_LOOKED_AT]]
-        self.banks = _draw_banks(self.scaler.apply(some, int8=design.int8), few, random)
+        sampled = inputs[random.permutation(len(inputs))[:_MAX_SAMPLED_WINDOWS]]
+        self.banks = _draw_banks(self.scaler.apply(sampled, int8=design.int8), few, random)
         graph, self.owners = _build_counts(self.banks, inputs.shape[1:])
         # Steep filters are sensitive to rounding, so the ridge is fitted to their quantised
         # outputs.
-        graph = complete_graph(graph, self.scaler, some if design.int8 else None)
+        graph = complete_graph(graph, self.scaler, sampled if design.int8 else None)
         self.rows = run_graph(graph, inputs)
         self.mean = self.rows.mean(axis=0)
         self.rows -= self.mean
@@ -201,8 +215,13 @@ class _Features:
         self.rows *= self.factor
         step = -(-len(inputs) // _MAX_TUNING_WINDOWS)
         tried = [
-            (*_tune_ridge(_mix_parts(self.rows[::step].copy(), self.owners, w), pool, step), w)
-            for w in _PART_WEIGHTS
+            (
+                *_tune_ridge(
+                    _mix_parts(self.rows[::step].copy(), self.owners, part_weight), pool, step
+                ),
+                part_weight,
+            )
+            for part_weight in _PART_WEIGHTS
         ]
         _, self.penalty, self.sharpness, self.part_weight = min(tried)
         _mix_parts(self.rows, self.owners, self.part_weight)
@@ -256,18 +275,19 @@ def _tune_ridge(x: Array, pool: Pool, step: int) -> tuple[float, float, float]:
     gram = x @ x.T
     labels = pool.labels[::step]
     classes = int(pool.labels.max()) + 1
+    # Keep those rows of each fold that `x` has, and renumber them as rows of `x`.
     folds = [[side[side % step == 0] // step for side in fold] for fold in pool.folds]
     unit = gram.diagonal().mean()
-    found = []
+    trials = []
     for penalty in _PENALTIES:
         scores = np.zeros((len(labels), classes))
         for fit, held in (fold for fold in folds if len(fold[0])):
             dual = _solve_dual(gram[np.ix_(fit, fit)], labels[fit], classes, penalty)
             scores[held] = (gram[np.ix_(held, fit)] + unit) @ dual
-        for sharpness in _SHARPNESS.tolist():
+        for sharpness in _LOGIT_SCALES.tolist():
             errors = ((softmax(sharpness * scores) - np.eye(classes)[labels]) ** 2).sum(axis=1)
-            found.append((float(errors @ balance_weights(labels)), penalty, sharpness))
-    return min(found)
+            trials.append((float(errors @ balance_weights(labels)), penalty, sharpness))
+    return min(trials)
 
 
 def fit_filters(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
@@ -281,11 +301,13 @@ def fit_filters(design: Design, pool: Pool, rows: Array, effort: float) -> Fitte
     features = pool.compute_once(key, lambda: _Features(design, few, pool))
     bank_count = len(features.banks)
     bank_size = len(features.banks[0].bias)
+    # The filters to keep in each bank: a multiple of four, or all.
     wanted = min(max(design.size // bank_count // 4 * 4, 4), bank_size)
     labels = pool.labels[rows]
     # Each bank keeps equally many filters.
     kept = np.arange(bank_count * bank_size).reshape(bank_count, bank_size)
 
+    # `fit` reads `kept` when it is called, so it follows the pruning in the loop below.
     def fit() -> tuple[Array, Array, Array]:
         columns = np.flatnonzero(np.isin(features.owners, kept))
         x = features.rows[np.ix_(rows, columns)]

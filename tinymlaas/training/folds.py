@@ -20,6 +20,7 @@ def make_folds(
     fold then has the latest ones.
     """
     names, groups = np.unique(groups, return_inverse=True)
+    # [groups, classes]: the share of each class's samples that each group has.
     shares = np.zeros((len(names), labels.max() + 1))
     np.add.at(shares, (groups, labels), 1 / np.bincount(labels)[labels])
     fold_of = _assign_by_time(shares, count) if by_time else _assign_evenly(shares, count, seed)
@@ -63,6 +64,7 @@ def _assign_evenly(shares: Array, count: int, seed: int) -> Array:
     filled = np.zeros((min(count, len(shares)), shares.shape[1]))
     fold_of = np.zeros(len(shares), int)
     for group in order[np.argsort(-shares.max(axis=1)[order], kind="stable")]:
+        # The tiny term breaks ties in favour of the emptiest fold.
         fold_of[group] = np.argmin((filled + 1e-6 * filled.sum(1)[:, None]) @ shares[group])
         filled[fold_of[group]] += shares[group]
     return fold_of

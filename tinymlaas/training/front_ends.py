@@ -15,7 +15,8 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
 Keys = dict[str, Any]
 ASSUMED_RATE = 100.0
-_STEPS = 1 << 15  # of an int16, on each side of zero
+# The steps of an int16 on each side of zero.
+_STEPS = 1 << 15
 _HEADROOM = 4  # for readings beyond those of the training
 _SIMILAR_RANGES = 16  # axes within this factor share a resolution
 _MAX_MOTION_WINDOW = 4096
@@ -64,6 +65,7 @@ def propose_mel(data: DataSet, x: Array) -> list[Keys]:
         return []
     if not data.is_audio and np.abs(x).max() > 1:
         return []
+    # A power of two near `_FRAME_SECONDS`, and at most an eighth of the window.
     frame = max(
         min(2 ** round(log2(rate * _FRAME_SECONDS)), 2 ** int(log2(window / 8))), _MIN_FRAME
     )
@@ -81,8 +83,8 @@ def compute_inputs(keys: Mapping[str, Any] | None, x: Array) -> Array:
     """
     if keys is None:
         return x
-    found = Features.model_validate(keys).definition
-    return extract_features(found, to_module_input(keys, x))
+    definition = Features.model_validate(keys).definition
+    return extract_features(definition, to_module_input(keys, x))
 
 
 def to_module_input(keys: Mapping[str, Any] | None, x: Array) -> Array:

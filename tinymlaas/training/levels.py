@@ -15,8 +15,10 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
 _EDGE_READINGS = 5
 _MAX_RECORDINGS = 2000
-_MIN_SPARE_RECORDINGS = 6  # beyond one of each class; fewer are in order by chance
-_MIN_EXPLAINED = 0.6  # two classes that never overlap have 0.75
+# The recordings needed beyond one of each class. Fewer may be ordered by class through chance.
+_MIN_SPARE_RECORDINGS = 6
+# The share of the variance that the class must explain. Two classes that never overlap give 0.75.
+_MIN_EXPLAINED = 0.6
 _MIN_CORRELATION = 0.5  # between the levels at the start and at the end
 
 

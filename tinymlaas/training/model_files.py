@@ -29,8 +29,9 @@ from tinymlaas.training.request import Design, Request
 
 INPUT = REAL_READINGS
 PROBABILITIES = "probabilities"
-_CLIPPED = 1e-4  # of the values at each end, so that one glitch does not take all int8 steps
-_RESERVE = 1.1  # for the error of the estimates
+# This share of the values is clipped at each end, so that one glitch does not take all int8 steps.
+_CLIPPED_SHARE = 1e-4
+_SAFETY_FACTOR = 1.1  # for the error of the estimates
 _MAX_CALIBRATION = 128
 _MAX_SCALER_VALUES = 1 << 20
 
@@ -81,13 +82,15 @@ class Scaler:
     @staticmethod
     def fit(inputs: Array) -> Scaler:
         """Return the scaler for `inputs`, which have their channels last."""
-        some = inputs[:: max(inputs.size // _MAX_SCALER_VALUES, 1)]
-        rows = some.reshape(-1, inputs.shape[-1]).astype(np.float64)
+        subset = inputs[:: max(inputs.size // _MAX_SCALER_VALUES, 1)]
+        rows = subset.reshape(-1, inputs.shape[-1]).astype(np.float64)
         mean = rows.mean(axis=0)
         spread = rows.std(axis=0)
         varies = spread > np.maximum(1e-6 * np.abs(mean), 1e-30)
         factor = 1 / np.where(varies, spread, np.abs(mean) + 1)
-        low, high = np.quantile((rows - mean) * factor, (_CLIPPED, 1 - _CLIPPED)).tolist()
+        low, high = np.quantile(
+            (rows - mean) * factor, (_CLIPPED_SHARE, 1 - _CLIPPED_SHARE)
+        ).tolist()
         return Scaler(mean.astype(FLOAT), factor.astype(FLOAT), min(low, -1), max(high, 1))
 
     @property
@@ -138,8 +141,8 @@ def complete_graph(graph: Graph, scaler: Scaler, calibration: Array | None = Non
     types |= dict.fromkeys(graph.operators, DType.INT8)
     whole = Graph.of(whole.inputs, list(types), [result])
     if calibration is not None:
-        some = calibration[:: -(-len(calibration) // _MAX_CALIBRATION)]
-        samples = [[each.reshape(scaled.shape)] for each in scaler.apply(some, int8=True)]
+        subset = calibration[:: -(-len(calibration) // _MAX_CALIBRATION)]
+        samples = [[each.reshape(scaled.shape)] for each in scaler.apply(subset, int8=True)]
         ranges = float_run.find_ranges(graph, samples) | {scaled: (scaler.low, scaler.high)}
         whole = mixed_graph.build_graph(whole, ranges, types)
         whole.outputs = [whole.add("DEQUANTIZE", whole.outputs[0], dtype=FLOAT)]
@@ -183,15 +186,15 @@ def list_excesses(needs: Needs, request: Request) -> list[tuple[float, str]]:
         ("B of flash", needs.flash_bytes, request.max_flash_bytes, MemoryKind.FLASH),
         ("B of RAM", needs.ram_bytes, request.max_ram_bytes, MemoryKind.RAM),
     )
-    found = []
+    excesses = []
     for unit, need, given, memory in limits:
         room = target.capacity(memory) if memory else None
-        most = min((each for each in (given, room) if each), default=0)
-        if most and (wanted := round(_RESERVE * need)) > most:
-            found.append((wanted / most, f"about {wanted:,} {unit} of {most:,}"))
+        limit = min((each for each in (given, room) if each), default=0)
+        if limit and (wanted := round(_SAFETY_FACTOR * need)) > limit:
+            excesses.append((wanted / limit, f"about {wanted:,} {unit} of {limit:,}"))
     if (capacity := request.capacity) and (trees := needs.tree_bytes) > capacity:
-        found.append((trees / capacity, f"{trees:,} B of a capacity of {capacity:,}"))
-    return found
+        excesses.append((trees / capacity, f"{trees:,} B of a capacity of {capacity:,}"))
+    return excesses
 
 
 def fits_in_memory(needs: Needs, request: Request) -> bool:
@@ -206,8 +209,10 @@ def has_fpu(target: CapabilityClass) -> bool:
 
 def count_tree_bytes(file: ModelFile, target: CapabilityClass) -> int:
     """Return how much of an updatable module's capacity the forest in `file` takes on `target`."""
-    how = switches.parse({})
-    program = pipeline.to_program(pipeline.to_graph(file.data, file.format, how), how)
+    default_switches = switches.parse({})
+    program = pipeline.to_program(
+        pipeline.to_graph(file.data, file.format, default_switches), default_switches
+    )
     (layer,) = (step.layer for step in program.steps if isinstance(step.layer, TreesLayer))
     packed = pack_trees(
         layer,
@@ -225,9 +230,11 @@ def estimate_needs(file: ModelFile, design: Design, request: Request) -> Needs:
 
     For a streaming model, the cycles are those of one call.
     """
-    how = switches.parse({})
+    default_switches = switches.parse({})
     target = request.target
-    program = pipeline.to_program(pipeline.to_graph(file.data, file.format, how), how)
+    program = pipeline.to_program(
+        pipeline.to_graph(file.data, file.format, default_switches), default_switches
+    )
     feeds = TensorSpec(name=INPUT, shape=file.shape, dtype=DType.FLOAT32)
     if design.hop is not None:
         stream = Stream(
@@ -240,9 +247,11 @@ def estimate_needs(file: ModelFile, design: Design, request: Request) -> Needs:
         feeds = stream.module_input(0)
     if design.features is not None:
         features = Features.model_validate(design.features)
-        made = front_end(features, feeds, continuous=design.hop is not None, fpu=has_fpu(target))
-        program = prepend_feature_extraction(program, made)
-    built = pipeline.to_c(program, "model", target, how)
+        extraction = front_end(
+            features, feeds, continuous=design.hop is not None, fpu=has_fpu(target)
+        )
+        program = prepend_feature_extraction(program, extraction)
+    built = pipeline.to_c(program, "model", target, default_switches)
     sizes = estimate.sizes(built, target)
     cycles = estimate_cycles(built, target, request.timing)
     trees = count_tree_bytes(file, target) if request.capacity and design.family == "forest" else 0

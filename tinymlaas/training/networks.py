@@ -20,9 +20,11 @@ from tinymlaas.training.windows import Pool, balance_weights
 FAMILIES = {each.name: each for each in DESIGNS}
 _STEPS = 900
 _MIN_STEPS = 40
-_MAX_WORK = 6e11  # of a whole training, as `estimate_step_work` counts
-_EPOCHS = 300  # more only learn a few windows by heart
-_SMOOTHING = 0.05
+# The budget of a whole training, in the unit of `estimate_step_work`.
+_MAX_WORK = 6e11
+# The most passes over the data; more would only overfit a small set.
+_EPOCHS = 300
+_LABEL_SMOOTHING = 0.05
 DISTILLATION_TEMPERATURE = 2.0
 
 
@@ -32,7 +34,9 @@ class _Examples:
     def __init__(self, x: Array, pool: Pool, rows: Array, classes: int) -> None:
         self._x = x[:, None]
         self._random = np.random.default_rng(pool.seed)
-        self._answers = np.eye(classes, dtype=FLOAT) * (1 - _SMOOTHING) + _SMOOTHING / classes
+        self._answers = (
+            np.eye(classes, dtype=FLOAT) * (1 - _LABEL_SMOOTHING) + _LABEL_SMOOTHING / classes
+        )
         self._labels = labels = pool.labels[rows]
         # Balance the groups too, or the model may learn the one person who dominates a rare class.
         shares = balance_weights(pool.groups[rows] * classes + labels) ** 0.5

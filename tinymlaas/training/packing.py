@@ -28,7 +28,7 @@ _LAST_LINES = {
     b"test overlap removed\n": ("test_overlap", "removed"),
     b"test overlap kept\n": ("test_overlap", "kept"),
 }
-# in place of a recording's class
+# Stored in place of a recording's class: it has no label, or its labels are in the third array.
 _NO_LABEL = -2
 _LABEL_PER_STEP = -3
 _CHUNK_ROWS = 1 << 16
@@ -46,6 +46,7 @@ def pack_data_set(data: DataSet) -> bytes:
             label = _LABEL_PER_STEP
             changing.append(each.labels.astype(np.int32))
         texts = (names.setdefault(x, len(names)) for x in (each.file, each.group or "", each.split))
+        # The row ends with the file, the group and the split, as indices into `names`.
         rows.append((len(each.readings), label, each.is_window, *texts))
     readings = np.concatenate([each.readings for each in data.recordings], dtype=np.float32)
     counts = _to_counts(readings, data.resolution) if data.resolution else None
@@ -90,6 +91,7 @@ def unpack_data_set(packed: bytes) -> DataSet:
 
 
 def _read(file: io.BytesIO) -> DataSet:
+    """Read what `pack_data_set` has written after the first line."""
     header = json.loads(file.readline())
     rows, readings, changing = (np.lib.format.read_array(file) for _ in range(3))  # type: ignore[no-untyped-call, unused-ignore]
     names = header.pop("names")

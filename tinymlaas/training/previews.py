@@ -83,10 +83,11 @@ def make_preview(data: DataSet, window: int, wrong: Sequence[WrongAnswer]) -> Da
     for label in sorted(takes)[:_MAX_CLASSES]:
         places = np.unique(np.linspace(0, len(takes[label]) - 1, _TAKES).astype(int))
         shown[label] = [shorten(takes[label][at]) for at in places]
-    points = np.concatenate([each for own in shown.values() for each in own])
+    points = np.concatenate([each for shortened in shown.values() for each in shortened])
     low = points.min(axis=0)
     span = np.maximum(np.ptp(points, axis=0), 1e-20)
 
+    # A sketch has a word for each axis, with two hexadecimal digits for each point's height.
     def sketch(signal: Array) -> str:
         heights = np.rint(255 * ((signal - low) / span).clip(0, 1)).astype(np.uint8)
         return " ".join(each.tobytes().hex() for each in heights.T)
@@ -95,9 +96,9 @@ def make_preview(data: DataSet, window: int, wrong: Sequence[WrongAnswer]) -> Da
         ClassPreview(
             name="" if label == UNLABELLED else data.classes[label],
             recordings=len(takes[label]),
-            sketches=() if data.is_table else tuple(map(sketch, own)),
+            sketches=() if data.is_table else tuple(map(sketch, shortened)),
         )
-        for label, own in shown.items()
+        for label, shortened in shown.items()
     )
     mistakes = (
         Mistake(

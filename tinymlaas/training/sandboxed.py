@@ -53,6 +53,7 @@ def train(
     unfinished = bytearray()
 
     def relay(output: bytes) -> None:
+        # What follows the last line end stays in `unfinished` until more output comes.
         *lines, unfinished[:] = (unfinished + output).split(b"\n")
         for line in (each for each in lines if each.startswith(_STAGE)):
             progress.stage(WHO, one_line(line[len(_STAGE) :][:100].decode(errors="replace")))
@@ -117,7 +118,7 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     from tinymlaas.training.streams.search import train_detector
 
     data = unpack_data_set(packed)
-    shown = [-1]
+    shown = [-1]  # the last step that was printed, in a list so that `show` can change it
 
     def show(what: str, share: float) -> None:
         if int(share * _PROGRESS_STEPS) > shown[0]:

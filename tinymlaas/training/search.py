@@ -73,15 +73,22 @@ _MAX_COPIED_WINDOWS = 500
 _MAX_SEARCH_VALUES = 1 << 23
 _TRIAL_EFFORT = 0.2  # of a network's whole training
 _NETWORK_CREDIT = 0.05  # the share of a trial's errors that full training is assumed to remove
-_DOUBLING = 0.003  # of the score is worth twice the cycles
-_HOPELESS = 0.03  # of the score behind the leader, beside chance
+# A design that takes twice the cycles must score this much higher to rank equally.
+_SCORE_PER_DOUBLING = 0.003
+# A design is dropped if it is this far behind the leader, beyond what chance explains.
+_MAX_SCORE_GAP = 0.03
 _FEW_WINDOWS = 150  # with fewer, one cross-validation is too much a matter of luck
 _REPEATS = 3  # of the cross-validation, for the finalists
 _FINALISTS = 3
-_MIN_SHARE = 0.25  # of the folds, for a design without a mistake
-_MAX_MARGIN_COST = 4  # times the cycles, for answers that are only clearer
-_NARROW_MARGIN = 0.5  # standard deviations of a classifier's margins
-_FINAL_SHARE = 0.4  # of the work, if further searches test it
+# Once the leader is flawless on this share of the folds, slower flawless designs are set aside.
+_MIN_FLAWLESS_SHARE = 0.25
+# A design that wins a tie by its margins may take up to this many times the leader's cycles.
+_MAX_MARGIN_COST = 4
+# A margin is narrow within this many standard deviations of all margins.
+_NARROW_MARGIN = 0.5
+# The final search's share of the progress, if nested cross-validation follows it.
+_FINAL_SHARE = 0.4
+# Stands for the cycles, flash and RAM of a design that cannot be built or has no estimate yet.
 _UNBUILDABLE = Needs(*(1 << 31,) * 3)
 
 
@@ -217,6 +224,7 @@ class _Search:
                 return ranked
 
     def _choose_length(self, lengths: Sequence[int]) -> int:
+        """Return the window length on which a few quick designs do best in cross-validation."""
         probes = []
         for at, length in enumerate(lengths):
             pool = self.cut_pool(length, _PROBE_WINDOWS)
@@ -227,7 +235,9 @@ class _Search:
             )
         # Long windows are few, so their score is less certain.
         best = max(
-            probes, key=lambda x: x.rate(2 * _DOUBLING) - x.estimate_doubt() / 2, default=None
+            probes,
+            key=lambda x: x.rate(2 * _SCORE_PER_DOUBLING) - x.estimate_doubt() / 2,
+            default=None,
         )
         length = best.design.window if best else lengths[0]
         self.trials = [each for each in self.trials if each.design.window != length]
@@ -262,10 +272,12 @@ class _Search:
             leader = max(trials, key=lambda each: each.score)
             # Discount a lead that varies between groups: it may not hold for new groups.
             errors = {each: each.estimate_errors(leader) for each in trials}
-            excess = [sqrt(max(whole**2 - alone**2, 0)) for alone, whole in errors.values()]
-            doubling = _DOUBLING + float(np.median(excess)) / 3
+            excess = [
+                sqrt(max(by_group**2 - by_window**2, 0)) for by_window, by_group in errors.values()
+            ]
+            doubling = _SCORE_PER_DOUBLING + float(np.median(excess)) / 3
             if pool.values is not None:  # near an R² of 1, a point is most of the error
-                doubling = _DOUBLING * float(np.clip(10 * (1 - leader.score), 0.01, 1))
+                doubling = _SCORE_PER_DOUBLING * float(np.clip(10 * (1 - leader.score), 0.01, 1))
             trials.sort(key=lambda each: -each.rate(doubling))
             best = trials[0]
             share = (number + 1) / len(folds)
@@ -273,9 +285,11 @@ class _Search:
                 each
                 for each in trials
                 if best.rate(doubling) - each.rate(doubling)
-                > _HOPELESS + 3 * sqrt(1 - share) * max(*each.estimate_errors(best), 0.01)
+                > _MAX_SCORE_GAP + 3 * sqrt(1 - share) * max(*each.estimate_errors(best), 0.01)
             ]
-            if best.is_flawless and share >= _MIN_SHARE:  # slower equals wait until it errs
+            if (
+                best.is_flawless and share >= _MIN_FLAWLESS_SHARE
+            ):  # slower equals wait until it errs
                 behind += [each for each in trials[1:] if each.is_flawless and each not in behind]
             trials = [each for each in trials if each not in behind]
             dropped = behind + dropped
@@ -342,6 +356,7 @@ class _Search:
             trial.folds_done += 1
 
     def _run_fold(self, trial: _Trial, fit: Array, held: Array) -> None:
+        """Train on the rows `fit`, and add the results on the rows `held` to the `trial`."""
         design = trial.design
         pool = trial.pool
         if self._parts.is_detector:
@@ -426,6 +441,7 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
     share = _FINAL_SHARE if folds else 1.0
     with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
         search = _Search(request, parts, lambda what, done: progress(what, share * done))
+        # Full training may make a design outgrow a limit. The next best is then taken.
         for chosen in search.rank_designs():
             file, pool = search.train_fully(chosen)
             if chosen.fits:
@@ -442,8 +458,8 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
         tests = []
         for at, fold in enumerate(folds):
             done = share + (1 - share) * at / len(folds)
-            tell = partial(progress, f"testing on fold {at + 1} of {len(folds)}", done)
-            tests.append(_test_fold(request, fold, search, design, tell))
+            report_progress = partial(progress, f"testing on fold {at + 1} of {len(folds)}", done)
+            tests.append(_test_fold(request, fold, search, design, report_progress))
         if not folds:
             progress("testing", 0.95)
             tests.append(_run_test(request, parts, design, file))
@@ -458,12 +474,12 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
         if not folds and not request.has_test:
             progress("training on all recordings", 0.97)
             everything = _Search(request, add_test_to_training(parts), lambda *_: None)
-            again = replace(chosen)
-            retrained = everything.train_fully(again)
-            if is_retrained := again.fits:  # a forest may have outgrown a limit
+            retrained_trial = replace(chosen)
+            retrained = everything.train_fully(retrained_trial)
+            if is_retrained := retrained_trial.fits:  # a forest may have outgrown a limit
                 file, pool = retrained
-                chosen.needs = again.needs
-        known = _test_known_groups(request, parts, search, design)
+                chosen.needs = retrained_trial.needs
+        known_group_accuracy = _test_known_groups(request, parts, search, design)
     samples = pool if folds else test
     candidates = (
         TrainingCandidate(
@@ -484,7 +500,7 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
         by_time=parts.by_time and not request.has_test,
         whole_takes=not parts.hides_lengths,
         retrained=is_retrained,
-        known_groups=known,
+        known_groups=known_group_accuracy,
         padding="zeros" if request.data.is_audio else "last",
         **figures,
     )

@@ -12,9 +12,11 @@ from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
 _STEPS = 1 << 15  # of an int16, on each side of zero
-# of an axis's readings are beyond the range
+# If these shares of an axis's readings are beyond the input's range, the data gets a note or is
+# refused.
 _NOTED_SHARE = 0.01
 _REFUSED_SHARE = 0.1
+# An axis gets a note if its RMS has changed by this factor.
 _NOTED_FACTOR = 3
 
 
@@ -64,7 +66,7 @@ def check_units(data: DataSet, first: TrainingReport) -> tuple[str, ...]:
             raise UsageError(clipped)
         if share > _NOTED_SHARE:
             return (clipped,)
-    for name, now, former in zip(names, rms, first.rms, strict=False):
-        if former and not 1 / _NOTED_FACTOR < now / former < _NOTED_FACTOR:
-            return (Code.OTHER_MAGNITUDE(axis=name, factor=now / former),)
+    for name, current, former in zip(names, rms, first.rms, strict=False):
+        if former and not 1 / _NOTED_FACTOR < current / former < _NOTED_FACTOR:
+            return (Code.OTHER_MAGNITUDE(axis=name, factor=current / former),)
     return ()

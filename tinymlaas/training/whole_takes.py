@@ -8,15 +8,20 @@ import numpy as np
 
 from tinymlaas.models.arrays import Array
 
-_LOOKED_AT = 60  # takes of a class
-_PHASES = 8
-_MIN_SHARED = 0.15  # of the variance, beyond chance
-_CHANCE = 3.0  # times the share that unrelated takes have in common on average
+_MAX_SAMPLED_TAKES = 60  # takes of a class
+_PARTS_PER_TAKE = 8
+# The mean course of events explains this share of their variance, beyond chance.
+_MIN_SHARED = 0.15
+# n unrelated takes share 1/n of their variance on average. Up to this multiple counts as chance.
+_CHANCE_FACTOR = 3.0
 _BLOCK_READINGS = 8
-_MIN_BURST = 4.0  # the most active block over the quietest
-_MAX_FLICKER_STEPS = 4.5  # of a sensor, from its lowest reading to its highest
+# In a burst, the most active block changes this many times as much as the quietest.
+_MIN_BURST = 4.0
+# An axis whose readings span at most this many of the sensor's steps only flickers.
+_MAX_FLICKER_STEPS = 4.5
 _EDGE_READINGS = 7
-_MAX_NOISE = 1.5  # times that at the quieter end of a take
+# Simulated rest has up to this many times the noise of the take's quieter end.
+_MAX_NOISE = 1.5
 
 
 def are_events(takes: Sequence[Array]) -> bool:
@@ -24,19 +29,22 @@ def are_events(takes: Sequence[Array]) -> bool:
 
     Events share a course in time, or each has a burst. Noise and walking have neither.
     """
-    takes = takes[:: -(-len(takes) // _LOOKED_AT)]
+    takes = takes[:: -(-len(takes) // _MAX_SAMPLED_TAKES)]
     if np.mean([_has_burst(each) for each in takes]) > 0.5:
         return True
-    count = min(_PHASES, *map(len, takes))
+    count = min(_PARTS_PER_TAKE, *map(len, takes))
+    # [takes, parts, axes]: the mean of each successive part of each take.
     courses = np.array([[x.mean(axis=0) for x in np.array_split(each, count)] for each in takes])
     courses -= courses.mean(axis=1, keepdims=True)
     shared = courses.mean(axis=0).var(axis=0)
-    return bool((shared > (_MIN_SHARED + _CHANCE / len(takes)) * courses.var(axis=(0, 1))).any())
+    return bool(
+        (shared > (_MIN_SHARED + _CHANCE_FACTOR / len(takes)) * courses.var(axis=(0, 1))).any()
+    )
 
 
 def _has_burst(take: Array) -> bool:
     changes = np.abs(np.diff(take, axis=0))
-    count = int(np.clip(len(changes) // _BLOCK_READINGS, 1, _PHASES))
+    count = int(np.clip(len(changes) // _BLOCK_READINGS, 1, _PARTS_PER_TAKE))
     activity = np.array([each.mean(axis=0) for each in np.array_split(changes, count)])
     # A coarse sensor at rest repeats its value, so a flicker of one step is no burst.
     steps = np.where(changes > 0, changes, changes.max(axis=0)).min(axis=0)

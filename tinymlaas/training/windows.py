@@ -26,6 +26,8 @@ from tinymlaas.training.whole_takes import are_events, surround_with_rest
 
 MAX_WINDOWS = 20_000
 _MAX_VALUES = 1 << 25
+# The window lengths to try. They are seconds for sound and for sensors up to `_MAX_SLOW_RATE` Hz,
+# and readings for faster sensors or an unknown rate.
 _SECONDS = (1, 2, 4)
 _SOUND_SECONDS = (0.25, 1, 2)
 _MAX_SLOW_RATE = 500
@@ -33,13 +35,16 @@ _FAST_READINGS = (256, 1024, 4096)
 _UNTIMED_READINGS = (32, 128, 512)
 _MIN_WINDOW = 8
 _MAX_WHOLE = 4096
-_CLIP = 1.5  # times the longest usual window: shorter recordings are taken whole
-_LONG_TAKE = 0.9  # the quantile of a class's lengths that a window holds whole
-_LONG_STRETCH = 0.75
-_OTHER_LENGTH = 1.1  # times the length of the shortest class's takes
+# A recording of up to this many times a window's length is a clip, which gives only one window.
+_MAX_CLIP_FACTOR = 1.5
+_LONG_TAKE_QUANTILE = 0.9  # the quantile of a class's lengths that a window holds whole
+_LONG_STRETCH_QUANTILE = 0.75
+# Takes up to this many times as long as those of the shortest class count as equally long.
+_SIMILAR_LENGTH_FACTOR = 1.1
 FOLDS = 4
 _SMALL_FOLDS = 8
-_SMALL = 300  # windows
+# A pool with fewer windows gets `_SMALL_FOLDS` folds.
+_SMALL_POOL_WINDOWS = 300
 _T = TypeVar("_T")
 
 
@@ -51,11 +56,13 @@ def choose_padding(parts: Parts, window: int | None) -> Parts:
     where that was cut.
     """
     data = parts.training
-    lengths = _measure_lengths(data.recordings, _LONG_TAKE)
-    max_similar_length = _OTHER_LENGTH * min(lengths.values())
+    lengths = _measure_lengths(data.recordings, _LONG_TAKE_QUANTILE)
+    max_similar_length = _SIMILAR_LENGTH_FACTOR * min(lengths.values())
     if max(lengths.values()) <= max_similar_length:
         return parts
-    max_clip = np.inf if data.recordings[0].is_window else _CLIP * _list_usual_lengths(data)[-1]
+    max_clip = (
+        np.inf if data.recordings[0].is_window else _MAX_CLIP_FACTOR * _list_usual_lengths(data)[-1]
+    )
     events = [
         number
         for number, length in lengths.items()
@@ -91,18 +98,22 @@ def propose_lengths(parts: Parts) -> list[int]:
     anomalies = [x for x in parts.test.recordings if parts.is_detector and class_of(x)]
     usual_take = min(_measure_lengths(data.recordings, 0.5).values())
     anomalies = [each for each in anomalies if 2 * len(each.readings) >= usual_take]
-    take_length = min(_measure_lengths([*data.recordings, *anomalies], _LONG_TAKE).values())
+    take_length = min(
+        _measure_lengths([*data.recordings, *anomalies], _LONG_TAKE_QUANTILE).values()
+    )
     if all(each.is_window for each in data.recordings):
         return [take_length]
     usual = _list_usual_lengths(data)
     # Padding would show where a stretch ends, which a device cannot know of a continuous signal.
-    if are_clips and take_length <= _CLIP * usual[-1]:
+    if are_clips and take_length <= _MAX_CLIP_FACTOR * usual[-1]:
         # Without a rate, nothing shows whether a recording is one gesture or a minute's walk.
         return [*(each for each in usual if not data.rate and 2 * each <= take_length), take_length]
-    max_length = min(_measure_lengths(data.recordings, _LONG_STRETCH).values())
+    max_length = min(_measure_lengths(data.recordings, _LONG_STRETCH_QUANTILE).values())
     lengths = [each for each in usual if each <= max_length] or [max(max_length, _MIN_WINDOW)]
     return lengths + (
-        [take_length] if are_clips and take_length <= min(_MAX_WHOLE, _CLIP * max_length) else []
+        [take_length]
+        if are_clips and take_length <= min(_MAX_WHOLE, _MAX_CLIP_FACTOR * max_length)
+        else []
     )
 
 
@@ -121,9 +132,9 @@ def describe_unequal_takes(data: DataSet, length: int) -> list[str]:
 
     `cut_training_windows` then shortens the other classes' windows to match.
     """
-    lengths = _measure_lengths(data.recordings, _LONG_TAKE)
+    lengths = _measure_lengths(data.recordings, _LONG_TAKE_QUANTILE)
     number, shortest = min(lengths.items(), key=lambda each: each[1])
-    if length < shortest or max(lengths.values()) <= _OTHER_LENGTH * shortest:
+    if length < shortest or max(lengths.values()) <= _SIMILAR_LENGTH_FACTOR * shortest:
         return []
     return [Code.UNEQUAL_TAKES(name=data.classes[number], count=shortest)]
 
@@ -132,7 +143,9 @@ def _describe_unfilled_window(data: DataSet, length: int, events: Sequence[int])
     """Return a note if a class besides `events` is far too short for the window, unlike another."""
     lengths = _measure_lengths(data.recordings, 1)
     filled = min(length, max(lengths.values()))
-    short = sorted((x, at) for at, x in lengths.items() if at not in events and _CLIP * x < filled)
+    short = sorted(
+        (x, at) for at, x in lengths.items() if at not in events and _MAX_CLIP_FACTOR * x < filled
+    )
     return [
         Code.WINDOW_NOT_FILLED(length=length, name=data.classes[at], count=count)
         for count, at in short[:1]
@@ -233,7 +246,7 @@ def _cut_windows(data: DataSet, length: int, *, pad: bool) -> tuple[Windows, Arr
     classes = np.array([*map(class_of, kept)])
     pad |= any(np.quantile(sizes[classes == each], 0.75) < length for each in np.unique(classes))
     step = max(length // 2, int(sizes.sum()) // max_windows, 1)
-    if all(each.is_window for each in kept) or sizes.max() < _CLIP * length:
+    if all(each.is_window for each in kept) or sizes.max() < _MAX_CLIP_FACTOR * length:
         step = int(sizes.max())  # one window from each recording
         pad = pad or kept[0].is_window or np.median(sizes) <= length
     cut = replace(data, recordings=kept).cut_windows(length, step, pad=pad)
@@ -305,7 +318,7 @@ class Pool:
                 "too little data is left for training after the test split: give more or longer "
                 "recordings"
             )
-        return self.make_folds(_SMALL_FOLDS if len(self.x) < _SMALL else FOLDS)
+        return self.make_folds(_SMALL_FOLDS if len(self.x) < _SMALL_POOL_WINDOWS else FOLDS)
 
     def make_folds(self, count: int, repeat: int = 0) -> list[Fold]:
         """Return about `count` folds; each `repeat` divides the groups in another way."""

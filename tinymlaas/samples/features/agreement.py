@@ -84,24 +84,26 @@ def fit_line(ours: Array, theirs: Array, axis: int | None) -> tuple[Array, Array
 
 
 def _compare_features(ours: Array, theirs: Array) -> Agreement:
+    """Compare two arrays [frames, features] where they overlap; other shapes add a penalty."""
     frames, width = np.minimum(ours.shape, theirs.shape)
     x, y = ours[:frames, :width].astype(np.float64), theirs[:frames, :width]
     spread = max(float(y.std()), _TINY)
 
-    def left(axis: int | None) -> Array:
+    def residuals(axis: int | None) -> Array:
         factor, addend = fit_line(x, y, axis)
         return np.asarray(x * factor + addend - y)
 
-    overall = float(left(None).std()) / spread
+    overall = float(residuals(None).std()) / spread
     by_column = overall
     if frames >= _MIN_FRAMES:
         # Each feature counts the same, or the first coefficient of MFCC would decide alone.
-        by_column = float((left(0).std(axis=0) / (y.std(axis=0) + 1e-3 * spread)).mean())
-    plain = float(np.sqrt(((x - y) ** 2).mean())) / spread
-    distance = by_column + 0.2 * overall + 0.02 * plain / (1 + plain)
+        by_column = float((residuals(0).std(axis=0) / (y.std(axis=0) + 1e-3 * spread)).mean())
+    unfitted = float(np.sqrt(((x - y) ** 2).mean())) / spread
+    # The fit for each feature weighs most, so that a wrong scale does not hide right settings.
+    distance = by_column + 0.2 * overall + 0.02 * unfitted / (1 + unfitted)
     if ours.shape == theirs.shape:
         error = float(np.abs(x - y).max() / np.ptp(y))
         return Agreement(ours, theirs, error, distance, overall, by_column)
-    apart = np.abs(np.log(np.divide(ours.shape, theirs.shape)))
-    penalty = float(apart.sum() + 0.05 * np.count_nonzero(apart))
+    shape_mismatch = np.abs(np.log(np.divide(ours.shape, theirs.shape)))
+    penalty = float(shape_mismatch.sum() + 0.05 * np.count_nonzero(shape_mismatch))
     return Agreement(ours, theirs, None, distance + penalty, overall + penalty, by_column + penalty)

@@ -35,16 +35,25 @@ _VALUES: dict[str, tuple[Any, ...]] = {
     "tables": ("tflm", "tensorflow"),
     "arithmetic": ("float",),
 }
-_HIGH = (3400, 3800, 4000, 6000, 7000, 7500, 7600, 8000)
+_UPPER_FREQUENCIES = (3400, 3800, 4000, 6000, 7000, 7500, 7600, 8000)
 _BANDS = (13, 20, 23, 24, 26, 30, 32, 40, 64, 80, 128)
 _SIZES = (128, 256, 400, 512, 1024, 2048)
 _WINDOW_MS = (20, 25, 30, 32, 40, 50, 64)
 _HOP_MS = (5, 8, 10, 12.5, 15, 16, 20, 25, 30, 32, 40)
-_SMALL = (1e-12, 1e-10, 1e-9, 1e-8, 2.0**-23, 1e-6, 1e-5, 1e-3, 1e-2, 1.0)
+_LOG_FLOORS = (1e-12, 1e-10, 1e-9, 1e-8, 2.0**-23, 1e-6, 1e-5, 1e-3, 1e-2, 1.0)
 _LIBROSA_RATE = 22050  # what `librosa.load` resamples to, unless it is told otherwise
-_OF_MFCC = dict.fromkeys(("coefficients", "lifter", "energy", "energy_floor"))
-_OF_MEL = dict.fromkeys(("bands", "mel_scale", "mel_norm", "remove_dc"))
-_SHAPING = ("kind", "sample_rate", "samples", "deltas", "normalize", "scale", "offset", "clip")
+_REMOVE_MFCC_KEYS = dict.fromkeys(("coefficients", "lifter", "energy", "energy_floor"))
+_REMOVE_MEL_KEYS = dict.fromkeys(("bands", "mel_scale", "mel_norm", "remove_dc"))
+_KEYS_KEPT_BY_PRESETS = (
+    "kind",
+    "sample_rate",
+    "samples",
+    "deltas",
+    "normalize",
+    "scale",
+    "offset",
+    "clip",
+)
 
 
 def changes(
@@ -65,7 +74,7 @@ def changes(
     yield from _length_changes(found)
     yield from _logarithm_changes(found)
     half = found.sample_rate / 2
-    yield from ({"high": high} for high in (half, half - 200, half - 400, *_HIGH))
+    yield from ({"high": high} for high in (half, half - 200, half - 400, *_UPPER_FREQUENCIES))
     if found.kind == "mfcc":
         yield from ({"bands": bands} for bands in _BANDS)
     if found.kind != "motion":
@@ -75,62 +84,73 @@ def changes(
     yield from ({key: None} for key in keys)
 
 
-def _width_changes(found: Definition, width: int) -> Iterator[Keys]:
+def _width_changes(definition: Definition, width: int) -> Iterator[Keys]:
+    """Yield the changes that would give each frame `width` features, with or without deltas."""
     for deltas in range(3):
-        plane, left = divmod(width, 1 + deltas)
-        if left:
+        without_deltas, remainder = divmod(width, 1 + deltas)
+        if remainder:
             continue
-        more = {"deltas": deltas or None}
-        yield more | {"coefficients" if found.kind == "mfcc" else "bands": plane}
-        if found.like is not None:
-            yield more | _OF_MFCC | {"kind": "log-mel", "bands": plane}
-            yield more | {"kind": "mfcc", "coefficients": plane}
-    if found.like is not None:
+        delta_keys = {"deltas": deltas or None}
+        yield delta_keys | {
+            "coefficients" if definition.kind == "mfcc" else "bands": without_deltas
+        }
+        if definition.like is not None:
+            yield delta_keys | _REMOVE_MFCC_KEYS | {"kind": "log-mel", "bands": without_deltas}
+            yield delta_keys | {"kind": "mfcc", "coefficients": without_deltas}
+    if definition.like is not None:
         fft = 2 * (width - 1)
-        sizes = {"fft": fft, "window": min(found.window, fft), "low": None, "high": None}
-        yield _OF_MFCC | _OF_MEL | sizes | {"kind": "spectrogram"}
+        sizes = {"fft": fft, "window": min(definition.window, fft), "low": None, "high": None}
+        yield _REMOVE_MFCC_KEYS | _REMOVE_MEL_KEYS | sizes | {"kind": "spectrogram"}
 
 
-def _candidate_hops(found: Definition, frames: int, samples: int) -> list[int]:
+def _candidate_hops(definition: Definition, frames: int, samples: int) -> list[int]:
     """Return candidate hop lengths that cut a clip of `samples` into about `frames` frames."""
     if frames < 2:
         return []
-    usual = [*(round(ms * found.sample_rate / 1000) for ms in _HOP_MS), *_SIZES, found.window // 2]
-    exact = [(samples - found.span) // (frames - 1), samples // (frames - 1)]
+    usual = [
+        *(round(ms * definition.sample_rate / 1000) for ms in _HOP_MS),
+        *_SIZES,
+        definition.window // 2,
+    ]
+    exact = [(samples - definition.span) // (frames - 1), samples // (frames - 1)]
     return [hop for hop in (*usual, *exact) if 0.75 < hop * frames / samples < 1.25]
 
 
-def _library_presets(keys: Keys, found: Definition) -> Iterator[Keys]:
+def _library_presets(keys: Keys, definition: Definition) -> Iterator[Keys]:
     """Yield settings that imitate each feature library, with our sizes and with its defaults."""
-    if found.like is None:
+    if definition.like is None:
         return
-    sizes: Keys = {"window": found.window, "hop": found.hop}
-    if found.kind != "spectrogram":
-        sizes |= {"bands": found.bands, "coefficients": found.coefficients or None}
-    cleared = {key: None for key in keys if key not in _SHAPING}
+    sizes: Keys = {"window": definition.window, "hop": definition.hop}
+    if definition.kind != "spectrogram":
+        sizes |= {"bands": definition.bands, "coefficients": definition.coefficients or None}
+    cleared = {key: None for key in keys if key not in _KEYS_KEPT_BY_PRESETS}
     for like in get_args(Library):
         yield {"like": like}
-        yield {"like": like} | sizes | {"fft": found.fft}
+        yield {"like": like} | sizes | {"fft": definition.fft}
         yield cleared | {"like": like} | sizes
-        yield cleared | {"like": like} | sizes | {"fft": found.fft}
+        yield cleared | {"like": like} | sizes | {"fft": definition.fft}
 
 
-def _length_changes(found: Definition) -> Iterator[Keys]:
-    if found.kind == "motion":
-        yield from ({"fft": fft} for fft in (8, 16, 32, 64, 128, 256, found.window))
+def _length_changes(definition: Definition) -> Iterator[Keys]:
+    if definition.kind == "motion":
+        yield from ({"fft": fft} for fft in (8, 16, 32, 64, 128, 256, definition.window))
         return
-    for window in (*(round(ms * found.sample_rate / 1000) for ms in _WINDOW_MS), *_SIZES):
+    for window in (*(round(ms * definition.sample_rate / 1000) for ms in _WINDOW_MS), *_SIZES):
         yield {"window": window}
         yield {"window": window, "fft": 1 << (window - 1).bit_length()}
-        yield {"window": None, "fft": window} if found.span == found.fft else {"fft": window}
-    yield from ({"fft": fft} for fft in (found.window, *_SIZES))
+        yield (
+            {"window": None, "fft": window}
+            if definition.span == definition.fft
+            else {"fft": window}
+        )
+    yield from ({"fft": fft} for fft in (definition.window, *_SIZES))
 
 
-def _logarithm_changes(found: Definition) -> Iterator[Keys]:
+def _logarithm_changes(definition: Definition) -> Iterator[Keys]:
     for log in ("db", "ln", "log10", "none"):
         yield {"log": log}
         yield {"log": log, "top_db": None, "log_floor": None, "log_offset": None}
-    if found.log != "none":
-        for small in _SMALL:
+    if definition.log != "none":
+        for small in _LOG_FLOORS:
             yield {"log_offset": small, "log_floor": None}
             yield {"log_floor": small, "log_offset": None}

@@ -15,8 +15,11 @@ import numpy as np
 
 from tinymlaas.models.arrays import Array
 
+# 1.0 in Q15, the fixed-point format with 15 bits after the point.
 _ONE = 1 << 15
-_NO_EXPONENT = -256  # of the energy 0
+# The exponent that stands for an energy of 0.
+_NO_EXPONENT = -256
+# The bits of √½ as a float32.
 _ROOT_OF_HALF = 0x3F3504F3
 LOG_SERIES = tuple(np.float32(2 / log(2) / n) for n in (7, 5, 3, 1))
 """log2(m) is z times this polynomial of z², where z = (m − 1) / (m + 1)."""
@@ -113,6 +116,8 @@ class FloatArithmetic:
 
     def log2(self, energies: Array) -> Array:
         bits = np.ascontiguousarray(energies[..., 0]).view(np.int32)
+        # Split each float into 2^whole × rest, with rest from √½ to √2, where the series converges
+        # fast.
         whole = (bits - _ROOT_OF_HALF) >> 23
         rest = (bits - whole * (1 << 23)).view(np.float32)
         z = (rest - 1) / (rest + 1)
@@ -143,6 +148,7 @@ class Fixed:
 
     name = "fixed"
     log_unit = 2.0**-14
+    # log2 from 1 to 2 in 32 steps, in units of `log_unit`.
     logs = np.round(np.log2(1 + np.arange(33) / 32) / log_unit).astype(np.int16)
 
     def to_table(self, values: Array) -> Array:
@@ -188,6 +194,8 @@ class Fixed:
 
     def log2(self, energies: Array) -> Array:
         length = bit_length(energies[..., 0])
+        # Move the leading 1 to bit 30. The next 5 bits select an entry of `logs`, and the 15 after
+        # those interpolate to the next entry.
         top = energies[..., 0] << 31 - length
         place = top >> 25 & 31
         between = top >> 10 & 0x7FFF
@@ -254,8 +262,10 @@ def bit_length(values: Array) -> Array:
 def isqrt(values: Array) -> Array:
     """Return the square root of each integer, rounded down."""
     near = np.sqrt(values.astype(np.float64)).astype(np.int64)
+    # The root of a float may be off by one in either direction.
     return np.asarray(near - (near * near > values) + ((near + 1) ** 2 <= values))
 
 
 def _shift_right(values: Array, right: Array) -> Array:
+    """Shift `values` right by `right` bits, or left where that is negative."""
     return np.asarray(values << np.maximum(-right, 0) >> np.maximum(right, 0))

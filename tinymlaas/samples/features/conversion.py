@@ -46,11 +46,13 @@ class Conversion:
         ends = np.floor(np.array([low, high]) / steps.scale + steps.zero_point + 0.5)
         least, most = map(int, ends.clip(limits.min, limits.max))
         factor = factor / steps.scale
+        # The added half makes the later rounding down a rounding to the nearest step.
         addend = found.offset / steps.scale + steps.zero_point + 0.5
         if found.arithmetic == "float" or found.log == "none":
             return Conversion(
                 feeds.dtype, *_float32(factor, addend - least), 0.0, float(most - least), base=least
             )
+        # The largest shift that keeps the factor within 30 bits and the addend within 60.
         shift = max(min(30 - frexp(factor)[1], 60 - frexp(addend)[1], 60), 0)
         whole = round(np.clip(factor * 2**shift, -(2**30), 2**30))
         addend = round(np.clip(addend * 2**shift, -(2**60), 2**60))

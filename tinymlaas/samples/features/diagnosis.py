@@ -25,15 +25,18 @@ from tinymlaas.samples.features.extraction import extract_features, pad_or_trim
 
 _EXACT = 2e-5  # an error this small is only float32 rounding
 _PROGRESS = 0.98  # a change is pursued only if it shrinks the distance below this fraction
+# The search goes on from this many of the best changes to each trial.
 _BRANCHES = 3
 # The budget of a search, counted in FFT points. Each trial costs at least `_MIN_WORK`.
 _MAX_WORK, _MIN_WORK = 90e6, 60e3
+# The keys that are left out of the comparison.
 _OF_THE_MODULE = {"layout", "continuous", "delta_axis"}
 # The default sample rates of libraries, and the argument that overrides each.
 _DEFAULT_RATES = {
     22050: "sr={:g} to librosa's feature function",
     16000: "{:g} as the sample rate to the feature function",
 }
+# The change that removes all keys which scale or shift the features.
 _AFFINE = dict.fromkeys(("scale", "offset", "mean", "std"))
 
 
@@ -128,12 +131,12 @@ class _SettingsSearch:
         except (ValidationError, UsageError):
             return None
 
-    def _compute_trial(self, keys: Keys, found: Definition) -> _Trial:
-        self._seen.add((found, keys.get("samples")))
-        clip = self._clip_at(found.sample_rate)
-        ours = extract_features(found, pad_or_trim(clip, keys.get("samples", len(clip))))
-        self._work += max(len(ours) * found.fft * found.axes, _MIN_WORK)
-        return _Trial(keys, found, measure_agreement(ours, self._theirs))
+    def _compute_trial(self, keys: Keys, definition: Definition) -> _Trial:
+        self._seen.add((definition, keys.get("samples")))
+        clip = self._clip_at(definition.sample_rate)
+        ours = extract_features(definition, pad_or_trim(clip, keys.get("samples", len(clip))))
+        self._work += max(len(ours) * definition.fft * definition.axes, _MIN_WORK)
+        return _Trial(keys, definition, measure_agreement(ours, self._theirs))
 
     def diagnose_default_rate(self) -> str | None:
         """Check whether the user's code forgot to pass the sample rate to its feature library.
@@ -251,21 +254,21 @@ def _per_clip_scaling_notes(result: Agreement) -> Iterator[str]:
     if result.error is None or result.error <= TOLERANCE or result.by_column > 10 * TOLERANCE:
         return
     theirs = result.theirs
-    way = None
+    how = None
     for axis, what in ((0, "each feature"), (None, "all features")):
         centred = np.allclose(theirs.mean(axis), 0, atol=1e-3)
         if centred and np.allclose(theirs.std(axis), 1, atol=0.05):
-            way = f"scales {what} of a clip to a mean of 0 and a deviation of 1"
+            how = f"scales {what} of a clip to a mean of 0 and a deviation of 1"
             break
     ends = [theirs.min(), theirs.max()]
     if (
         np.allclose(ends, [0, 1], atol=1e-5)
         and (theirs <= ends[0]).sum() == (result.ours <= result.ours.min()).sum()
     ):
-        way = "scales each clip to the range from 0 to 1"
-    if way:
+        how = "scales each clip to the range from 0 to 1"
+    if how:
         yield (
-            f"your code {way}, which no feature setting can reproduce: make that the model's first "
+            f"your code {how}, which no feature setting can reproduce: make that the model's first "
             "layer, or train with a fixed mean and std"
         )
 

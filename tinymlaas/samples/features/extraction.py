@@ -22,12 +22,12 @@ from tinymlaas.samples.features.motion import MotionPlan, clipping_text
 
 Plan = MelPlan | MicroPlan | MotionPlan
 
-_AT_ONCE = 1 << 20  # samples
+_SAMPLES_PER_BATCH = 1 << 20
 _MAX_CHANNELS = 8
 # Mixing and gain take a signal a little beyond the sensor's range; a wrong unit takes it far.
-# steps, and a share of the samples
-_FAR = 8 * 32768
-_NOTABLE = 0.01
+# A signal is refused if more than this share of its samples lies beyond this sensor count.
+_MAX_PLAUSIBLE_COUNT = 8 * 32768
+_MAX_IMPLAUSIBLE_SHARE = 0.01
 
 
 @lru_cache(maxsize=8)
@@ -49,30 +49,35 @@ def extract_features(found: Definition, signal: Array) -> Array:
     Raises:
         UsageError: the signal has the wrong shape, type or range, or is too short.
     """
-    sample = (found.axes,) if found.kind == "motion" else ()
-    time = signal.ndim - 1 - len(sample)
-    if time < 0 or signal.shape[time + 1 :] != sample:
-        wanted = f"[..., samples{f', {found.axes}' * len(sample)}]"
+    # The shape after the time axis: motion has the sensor's axes there, and audio has nothing.
+    trailing = (found.axes,) if found.kind == "motion" else ()
+    time_axis = signal.ndim - 1 - len(trailing)
+    if time_axis < 0 or signal.shape[time_axis + 1 :] != trailing:
+        wanted = f"[..., samples{f', {found.axes}' * len(trailing)}]"
         raise UsageError(f"features: give samples of shape {wanted}, not {list(signal.shape)}")
-    samples = signal.shape[time]
+    samples = signal.shape[time_axis]
     frames = found.frames(samples)
-    channels = time > 0 and not sample and samples <= _MAX_CHANNELS and samples < found.span
-    if not frames or not samples or channels:  # padding would make a frame of [samples, channels]
+    looks_like_channels = (
+        time_axis > 0 and not trailing and samples <= _MAX_CHANNELS and samples < found.span
+    )
+    if (
+        not frames or not samples or looks_like_channels
+    ):  # padding would make a frame of [samples, channels]
         raise UsageError(
             f"features: {samples:,} samples are too few for a frame (the signal has the shape "
-            f"{list(signal.shape)}, and time is its {'last but one' if sample else 'last'} axis)"
+            f"{list(signal.shape)}, and time is its {'last but one' if trailing else 'last'} axis)"
         )
     if frames < found.fewest_frames:
         raise UsageError(
             f"features: {samples:,} samples give {frames} frames, and librosa's deltas need "
             f"delta_window, {found.delta_window}, frames or more: give a longer clip"
         )
-    clips = signal.reshape(-1, samples, *sample)
+    clips = signal.reshape(-1, samples, *trailing)
     before = history_samples(found)
-    silence = ((0, 0), (before, 0), *[(0, 0)] * len(sample))
+    silence = ((0, 0), (before, 0), *[(0, 0)] * len(trailing))
     result = np.empty((len(clips), frames, found.width), np.float32)
     plan = make_plan(found)
-    step = max(_AT_ONCE // (samples * found.axes), 1)
+    step = max(_SAMPLES_PER_BATCH // (samples * found.axes), 1)
     for first in range(0, len(clips), step):
         counts = np.pad(_to_sensor_counts(found, clips[first : first + step]), silence)
         raw = plan.unscaled(counts, found.start + before, frames)
@@ -80,10 +85,10 @@ def extract_features(found: Definition, signal: Array) -> Array:
     if (
         found.kind == "motion"
         and signal.dtype != np.int16
-        and (said := clipping_text(found, signal))
+        and (clipping := clipping_text(found, signal))
     ):
-        warnings.warn(f"the signal {said}", stacklevel=3)
-    return result.reshape(*signal.shape[:time], frames, found.width)
+        warnings.warn(f"the signal {clipping}", stacklevel=3)
+    return result.reshape(*signal.shape[:time_axis], frames, found.width)
 
 
 def pad_or_trim(signal: Array, samples: int) -> Array:
@@ -92,27 +97,27 @@ def pad_or_trim(signal: Array, samples: int) -> Array:
     return np.pad(signal[:samples], [(0, missing), *[(0, 0)] * (signal.ndim - 1)])
 
 
-def _to_sensor_counts(found: Definition, signal: Array) -> Array:
+def _to_sensor_counts(definition: Definition, signal: Array) -> Array:
     """Convert a signal to raw sensor counts. Only audio in float arithmetic keeps fractions."""
-    if signal.dtype.kind == "i" and (signal.dtype == np.int16 or found.kind != "motion"):
+    if signal.dtype.kind == "i" and (signal.dtype == np.int16 or definition.kind != "motion"):
         if signal.min() < -32768 or signal.max() > 32767:
             raise UsageError("features: integer audio must be 16-bit; or give floats from -1 to 1")
         return signal.astype(np.int16)
-    if signal.dtype.kind not in ("fiu" if found.kind == "motion" else "f"):
+    if signal.dtype.kind not in ("fiu" if definition.kind == "motion" else "f"):
         raise UsageError(f"features: give samples as int16 or as floats, not as {signal.dtype}")
     if not np.isfinite(signal).all():
         raise UsageError("features: the samples hold NaN or infinity")
-    counts = signal.astype(np.float64) / np.array(found.resolutions)
-    if (np.abs(counts) > _FAR).mean() > _NOTABLE:
+    counts = signal.astype(np.float64) / np.array(definition.resolutions)
+    if (np.abs(counts) > _MAX_PLAUSIBLE_COUNT).mean() > _MAX_IMPLAUSIBLE_SHARE:
         farthest = int(np.abs(counts).argmax())
-        step = found.resolutions[farthest % found.axes]
-        or_else = ", or else change resolution" if found.kind == "motion" else ""
+        step = definition.resolutions[farthest % definition.axes]
+        or_else = ", or else change resolution" if definition.kind == "motion" else ""
         raise UsageError(
             f"features: the samples reach {abs(counts.flat[farthest]) * step:,g}, but the sensor's "
             f"range ends at ±{32768 * step:,g}: if they are raw sensor counts, give them as "
             f"int16{or_else}"
         )
-    if found.arithmetic == "float" and found.kind != "motion":
+    if definition.arithmetic == "float" and definition.kind != "motion":
         return np.asarray(counts, np.float32)
     return np.asarray(np.round(counts).clip(-32768, 32767), np.int16)
 
@@ -134,28 +139,29 @@ class Extractor:
     def __init__(self, front_end: FrontEnd) -> None:
         """Start the feature extractor in the state that it has after silence."""
         self._front_end = front_end
-        self._found = front_end.features.definition
+        self._definition = front_end.features.definition
         self.reset()
 
     def reset(self) -> None:
         """Clear the sample history and the noise estimate that earlier calls left."""
         sample = self._front_end.input.shape[2:]
-        self._before: Array = np.zeros((1, history_samples(self._found), *sample), np.int16)
-        self._noise = np.zeros((1, self._found.bands), np.int64)
+        self._before: Array = np.zeros((1, history_samples(self._definition), *sample), np.int16)
+        self._noise = np.zeros((1, self._definition.bands), np.int64)
 
     def __call__(self, inputs: Sequence[Array]) -> list[Array]:
         """Compute the network's input features from the raw signal of one call of the module."""
         front_end = self._front_end
-        plan = make_plan(self._found)
+        plan = make_plan(self._definition)
         kept = self._before.shape[1]
         signal = np.concatenate([self._before, inputs[0]], axis=1)
         self._before = signal[:, signal.shape[1] - kept :]
-        start = self._found.start + kept
+        start = self._definition.start + kept
         if isinstance(plan, MicroPlan) and front_end.continuous:
             raw = plan.unscaled(signal, start, front_end.frames, self._noise)
         else:
             raw = plan.unscaled(signal, start, front_end.frames)
         values = _convert_raw_features(plan, raw[0], front_end.feeds)
-        values = values.reshape(front_end.frames, 1 + self._found.deltas, -1)
+        values = values.reshape(front_end.frames, 1 + self._definition.deltas, -1)
+        # Put frames, orders of deltas and features in the input's order: the largest stride first.
         values = values.transpose(np.argsort(front_end.strides)[::-1])
         return [np.ascontiguousarray(values).reshape(front_end.feeds.shape), *inputs[1:]]

@@ -99,10 +99,15 @@ class Fourier:
         return times(x[0], cosine) - times(x[1], sine), times(x[0], sine) + times(x[1], cosine)
 
     def _run_stage(self, stage: Stage, x: Pair) -> Pair:
+        """Apply one stage's butterflies, and then its twiddle factors, to `x` [points, frames].
+
+        In short names here and below, r is a real part and i an imaginary part.
+        """
         r, i = (part.reshape(stage.radix, stage.groups, stage.stride, -1) for part in x)
         if stage.radix == 2:
             y = [(r[0] + r[1], i[0] + i[1]), (r[0] - r[1], i[0] - i[1])]
         elif stage.radix == 4:
+            # a and b are the sum and the difference of points 0 and 2; c and d those of 1 and 3.
             (ar, br, cr, dr), (ai, bi, ci, di) = (
                 (p[0] + p[2], p[0] - p[2], p[1] + p[3], p[1] - p[3]) for p in (r, i)
             )
@@ -137,15 +142,18 @@ class Fourier:
         return [first, *zip(ar - br, ai + bi, strict=True), *upper[::-1]]
 
     def _split_real_spectrum(self, x: Pair) -> Pair:
+        """Turn the half-size complex FFT `x` into twice the real signal's spectrum."""
         (r, i) = x
         low = np.arange(self.points // 2 + 1)
         high = (self.points - low) % self.points
-        er = r[low] + r[high]
-        ei = i[low] - i[high]
-        tr, ti = self._twiddle((i[low] + i[high], r[high] - r[low]), self.splitters[:, None])
+        even_real = r[low] + r[high]
+        even_imaginary = i[low] - i[high]
+        odd_real, odd_imaginary = self._twiddle(
+            (i[low] + i[high], r[high] - r[low]), self.splitters[:, None]
+        )
         real, imaginary = np.empty((2, self.points + 1, r.shape[1]), r.dtype)
-        real[low] = er + tr
-        imaginary[low] = ei + ti
-        real[self.points - low] = er - tr
-        imaginary[self.points - low] = ti - ei
+        real[low] = even_real + odd_real
+        imaginary[low] = even_imaginary + odd_imaginary
+        real[self.points - low] = even_real - odd_real
+        imaginary[self.points - low] = odd_imaginary - even_imaginary
         return real, imaginary

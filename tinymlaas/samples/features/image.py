@@ -69,6 +69,8 @@ class Taps:
     @staticmethod
     def of(span: Span, interpolation: str) -> Taps:
         """Return the taps with pixel centres at halves, as in TensorFlow 2, PyTorch and OpenCV."""
+        # Output pixel n has its centre at (n + ½) × read / filled. To stay in integers, that is
+        # kept as the fraction `centres` / `per_pixel`.
         centres = (2 * np.arange(span.filled) + 1) * span.read
         per_pixel = 2 * span.filled
         if interpolation == "nearest":
@@ -126,6 +128,7 @@ class ImagePlan:
             (keys.input_height or 0, keys.input_width or 0, pixels.shape[2]), keys.border
         )
         inner = image[down.border :, along.border :][: down.filled, : along.filled]
+        # Each of the two axes has added `WEIGHT_BITS` bits, which are rounded away.
         inner[:] = (blended + (1 << 2 * WEIGHT_BITS - 1)) >> 2 * WEIGHT_BITS
         planes = [
             table[image[..., at]] for table, at in zip(self.tables, self.sources, strict=True)
@@ -220,12 +223,12 @@ def preprocess(features: ImageFeatures, frames: Array, feeds: TensorSpec | None 
         raise UsageError("features: without a model, set input_width and input_height")
     frames = _to_frame_bytes(features, frames)
     plan = ImagePlan(features, feeds)
-    each = frames.reshape(-1, *features.frame_shape)
-    first = plan(each[0])
-    result = np.empty((len(each), *first.shape), first.dtype)
+    flat_frames = frames.reshape(-1, *features.frame_shape)
+    first = plan(flat_frames[0])
+    result = np.empty((len(flat_frames), *first.shape), first.dtype)
     result[0] = first
-    for number in range(1, len(each)):
-        result[number] = plan(each[number])
+    for number in range(1, len(flat_frames)):
+        result[number] = plan(flat_frames[number])
     return result.reshape(*frames.shape[:-3], *first.shape)
 
 

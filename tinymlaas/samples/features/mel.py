@@ -48,6 +48,7 @@ class MelPlan:
         self.frame_gain = numbers.encode_log2(2 * log2(step))
         least = max(found.energy_floor, found.log_floor, MIN_ENERGY)
         self.frame_floor = numbers.encode_log2(log2(least))
+        # How far below a clip's loudest value `top_db` cuts off, as a logarithm of base 2.
         self.depth = numbers.encode_log2(found.top_db / PER_OCTAVE["db"])
         self.dct = numbers.to_table(tables.dct_matrix(found)) if found.coefficients else None
         self.units = self._feature_units(gain)
@@ -104,11 +105,11 @@ class MelPlan:
             parts.append(self._log_bands(part, *(each[done : done + len(part)] for each in gains)))
             done += len(part)
         logs = np.concatenate(parts).reshape(len(signal), frames, self.levels)
-        most = logs.max(axis=(1, 2), keepdims=True)
+        loudest = logs.max(axis=(1, 2), keepdims=True)
         if found.top_db:
-            logs = np.maximum(logs, most - self.depth)
+            logs = np.maximum(logs, loudest - self.depth)
         if found.relative:
-            logs = logs - most
+            logs = logs - loudest
         values = logs if self.dct is None else self._compute_cepstra(logs, self.dct)
         if found.subtract_mean:
             values = values - numbers.mean(values, axis=1)
@@ -123,6 +124,7 @@ class MelPlan:
         return self.arithmetic.reciprocal(np.where(peaks > MIN_ENERGY, peaks, 1))
 
     def _cut_frames(self, signal: Array, start: int, frames: int) -> Array:
+        """Pre-emphasise and pad `signal` [clips, samples]; return [clips, frames, window]."""
         found = self.found
         before = np.pad(signal, ((0, 0), (1, 0)))[:, :-1]
         signal = self.arithmetic.pre_emphasise(signal, before, self.emphasis)
@@ -157,15 +159,18 @@ class MelPlan:
         return np.column_stack([logs, level])
 
     def _apply_filter_bank(self, energies: Array) -> Array:
+        """Return each band's weighted sum of `energies`, adding one bin of all bands at a time."""
         numbers = self.arithmetic
         bands = self.bands
         sums = np.tile(self.offset, (len(energies), len(bands.counts), 1))
         firsts = np.cumsum(bands.counts) - bands.counts
         for tap in range(bands.counts.max()):
-            wide = np.flatnonzero(bands.counts > tap)
-            read = energies[:, bands.starts[wide] + tap]
-            weights = bands.weights[firsts[wide] + tap]
-            sums[:, wide] = numbers.add(sums[:, wide], numbers.weight_energies(read, weights))
+            bands_with_tap = np.flatnonzero(bands.counts > tap)
+            read = energies[:, bands.starts[bands_with_tap] + tap]
+            weights = bands.weights[firsts[bands_with_tap] + tap]
+            sums[:, bands_with_tap] = numbers.add(
+                sums[:, bands_with_tap], numbers.weight_energies(read, weights)
+            )
         return sums
 
     def _compute_cepstra(self, logs: Array, dct: Array) -> Array:
@@ -190,15 +195,15 @@ class MelPlan:
         return np.concatenate(planes, axis=-1)
 
 
-def _needs_q30(found: Definition) -> bool:
+def _needs_q30(definition: Definition) -> bool:
     """Return whether fixed point needs factors of 30 bits for the window and the FFT.
 
     The noise of 15 bits is 100 dB below the loudest tone. It shows in the logarithms of single bins
     and of narrow bands that have no floor to hide it.
     """
-    narrow = found.kind == "log-mel" and found.like in ("kaldi", "python_speech_features")
-    wanted = found.log != "none" and (narrow or found.kind == "spectrogram")
-    return wanted and found.arithmetic == "fixed"
+    narrow = definition.kind == "log-mel" and definition.like in ("kaldi", "python_speech_features")
+    wanted = definition.log != "none" and (narrow or definition.kind == "spectrogram")
+    return wanted and definition.arithmetic == "fixed"
 
 
 def to_windows(signal: Array, start: int, frames: int, found: Definition) -> Array:

@@ -17,8 +17,9 @@ from tinymlaas.samples.features.mel import iter_batches, to_windows
 from tinymlaas.samples.features.tables import SparseFilterBank
 
 _F = np.float32
-_WORD = (1 << 32) - 1
-_LN2 = 45426  # in 65,536ths
+_UINT32_MASK = (1 << 32) - 1
+# ln 2, in units of 1/65,536.
+_LN2 = 45426
 
 
 class MicroPlan:
@@ -62,7 +63,9 @@ class MicroPlan:
         ]
         levels = np.concatenate(parts).reshape(len(signal), frames, found.bands)
         noise = np.zeros((len(signal), found.bands), np.int64) if noise is None else noise
-        raised = levels << found.smoothing_bits & _WORD
+        # Noise reduction: subtract a running average of each band, but keep a share of the signal.
+        # The factors have 14 bits after the point.
+        raised = levels << found.smoothing_bits & _UINT32_MASK
         estimates = np.empty_like(levels)
         smoothing = np.resize(self.smoothing, found.bands)
         for frame in range(frames):
@@ -72,9 +75,12 @@ class MicroPlan:
         levels = np.maximum(above, levels * self.remaining >> 14)
         if found.pcan:
             shift = found.gain_bits - self.correction - 12
-            ratio = levels * (self._pcan_gain(estimates) & _WORD) >> shift & _WORD
+            ratio = levels * (self._pcan_gain(estimates) & _UINT32_MASK) >> shift & _UINT32_MASK
+            # PCAN compresses the ratio of signal to noise: a parabola at first, and then a line.
             levels = np.where(ratio < 8192, np.minimum(ratio, 8192) ** 2 >> 20, (ratio >> 6) - 64)
-        return self._log(levels << max(self.correction, 0) >> max(-self.correction, 0) & _WORD)
+        return self._log(
+            levels << max(self.correction, 0) >> max(-self.correction, 0) & _UINT32_MASK
+        )
 
     def _amplitudes(self, windows: Array) -> Array:
         """Return the square root of the energy in each band."""
@@ -86,10 +92,15 @@ class MicroPlan:
         # Each sum is below 2^53, so that doubles hold it exactly.
         sums = ((real**2 + imaginary**2) @ self.filters.T.astype(np.float64)).astype(np.int64)
         roots = isqrt(sums)
+        # Round to the nearest root, but not from 0xFFFF up to 17 bits.
         roots += (sums - roots**2 > roots) & (roots != 0xFFFF)
         return np.asarray(roots >> shift)
 
     def _fft(self, real: Array, imaginary: Array) -> Pair:
+        """Return the complex FFT in 16 bits; each stage divides by its radix to avoid overflow.
+
+        In short names here and below, r is a real part and i an imaginary part.
+        """
         r = real[:, self.order]
         i = imaginary[:, self.order]
         length = 1
@@ -142,6 +153,11 @@ class MicroPlan:
         return _to_int16((((curve * part >> 5) + slope * 32) * part + (1 << 14) >> 15) + value)
 
     def _log(self, levels: Array) -> Array:
+        """Return the natural logarithm of `levels`, times 2 ** `scale_shift`.
+
+        log2 is computed first, with 16 bits after the point. The mantissa's fraction approximates
+        it, and `logs` has the correction in 128 segments.
+        """
         whole = np.maximum(bit_length(levels) - 1, 0)
         part = levels << 16 >> whole & 0xFFFF
         low, high = (self.logs[(part >> 9) + side].astype(np.int64) for side in (0, 1))
@@ -161,6 +177,7 @@ def _digit_reversal_order(places: Array) -> Array:
 
 
 def _to_int16(values: Array) -> Array:
+    """Wrap `values` around as C's int16_t does, but keep them in int64."""
     return values.astype(np.int16).astype(np.int64)
 
 

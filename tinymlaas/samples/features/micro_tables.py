@@ -31,33 +31,37 @@ _A_STEP_BELOW = (
 
 def hann_window(found: Definition) -> Array:
     """Return the Hann window in 12-bit fixed point, sampled at half-integer positions."""
-    real = _table_float_type(found)
-    step = _F(real(np.pi) * 2 / real(found.window))
-    angles = real(step) * (np.arange(found.window, dtype=real) + 0.5)
-    cosines = np.cos(angles.astype(np.float64)).astype(real)
-    return _to_q12((0.5 - 0.5 * cosines).astype(_F).astype(real))
+    float_type = _table_float_type(found)
+    step = _F(float_type(np.pi) * 2 / float_type(found.window))
+    angles = float_type(step) * (np.arange(found.window, dtype=float_type) + 0.5)
+    cosines = np.cos(angles.astype(np.float64)).astype(float_type)
+    return _to_q12((0.5 - 0.5 * cosines).astype(_F).astype(float_type))
 
 
 def mel_filter_weights(found: Definition) -> Array:
     """Return the mel filter weights [bands, bins] in 12-bit fixed point."""
-    real = _table_float_type(found)
+    float_type = _table_float_type(found)
 
     def mels(hertz: Any) -> Any:
         hertz = np.asarray(hertz, _F)
-        logs = _log1pf(hertz) if real is _F else np.log1p(hertz.astype(real) / 700)
+        logs = _log1pf(hertz) if float_type is _F else np.log1p(hertz.astype(float_type) / 700)
         return (1127 * logs).astype(_F)
 
     points = found.fft // 2
     (low, high) = mels([found.low, found.high])
     corners = low + (high - low) / _F(found.bands + 1) * np.arange(found.bands + 2, dtype=_F)
-    each = _F(found.sample_rate / 2 / points)
-    bins = np.arange(int(real(1.5) + _F(found.low) / each), points)
-    places = mels(bins.astype(_F) * each)
-    side = np.searchsorted(corners[1:], places)  # a bin falls in the band before, and rises in this
-    bins, places, side = (part[side <= found.bands] for part in (bins, places, side))
-    falling = ((corners[side + 1] - places) / (corners[side + 1] - corners[side])).astype(real)
+    hertz_per_bin = _F(found.sample_rate / 2 / points)
+    bins = np.arange(int(float_type(1.5) + _F(found.low) / hertz_per_bin), points)
+    places = mels(bins.astype(_F) * hertz_per_bin)
+    # Between two corners, a bin lies on the falling side of one band and the rising side of the
+    # next.
+    interval = np.searchsorted(corners[1:], places)
+    bins, places, interval = (part[interval <= found.bands] for part in (bins, places, interval))
+    falling = (
+        (corners[interval + 1] - places) / (corners[interval + 1] - corners[interval])
+    ).astype(float_type)
     matrix = np.zeros((found.bands + 2, points), np.int16)
-    matrix[side, bins], matrix[side + 1, bins] = _to_q12(falling), _to_q12(1 - falling)
+    matrix[interval, bins], matrix[interval + 1, bins] = _to_q12(falling), _to_q12(1 - falling)
     return matrix[1:-1]
 
 
@@ -84,4 +88,5 @@ def _log1pf(hertz: Array) -> Array:
     """Return log(1 + hertz / 700) in float32, reproducing the measured rounding errors of glibc."""
     nearest = np.log1p((hertz / _F(700)).astype(np.float64)).astype(_F)
     steps = np.isin(hertz, _A_STEP_ABOVE).astype(np.int32) - np.isin(hertz, _A_STEP_BELOW)
+    # Adding 1 to the bits of a positive float gives the next larger float.
     return np.asarray((nearest.view(np.int32) + steps).view(_F))

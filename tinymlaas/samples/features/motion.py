@@ -56,6 +56,7 @@ class MotionPlan:
         return np.concatenate(parts).reshape(len(signal), frames, self.found.width)
 
     def _axis_features(self, windows: Array) -> Array:
+        """Return mean, deviation and log spectrum of each row, which is one axis of a window."""
         numbers = self.arithmetic
         bins = self.found.bins
         sums = numbers.constant(0)
@@ -79,15 +80,15 @@ def clipping_text(found: Definition, signal: Array) -> str:
     rows = signal.reshape(-1, found.axes)
     ends = 32768 * np.array(found.resolutions)
     counts = np.count_nonzero((rows > ends) | (rows < -ends), axis=0)
-    said = [
+    over = [
         f"{counts[axis]:,} of {len(rows):,} samples of axis {axis} beyond ±{ends[axis]:g}"
         for axis in np.flatnonzero(counts)
     ]
-    if not said:
+    if not over:
         return ""
-    more = f" and of {len(said) - _LISTED} more axes" if len(said) > _LISTED else ""
+    more = f" and of {len(over) - _LISTED} more axes" if len(over) > _LISTED else ""
     return (
-        f"has {', '.join(said[:_LISTED])}{more}, where the sensor's range ends: they were clipped; "
+        f"has {', '.join(over[:_LISTED])}{more}, where the sensor's range ends: they were clipped; "
         "resolution may be a list with a step for each axis"
     )
 

@@ -64,16 +64,18 @@ def layout_of(array: Shape, wanted: Shape) -> Layout:
 
 def _find_axis_order(sample: Shape, wanted: Shape) -> Shape | None:
     """Return the order of a sample's axes for the wanted shape; None if it is right already."""
-    ours = [axis for axis, size in enumerate(sample) if size != 1]
-    sizes = [sample[axis] for axis in ours]
+    long_axes = [axis for axis, size in enumerate(sample) if size != 1]
+    sizes = [sample[axis] for axis in long_axes]
     target = [size for size in wanted if size != 1]
     if _is_merged_shape(sizes, target) or _is_merged_shape(target, sizes):
         return None
     if sorted(sizes) != sorted(target) or len(sizes) > _MAX_PERMUTED_AXES:
         raise LayoutMismatch
-    found = [order for order in permutations(ours) if [sample[axis] for axis in order] == target]
-    rest = tuple(axis for axis, size in enumerate(sample) if size == 1)
-    orders = [(*rest, *order) for order in found]
+    fitting = [
+        order for order in permutations(long_axes) if [sample[axis] for axis in order] == target
+    ]
+    unit_axes = tuple(axis for axis, size in enumerate(sample) if size == 1)
+    orders = [(*unit_axes, *order) for order in fitting]
     if len(orders) != 1:
         raise LayoutMismatch(orders[0])
     return orders[0]

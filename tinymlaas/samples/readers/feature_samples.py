@@ -43,6 +43,7 @@ def load_as_features(
         return packed and LOGS in open_arrays(file, name).names
 
     def windows(of: ModelTensors, hop: int | None, axis: int | None, why: UsageError) -> LoadResult:
+        """Read the file as a recording and cut it into windows; raise `why` if it is none."""
         if hop is None or limit is None or has_logs():
             raise why from None
         if len(of.inputs) != 1:
@@ -65,10 +66,15 @@ def load_as_features(
         )
     from tinymlaas.samples.features.extraction import Extractor
 
-    made = front_end(features, tensors.inputs[0], continuous=False, fpu=True)
-    sensed = replace(tensors, inputs=(made.input, *tensors.inputs[1:]), front_end=made)
+    extraction = front_end(features, tensors.inputs[0], continuous=False, fpu=True)
+    # Try the file as raw signals, then as finished features, and then as one long recording.
+    signal_tensors = replace(
+        tensors, inputs=(extraction.input, *tensors.inputs[1:]), front_end=extraction
+    )
     try:
-        found = load(file, name, sensed, limit, spread=True, readings=hop is None or limit is None)
+        loaded = load(
+            file, name, signal_tensors, limit, spread=True, readings=hop is None or limit is None
+        )
     except UsageError as as_signal:
         if has_logs():
             raise
@@ -76,10 +82,10 @@ def load_as_features(
         try:
             return load(file, name, tensors, limit, spread=True, readings=False)
         except UsageError:
-            found = windows(sensed, hop and hop * features.definition.hop, 1, as_signal)
-    extractor = Extractor(made)
-    computed = np.stack([extractor([clip])[0] for clip in found.inputs[0]])
-    return replace(found, inputs=[computed, *found.inputs[1:]])
+            loaded = windows(signal_tensors, hop and hop * features.definition.hop, 1, as_signal)
+    extractor = Extractor(extraction)
+    computed = np.stack([extractor([clip])[0] for clip in loaded.inputs[0]])
+    return replace(loaded, inputs=[computed, *loaded.inputs[1:]])
 
 
 def _load_images(
@@ -89,9 +95,9 @@ def _load_images(
     from tinymlaas.samples.features.image import ImageExtractor
 
     framed = replace(tensors, inputs=(camera.input, *tensors.inputs[1:]), camera=camera)
-    fitting = 2 * MAX_OUT_BYTES // framed.sample_bytes
+    max_frames = 2 * MAX_OUT_BYTES // framed.sample_bytes
     try:
-        found = load(file, name, framed, limit and min(limit, max(fitting, 1)), spread=True)
+        loaded = load(file, name, framed, limit and min(limit, max(max_frames, 1)), spread=True)
     except UsageError as as_frames:
         file.seek(0)
         if PICTURES in open_arrays(file, name, 1).names:
@@ -102,5 +108,5 @@ def _load_images(
         except UsageError:
             raise as_frames from None
     extractor = ImageExtractor(camera)
-    computed = np.stack([extractor([frame])[0] for frame in found.inputs[0]])
-    return replace(found, inputs=[computed, *found.inputs[1:]])
+    computed = np.stack([extractor([frame])[0] for frame in loaded.inputs[0]])
+    return replace(loaded, inputs=[computed, *loaded.inputs[1:]])

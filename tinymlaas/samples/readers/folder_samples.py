@@ -424,32 +424,43 @@ def open_split(split: Split, what: str, choice: FolderChoice, notes: list[str]) 
         UsageError: see `open_samples`.
     """
     path = split.folder
-    (kind, every) = _list_files(split)
-    if any(file_types.NPY.has_suffix(x) and is_label(x.stem) for x in every):
-        return ArrayFolder(path, every, tuple(notes))
-    named = apply_pattern(path, every, choice.pattern, notes)
-    said = list[str]()
-    found = named
-    if choice.labelled and not named.labels and every:
+    (kind, files) = _list_files(split)
+    if any(file_types.NPY.has_suffix(x) and is_label(x.stem) for x in files):
+        return ArrayFolder(path, files, tuple(notes))
+    by_pattern = apply_pattern(path, files, choice.pattern, notes)
+    label_notes = list[str]()
+    labelling = by_pattern
+    if choice.labelled and not by_pattern.labels and files:
         are_long = choice.names_are_classes and kind is LogFolder
-        found = label_files(path, named.files, choice.classes, said, are_long=are_long)
-        if choice.grouped and not named.groups:
-            found = reconsider_folders(path, found, choice.classes, said)
-    folder = kind.from_files(path, found.files, what, choice.most, spread=choice.spread)
-    if (groups := named.groups or found.groups) and choice.grouped:
+        labelling = label_files(
+            path, by_pattern.files, choice.classes, label_notes, are_long=are_long
+        )
+        if choice.grouped and not by_pattern.groups:
+            labelling = reconsider_folders(path, labelling, choice.classes, label_notes)
+    folder = kind.from_files(path, labelling.files, what, choice.most, spread=choice.spread)
+    if (groups := by_pattern.groups or labelling.groups) and choice.grouped:
         folder = replace(folder, groups=np.array([path_text(groups[x]) for x in folder.paths]))
     if choice.labelled and (annotated := _with_annotations(folder, choice.classes or ())):
         return replace(annotated, notes=tuple(notes))
-    if choice.labelled and found.labels and (named.labels or found.labels != named.groups):
-        folder = replace(folder, labels=to_labels([found.labels[file] for file in folder.paths]))
+    if (
+        choice.labelled
+        and labelling.labels
+        and (by_pattern.labels or labelling.labels != by_pattern.groups)
+    ):
+        folder = replace(
+            folder, labels=to_labels([labelling.labels[file] for file in folder.paths])
+        )
     else:
-        said = [each for each in said if not (found.labels and each in found.name_notes)]
+        label_notes = [
+            each for each in label_notes if not (labelling.labels and each in labelling.name_notes)
+        ]
     if isinstance(folder, LogFolder):
-        folder = replace(folder, name_notes=found.name_notes)
-    return replace(folder, notes=(*folder.notes, *notes, *said))
+        folder = replace(folder, name_notes=labelling.name_notes)
+    return replace(folder, notes=(*folder.notes, *notes, *label_notes))
 
 
 def _list_files(split: Split) -> tuple[type[Folder | PictureFolder | LogFolder], list[Path]]:
+    """Return the kind of folder that reads a split, and its files of that kind."""
     path = split.folder
     if recordings := split.select(list_sample_files(path, file_types.WAV.suffixes)):
         return Folder, recordings

@@ -198,34 +198,38 @@ def load(
     signal = tensors.table_signal(readings=readings)
     arrays = open_arrays(file, name, lines, size, gaps=tensors.gaps, signal=signal)
     arrays = find_pictures(arrays, specs, tensors.camera, name) or arrays
+    # `opened` keeps all samples if `arrays` becomes a subsample. `audio` is an empty result that
+    # says where each file begins, also for logs.
     opened, audio = _cut_recordings(arrays, tensors, cut or CutSettings(), name)
     arrays = opened
     audio = replace(audio, starts=None) if spread else audio
-    chosen = naming.assign_roles(
+    roles = naming.assign_roles(
         arrays.names, specs, lambda each: _fits(arrays, each, specs[0]), name
     )
     layouts = [
         _checked_layout(arrays.head(array), array, spec, specs, name)
-        for array, spec in zip(chosen.inputs, specs, strict=True)
+        for array, spec in zip(roles.inputs, specs, strict=True)
     ]
     counts = {each.count for each in layouts}
-    picked = None
+    subsample = None
     if spread and limit and len(counts) == 1 and (total := layouts[0].count) > limit:
-        arrays = picked = SubsampledArrays(arrays, file, chosen.inputs, chosen.labels, total, limit)
+        arrays = subsample = SubsampledArrays(
+            arrays, file, roles.inputs, roles.labels, total, limit
+        )
         layouts = [replace(each, count=limit) for each in layouts]
         counts = {limit}
         partly = total == _line_limit(file, limit)  # only the first lines of a table were read
-        picked.remarks = (
-            _subsample_note(limit, total, 0 if partly else picked.reach),
-            *picked.remarks,
+        subsample.remarks = (
+            _subsample_note(limit, total, 0 if partly else subsample.reach),
+            *subsample.remarks,
         )
     # The steps of a recording must stay together; whole files of one can be left out.
     is_played = tensors.step or (cut and (cut.window or cut.stream))
     are_files = audio.starts is not None and not audio.by_rows
     may_drop = tensors.keeps_foreign or are_files or not is_played
-    labels, unlabelled = read_answers(arrays, chosen, tensors, name, limit, may_drop=may_drop)
-    if labels is not None and chosen.labels is not None:
-        counts.add(arrays.head(chosen.labels).shape[0])
+    labels, unlabelled = read_answers(arrays, roles, tensors, name, limit, may_drop=may_drop)
+    if labels is not None and roles.labels is not None:
+        counts.add(arrays.head(roles.labels).shape[0])
     if len(counts) != 1:
         raise UsageError(f"{name}: its arrays hold different numbers of samples: {sorted(counts)}")
     count = min(counts.pop(), MAX_SAMPLES_BYTES if limit is None else limit)
@@ -237,19 +241,19 @@ def load(
             f"{name}: its {count:,} samples take {wanted >> 20:,} MiB; up to {most >> 20:,} "
             f"are read at once: take the first {count * most // wanted:,}"
         )
-    remarks = [*arrays.remarks, *_unread_array_remarks(opened, chosen, tensors, unlabelled)]
+    remarks = [*arrays.remarks, *_unread_array_remarks(opened, roles, tensors, unlabelled)]
     if signal.columns and not is_table(arrays):
         remarks.append(f"{name}: is not a table, so --columns does not apply to it")
-    places = None if picked is None else picked.rows
-    inputs, said = _convert_inputs(arrays, chosen, layouts, tensors, name, count, places)
-    remarks += said
+    places = None if subsample is None else subsample.rows
+    inputs, conversion_notes = _convert_inputs(arrays, roles, layouts, tensors, name, count, places)
+    remarks += conversion_notes
     if isinstance(opened, Pictures):
         remarks += opened.conversion_remarks()
     remarks += [labels.remark] if labels and labels.remark else []
-    found = replace(audio, inputs=inputs, remarks=remarks, places=places, unlabelled=unlabelled)
-    found = replace(found, columns=read_headings(opened))
-    found = _with_groups(found, arrays, chosen.groups, layouts[0].count if layouts else 0, count)
-    return found if labels is None else _with_answers(found, labels, count, tensors)
+    result = replace(audio, inputs=inputs, remarks=remarks, places=places, unlabelled=unlabelled)
+    result = replace(result, columns=read_headings(opened))
+    result = _with_groups(result, arrays, roles.groups, layouts[0].count if layouts else 0, count)
+    return result if labels is None else _with_answers(result, labels, count, tensors)
 
 
 def _convert_inputs(
@@ -266,27 +270,27 @@ def _convert_inputs(
     inputs = []
     remarks = list[str]()
     specs = tensors.inputs
-    step = _read_resolution(arrays, tensors)
-    for array, spec, each in zip(chosen.inputs, specs, layouts, strict=True):
-        rows = arrays.get(array, count if each.count > 1 else None)
+    resolution = _read_resolution(arrays, tensors)
+    for array, spec, layout in zip(chosen.inputs, specs, layouts, strict=True):
+        rows = arrays.get(array, count if layout.count > 1 else None)
         assert rows is not None  # noqa: S101 - its head was read
-        sensed = tensors.front_end if spec is specs[0] else None
-        shaped = rows if sensed is None else each.to_input_shape(rows, spec.shape)
+        front_end = tensors.front_end if spec is specs[0] else None
+        shaped = rows if front_end is None else layout.to_input_shape(rows, spec.shape)
         real, remark = _are_real_values(shaped, spec, tensors, declared)
         remarks += [f"{name}: '{array}' {remark}"] if remark else []
-        if each.order is not None:
+        if layout.order is not None:
             remarks.append(
-                f"{name}: samples of '{array}', {format_shape(each.sample)}, were transposed for "
+                f"{name}: samples of '{array}', {format_shape(layout.sample)}, were transposed for "
                 f"the input's {format_shape(spec.shape)}"
             )
-        if step and real and rows.dtype.kind in "iu":
-            rows = rows * np.float32(step)
-            remarks.append(f"{name}: '{array}' was multiplied by its resolution, {step:g}")
-        units = sensed.features.definition.by_axis if sensed and real else ()
-        made = numbers.convert_samples(
-            rows, each, spec, name, real=real, places=places, gaps=tensors.gaps, units=units
+        if resolution and real and rows.dtype.kind in "iu":
+            rows = rows * np.float32(resolution)
+            remarks.append(f"{name}: '{array}' was multiplied by its resolution, {resolution:g}")
+        units = front_end.features.definition.by_axis if front_end and real else ()
+        converted = numbers.convert_samples(
+            rows, layout, spec, name, real=real, places=places, gaps=tensors.gaps, units=units
         )
-        inputs.append(made[:count])
+        inputs.append(converted[:count])
     return inputs, remarks
 
 

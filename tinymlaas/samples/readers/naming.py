@@ -127,6 +127,7 @@ def _find_input_array(
     fits: Callable[[str], bool],
     file: str,
 ) -> str:
+    """Return the array for the input `spec`, by ever looser rules; UsageError unless it is one."""
     single = len(specs) == 1
     if spec.name in names:
         return spec.name
@@ -135,21 +136,23 @@ def _find_input_array(
     if single and ANONYMOUS in names:
         return ANONYMOUS
     taken = {each.name for each in specs}
-    loosely = [name for name in names if name not in taken and _stem(name) == _stem(spec.name)]
-    if not loosely and not single:  # PyTorch calls the entry 'imu' of its argument 'batch_imu'
+    candidates = [name for name in names if name not in taken and _stem(name) == _stem(spec.name)]
+    if not candidates and not single:  # PyTorch calls the entry 'imu' of its argument 'batch_imu'
         free = (name for name in names if name not in taken)
-        loosely = [name for name in free if _stem(spec.name).endswith(f"_{_stem(name)}")]
-    if not loosely and single:
-        loosely = [name for name in names if name.casefold() in _DATA]
-    if not loosely and single:
-        loosely = [name for name in names if not is_label(name)]
-        loosely = [name for name in loosely if fits(name)] if len(loosely) > 1 else loosely
-    if len(loosely) == 1:
-        return loosely[0]
-    if loosely:
+        candidates = [name for name in free if _stem(spec.name).endswith(f"_{_stem(name)}")]
+    if not candidates and single:
+        candidates = [name for name in names if name.casefold() in _DATA]
+    if not candidates and single:
+        candidates = [name for name in names if not is_label(name)]
+        candidates = (
+            [name for name in candidates if fits(name)] if len(candidates) > 1 else candidates
+        )
+    if len(candidates) == 1:
+        return candidates[0]
+    if candidates:
         raise UsageError(
-            f"{file}: {name_list(loosely)} may all be meant for input '{spec.name}': save one, "
-            f'as in np.savez("samples.npz", x={loosely[-1]}, labels=…)'
+            f"{file}: {name_list(candidates)} may all be meant for input '{spec.name}': save one, "
+            f'as in np.savez("samples.npz", x={candidates[-1]}, labels=…)'
         )
     found = name_list(sorted(set(names) - {LABELS}))
     raise UsageError(

@@ -158,9 +158,9 @@ def collect_inputs(
     taken = slice(recorded.first, None, step)
     wanted = set(calls[taken].tolist())
     inputs = (each for file in given.by_file() for each in _network_inputs(file, module, run))
-    found = [each for call, each in enumerate(inputs) if call in wanted]
+    collected = [each for call, each in enumerate(inputs) if call in wanted]
     loaded = LoadResult(
-        [np.stack(each) for each in zip(*found, strict=True)],
+        [np.stack(each) for each in zip(*collected, strict=True)],
         None if given.labels is None else given.labels[taken],
         list(given.remarks),
         given.unlabelled,
@@ -179,23 +179,24 @@ def _cut_raw_signals(
 
     None if the features depend on more than their window, as with an estimate of the noise.
     """
-    own = module.front_end
+    front_end = module.front_end
     x = loaded.inputs[0]
-    if not isinstance(own, FrontEnd):
+    if not isinstance(front_end, FrontEnd):
         return None
-    frames = x[0].size // own.features.definition.width
-    if frames != own.frames and not own.continuous:
+    frames = x[0].size // front_end.features.definition.width
+    if frames != front_end.frames and not front_end.continuous:
         return None
-    feeds = own.feeds.model_copy(update={"shape": x.shape[1:]})
-    length = own.samples * frames // own.frames
-    hops = -(-frames // own.frames)
+    feeds = front_end.feeds.model_copy(update={"shape": x.shape[1:]})
+    length = front_end.samples * frames // front_end.frames
+    hops = -(-frames // front_end.frames)
     step = -(-len(ends) * hops * calls[0][0].nbytes // _MAX_RAW_BYTES)
     signals = {
         at: np.concatenate([calls[call][0][0] for call in range(end + 1 - hops, end + 1)])[-length:]
         for at, end in enumerate(ends.tolist())
         if not at % step and end + 1 >= hops
     }
-    raw = RawSignals(own.model_copy(update={"frames": frames, "feeds": feeds}), signals)
+    raw = RawSignals(front_end.model_copy(update={"frames": frames, "feeds": feeds}), signals)
+    # Check on a few signals that they alone reproduce the features of their windows.
     errors = [np.abs(raw.compute_features(signals[at]) - x[at]) for at in list(signals)[:8]]
     return raw if errors and np.median(errors) <= _MAX_RAW_ERROR * x[:64].std() else None
 
@@ -227,21 +228,23 @@ def play_hops(
     """Yield the network's inputs and outputs at each hop, with its state fed back."""
     given = stream.given
     window = stream.window
-    held = [
+    inputs = [
         np.zeros(spec.shape, np.float32 if spec.quantization else spec.dtype.value)
         for spec in stream.inputs
     ]
     for new in hops:
         for at, values in zip(given, new, strict=True):
             if window is None or at not in window.inputs:
-                held[at] = values
+                inputs[at] = values
             else:
-                joined = np.concatenate([held[at], values], window.axis)
-                held[at] = joined.take(range(window.hop, joined.shape[window.axis]), window.axis)
-        outputs = run(held)
-        yield list(held), outputs
+                joined = np.concatenate([inputs[at], values], window.axis)
+                inputs[at] = joined.take(range(window.hop, joined.shape[window.axis]), window.axis)
+        outputs = run(inputs)
+        yield list(inputs), outputs
         for state, computed in stream.state:
-            held[state] = np.reshape(outputs[computed], held[state].shape).astype(held[state].dtype)
+            inputs[state] = np.reshape(outputs[computed], inputs[state].shape).astype(
+                inputs[state].dtype
+            )
 
 
 def real_values(values: Array, spec: TensorSpec) -> Array:

@@ -12,8 +12,11 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import quantised
 from tinymlaas.samples.readers.array_layout import Layout, batch_slices
 
-_WIDER = 1.5  # times the type's range: no input calibrated with such recordings has more
-_OUTSIDE = 0.2  # no recording has more than this share of its numbers outside the calibrated range
+# If the calibrated range is over this many times that of the integer type, samples of that type
+# cannot be the real values.
+_MAX_RANGE_FACTOR = 1.5
+# Real values have at most this share of their numbers outside the calibrated range.
+_MAX_OUTSIDE_SHARE = 0.2
 
 
 def is_whole(values: Array) -> bool:
@@ -46,10 +49,10 @@ def are_unquantised_integers(array: Array, spec: TensorSpec, *, beside_float: bo
     limits = np.iinfo(spec.dtype.value)
     scale = spec.quantization.scale
     low, high = ((end - spec.quantization.zero_point) * scale for end in (limits.min, limits.max))
-    if high - low > _WIDER * (limits.max - limits.min):
+    if high - low > _MAX_RANGE_FACTOR * (limits.max - limits.min):
         return False
     outside = np.count_nonzero((array < low - scale) | (array > high + scale))
-    return bool(outside <= _OUTSIDE * array.size)
+    return bool(outside <= _MAX_OUTSIDE_SHARE * array.size)
 
 
 def convert_samples(

@@ -91,18 +91,20 @@ def load_windows(
         UsageError: it is shorter than a window, or fits several axes.
     """
     (spec,) = tensors.inputs
-    found: dict[int, LoadResult] = {}
+    by_axis: dict[int, LoadResult] = {}
     unfit: dict[int, UnfitLog] = {}
-    for along, length in enumerate(spec.shape):
-        if length < 2 or axis not in (None, along):
+    for time_axis, length in enumerate(spec.shape):
+        if length < 2 or axis not in (None, time_axis):
             continue
-        window = Window(inputs=(0,), axis=along, length=length, hop=1)
+        window = Window(inputs=(0,), axis=time_axis, length=length, hop=1)
         stepped = replace(tensors, step=spec.size // length)
         try:
             file.seek(0)
-            steps = _steps_per_row(file, name, stepped, _with_axis_length(spec, along, 1), window)
+            steps = _steps_per_row(
+                file, name, stepped, _with_axis_length(spec, time_axis, 1), window
+            )
             file.seek(0)
-            piece = _with_axis_length(spec, along, steps)
+            piece = _with_axis_length(spec, time_axis, steps)
             limit = max(most * length, READ_WHOLE // max(piece.nbytes, 1))
             read = load(file, name, replace(stepped, inputs=[piece]), limit)
         except UnfitLog as error:
@@ -113,38 +115,40 @@ def load_windows(
         if steps == 1 or len(read.inputs[0]) == 1:
             cut = f"{name}: is so long that only its beginning was read"
             remarks = [*read.remarks, cut] if len(read.inputs[0]) == limit else read.remarks
-            found[along] = replace(read, remarks=remarks)
-    if len(found) > 1:
+            by_axis[time_axis] = replace(read, remarks=remarks)
+    if len(by_axis) > 1:
         raise UsageError(
             f"{name}: several of the input's axes could be this recording's time: give --time-axis"
         )
-    if not found and unfit:
+    if not by_axis and unfit:
         raise unfit[max(unfit)]  # the longest axis is the likeliest to be the time
-    if not found:
+    if not by_axis:
         return None
-    ((along, read),) = found.items()
-    return _cut_recording(read, name, along, spec.shape[along], hop, most)
+    ((time_axis, read),) = by_axis.items()
+    return _cut_recording(read, name, time_axis, spec.shape[time_axis], hop, most)
 
 
 def _cut_recording(
-    read: LoadResult, name: str, along: int, length: int, hop: int, most: int
+    read: LoadResult, name: str, time_axis: int, length: int, hop: int, max_windows: int
 ) -> LoadResult:
-    """Cut the pieces of a recording, whose time is the axis `along`, into windows of `length`."""
-    pieces = np.moveaxis(read.inputs[0], 1 + along, 1)
+    """Cut a recording's pieces, whose time runs along `time_axis`, into windows of `length`."""
+    pieces = np.moveaxis(read.inputs[0], 1 + time_axis, 1)
     recording = pieces.reshape(-1, *pieces.shape[2:])
     if (spare := len(recording) - length) < 0:
         raise UsageError(
             f"{name}: has {len(recording):,} steps of time, and a window takes {length:,}"
         )
-    starts = np.arange(0, spare + 1, max(hop, spare // most + 1))
-    if read.labels is not None and spare // hop >= most:  # a short event must not fall between them
+    starts = np.arange(0, spare + 1, max(hop, spare // max_windows + 1))
+    if (
+        read.labels is not None and spare // hop >= max_windows
+    ):  # a short event must not fall between them
         starts = np.arange(0, spare + 1, hop)
         classes = read.labels[(starts + length - 1) // pieces.shape[1]]
-        starts = starts[stratified_rows(len(starts), most, classes)]
+        starts = starts[stratified_rows(len(starts), max_windows, classes)]
     if read.groups is not None:
         ends_of = read.groups[np.stack([starts, starts + length - 1]) // pieces.shape[1]]
         starts = starts[within] if (within := ends_of[0] == ends_of[1]).any() else starts
-    windows = np.moveaxis(recording[starts[:, None] + np.arange(length)], 1, 1 + along)
+    windows = np.moveaxis(recording[starts[:, None] + np.arange(length)], 1, 1 + time_axis)
     last_rows = (starts + length - 1) // pieces.shape[1]
     labels = None if read.labels is None else read.labels[last_rows]
     remark = f"{name}: {len(recording):,} steps of time were cut into {len(starts):,} windows"
@@ -284,6 +288,7 @@ def split_into_hops(
     if limit is not None and not clips and hops > limit:
         hops = limit
         left = 0
+    # For each hop, the piece in which its last step lies.
     owners = (np.arange(1, hops + 1) * hop - 1) // padded
     inputs = [
         _pad_and_join(array, spec, window, padded, hops) if at in window.inputs else array[owners]
@@ -291,22 +296,24 @@ def split_into_hops(
     ]
     remarks = list(pieces.remarks)
     labels = pieces.labels
-    last = None
+    ends = None
     if clips:
-        last = range(padded // hop - 1, hops, padded // hop)
+        ends = range(padded // hop - 1, hops, padded // hop)
         remarks.append(
-            f"{name}: its {count:,} clips were played one after another, {last.step:,} hops each"
+            f"{name}: its {count:,} clips were played one after another, {ends.step:,} hops each"
         )
     else:
         labels = None if labels is None else labels[owners]
         if left:
             remarks.append(f"{name}: its last {left:,} steps of time do not fill a hop")
     samples = [[array[n, ...] for array in inputs] for n in range(hops)]
-    found = Recording(samples, labels, tuple(remarks), pieces.unlabelled, pieces.output, ends=last)
+    recording = Recording(
+        samples, labels, tuple(remarks), pieces.unlabelled, pieces.output, ends=ends
+    )
     truth = pieces.truth if clips else take_truth(pieces.truth, owners)
     groups = pieces.groups if clips else take_groups(pieces.groups, owners)
-    found = replace(found, groups=groups, group_names=pieces.group_names)
-    return replace(found, words=pieces.words, truth=truth)
+    recording = replace(recording, groups=groups, group_names=pieces.group_names)
+    return replace(recording, words=pieces.words, truth=truth)
 
 
 def _pad_and_join(pieces: Array, spec: TensorSpec, window: Window, padded: int, hops: int) -> Array:

@@ -19,10 +19,12 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
 
 MAX_RATIO = 1000
-_REACH = 50  # to each side, in samples of the lower rate
+# The filter's half width, in samples of the lower rate.
+_REACH = 50
 _CUTOFF = 0.95  # of the lower Nyquist frequency
 _KAISER_BETA = 7.9
-_PHASES = 8192  # between two samples of the lower rate, unless the exact ones are fewer
+# The most filters for the positions between two samples of the lower rate.
+_PHASES = 8192
 _WINDOW_POINTS = 1 << 14
 _BLOCK = 1 << 17  # products that are computed at once
 
@@ -70,6 +72,8 @@ class Resampler:
         block = max(_BLOCK // max(windows[0].size, 1), 1)
         for at in range(0, count, block):
             numbers = np.arange(first + at, first + min(at + block, count), dtype=np.int64)
+            # Each output lies `rest` / `up` of a step after the input sample `before`. `rows` has
+            # the filter that is nearest to that position.
             before, rest = np.divmod(numbers * down, up)
             rows = (rest * phases + up // 2) // up
             if filters is None:

@@ -28,10 +28,12 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-_SMALL = 8 << 20  # smaller files are passed as a whole
-_END = 128 << 10  # of each end of a larger file: headers, and the directory of a ZIP file
+_MAX_WHOLE_BYTES = 8 << 20  # smaller files are passed as a whole
+# The first excerpt has this much of each end of a larger file: headers, and a ZIP file's directory.
+_END_BYTES = 128 << 10
 _MAX_BYTES = 1 << 30  # bytes of a file that are passed together
-_MAX_RANGES = 2000  # that are added in one step
+# The most further ranges that are added to an excerpt before the reader is called again.
+_MAX_RANGES = 2000
 
 
 @dataclass(frozen=True)
@@ -162,6 +164,7 @@ class UserFile:
     Attributes:
         digest: The SHA-256 of the whole file.
         data: The content; None if the file stays on disk.
+        changed: The modification time of a file on disk, in nanoseconds, to notice a later change.
         prepared: Facts about the file's origin, such as the model that it was converted from.
         training: The settings of a training, if the file holds recordings to train on.
     """
@@ -195,7 +198,7 @@ class UserFile:
             with path.open("rb") as file:
                 facts = os.fstat(file.fileno())
                 plain = stat.S_ISREG(facts.st_mode)
-                if plain and _SMALL < facts.st_size <= limit:
+                if plain and _MAX_WHOLE_BYTES < facts.st_size <= limit:
                     digest = hashlib.file_digest(file, "sha256").hexdigest()
                     size = facts.st_size
                     changed = facts.st_mtime_ns
@@ -247,7 +250,7 @@ class UserFile:
     def _initial_excerpt(self) -> Excerpt:
         if self.data is not None:
             return Excerpt.whole(self.data)
-        ends = (MissingRange(0, _END), MissingRange(self.size - _END, _END))
+        ends = (MissingRange(0, _END_BYTES), MissingRange(self.size - _END_BYTES, _END_BYTES))
         return Excerpt(self.size, tuple((end.start, self._read_range(end)) for end in ends))
 
     def _grow(self, excerpt: Excerpt, lack: MissingRange) -> Excerpt:

@@ -34,6 +34,7 @@ def find_active_part(readings: Array) -> tuple[int, int]:
     floor = np.sort(envelope)[len(envelope) // 5]
     if envelope.max() <= _MIN_CONTRAST * floor:
         return 0, len(readings)
+    # Sum up what rises clearly above the quiet level. The event is the middle 96% of that sum.
     activity = np.maximum(envelope - floor - 0.1 * (envelope.max() - floor), 0).cumsum()
     first, last = np.searchsorted(activity / activity[-1], (0.02, 0.98)).tolist()
     return first * block, (last + 1) * block
@@ -54,11 +55,13 @@ def find_repetitions(readings: Array, rate: float) -> list[tuple[int, int]]:
     active = np.flatnonzero(envelope > 2 * floor + 0.05 * peak)
     is_pause = np.diff(active) > max(_MIN_PAUSE_SECONDS * rate / block, 3)
     bursts = np.split(active, np.flatnonzero(is_pause) + 1)
-    least = _MIN_STRENGTH * np.quantile([envelope[each].sum() for each in bursts], 0.75)
+    min_burst_strength = _MIN_STRENGTH * np.quantile(
+        [envelope[each].sum() for each in bursts], 0.75
+    )
     spans = [
         (max(int(each[0]) - 1, 0) * block, (int(each[-1]) + 2) * block)
         for each in bursts
-        if envelope[each].sum() >= least
+        if envelope[each].sum() >= min_burst_strength
     ]
     are_brief = all(end - start <= _MAX_EVENT_SECONDS * rate for start, end in spans)
     return spans if are_brief and len(spans) >= _MIN_REPETITIONS else []

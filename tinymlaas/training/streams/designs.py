@@ -24,7 +24,8 @@ LOG_OFFSET = 1e-5
 _WIDTHS = (8, 20, 48)
 _LATER_LAYERS = 3
 _HOPS_PER_WINDOW = 24
-_ROOM = 1.4  # a window's length over that of a long event
+# A window is this many times as long as a long event.
+_WINDOW_PER_EVENT = 1.4
 _MIN_STEPS = 16
 _MAX_CHOSEN_STEPS = 1024
 _MAX_STEPS = 4096
@@ -115,7 +116,9 @@ def _choose_window(events: Sequence[Event], rate: float, *, is_sound: bool) -> f
     """
     usual, longest = (rate * each for each in (_SOUND_SECONDS if is_sound else _MOTION_SECONDS))
     brief = [each for each in _group_lengths(events).values() if np.median(each) <= longest]
-    wanted = max((_ROOM * float(np.quantile(each, 0.9)) for each in brief), default=usual)
+    wanted = max(
+        (_WINDOW_PER_EVENT * float(np.quantile(each, 0.9)) for each in brief), default=usual
+    )
     # The soft start and end of a word lie outside its active part.
     return min(max(wanted, usual if is_sound else 0), longest)
 
@@ -165,6 +168,7 @@ def build_graph(design: Design, channels: int, random: np.random.Generator) -> G
     x = graph.reshape(graph.inputs[0], (1, steps, 1, channels))
     # With the remainder among the taps, the last result ends at the newest reading.
     x = add_convolution(x, max(2 * stride + steps % stride, 3), stride)
+    # Each of the later layers spans about a fifth of the steps.
     reach = x.shape[1] // 5
     taps = min(reach + 1, 5)
     for _ in range(_LATER_LAYERS):

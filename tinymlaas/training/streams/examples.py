@@ -22,9 +22,12 @@ from tinymlaas.training.streams.recordings import BACKGROUND
 from tinymlaas.training.streams.splicing import LASTING_WINDOWS, Stream
 
 _UNUSED = -1
-_WHOLE_SHARE = 0.95  # of an event: a window with so much of it must report it
-_PART_SHARE = 0.5  # a window with less must not
-_DRAWN_SHARES = (0.55, 0.39, 0.06)  # of background, whole events and partial ones
+# A window that holds this share of an event must report it.
+_WHOLE_SHARE = 0.95
+# A window that holds no more than this share of an event is background.
+_PART_SHARE = 0.5
+# How often background, whole events and partial events are drawn.
+_DRAWN_SHARES = (0.55, 0.39, 0.06)
 _REST_SHARE = 0.03
 _LABEL_SMOOTHING = 0.02
 _TYPICAL_WINDOWS = 256
@@ -35,7 +38,9 @@ _SOUND_GAIN_DB = (-15, 8)
 _NOISE_DB = (-30, 0)  # relative to a window's mean energy
 _OTHER_SOUND_DB = (-35, -10)
 _MAX_MASKED_BANDS = 6
-_HARD_SHARE = 0.08  # of the background windows, which then make half of the drawn ones
+# This share of the mined background windows counts as hard. Those then make half of the background
+# that is drawn.
+_HARD_SHARE = 0.08
 
 
 def label_windows(stream: Stream, design: Design) -> Array:
@@ -147,6 +152,7 @@ class Examples:
         self._starts[BACKGROUND] = np.concatenate([starts, np.resize(hard, len(starts))])
 
     def _draw_starts(self, count: int) -> tuple[Array, Array]:
+        """Return the first steps of `count` random windows, and their labels."""
         labels = self._random.choice(len(self._shares), count, p=self._shares)
         starts = np.zeros(count, int)
         for label in np.unique(labels):
@@ -165,8 +171,8 @@ class Examples:
 
     def _cut_windows(self, starts: Array) -> Array:
         """Cut training windows at `starts`; for brief events, randomly stretch each half."""
-        most = _MAX_LOG_SPEED if self._are_brief else 0
-        speeds = np.exp(self._uniform(-most, most, len(starts), 2))
+        max_log_speed = _MAX_LOG_SPEED if self._are_brief else 0
+        speeds = np.exp(self._uniform(-max_log_speed, max_log_speed, len(starts), 2))
         offsets = np.arange(self._steps) - self._steps // 2
         offsets = np.rint(offsets * speeds[:, (offsets > 0).astype(int)]).astype(int)
         places = starts[:, None] + self._steps // 2 + offsets

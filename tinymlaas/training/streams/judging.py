@@ -29,8 +29,10 @@ _MIN_BACKGROUND_SECONDS = 1.0
 _THRESHOLDS = np.arange(30, 98, 2) / 100
 _USUAL_THRESHOLD = 0.8
 _THRESHOLD_PER_MISTAKE = 0.1  # a threshold this far from the usual one must save a mistake
-_TIED_MISTAKES = 1  # a preferred smoothing and pause win within this many of the best
-_NEIGHBOURS = np.array([1, 2, 3, 4, 3, 2, 1]) / 16
+# A preferred smoothing and pause win if they make at most this many mistakes more than the best.
+_TIED_MISTAKES = 1
+# The weights with which mistakes are averaged over neighbouring thresholds.
+_AVERAGING_WEIGHTS = np.array([1, 2, 3, 4, 3, 2, 1]) / 16
 # The settings to try, as shares of a window, in order of preference.
 _SMOOTHINGS = (0.16, 0.25, 0.08)
 _PAUSES = (0.8, 0.6, 0.4, 1.0)  # after a short one, the same event can be reported again
@@ -146,8 +148,8 @@ class Playback:
             smoothed = SmoothedScores(self._scores, min(smooth, MAX_SMOOTHED), [BACKGROUND])
             for pause in self._to_hops(_PAUSES):
                 counted = [self._count(smoothed, each, pause).cost for each in _THRESHOLDS]
-                padded = np.pad(counted, len(_NEIGHBOURS) // 2, "edge")
-                averaged = np.convolve(padded, _NEIGHBOURS, "valid")
+                padded = np.pad(counted, len(_AVERAGING_WEIGHTS) // 2, "edge")
+                averaged = np.convolve(padded, _AVERAGING_WEIGHTS, "valid")
                 for threshold, cost in zip(_THRESHOLDS, averaged, strict=True):
                     detector = HeaderDetector(
                         threshold=float(threshold),

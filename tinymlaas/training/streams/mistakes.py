@@ -35,6 +35,8 @@ def find_mistakes(
             readings = stream.values[middle - design.window // 2 :][: design.window]
             worst[file] = WrongAnswer(lead, file, classes[label], classes[answer], readings)
 
+    # The tally counts events and hops through all streams, so both positions carry over from one
+    # stream to the next.
     are_found = iter(tally.is_found)
     first_hop = 0
     for stream, scores in zip(streams, (each.values for each in scored), strict=True):
@@ -43,6 +45,8 @@ def find_mistakes(
         is_own = (alarms >= 0) & (alarms < len(scores))
         confused = set()
         for at, answer in zip(alarms[is_own], tally.false_alarms[is_own], strict=True):
+            # The middle of the window that raised the alarm, in readings from the start of the
+            # margin.
             middle = (at + 1) * hop + design.window // 2
             event = next((x for x in stream.events if x.start <= middle < x.end), None)
             label = BACKGROUND if event is None else event.label

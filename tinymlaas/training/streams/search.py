@@ -114,6 +114,7 @@ class _Search:
         self._examples = Examples(fitted, first, self._random, are_brief=self.are_brief)
 
     def _count_orders(self, data: DataSet) -> int:
+        """Return in how many random orders the takes are spliced; a small data set gets more."""
         if all(map(is_continuous, data.recordings)):
             return 1
         windows = sum(len(each.readings) for each in data.recordings) / self._designs[0].window
@@ -304,7 +305,9 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
     split = split_for_stream(request)
     has_folds = len(split.folds) > 1
     is_retrained = not has_folds and not request.has_test
-    share = 1 / (1 + has_folds * len(split.folds) + is_retrained / 2)  # of the work, for a search
+    # The share of the progress that one search takes. Each fold has a search, and retraining counts
+    # as half of one.
+    share = 1 / (1 + has_folds * len(split.folds) + is_retrained / 2)
     folds, latest = _hold_out_known_groups(request, split)
     random = np.random.default_rng(request.seed)
     rate = request.data.rate or 1.0
@@ -312,17 +315,21 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
     streams = list[Stream]()
     scored = list[Stream]()
     test_groups = set[str | None]()
-    known = None
+    known_group_recall = None
 
     def play(file: ModelFile, data: DataSet) -> tuple[list[Stream], list[Stream]]:
+        """Splice `data` into streams; return them, and their copies with the scores of `file`.
+
+        It uses `search` and `design`, which are assigned below, before its first call.
+        """
         rests = search.are_brief
         spliced = list(make_streams(data, design.window, random, rests=rests, for_training=False))
         featured = _compute_features(spliced, _with_board_arithmetic(design, request))
         return spliced, [score_stream(file.run, each, design) for each in featured]
 
     with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
-        first = split.training if has_folds else folds[0][0]
-        search = _Search(request, first, lambda what, done: progress(what, share * done))
+        first_training = split.training if has_folds else folds[0][0]
+        search = _Search(request, first_training, lambda what, done: progress(what, share * done))
         chosen = search.train_fully(search.choose())
         design = chosen.design
         detector = chosen.detector
@@ -343,7 +350,7 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
             scored += scores
             if number == 1 and latest is not None:
                 scores = play(tested, _limit_hops(latest, design, hops_per_fold, request.seed))[1]
-                known = Playback(scores, design, rate).report(detector, classes).found
+                known_group_recall = Playback(scores, design, rate).report(detector, classes).found
         if is_retrained:
             progress("training on all recordings", share)
             file = search.quantise(search.continue_training(chosen, split.training).model)
@@ -361,7 +368,7 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
         folds=has_folds * len(split.folds),
         by_time=split.by_time and not request.has_test,
         retrained=is_retrained,
-        known_groups=known,
+        known_groups=known_group_recall,
         learnt=has_learnt(figures, design.window / rate),
         stream=figures.model_copy(update={"background": request.background}),
     )

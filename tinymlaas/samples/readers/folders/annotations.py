@@ -119,9 +119,11 @@ def _read_yolo(path: Path) -> Array:
             cells = np.array(line.split(), np.float64)
         except ValueError:
             cells = np.array([np.nan])
+        # A class and the points of a polygon: take the polygon's bounding box.
         if len(cells) > 5 and len(cells) % 2:
             low, high = (pick(cells[1:].reshape(-1, 2), axis=0) for pick in (np.min, np.max))
             cells = np.r_[cells[0], (low + high) / 2, high - low]
+        # The class is a whole number from 0, and the others are shares of the picture.
         if len(cells) == 5 and cells[0] % 1 == 0 <= cells[0] and (np.abs(cells[1:]) <= 1.01).all():
             rows.append(cells)
         elif len(cells):
@@ -149,11 +151,11 @@ def _open_coco(path: Path) -> Any:
     if not keys and not is_named:
         return None
     try:
-        found = json.loads(data)
+        document = json.loads(data)
     except (ValueError, RecursionError) as error:
         why = error if data.strip() else "it is empty"
         raise UsageError(f"{path}: is damaged COCO JSON ({why}): export it again") from None
-    return found if keys > 1 or is_named else None
+    return document if keys > 1 or is_named else None
 
 
 def _read_coco(
@@ -163,16 +165,16 @@ def _read_coco(
 
     Unless the model's `names` are theirs, the categories are its classes in the order of their ids.
     """
-    if (found := _open_coco(path)) is None:
+    if (document := _open_coco(path)) is None:
         return None
     try:
-        images = {PureWindowsPath(each["file_name"]).name: each for each in found["images"]}
+        images = {PureWindowsPath(each["file_name"]).name: each for each in document["images"]}
         wanted = {
             images[each.name]["id"]: images[each.name] for each in pictures if each.name in images
         }
         rows: dict[Any, list[Array]] = {key: [] for key in wanted}
-        classes = _number_categories(found, names)
-        for each in found["annotations"]:
+        classes = _number_categories(document, names)
+        for each in document["annotations"]:
             if (image := wanted.get(each["image_id"])) and not each.get("iscrowd"):
                 size = np.array([image["width"], image["height"]], np.float64)
                 with np.errstate(all="raise"):
@@ -192,17 +194,17 @@ def _read_coco(
     return {each: _as_rows(rows[images[each.name]["id"]], path) for each in pictures}
 
 
-def _number_categories(found: Mapping[str, Any], names: Sequence[str]) -> dict[Any, int]:
+def _number_categories(document: Mapping[str, Any], names: Sequence[str]) -> dict[Any, int]:
     """Return each category's class, without an unused one that only groups others (Roboflow's)."""
     groups = {
         each.get("supercategory")
-        for each in found["categories"]
+        for each in document["categories"]
         if each.get("supercategory") != each.get("name")
     }
-    used = {each["category_id"] for each in found["annotations"]}
+    used = {each["category_id"] for each in document["annotations"]}
     kept = {
         each["id"]: str(each.get("name", "")).casefold()
-        for each in found["categories"]
+        for each in document["categories"]
         if each["id"] in used or each.get("name", "") not in groups
     }
     if (known := _number_objects(names)).keys() >= set(kept.values()):
@@ -243,7 +245,8 @@ def _read_edge_impulse(
 def _number_objects(classes: Sequence[str]) -> dict[str, int]:
     """Return the number of each class of objects; a grid's first channel is not one of them."""
     names = [name.casefold() for name in classes]
-    return {name: at for at, name in enumerate(names[names[:1] == ["background"] :])}
+    has_background = names[:1] == ["background"]
+    return {name: at for at, name in enumerate(names[has_background:])}
 
 
 def _as_rows(rows: Sequence[Array], path: Path) -> Array:

@@ -26,8 +26,9 @@ _SPLIT_IN_NAME = re.compile(
     r"|^(train(?:ing)?|test(?:ing)?|val(?:id|idation)?)[ _-]+(?=[a-z])",
     re.IGNORECASE,
 )
-_FIGURES = re.compile(r"(?<= )\d[\d,.]*(?= |:|,|$)( places?)?")
-_LOSS = re.compile(r"left out damaged|so the file was left out|it has other columns")
+# Remarks that differ only in these numbers are of one kind.
+_NUMBERS_IN_REMARK = re.compile(r"(?<= )\d[\d,.]*(?= |:|,|$)( places?)?")
+_DATA_LEFT_OUT = re.compile(r"left out damaged|so the file was left out|it has other columns")
 _MAX_NOTES = 20
 _MAX_NAMED_FILES = 8
 _FILES_PER_BAD_FILE = 10
@@ -241,24 +242,25 @@ class FileNotes:
 
     def __init__(self) -> None:
         """Start without remarks."""
+        # For each kind of remark, the pairs of a file and its own text.
         self._files: dict[str, list[tuple[str, str]]] = {}
 
     def add(self, file: str, remark: str) -> None:
         """Record a `remark` on `file`; it may begin with that name."""
         plain = with_text(remark, remark.removeprefix(f"{file}: "))
-        self._files.setdefault(_FIGURES.sub("#", plain), []).append((file, plain))
+        self._files.setdefault(_NUMBERS_IN_REMARK.sub("#", plain), []).append((file, plain))
 
     def summarise(self) -> tuple[str, ...]:
         """Return the remarks for the user, at most `_MAX_NOTES` and a count of the others."""
         notes = list[str]()
         # What was left out matters most, so it comes first, and a few files are named one by one.
         kinds = self._files.values()
-        losses = [own for own in kinds if _LOSS.search(own[0][1])]
-        for own in losses:
-            if len(own) <= _MAX_NAMED_FILES:
-                notes += (about_file(path_text(file), text) for file, text in own)
-        summed = [own for own in losses if len(own) > _MAX_NAMED_FILES]
-        summed += [own for own in kinds if not _LOSS.search(own[0][1])]
+        losses = [remarks for remarks in kinds if _DATA_LEFT_OUT.search(remarks[0][1])]
+        for remarks in losses:
+            if len(remarks) <= _MAX_NAMED_FILES:
+                notes += (about_file(path_text(file), text) for file, text in remarks)
+        summed = [remarks for remarks in losses if len(remarks) > _MAX_NAMED_FILES]
+        summed += [remarks for remarks in kinds if not _DATA_LEFT_OUT.search(remarks[0][1])]
         for (first, text), *more in summed:
             others = {file for file, _ in more} - {first}
             count = f" and {len(others):,} more" if others else ""

@@ -88,31 +88,36 @@ def read_events(data: bytes, name: str, notes: FileNotes | None = None) -> list[
     rows, separator = _read_rows(data, name)
     if not rows:
         return []
-    above = list(takewhile(lambda row: not any(map(_is_time, row[1])), rows))
-    named = [(at, each) for at, row in enumerate(above) if (each := _named_layout(row[1], name))]
+    header_rows = list(takewhile(lambda row: not any(map(_is_time, row[1])), rows))
+    named = [
+        (at, each) for at, row in enumerate(header_rows) if (each := _named_layout(row[1], name))
+    ]
     layout = None
     headings = list[str]()
     if named:  # a title may happen to name one column
         at, layout = max(named, key=lambda each: len(each[1].columns))
         headings = rows[at][1]
         rows = rows[at + 1 :]
-        if rows and (measured := _with_row_of_units(layout, rows[0][1])):
-            layout = measured
+        if rows and (with_units := _with_row_of_units(layout, rows[0][1])):
+            layout = with_units
             rows = rows[1:]
-    elif len(above) == len(rows):
+    elif len(header_rows) == len(rows):
         raise NotEventFile(f"{name}: has no times: give a line 'start, end, label' for each event")
-    elif above:
+    elif header_rows:
         raise UsageError(
             f"{name}: none of its headings names the start of an event: call the columns start, "
             "end and label"
         )
+    # Each row as its line number, its cells and its layout; without headings, each has its own.
     laid_out = [(line, cells, layout or _infer_layout(cells)) for line, cells in rows]
-    plain = _find_notation(laid_out, separator, name)
-    if _ends_with_totals(laid_out, plain):
+    to_plain_number = _find_notation(laid_out, separator, name)
+    if _ends_with_totals(laid_out, to_plain_number):
         line = laid_out.pop()[0]
         if notes is not None:
             notes.add(name, f"its last line, {line:,}, is a total and was not read")
-    marks = (_parse_event(cells, each, plain, name, line) for line, cells, each in laid_out)
+    marks = (
+        _parse_event(cells, each, to_plain_number, name, line) for line, cells, each in laid_out
+    )
     # Raven lists each selection once for each view, and one hit could not find both.
     distinct: dict[MarkedEvent, MarkedEvent] = {}
     for mark in filter(None, marks):
@@ -164,7 +169,8 @@ def _find_notation(
     except UnclearNumber as error:
         # Programs write seconds with three decimals, and a point beside commas is always decimal.
         seconds = all(not each.in_samples and each.units.get("start", 1) >= 1 for *_, each in rows)
-        if not commas if separator == "," else seconds:
+        mark_is_decimal = not commas if separator == "," else seconds
+        if mark_is_decimal:
             return lambda cell: cell.replace(",", ".")
         raise UsageError(f"{name}, {error}") from None
     except NotATable as error:
@@ -261,6 +267,7 @@ def _infer_layout(cells: Sequence[str]) -> _Layout:
     if start and (after < len(cells) or cells[0].lower().endswith(_RECORDINGS)):
         columns["file"] = 0
     return _Layout(
+        # The label stands before the times if a cell besides the file's is there, and else after.
         columns | {"label": start - 1 if start > len(columns.keys() & {"file"}) else after}
     )
 

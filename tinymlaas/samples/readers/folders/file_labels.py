@@ -106,20 +106,20 @@ def label_files(
     if len(loose) > 2 * (len(files) - len(loose)):
         if others := sorted({str(find_subfolder(folder, x)) for x in files if x.parent != folder}):
             notes.append(describe_left_out(others, "a folder beside the files"))
-        said = list[str]()
-        found = label_loose_files(folder, loose, classes, said, are_long=are_long)
-        notes += said
-        return FileLabels(loose, found, _find_people(loose), tuple(said))
+        name_notes = list[str]()
+        labels = label_loose_files(folder, loose, classes, name_notes, are_long=are_long)
+        notes += name_notes
+        return FileLabels(loose, labels, _find_people(loose), tuple(name_notes))
     if 2 * len(loose) >= len(files):
         raise UsageError(f"{loose[0]} is not in a class's folder: move it into one, or remove it")
     if loose:
         notes.append(describe_left_out([each.name for each in loose], "in no folder of a class"))
         files = [file for file in files if file.parent != folder]
-    first = {file: str(find_subfolder(folder, file)) for file in files}
-    second = {file: find_subfolder(folder / first[file], file) or "" for file in files}
-    if not all(second.values()) or len(set(second.values())) < 2:
-        return FileLabels(files, first, _find_people(files))
-    return _choose_level(files, first, second, classes or (), notes, are_long=are_long)
+    outer = {file: str(find_subfolder(folder, file)) for file in files}
+    inner = {file: find_subfolder(folder / outer[file], file) or "" for file in files}
+    if not all(inner.values()) or len(set(inner.values())) < 2:
+        return FileLabels(files, outer, _find_people(files))
+    return _choose_level(files, outer, inner, classes or (), notes, are_long=are_long)
 
 
 def reconsider_folders(
@@ -130,25 +130,27 @@ def reconsider_folders(
     The folders are then the groups, as in ``anna/walk_1.csv``. Without a model, the folders stay
     the classes, and a note says how to use the file names instead.
     """
-    first = {file: find_subfolder(folder, file) or "" for file in found.files}
-    folders = {*first.values()}
+    folder_of = {file: find_subfolder(folder, file) or "" for file in found.files}
+    folders = {*folder_of.values()}
     spellings = {_to_words(name): name for name in classes or ()}
-    if "" in folders or first != found.labels or spellings.keys() & map(_to_words, folders):
+    if "" in folders or folder_of != found.labels or spellings.keys() & map(_to_words, folders):
         return found
     names = {file: _label_by_name(file.stem, spellings) for file in found.files}
-    kinds = {*names.values()}
-    pairs = {(first[file], name) for file, name in names.items()}
-    if "" in kinds or len(pairs) == len(folders):
+    distinct_names = {*names.values()}
+    pairs = {(folder_of[file], name) for file, name in names.items()}
+    if "" in distinct_names or len(pairs) == len(folders):
         return found
     file = found.files[0]
     shown = found.files[0].relative_to(folder).as_posix()
     # Numbered folders are valid classes, so the names do not overrule them.
-    if len(kinds.intersection(classes or ())) > 1 and not all(map(str.isdecimal, folders)):
+    if len(distinct_names.intersection(classes or ())) > 1 and not all(map(str.isdecimal, folders)):
         note = f"the files' names are their classes, and the folders the groups: {shown} is "
         note += f"'{names[file]}'"
-        found = FileLabels(found.files, names, first if len(folders) > 1 else {})
-    elif len(pairs) >= 2 * len(kinds) and (pattern := _suggest_pattern(folder, names)):
-        note = f"the folders, such as {first[file]}, are the classes; if the files' names are, as "
+        found = FileLabels(found.files, names, folder_of if len(folders) > 1 else {})
+    elif len(pairs) >= 2 * len(distinct_names) and (pattern := _suggest_pattern(folder, names)):
+        note = (
+            f"the folders, such as {folder_of[file]}, are the classes; if the files' names are, as "
+        )
         note += f"in {shown}, give --file-pattern '{pattern}'; if they are people or machines, "
         note += repr(pattern.replace("{group}/{label}", "{label}/{group}"))
     else:
@@ -248,6 +250,7 @@ def label_loose_files(
     if are_long:  # no model confirms a name, and a single file would make a class
         labels = {file: "" if _names_no_class(name) else name for file, name in labels.items()}
     kinds = set(labels.values()) - {""}
+    # Without a model, a prefix must recur unless files are long. With one, it must be a class.
     likely = are_long or len(kinds) < len(files) if classes is None else kinds.intersection(classes)
     if len(kinds) < 2 or not likely or not all(re.search(r"[^\W\d_]", each) for each in kinds):
         return {}

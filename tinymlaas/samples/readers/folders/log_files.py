@@ -89,7 +89,7 @@ def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name
     stream = cut.stream or cut.window is not None
     logs = list[Log]()
     counts = list[int]()
-    held = 0
+    value_count = 0
     steps = 0
     pads_takes = tensors.min_take_share < 1 and not stream
     # This parses every log again, so it waits until one has several takes.
@@ -106,11 +106,11 @@ def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name
             samples, last_rows = _cut_log(log, spec, cut.window, notes)
         logs.append(log.select(samples, last_rows))
         counts[-1] = len(samples)
-        held = held + samples.size
+        value_count = value_count + samples.size
         steps = spec.size // log.rows.shape[1]
-        if held > _MAX_VALUES:
+        if value_count > _MAX_VALUES:
             raise UsageError(f"{name}: its logs have more than {_MAX_VALUES:,} values: give fewer")
-    if not held:
+    if not value_count:
         lacks = f"the {steps:,} readings of a window" if logs else "a row of numbers"
         raise UnfitLog(f"{name}: none of its logs has {lacks}")
     arrays, unlabelled = _join_labels([log.labels for log in logs])
@@ -193,6 +193,7 @@ def _read_periods(packed: Arrays, count: int, name: str) -> list[tuple[Array, Ar
     ends = np.asarray(packed.get(_PERIODS))
     labels = np.asarray(packed.get(_PERIOD_LABELS))
     edges = enumerate(pairwise(np.searchsorted(ends, np.arange(count + 1), "right")))
+    # The periods of log number `at` are those from `a` to `b`, whose ends lie in (at, at + 1].
     return [(ends[a:b] - at, labels[a:b]) if b > a else None for at, (a, b) in edges]
 
 

@@ -137,6 +137,7 @@ def _has_gaps_at_ends_only(rows: Array, axes: int) -> bool:
 
 
 def _fill(of_rows: Array | None, of_file: np.generic | None, count: int) -> Array | None:
+    """Return the rows' own labels or groups, or else the file's for each of `count` rows."""
     return np.broadcast_to(of_file, count) if of_rows is None and of_file is not None else of_rows
 
 

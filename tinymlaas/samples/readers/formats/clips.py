@@ -24,7 +24,8 @@ RATE = "wav_sample_rate"
 LENGTHS = "wav_lengths"
 """The array with the length of each of these recordings, unless they are all alike."""
 _MAX_FILES = 1 << 22
-_ROUNDED = 0.02
+# Without a front end, audio within this share of the wanted rate is not resampled.
+_RATE_TOLERANCE = 0.02
 
 
 @dataclass(frozen=True)
@@ -67,7 +68,7 @@ class Clips(ABC):
         self._count = count
         self._length = length
         self._resamplers = {rate: Resampler(rate, rate, name) for rate in rates}
-        self._steps = False
+        self._takes_int16 = False
 
     def fit_to_input(
         self,
@@ -82,8 +83,8 @@ class Clips(ABC):
             UsageError: the model takes no audio, or there are several rates and it has none.
         """
         spec = inputs[0] if len(inputs) == 1 else None
-        wave = spec is not None and spec.size and spec.size == max(spec.shape, default=1)
-        if spec is None or not wave or (front_end and front_end.features.kind == "motion"):
+        is_waveform = spec is not None and spec.size and spec.size == max(spec.shape, default=1)
+        if spec is None or not is_waveform or (front_end and front_end.features.kind == "motion"):
             raise UsageError(
                 f"{self._name}: is audio, but the model does not take one channel of audio; if its "
                 "input is features, compile it with --features FILE.toml"
@@ -92,16 +93,16 @@ class Clips(ABC):
         cut = cut or CutSettings()
         if (wanted := cut.rate or wanted) is None:
             check_one_rate(self._name, rates)
-            said = [f"is recorded at {rates[0]:,} Hz; the model does not say its own rate"]
+            notes = [f"is recorded at {rates[0]:,} Hz; the model does not say its own rate"]
         else:
             near = [rate for rate in rates if needs_no_resampling(rate, wanted, front_end)]
             others = [rate for rate in rates if rate not in ([wanted] if cut.rate else near)]
             self._resamplers |= {rate: Resampler(rate, wanted, self._name) for rate in others}
-            said = [resampled_note(rate, wanted) for rate in others]
-        self._steps = spec.dtype is DType.INT16 and spec.quantization is None
+            notes = [resampled_note(rate, wanted) for rate in others]
+        self._takes_int16 = spec.dtype is DType.INT16 and spec.quantization is None
         self._length = spec.size
-        said += self._plan_cuts(cut)
-        self.remarks += tuple(about_file(self._name, text) for text in said)
+        notes += self._plan_cuts(cut)
+        self.remarks += tuple(about_file(self._name, text) for text in notes)
 
     def head(self, name: str) -> ArrayHeader:
         """Return the shape and type of the array of audio clips, without decoding them."""
@@ -112,7 +113,7 @@ class Clips(ABC):
         if name != ANONYMOUS:
             return None
         clips = self._read_clips(self._count if rows is None else min(rows, self._count))
-        return audio_to_int16(clips) if self._steps else clips
+        return audio_to_int16(clips) if self._takes_int16 else clips
 
     @abstractmethod
     def _plan_cuts(self, cut: CutSettings) -> Iterator[str]:
@@ -292,7 +293,7 @@ def _read_recording_index(file: Npz, name: str) -> tuple[Array, Array, Array]:
 def needs_no_resampling(rate: int, wanted: float, front_end: FrontEnd | None) -> bool:
     """Return whether audio at `rate` needs no resampling for a module that takes `wanted`."""
     # --rate is also a budget of time, which users round.
-    return abs(rate - wanted) <= (0 if front_end else _ROUNDED * wanted)
+    return abs(rate - wanted) <= (0 if front_end else _RATE_TOLERANCE * wanted)
 
 
 def check_one_rate(name: str, rates: Sequence[int]) -> None:

@@ -60,7 +60,8 @@ MAX_SAMPLES_BYTES = 16 << 30
 _LIMITS = ZipLimits(unpacked_bytes=2 * MAX_SAMPLES_BYTES)
 READ_WHOLE = 32 << 20
 """Up to this size it costs less to read all of an array or a file than to ask for its parts."""
-_MAX_SCANNED = 256 << 20  # of what can only be read from its beginning
+# The bytes that are searched for samples in a file that can only be read from its beginning.
+_MAX_SCANNED = 256 << 20
 _MAX_NOTES = 8
 _MAX_NOTE_BYTES = 1 << 16
 _ANY = ColumnSelection()
@@ -369,9 +370,9 @@ def _read_table(
     log = signal.width is not None or size is None
     read = partial(read_any_table, file, gaps=gaps, log=log, signal=signal)
     table = read(rows)
-    held, width = table.values.shape
-    if rows is None or size is None or held < rows:
-        return table, rows is None or held < rows
+    row_count, width = table.values.shape
+    if rows is None or size is None or row_count < rows:
+        return table, rows is None or row_count < rows
     file.seek(0)
     if signal.width and (size > signal.width or _may_have_times(table)):
         if file.size <= MAX_TEXT_BYTES:  # its oldest reading may be the last
@@ -394,27 +395,29 @@ def _split_table(
     """Split a CSV table into the model's input values and the column of labels."""
     table = take_role_columns(_add_unused_columns(table, signal), size, signal, name)
     table, targets = (table, None) if signal.width else split_target_columns(table, size)
-    found = assign_column_roles(table, size, signal, name)
-    if signal.finds_takes and len(found.data) == signal.width:
-        table = divide_by_columns(table, found, signal.rate)
+    roles = assign_column_roles(table, size, signal, name)
+    if signal.finds_takes and len(roles.data) == signal.width:
+        table = divide_by_columns(table, roles, signal.rate)
     original = None
-    remarks = [*table.remarks, *logs.describe_column_use(table, found, signal)]
+    remarks = [*table.remarks, *logs.describe_column_use(table, roles, signal)]
     rows: Array | slice = slice(None)
-    if len(found.data) == signal.width:
-        values, rows, timed = _read_each_group(table, found, signal.rate, name, whole=whole)
-        remarks += timed
+    if len(roles.data) == signal.width:
+        values, rows, timing_remarks = _read_each_group(
+            table, roles, signal.rate, name, whole=whole
+        )
+        remarks += timing_remarks
         if len(values) != len(table.values):
-            original = Original(table.values[:, found.data], rows)
+            original = Original(table.values[:, roles.data], rows)
         if size is not None and size > signal.width:
-            values, rows, cut = _cut_windows(
+            values, rows, cut_remark = _cut_windows(
                 table, values, rows, size // signal.width, name, min_share=signal.min_take_share
             )
-            remarks.append(cut)
-    elif found.data == list(range(table.values.shape[1])):
+            remarks.append(cut_remark)
+    elif roles.data == list(range(table.values.shape[1])):
         values = table.values
     else:
-        values = table.values[:, found.data]
-    names = tuple(table.columns[at] for at in found.data) if table.columns else ()
+        values = table.values[:, roles.data]
+    names = tuple(table.columns[at] for at in roles.data) if table.columns else ()
     inputs = {ANONYMOUS: values}
     if (
         signal.apart
@@ -424,41 +427,43 @@ def _split_table(
         inputs = {each: values[:, at : at + 1] for at, each in enumerate(signal.named)}
     inputs |= {} if table.groups is None else {naming.GROUPS: table.groups[rows]}
     takes = take_groups(table.takes, rows)
-    span = logs.find_time_span(table, found)
-    if found.label is None or table.are_labels_settled:
+    span = logs.find_time_span(table, roles)
+    if roles.label is None or table.are_labels_settled:
         words = {} if table.words is None else {LABELS: table.words[rows]}
         lines = None if table.words is None else (table.words, table.lines)
         arrays = {**inputs, **words} | ({} if targets is None else {TARGETS: targets})
         return InMemoryArrays(
             arrays, tuple(remarks), table.unlabelled, names, lines, takes, span, original
         )
-    label = table.columns[found.label]
+    label = table.columns[roles.label]
     may_be_values = label.casefold() in ("y", "target", TARGETS)
     if not may_be_values and not label.startswith(OF_OUTPUT):
         label = LABELS
-    arrays = {**inputs, label: table.values[rows, found.label]}
-    lines = (table.values[:, found.label].copy(), table.lines)
+    arrays = {**inputs, label: table.values[rows, roles.label]}
+    lines = (table.values[:, roles.label].copy(), table.lines)
     return InMemoryArrays(arrays, tuple(remarks), "", names, lines, takes, span, original)
 
 
 def _read_each_group(
-    table: Table, found: ColumnRoles, rate: float | None, name: str, *, whole: bool
+    table: Table, roles: ColumnRoles, rate: float | None, name: str, *, whole: bool
 ) -> tuple[Array, Array, list[str]]:
     """Apply `logs.order_and_resample` to each group and take, as its clock may start anew."""
     if (recordings := number_recordings(table.groups, table.takes)) is None:
-        return logs.order_and_resample(table, found, rate, name, whole=whole)
+        return logs.order_and_resample(table, roles, rate, name, whole=whole)
     values = []
     rows = []
     remarks = dict[str, None]()
     parts = list_rows_by_group(recordings)
     if table.groups is None:  # the newest take may be the first
-        parts.sort(key=lambda own: recordings[own[0]])
-    for own in parts:
-        part = table.keep_rows(own)
-        readings, nearest, said = logs.order_and_resample(part, found, rate, name, whole=whole)
+        parts.sort(key=lambda part_rows: recordings[part_rows[0]])
+    for part_rows in parts:
+        part = table.keep_rows(part_rows)
+        readings, nearest, part_remarks = logs.order_and_resample(
+            part, roles, rate, name, whole=whole
+        )
         values.append(readings)
-        rows.append(own[nearest])
-        remarks |= dict.fromkeys(said)
+        rows.append(part_rows[nearest])
+        remarks |= dict.fromkeys(part_remarks)
     return np.concatenate(values), np.concatenate(rows), [*remarks][:_MAX_NOTES]
 
 

@@ -90,6 +90,7 @@ def collect_samples(
         for key, array in item.arrays.items():  # a copy, since a generator may refill one buffer
             parts.setdefault(key, []).append(np.array(array if batched else array[None], ndmin=1))
             size += array.nbytes
+        # Count the samples that the first input has just gained.
         count += max(len(parts[next(iter(parts))][-1]), 1)
     if not parts:
         raise UsageError(
@@ -97,6 +98,7 @@ def collect_samples(
         )
     joined = {key: _join(each, name) for key, each in parts.items()}
     count = len(next(iter(joined.values())))
+    # Multiplying by a bool gives one note or none.
     notes = (_describe_cut(name, min(count, MAX_SAMPLES), at_random=at_random),) * (
         is_cut or count > MAX_SAMPLES
     )

@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 MAX_PIXELS = 80_000_000
 _FORMATS = ("PNG", "JPEG")
 _WHITE = (255, 255, 255, 255)
-_SHARPNESS = 4  # a JPEG is decoded at a fraction of its size that is still this much too large
+# A JPEG may be decoded at a reduced size, but at no less than this multiple of the frame's.
+_MIN_OVERSIZE = 4
 
 
 class FrameConverter:
@@ -43,7 +44,7 @@ class FrameConverter:
                 picture = Image.open(io.BytesIO(data), formats=_FORMATS)
                 if picture.width * picture.height > MAX_PIXELS:
                     raise UsageError(too_large)
-                picture.draft(None, (_SHARPNESS * max(self._keys.width, self._keys.height),) * 2)
+                picture.draft(None, (_MIN_OVERSIZE * max(self._keys.width, self._keys.height),) * 2)
                 ImageOps.exif_transpose(picture, in_place=True)
                 rgb = self._to_rgb(picture)
         except Image.DecompressionBombError:
@@ -81,14 +82,15 @@ class FrameConverter:
         keys = self._keys
         if picture.size == (keys.width, keys.height):
             return encode_camera_frame(keys, np.asarray(picture))
-        down, along = keys.spans
-        size = (along.read, down.read)
-        how = f"pictures were scaled to {along.read}×{down.read}"
-        scale = max(picture.width / along.read, picture.height / down.read)
-        alike = ceil(scale) > max(
-            abs(scale * along.read - picture.width), abs(scale * down.read - picture.height)
+        vertical, horizontal = keys.spans
+        size = (horizontal.read, vertical.read)
+        how = f"pictures were scaled to {horizontal.read}×{vertical.read}"
+        scale = max(picture.width / horizontal.read, picture.height / vertical.read)
+        has_same_proportions = ceil(scale) > max(
+            abs(scale * horizontal.read - picture.width),
+            abs(scale * vertical.read - picture.height),
         )
-        if keys.resize == "fit" or alike:
+        if keys.resize == "fit" or has_same_proportions:
             scaled = picture.resize(size, Image.Resampling.BILINEAR)
         elif keys.resize == "crop":
             scaled = ImageOps.fit(picture, size, Image.Resampling.BILINEAR)
@@ -96,11 +98,11 @@ class FrameConverter:
             scaled = _letterbox(picture, size, keys.border)
         if picture.size != size:
             self.remarks[how] = None
-        if not alike:
+        if not has_same_proportions:
             done = {"fit": "stretched", "crop": "cropped", "letterbox": "given borders"}
             self.remarks[f"pictures of other proportions were {done[keys.resize]}"] = None
         scene = Image.new("RGB", (keys.width, keys.height))
-        scene.paste(scaled, (along.first, down.first))
+        scene.paste(scaled, (horizontal.first, vertical.first))
         return encode_camera_frame(keys, np.asarray(scene))
 
 

@@ -47,6 +47,7 @@ def place_mask(mask: bytes, name: str, keys: ImageFeatures) -> Array:
     if pixels.ndim == 3 and (pixels[..., :3] != pixels[..., :1]).any() and pixels.shape[2] > 2:
         raise UsageError(f"{name}: has colours: save the classes' numbers as grey, or as a palette")
     plane = pixels.reshape(*pixels.shape[:2], -1)[..., 0].astype(np.int16)
+    # For each pixel of the network's input, find the mask's pixel under its centre.
     columns, rows = (
         np.floor((((np.arange(count) + 0.5) / count - 0.5) / factor + 0.5) * size).astype(int)
         for count, factor, size in zip(input_size(keys), scale, plane.shape[::-1], strict=True)
@@ -65,11 +66,11 @@ def input_size(keys: ImageFeatures) -> tuple[int, int]:
 
 def _scale_in_input(size: tuple[int, ...], keys: ImageFeatures) -> Array:
     """Return a picture's width and height as shares of the network's input, whose centre it has."""
-    down, along = keys.spans
-    shares = np.divide(size, (along.read, down.read))
+    vertical, horizontal = keys.spans
+    shares = np.divide(size, (horizontal.read, vertical.read))
     if keys.resize != "fit":
         shares /= shares.min() if keys.resize == "crop" else shares.max()
-    filled = np.divide((along.filled, down.filled), input_size(keys))
+    filled = np.divide((horizontal.filled, vertical.filled), input_size(keys))
     return np.asarray(filled if keys.resize == "fit" else shares * filled)
 
 

@@ -32,9 +32,10 @@ LEFT_OUT = "pictures_left_out"
 """The array that counts a folder's pictures that had no room, and those of other formats."""
 MAX_FILES = 1 << 20
 _NAME_BYTES = 4096
-_OF_PLACES = (naming.BOXES, naming.MASK_PICTURES)
+_SPATIAL_TRUTH = (naming.BOXES, naming.MASK_PICTURES)
 _USUAL_RANGES = ((0, 1), (-1, 1), (0, 255))
-_NEARLY = 0.02  # of such a range
+# An input's range matches a usual one if its ends are off by at most this share of that.
+_RANGE_TOLERANCE = 0.02
 _ADVICE = 'compile with --features FILE.toml, with kind = "image" (see docs/cameras.md)'
 
 
@@ -56,7 +57,7 @@ class Pictures:
         self._count = count
         self._name = name
         self._camera = camera
-        self._direct = False
+        self._gives_model_input = False
         self.names = arrays.names
 
     @cached_property
@@ -71,8 +72,8 @@ class Pictures:
         """Return the shape and type of an array, as it is after converting the pictures."""
         if name != self._array:
             return self._arrays.head(name)
-        spec = self._camera.feeds if self._direct else self._camera.input
-        dtype = np.dtype(np.float32 if self._direct else np.uint8)
+        spec = self._camera.feeds if self._gives_model_input else self._camera.input
+        dtype = np.dtype(np.float32 if self._gives_model_input else np.uint8)
         return ArrayHeader((self._count, *spec.shape), dtype, fortran=False)
 
     def get(self, name: str, rows: int | None = None) -> Array | None:
@@ -112,10 +113,10 @@ class PictureFiles(Pictures):
         made, remarks = (camera, []) if camera else _infer_image_front_end(inputs[0], name)
         self._ends = _file_offsets(arrays, name)
         super().__init__(arrays, ANONYMOUS, len(self._ends) - 1, made, name)
-        self._direct = camera is None
+        self._gives_model_input = camera is None
         self.names = (
             ANONYMOUS,
-            *(each for each in (LABELS, naming.GROUPS, *_OF_PLACES) if each in arrays.names),
+            *(each for each in (LABELS, naming.GROUPS, *_SPATIAL_TRUTH) if each in arrays.names),
         )
         if LABELS in arrays.names and arrays.head(LABELS).dtype.kind == "U":
             self.unlabelled = FOLDERS_NAME_CLASSES
@@ -141,7 +142,7 @@ class PictureFiles(Pictures):
 
     def get(self, name: str, rows: int | None = None) -> Array | None:
         """Return the first `rows` of an array, with boxes and masks as the network sees them."""
-        if name in _OF_PLACES:
+        if name in _SPATIAL_TRUTH:
             return self._place_truth(name, np.arange(self._count)[:rows])
         return super().get(name, rows)
 
@@ -177,7 +178,7 @@ class PictureFiles(Pictures):
 
     def rows_at(self, name: str, rows: Array) -> Array:
         """Decode only the pictures with the indices `rows`, or return those rows of the labels."""
-        if name in _OF_PLACES:
+        if name in _SPATIAL_TRUTH:
             return self._place_truth(name, rows)
         if name == ANONYMOUS:
             return self._convert_rows(rows)
@@ -193,7 +194,9 @@ class PictureFiles(Pictures):
             name = self._name if names is None else f"{self._name}/{names[row]}"
             data = content[self._ends[row] : self._ends[row + 1]].tobytes()
             frame = self._frame_converter.convert_file(data, name)
-            result[at] = (plan(frame) if self._direct else frame).reshape(result.shape[1:])
+            result[at] = (plan(frame) if self._gives_model_input else frame).reshape(
+                result.shape[1:]
+            )
 
 
 def find_pictures(
@@ -236,6 +239,7 @@ def _file_offsets(arrays: Arrays, name: str, files: str = PICTURES, lengths: str
     """Return where each file begins in the array `files`, and where the last one ends."""
 
     def has(array: str, shape: tuple[int, ...], kind: str) -> bool:
+        """Return whether `array` has this shape and kind of type; an absent one passes too."""
         if array not in arrays.names:
             return True
         head = arrays.head(array)
@@ -275,7 +279,9 @@ def _infer_image_front_end(spec: TensorSpec, name: str) -> tuple[ImageFrontEnd, 
         mean = steps.zero_point + (128 if spec.dtype is DType.INT8 else 0)
         deviation = 1 / steps.scale
     ends = np.array([-mean, 255 - mean]) / deviation
-    usual = [each for each in _USUAL_RANGES if abs(ends - each).max() <= _NEARLY * np.ptp(each)]
+    usual = [
+        each for each in _USUAL_RANGES if abs(ends - each).max() <= _RANGE_TOLERANCE * np.ptp(each)
+    ]
     if not usual or not (spec.dtype is DType.UINT8 or (spec.dtype is DType.INT8 and steps)):
         raise UsageError(
             f"{name}: has pictures, but the model does not show how their pixels must be scaled: "

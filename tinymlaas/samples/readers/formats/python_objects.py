@@ -28,6 +28,7 @@ from tinymlaas.samples.readers.tables.number_notation import is_number
 from tinymlaas.samples.readers.tables.table_text import MAX_TEXT_BYTES
 from tinymlaas.samples.user_files.excerpts import UserFile
 
+# Arrays of up to this many bytes in all are never subsampled.
 _PACKED_WHOLE = 1 << 20
 _TRUTH = "y"  # unlike 'labels', it may also hold a regression's targets
 _MISSING = ("None", "nan", "<NA>", "NaT")
@@ -90,6 +91,7 @@ def pack_samples(
     groups = source.groups if isinstance(source, GroupedSamples) else None
     if truth is not None:
         truth = to_array(truth, _TRUTH)
+        # If the truth is as long as each array and not as the list, the arrays are several inputs.
         if _is_array_list(samples) and (len(samples),) != truth.shape[:1] == samples[0].shape[:1]:
             samples = name_inputs(samples, len(samples))
         _check_lengths(samples, truth)
@@ -154,14 +156,18 @@ def encode_npz(arrays: Any, rows: int | None = None) -> bytes:
         UsageError: one of them is no array of numbers.
     """
     named = arrays if isinstance(arrays, Mapping) else {naming.ANONYMOUS: arrays}
-    held: dict[str, Any] = {str(name): to_array(each, str(name)) for name, each in named.items()}
-    if rows is not None and sum(array.nbytes for array in held.values()) > _PACKED_WHOLE:
-        count = len(np.atleast_1d(max(held.values(), key=lambda array: array.size)))
-        labels = naming.assign_roles(tuple(held), (), lambda _: True, "samples").labels
-        kept = stratified_rows(count, rows, None if labels is None else held[labels])
-        held = {name: x[kept] if x.shape[:1] == (count,) else x for name, x in held.items()}
+    converted: dict[str, Any] = {
+        str(name): to_array(each, str(name)) for name, each in named.items()
+    }
+    if rows is not None and sum(array.nbytes for array in converted.values()) > _PACKED_WHOLE:
+        count = len(np.atleast_1d(max(converted.values(), key=lambda array: array.size)))
+        labels = naming.assign_roles(tuple(converted), (), lambda _: True, "samples").labels
+        kept = stratified_rows(count, rows, None if labels is None else converted[labels])
+        converted = {
+            name: x[kept] if x.shape[:1] == (count,) else x for name, x in converted.items()
+        }
     file = io.BytesIO()
-    np.savez(file, **held)
+    np.savez(file, **converted)
     return file.getvalue()
 
 

@@ -28,13 +28,14 @@ def stratified_rows(count: int, most: int, labels: Array | None = None) -> Array
         return np.arange(count)
     classes = _class_of_each_row(labels, count, most)
     sizes = np.bincount(classes)
-    least = np.minimum(sizes, np.clip(most // (2 * len(sizes)), 1, _ENOUGH_OF_A_CLASS))
-    others = sizes - least
-    shares = np.diff(np.cumsum(others) * (most - least.sum()) // others.sum(), prepend=0)
+    guaranteed = np.minimum(sizes, np.clip(most // (2 * len(sizes)), 1, _ENOUGH_OF_A_CLASS))
+    remaining = sizes - guaranteed
+    # Rounding the running sum, and not each share, makes the shares add up exactly.
+    shares = np.diff(np.cumsum(remaining) * (most - guaranteed.sum()) // remaining.sum(), prepend=0)
     members = np.split(np.argsort(classes, kind="stable"), np.cumsum(sizes)[:-1])
     generator = np.random.Generator(np.random.Philox(0))
     picked = []
-    for rows, quota in zip(members, least + shares, strict=True):
+    for rows, quota in zip(members, guaranteed + shares, strict=True):
         # One random row of each stretch: a fixed step could coincide with a period of the data.
         edges = np.arange(quota + 1) * len(rows) // quota
         picked.append(rows[edges[:-1] + (generator.random(quota) * np.diff(edges)).astype(int)])

@@ -25,6 +25,7 @@ _FLOAT = 3
 _EXTENSIBLE = 0xFFFE
 _WIDTHS = {_PCM: (1, 2, 3, 4), _FLOAT: (4, 8)}
 _CODECS = {2: "ADPCM", 6: "A-law", 7: "µ-law", 0x11: "ADPCM", 0x55: "MP3"}
+# In RF64, this length means that the real one is in the ds64 chunk.
 _SEE_DS64 = 0xFFFFFFFF
 _MAX_CHUNKS = 1000  # before the samples
 _CHUNK_NAME = re.compile(rb"[A-Za-z_][A-Za-z0-9 ]{3}")
@@ -85,8 +86,8 @@ class Wav:
         if not is_wav(file.read(12)):
             raise UsageError(f"{name}: is not a WAV file")
         at = 12
-        form = b""
-        long = 0
+        format_chunk = b""
+        rf64_length = 0
         for _ in range(_MAX_CHUNKS):
             if at + 8 > size:
                 break
@@ -94,18 +95,18 @@ class Wav:
             kind, length = struct.unpack("<4sI", file.read(8))
             at += 8
             if kind == b"fmt ":
-                earlier = form
-                form = file.read(min(length, 40))
-                if earlier and earlier != form:
+                earlier = format_chunk
+                format_chunk = file.read(min(length, 40))
+                if earlier and earlier != format_chunk:
                     raise _header_error(name, "it describes two formats")
             elif kind == b"ds64":  # RF64's sizes: of the file, then of the samples
-                long = int.from_bytes(file.read(min(length, 16))[8:], "little")
-            elif kind == b"data" and len(form) >= 16:
-                length = long if length == _SEE_DS64 else length
+                rf64_length = int.from_bytes(file.read(min(length, 16))[8:], "little")
+            elif kind == b"data" and len(format_chunk) >= 16:
+                length = rf64_length if length == _SEE_DS64 else length
                 if not length and _is_chunk(file.read(8), size - at):
                     raise UsageError(f"{name}: the WAV file holds no samples")
                 # A recorder that was stopped, or wrote to a pipe, leaves 0 or too much here.
-                return _parse_format(file, name, form, at, min(length or size, size - at))
+                return _parse_format(file, name, format_chunk, at, min(length or size, size - at))
             at += length + length % 2
         raise UsageError(f"{name}: the WAV file is damaged or cut short: it has no samples")
 
@@ -144,6 +145,7 @@ class Wav:
             return np.frombuffer(data, f"<f{self.width}")
         if self.width == 1:
             return np.frombuffer(data, np.uint8) / 128 - 1
+        # Put each sample into the upper bytes of an int32, which keeps its sign at any width.
         words = np.zeros((len(data) // self.width, 4), np.uint8)
         words[:, 4 - self.width :] = np.frombuffer(data, np.uint8).reshape(-1, self.width)
         if words[:, 4 - self.width : 4 - self.width + self.unused].any():
@@ -166,10 +168,12 @@ def open_wav(path: Path, name: str | None = None) -> Iterator[Wav]:
         raise UsageError(f"cannot read the recording {path}: {error.strerror or error}") from None
 
 
-def _parse_format(file: _SeekableFile, name: str, form: bytes, start: int, length: int) -> Wav:
-    codec, channels, rate, byte_rate, block, bits = struct.unpack_from("<HHIIHH", form)
-    if codec == _EXTENSIBLE and len(form) >= 26:
-        (codec,) = struct.unpack_from("<H", form, 24)
+def _parse_format(
+    file: _SeekableFile, name: str, format_chunk: bytes, start: int, length: int
+) -> Wav:
+    codec, channels, rate, byte_rate, block, bits = struct.unpack_from("<HHIIHH", format_chunk)
+    if codec == _EXTENSIBLE and len(format_chunk) >= 26:
+        (codec,) = struct.unpack_from("<H", format_chunk, 24)
     if codec not in _WIDTHS:
         raise UsageError(
             f"{name}: the WAV file is compressed ({_CODECS.get(codec, f'format {codec}')}): save "

@@ -116,21 +116,25 @@ def read_indexed_labels(
     if not outputs or not used or used[0] < 0 or used[-1] >= len(given):
         return read_labels(array, outputs, names)
     own = names.own if isinstance(names, UserClassNames) else ()
-    known = {_clean(name).casefold(): at for each in (own, names) for at, name in enumerate(each)}
-    known |= {name: at for at, name in enumerate(names)}
-    places = np.array([known.get(name, known.get(_clean(name).casefold(), -1)) for name in given])
+    place_of_name = {
+        _clean(name).casefold(): at for each in (own, names) for at, name in enumerate(each)
+    }
+    place_of_name |= {name: at for at, name in enumerate(names)}
+    places = np.array(
+        [place_of_name.get(name, place_of_name.get(_clean(name).casefold(), -1)) for name in given]
+    )
     if (places[used] >= 0).all():
         with contextlib.suppress(NotClassLabels):  # an output of one element takes no names
             return read_labels(np.array(names)[places[numbers]], outputs, names)
         return read_labels(places[numbers], outputs, names)
     if any(places[number] not in (-1, number) for number in used):
         _class_name_indices(np.array(given)[used][places[used] < 0], names)  # raises
-    found = read_labels(array, outputs, names)
+    labels = read_labels(array, outputs, names)
     order = f"the file numbers its classes in the order {name_list([name[:40] for name in given])}"
     remark = (
         f"{order}; if the model has another order, list its classes in that order with --labels"
     )
-    return replace(found, remark="; ".join(filter(None, (found.remark, remark))))
+    return replace(labels, remark="; ".join(filter(None, (labels.remark, remark))))
 
 
 def read_unmatched_labels(array: Array, theirs: Array | None) -> Labels:
@@ -155,6 +159,7 @@ def _rank_output(labels: Labels, output: TensorSpec) -> int:
     An explicit class output has rank 0, and scores for exactly these classes have rank 1.
     """
     if _is_integer_scalar(output):
+        # An integer that is not named like a class ranks 1 as the first output, and otherwise last.
         return 0 if _CLASS_OUTPUT.search(output.name) else 1 if labels.output == 0 else 3
     return 1 if len(np.unique(labels.classes)) == max(output.size, 2) else 2
 
@@ -180,29 +185,31 @@ def _labels_for_output(
     if output.name.endswith(PLACE) and len(names) > 1:  # as with a score for each name
         output = output.model_copy(update={"shape": (len(names),)})
     is_numbered = _is_integer_scalar(output) and all(map(_INTEGER.fullmatch, names))
-    scored = len(names) == output.size > 1 or (is_binary and output.size == 1 and not is_numbered)
+    has_score_per_name = len(names) == output.size > 1 or (
+        is_binary and output.size == 1 and not is_numbered
+    )
     if is_text(array):
         texts = _flatten_labels(array)
-        if scored and (output.size > 1 or not np.isin(texts, ("0", "1")).all()):
+        if has_score_per_name and (output.size > 1 or not np.isin(texts, ("0", "1")).all()):
             return _class_name_indices(texts, names)
         if all(map(_INTEGER.fullmatch, np.unique(texts))):
             array = texts.astype(np.int64)
-    found, width = _to_class_numbers(array)
-    numbers = [int(name) for name in names if _INTEGER.fullmatch(name)]
-    numbers = numbers if len(numbers) == len(names) else []
-    if _holds_class_number(output, found):
-        if width > 1 and numbers:
-            _check_one_hot_width(width, len(numbers))
-            return np.array(numbers)[found]
-        if numbers:
-            _class_name_indices(found.astype(str), [*map(str, numbers)])
-        return found
+    labels, width = _to_class_numbers(array)
+    numeric_names = [int(name) for name in names if _INTEGER.fullmatch(name)]
+    numeric_names = numeric_names if len(numeric_names) == len(names) else []
+    if _holds_class_number(output, labels):
+        if width > 1 and numeric_names:
+            _check_one_hot_width(width, len(numeric_names))
+            return np.array(numeric_names)[labels]
+        if numeric_names:
+            _class_name_indices(labels.astype(str), [*map(str, numeric_names)])
+        return labels
     if width > 1 and output.size > 1:
         _check_one_hot_width(width, output.size)
-    elif scored and numbers and np.isin(found, numbers).all():
-        return _class_name_indices(found.astype(str), [*map(str, numbers)])
-    _check_classes_in_range(found, output)
-    return found
+    elif has_score_per_name and numeric_names and np.isin(labels, numeric_names).all():
+        return _class_name_indices(labels.astype(str), [*map(str, numeric_names)])
+    _check_classes_in_range(labels, output)
+    return labels
 
 
 def is_text(array: Array) -> bool:

@@ -19,6 +19,8 @@ from tinymlaas.samples.readers.numbers import is_whole
 _BOX = 5  # class, centre x, centre y, width, height
 _MAX_OVERHANG = 1.5  # of the frame
 _NOT_JUDGED = (255, -1, -100)  # as Pascal VOC, Keras and PyTorch mark such pixels
+# An array that is named like labels is taken for classes if it has up to this many distinct
+# numbers.
 _MAX_CLASSES_BY_MISTAKE = 20
 _OF_CLASSES = (LABELS, "label", "class")
 _CLASS_OUTPUTS = ("label", "argmax", "arg_max", "class")
@@ -56,6 +58,7 @@ def read_truth(
     if not values.ndim or not np.isfinite(values).all():
         return None
     if array == BOXES:
+        # Prefer an output that is a list of four coordinates each; among those, take the largest.
         bare = [at for at, each in enumerate(outputs) if _BOX - 1 in _squeeze(each.shape)[-2:]]
         listed = [at for at in bare if len(_squeeze(outputs[at].shape)) == 2]
         largest = max(listed or range(len(outputs)), key=lambda at: outputs[at].size)
@@ -97,6 +100,7 @@ def _are_classes(values: Array, outputs: Sequence[TensorSpec], array: str) -> bo
 
 
 def _truth_for(values: Array, output: TensorSpec) -> Truth | None:
+    """Return `values` as the truth for `output`, by element or as masks; None if neither fits."""
     shape = _squeeze(output.shape)
     given = values.shape[1:]
     if given == shape or (shape and given == (output.size,)):
@@ -164,4 +168,5 @@ def _read_boxes(values: Array, picture: TensorSpec, file: str) -> Truth:
     if used.size and (np.abs(used[:, 1:]).max() > _MAX_OVERHANG or not is_whole(used[:, 0])):
         raise UsageError(f"{form}; divide pixels by the picture's size")
     sizes = set(sizes_by_layout(picture.shape).values())
+    # A size is (height, width, depth), and the frame is (width, height).
     return Truth(TruthKind.BOXES, boxes, min(sizes)[1::-1] if len(sizes) == 1 else ())

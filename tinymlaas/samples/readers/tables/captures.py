@@ -19,8 +19,10 @@ from tinymlaas.samples.readers.tables.number_notation import is_number
 from tinymlaas.samples.readers.tables.table_dialect import EMPTY, Dialect, is_message
 from tinymlaas.samples.readers.tables.table_text import HEAD_LINES, NOISE, NotATable
 
+# Damaged lines are left out only if the log has at least this many rows for each.
 ROWS_PER_DAMAGED_LINE = 20
 _WORD = re.compile(rf"[^\W\d]{{2}}|[-=*]{{3}}|{NOISE}")
+# A name and its value, as in aX:0.1 or aX=0.1.
 _PAIR = re.compile(r"(?<![^\s,;|])([^\W\d][^:=,;|\t]{0,40})[:=][ \t]{0,9}([^\s,;|]+)")
 _MAX_EQUAL_CUTS = 2  # a label that occurs more often is a class
 
@@ -163,6 +165,7 @@ def strip_value_names(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
         elif set(names).isdisjoint(headings):
             plain.append(line)
         else:  # its values may lack their names, so none must be read
+            # Cells that are no numbers make the line count as damaged.
             plain.append(",".join("!" * len(names)))
     return plain, headings
 

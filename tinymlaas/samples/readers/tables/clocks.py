@@ -14,8 +14,10 @@ from tinymlaas.models.arrays import Array
 
 DAY_SECONDS = 86_400.0
 _MAX_CELL_CHARS = 60
-_NEAR_A_TURN = 0.02  # of a clock's period: a step so near to it has passed midnight or the hour
+# A step within this share of a clock's whole period has passed midnight or the full hour.
+_WRAP_TOLERANCE = 0.02
 _MONTHS = "jan feb mar apr may jun jul aug sep oct nov dec"
+# A date, a time, or both. The time is a:b or a:b:c, and `half` is AM or PM.
 _STAMP = re.compile(
     r"(?P<date>\w{1,9}[-/. ]+\w{1,9}[-/., ]+\d{1,4}(?=$|[T ,_]))?[T ,_]*"
     r"(?:(?P<a>\d{1,6}):(?P<b>\d\d?)(?::(?P<c>\d\d?))?(?:[.,:](?P<fraction>\d+))?"
@@ -46,21 +48,23 @@ def read_clock(heading: str, cells: Sequence[str]) -> Clock:
     Whether 03/04 is in March or in April matters only between days, where the order is taken in
     which the stamps lie closer together.
     """
-    readings = np.array([_parse_stamp(cell) for cell in cells]).reshape(-1, 2).T
-    seconds = min(readings, key=lambda each: (np.isnan(each).sum(), np.nansum(abs(np.diff(each)))))
+    by_date_order = np.array([_parse_stamp(cell) for cell in cells]).reshape(-1, 2).T
+    seconds = min(
+        by_date_order, key=lambda each: (np.isnan(each).sum(), np.nansum(abs(np.diff(each))))
+    )
     known = np.isfinite(seconds)
     wrong = [cells[at] for at in np.flatnonzero(~known) if cells[at]]
     unreadable = wrong[0] if len(wrong) > known.sum() else ""
     first = cells[int(known.argmax())] if known.any() else ""
-    short = re.fullmatch(r"\d+:\d+([.,]\d+)?", first)
+    two_fields = re.fullmatch(r"\d+:\d+([.,]\d+)?", first)
     steps = np.diff(seconds[known])
-    turns = np.zeros(known.sum())
-    for period in (3600.0, DAY_SECONDS / 60) if short else (DAY_SECONDS,):
+    wrap_seconds = np.zeros(known.sum())
+    for period in (3600.0, DAY_SECONDS / 60) if two_fields else (DAY_SECONDS,):
         if known.any() and seconds[known].max() < period:
-            passed = abs(abs(steps) - period) < _NEAR_A_TURN * period
-            turns[1:] -= period * np.cumsum(np.sign(steps) * passed)
-    seconds[known] += turns
-    return Clock(heading, seconds, unreadable, bool(short and not short[1]))
+            passed = abs(abs(steps) - period) < _WRAP_TOLERANCE * period
+            wrap_seconds[1:] -= period * np.cumsum(np.sign(steps) * passed)
+    seconds[known] += wrap_seconds
+    return Clock(heading, seconds, unreadable, bool(two_fields and not two_fields[1]))
 
 
 def is_stamp(cell: str) -> bool:
@@ -86,22 +90,23 @@ def _parse_stamp(cell: str) -> tuple[float, float]:
     if len(cell) > _MAX_CELL_CHARS or not cell or cell.isdecimal():
         return np.nan, np.nan
     try:
+        # Colons at the places 2 and 5 mark a time without a date, as in 12:30:00.
         moment = datetime.fromisoformat(f"1970-01-01T{cell}" if cell[2:6:3] == "::" else cell)
     except ValueError:
         pass
     else:
         seconds = moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
         return seconds, seconds
-    if (found := _STAMP.fullmatch(cell)) is None or not (found["date"] or found["a"]):
+    if (match := _STAMP.fullmatch(cell)) is None or not (match["date"] or match["a"]):
         return np.nan, np.nan
-    a, b, c = (int(found[part] or 0) for part in "abc")
-    if found["half"]:
-        a = a % 12 + 12 * (found["half"].upper() == "PM")
-    hours = found["c"] or found["date"] or found["half"]
-    seconds = (3600 * a + 60 * b + c if hours else 60 * a + b) + float(
-        f"0.{found['fraction'] or 0}"
+    a, b, c = (int(match[part] or 0) for part in "abc")
+    if match["half"]:
+        a = a % 12 + 12 * (match["half"].upper() == "PM")
+    begins_with_hours = match["c"] or match["date"] or match["half"]
+    seconds = (3600 * a + 60 * b + c if begins_with_hours else 60 * a + b) + float(
+        f"0.{match['fraction'] or 0}"
     )
-    day_first, month_first = _parse_date(found["date"]) if found["date"] else (0.0, 0.0)
+    day_first, month_first = _parse_date(match["date"]) if match["date"] else (0.0, 0.0)
     return day_first + seconds, month_first + seconds
 
 

@@ -7,10 +7,14 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.numbers import is_whole
 
-_RARE_CHANGES = 0.02  # of a log's rows
-_RISING = 0.95  # of the steps of a counter or a clock, which starts anew with each recording
-_STEADY = 0.8  # of the steps
-_JITTER = 0.25  # of a step
+# A stepwise column changes in at most this share of the rows.
+_RARE_CHANGES = 0.02
+# This share of a clock's changes go up; the others start it anew with each recording.
+_RISING = 0.95
+# The share of the steps that must follow a pattern.
+_STEADY = 0.8
+# Steps are equal if they differ from their median by less than this share of it.
+_JITTER = 0.25
 
 
 def is_stepwise(values: Array) -> bool:
@@ -64,6 +68,8 @@ def follows_steps(values: Array, stamps: Array) -> bool:
         return False
     if is_whole(own) and np.median(steps) > 2 and (np.abs(own - steps) <= 1).all():
         return True  # the steps were rounded
+    # Only uneven steps are evidence. There, a duration divided by the step is constant, as is a
+    # rate multiplied by it.
     is_odd = ~np.isclose(steps, np.median(steps), rtol=0.01, atol=0)
     return bool(is_odd.any()) and any(
         np.median(each) > 0

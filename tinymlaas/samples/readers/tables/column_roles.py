@@ -161,7 +161,7 @@ def take_role_columns(table: Table, size: int | None, signal: ColumnSelection, n
     Raises:
         UnfitLog: it lacks a column that the user named, and does not suit the model as it is.
     """
-    if table.lacking and _find_needed(table, size, signal, name) is None:
+    if table.lacking and _find_input_columns(table, size, signal, name) is None:
         raise UnfitLog(f"{name}: {table.lacking[0]}")
     table = replace(table, remarks=(*table.remarks, *table.lacking))
     if not table.columns:
@@ -169,10 +169,15 @@ def take_role_columns(table: Table, size: int | None, signal: ColumnSelection, n
     roles = _find_roles_by_heading(table)
     if not roles or len(roles) == len(table.columns):
         return table
-    if (needed := _find_needed(table, size, signal, name)) is not None:
-        return _take(table, {role: at for role, at in roles.items() if at not in needed})
-    tried = [_take(table, each) for each in (roles, *({role: roles[role]} for role in roles))]
-    return next((x for x in tried if _find_needed(x, size, signal, name) is not None), tried[0])
+    if (needed := _find_input_columns(table, size, signal, name)) is not None:
+        return _move_to_roles(table, {role: at for role, at in roles.items() if at not in needed})
+    # The table does not fit as it is. Try it without all these columns, and then without each one.
+    tried = [
+        _move_to_roles(table, each) for each in (roles, *({role: roles[role]} for role in roles))
+    ]
+    return next(
+        (x for x in tried if _find_input_columns(x, size, signal, name) is not None), tried[0]
+    )
 
 
 def split_target_columns(table: Table, size: int | None) -> tuple[Table, Array | None]:
@@ -201,6 +206,7 @@ def _find_label_end(values: Array) -> int | None:
 
 
 def _has_classes(column: Array, beside: Array) -> bool:
+    """Return whether `column` has a few whole numbers, unlike the columns `beside` it."""
     kinds = len(np.unique(column))
     if not is_whole(column) or not 2 <= kinds <= min(_MAX_CLASSES, len(column) // 2):
         return False
@@ -217,7 +223,7 @@ def _find_roles_by_heading(table: Table) -> dict[str, int]:
     return found
 
 
-def _find_needed(
+def _find_input_columns(
     table: Table, size: int | None, signal: ColumnSelection, name: str
 ) -> Collection[int] | None:
     """Return the indices of the columns that feed the model; None if the table does not fit it."""
@@ -241,10 +247,11 @@ def _take_label_at_end(table: Table, size: int | None, signal: ColumnSelection) 
     elif size == width - 1 or (size in (None, signal.width) and width > MIN_ROW_WINDOW):
         is_open = size == width - 1 or signal.takes_row_windows
         found = _find_label_end(table.values) if is_open and rows else None
-    return table if found is None else _take(table, {LABELS: found})
+    return table if found is None else _move_to_roles(table, {LABELS: found})
 
 
-def _take(table: Table, roles: dict[str, int]) -> Table:
+def _move_to_roles(table: Table, roles: dict[str, int]) -> Table:
+    """Return `table` with the columns in `roles` moved from its values to its labels or groups."""
     if not roles:
         return table
     kept = [at for at in range(table.values.shape[1]) if at not in roles.values()]
@@ -355,11 +362,17 @@ def _guess_roles(table: Table, size: int | None, signal: ColumnSelection, name: 
     everything = range(table.values.shape[1])
     wanted = signal.width or size
     times = _find_time_columns(table) if wanted else []
-    likely = [0] if headings.begins_like_time(names[0]) else _find_by_time_unit(table, everything)
-    if not times and wanted and likely:
-        alone = _assign_roles(names, likely, wanted, log=True)
-        whole = _assign_roles(names, [], wanted, log=True)
-        times = likely if len(whole.data) != wanted and not len(alone.data) % wanted else []
+    likely_times = (
+        [0] if headings.begins_like_time(names[0]) else _find_by_time_unit(table, everything)
+    )
+    if not times and wanted and likely_times:
+        without_time = _assign_roles(names, likely_times, wanted, log=True)
+        with_time = _assign_roles(names, [], wanted, log=True)
+        times = (
+            likely_times
+            if len(with_time.data) != wanted and not len(without_time.data) % wanted
+            else []
+        )
     if signal.width:
         return _roles_for_readings(names, times, signal.width, signal.known_headings, name)
     plain = _assign_roles(names, [], size, log=False)
@@ -452,6 +465,11 @@ def _runs_like_time(values: Array) -> bool:
 def _roles_for_readings(
     names: Sequence[str], times: list[int], width: int, known: Sequence[str], name: str
 ) -> ColumnRoles:
+    """Choose the `width` inputs of a log by its headings `names`, with axes in the order x, y, z.
+
+    The `known` headings are preferred. Raises UnfitLog, with the file's `name`, if the headings
+    show that the columns do not fit.
+    """
     found = _assign_roles(names, times, width, log=True)
     familiar = [at for at in found.data if names[at] in known]
     data = familiar if len(familiar) == len(known) == width else found.data

@@ -31,7 +31,8 @@ from tinymlaas.samples.readers.tables.time_stamps import (
     note_unchecked_rate,
 )
 
-_MIN_DRIFT_READINGS = 0.5  # over a whole take; less is the jitter of a few stamps
+# A log is resampled only if that changes its length by this many readings. Less is only jitter.
+_MIN_DRIFT_READINGS = 0.5
 _MAX_RATIO = 100  # between two rates; beyond it a unit is wrong
 _MAX_VALUES = 1 << 26  # after resampling
 
@@ -145,6 +146,7 @@ def _to_seconds(clock: Clock, rate: float | None) -> Array:
     if not clock.may_be_hours or rate is None:
         return clock.seconds
     too_fast = len(known) / max(float(np.ptp(known)), 1.0) / rate
+    # The ratio is near 1 for mm:ss and near 60 for hh:mm; √60 is their geometric mean.
     return clock.seconds * 60 if too_fast > 60**0.5 else clock.seconds
 
 
@@ -154,20 +156,20 @@ def compare_clock(table: Table, found: ColumnRoles, rate: float) -> LogClock | N
     The two drift apart because gaps are not played, and because a sensor may be slightly off its
     rate without being resampled.
     """
-    _, seen = _best_time_column(table, found, rate)
-    if seen.seconds is None and table.slots is not None:  # damaged lines have taken time too
-        seen = replace(seen, seconds=table.slots / (seen.rate or rate))
-    if seen.seconds is None:
+    _, timing = _best_time_column(table, found, rate)
+    if timing.seconds is None and table.slots is not None:  # damaged lines have taken time too
+        timing = replace(timing, seconds=table.slots / (timing.rate or rate))
+    if timing.seconds is None:
         return None
     # Of rows that share a coarse time stamp, only the first was read at that time.
-    rows = np.flatnonzero(np.diff(seen.seconds, prepend=-1.0))
+    rows = np.flatnonzero(np.diff(timing.seconds, prepend=-1.0))
     rows = rows[1:] if rows[1] > 1 else rows
-    played = rows / (seen.rate or rate)
-    ahead = seen.seconds[rows] - played
+    played = rows / (timing.rate or rate)
+    ahead = timing.seconds[rows] - played
     # A long log needs only the points between which the lag changes by a step of time.
     changes = np.diff(np.rint(ahead * rate), prepend=np.inf, append=np.inf) != 0
     lags = np.stack([played, ahead - ahead[0]])[:, changes[:-1] | changes[1:]]
-    return LogClock(seen.start + float(ahead[0]), lags)
+    return LogClock(timing.start + float(ahead[0]), lags)
 
 
 def order_and_resample(
@@ -183,25 +185,25 @@ def order_and_resample(
     """
     values = table.values[:, found.data]
     rows = np.arange(len(table.values))
-    heading, seen = _best_time_column(table, found, rate)
-    remarks = [about_file(name, remark) for remark in seen.remarks]
-    if seen.reversed:
+    heading, timing = _best_time_column(table, found, rate)
+    remarks = [about_file(name, remark) for remark in timing.remarks]
+    if timing.reversed:
         if not whole:
             raise UnfitLog(
                 f"{name}: has its newest row first, and is too large to reverse: sort it by time"
             )
         values = values[::-1]
         rows = rows[::-1]
-    if seen.rate is None or rate is None:
+    if timing.rate is None or rate is None:
         return values, rows, remarks
-    if abs(rate / seen.rate - 1) * len(rows) < _MIN_DRIFT_READINGS:
+    if abs(rate / timing.rate - 1) * len(rows) < _MIN_DRIFT_READINGS:
         return values, rows, remarks
     if table.slots is not None:  # with jitter, a damaged line may not show as a gap
-        fastest = seen.rate * np.ptp(table.slots) / (len(rows) - 1)
-        if seen.rate < rate <= fastest * (1 + RATE_TOLERANCE):
+        fastest = timing.rate * np.ptp(table.slots) / (len(rows) - 1)
+        if timing.rate < rate <= fastest * (1 + RATE_TOLERANCE):
             return values, rows, remarks
-    shown = f"{name}: its time stamps show {seen.rate:.4g} Hz"
-    ratio = rate / seen.rate
+    shown = f"{name}: its time stamps show {timing.rate:.4g} Hz"
+    ratio = rate / timing.rate
     if not 1 / _MAX_RATIO <= ratio <= _MAX_RATIO or values.size * ratio > _MAX_VALUES:
         raise UnfitLog(
             f"{shown}, too far from the model's {rate:g} Hz to resample it: check the unit in the "
@@ -209,6 +211,6 @@ def order_and_resample(
         )
     if not np.isfinite(values).all():
         raise UnfitLog(f"{shown}, not {rate:g} Hz, and missing values cannot be resampled")
-    values = resample(values, seen.rate, rate, name)
+    values = resample(values, timing.rate, rate, name)
     nearest = np.rint(np.arange(len(values)) / ratio).astype(np.intp).clip(max=len(rows) - 1)
     return values, rows[nearest], [*remarks, f"{shown}, so it was resampled to {rate:g} Hz"]

@@ -30,35 +30,35 @@ def infer_number_separators(rows: Iterable[Row]) -> tuple[str, str]:
     Raises:
         NotATable: two numbers contradict each other, or no number is unambiguous.
     """
-    shown: dict[str, tuple[int, str]] = {}  # by decimal mark: an example and its line
-    open_: tuple[int, str] | None = None
-    marked: set[str] = set()
+    examples: dict[str, tuple[int, str]] = {}  # by decimal mark: an example and its line
+    ambiguous: tuple[int, str] | None = None
+    marks_seen: set[str] = set()
     for count, (at, cells) in enumerate(rows):
         for cell in cells:
             if ("." not in cell and "," not in cell) or not is_number(cell):
                 continue
-            marked |= {mark for mark in ".," if mark in cell}
+            marks_seen |= {mark for mark in ".," if mark in cell}
             mark = _decimal_mark_of(cell)
             if mark:
-                shown.setdefault(mark, (at, cell))
-            elif open_ is None:
-                open_ = (at, cell)
+                examples.setdefault(mark, (at, cell))
+            elif ambiguous is None:
+                ambiguous = (at, cell)
         if (
-            shown and count > CERTAIN_LINES
+            examples and count > CERTAIN_LINES
         ):  # later contradictions are found when the numbers are read
             break
-    if len(shown) > 1:
-        (first, one), (second, other) = sorted(shown.values())
+    if len(examples) > 1:
+        (first, one), (second, other) = sorted(examples.values())
         places = f"{_locate(first, one)} and {_locate(second, other)}"
         raise NotATable(f"{places} have different decimal marks")
-    if not shown and open_ is not None:
+    if not examples and ambiguous is not None:
         raise UnclearNumber(
-            f"{_locate(*open_)} may have a decimal mark or a thousands separator: remove the "
+            f"{_locate(*ambiguous)} may have a decimal mark or a thousands separator: remove the "
             "separator, or add a decimal digit"
         )
-    decimal = next(iter(shown), ".")
+    decimal = next(iter(examples), ".")
     grouping = "." if decimal == "," else ","
-    return decimal, grouping if grouping in marked else ""
+    return decimal, grouping if grouping in marks_seen else ""
 
 
 def _decimal_mark_of(cell: str) -> str:

@@ -72,8 +72,9 @@ from tinymlaas.samples.readers.tables.takes import (
 from tinymlaas.samples.readers.tables.text_columns import TextColumns, UnknownCategory
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
-_SPARE = 100  # extra lines to read, for headers and empty lines
-_ALIKE = 8  # lines whose numbers must be written alike, to notice one that is cut off
+_SPARE_LINES = 100  # extra lines to read, for headers and empty lines
+# A number counts as cut off only if this many other lines agree in their decimals.
+_MIN_ALIKE_LINES = 8
 _MAX_LABEL_CHARS = 200  # NumPy gives every cell the room of the longest
 _TOTAL = re.compile(r"(grand )?totals?:?|sum(me)?:?|gesamt:?", re.IGNORECASE)
 _COMMENT = re.compile(r"#(?!N/A|[A-Z/0]+[!?])")  # but not a spreadsheet's error, such as #DIV/0!
@@ -97,53 +98,61 @@ def read_table(
     Raises:
         NotATable: it is no text, or a line has anything but numbers, or an ambiguous number.
     """
-    text = read_text(file, None if rows is None else rows + _SPARE, log=log)
+    text = read_text(file, None if rows is None else rows + _SPARE_LINES, log=log)
     lines, stamps = strip_serial_monitor(split_lines(text))
     lines, value_names = captures.strip_value_names(lines) if log else (lines, ())
     marks = remove_take_marks(lines)
     if signal.text_columns is not None:
         lines = _encode_categories(lines, signal.text_columns, gaps=gaps)
     lines = strip_final_semicolons(lines)
-    form = detect_dialect(lines, signal, log=log, headings=value_names)
-    body = lines[form.begin :]
-    if total := _find_total_line(body, form):
-        remark = f"its last line, {form.begin + total + 1}, is a total and was not read"
+    dialect = detect_dialect(lines, signal, log=log, headings=value_names)
+    body = lines[dialect.begin :]
+    if total := _find_total_line(body, dialect):
+        remark = f"its last line, {dialect.begin + total + 1}, is a total and was not read"
         body = [*body[:total], ""]
-        form = replace(form, remarks=(*form.remarks, remark))
-    if log and (cut := _find_truncated_line(body, form)):
-        remark = f"its last line, {form.begin + cut + 1}, is cut off and was not read"
+        dialect = replace(dialect, remarks=(*dialect.remarks, remark))
+    if log and (cut := _find_truncated_line(body, dialect)):
+        remark = f"its last line, {dialect.begin + cut + 1}, is cut off and was not read"
         body = body[:cut]
-        form = replace(form, remarks=(*form.remarks, remark))
+        dialect = replace(dialect, remarks=(*dialect.remarks, remark))
     # Leaving out a row that is a sample of its own would shift the answers after it.
-    is_capture = log and not _has_row_windows(form)
+    is_capture = log and not _has_row_windows(dialect)
     damage = Damage()
     try:
-        values, form = _parse_body(body, form, rows, signal, gaps=gaps, log=log)
+        values, dialect = _parse_body(body, dialect, rows, signal, gaps=gaps, log=log)
     except NotATable as error:
         if not is_capture:
             raise
-        damage = _find_damage(body, replace(form, gaps=gaps), signal, error)
-        body = damage.blank_out(body, form)
-        values, form = _parse_body(body, form, rows, signal, gaps=gaps, log=log)
-    names = tuple(form.columns[column] for column in form.used) if form.columns else ()
-    clock = _read_time_column(body, form, len(values)) if log else None
-    numbers = _line_numbers(body, form, len(values))
-    if log and stamps and clock is None and not _may_have_numeric_time(form):
-        clock = read_clock("Serial Monitor", [stamps[line - 1] for line in numbers.tolist()])
-    timed = clock.heading if clock is not None and np.isfinite(clock.seconds).any() else None
-    remarks = form.remarks
-    if unread := [name for name in form.unread if name != timed]:
+        damage = _find_damage(body, replace(dialect, gaps=gaps), signal, error)
+        body = damage.blank_out(body, dialect)
+        values, dialect = _parse_body(body, dialect, rows, signal, gaps=gaps, log=log)
+    names = tuple(dialect.columns[column] for column in dialect.used) if dialect.columns else ()
+    clock = _read_time_column(body, dialect, len(values)) if log else None
+    line_numbers = _line_numbers(body, dialect, len(values))
+    if log and stamps and clock is None and not _may_have_numeric_time(dialect):
+        clock = read_clock("Serial Monitor", [stamps[line - 1] for line in line_numbers.tolist()])
+    clock_heading = (
+        clock.heading if clock is not None and np.isfinite(clock.seconds).any() else None
+    )
+    remarks = dialect.remarks
+    if unread := [name for name in dialect.unread if name != clock_heading]:
         remarks += (f"columns without numbers were not read: {name_list(unread)}",)
     table = Table(
-        names, values, numbers, remarks, places=form.used, clock=clock, text_columns=form.unread
+        names,
+        values,
+        line_numbers,
+        remarks,
+        places=dialect.used,
+        clock=clock,
+        text_columns=dialect.unread,
     )
-    table = _with_text_roles(table, body, replace(form, gaps=signal.label_is_value))
+    table = _with_text_roles(table, body, replace(dialect, gaps=signal.label_is_value))
     if log:
-        table = replace(table, takes=number_takes(lines, numbers, marks, damage))
+        table = replace(table, takes=number_takes(lines, line_numbers, marks, damage))
     if is_capture and signal.finds_takes:
-        table = _divide_by_named_takes(table, body, form)
+        table = _divide_by_named_takes(table, body, dialect)
     if is_capture:
-        odd = _find_odd_rows(table, body, form, signal, gaps=gaps)
+        odd = _find_odd_rows(table, body, dialect, signal, gaps=gaps)
         table = _without_rows(table, odd, damage)
     return _sort_numbered_columns(_drop_index_column(table))
 
@@ -233,7 +242,7 @@ def _begins_within_number(body: Sequence[str], form: Dialect) -> bool:
         return False
     first, *later = (form.split(x)[0] for x in itertools.islice(_lines(body, form), HEAD_LINES))
     decimals = {_count_decimals(cell)[0] for cell in later}
-    if len(later) < _ALIKE or len(decimals) > 1:
+    if len(later) < _MIN_ALIKE_LINES or len(decimals) > 1:
         return False
     return first.isdecimal() and first != "0" and len(first) <= decimals.pop()
 
@@ -418,6 +427,7 @@ def _lines(body: Sequence[str], form: Dialect) -> Iterator[str]:
 
 def _line_numbers(body: Sequence[str], form: Dialect, rows: int) -> Array:
     """Return the line of each row, counted from 1."""
+    # No line was skipped, apart from the empty one after the last line end.
     if len(body) - (not body[-1]) == rows:
         return np.arange(rows) + form.begin + 1
     kept = (at for at, line in enumerate(body, form.begin + 1) if not form.is_skipped_line(line))
@@ -473,7 +483,7 @@ def _find_truncated_line(body: Sequence[str], form: Dialect) -> int | None:
         return last
     # Without a line end, fewer decimals than in all lines before it are a sign too.
     before = [form.split(line)[-1] for line in _lines(body[max(last - HEAD_LINES, 0) : last], form)]
-    alike = len(before) >= _ALIKE and len(set(map(_count_decimals, before))) == 1
+    alike = len(before) >= _MIN_ALIKE_LINES and len(set(map(_count_decimals, before))) == 1
     return last if alike and _count_decimals(cells[-1]) < _count_decimals(before[0]) else None
 
 
@@ -531,8 +541,10 @@ def _normalised_lines(body: Sequence[str], form: Dialect) -> Iterator[str]:
 def _too_many_cells_message(body: Sequence[str], form: Dialect, rows: int) -> str:
     """Return the error for a line with more cells than the others: NumPy skips these."""
     for line in itertools.islice(_lines(body, form), rows):
-        gaps = len(line.split()) - 1 if form.separator == SPACE else line.count(form.separator)
-        if gaps > form.width - 1 and len(form.split(line)) > form.width:
+        separators = (
+            len(line.split()) - 1 if form.separator == SPACE else line.count(form.separator)
+        )
+        if separators > form.width - 1 and len(form.split(line)) > form.width:
             return _parse_error_message(body, form)
     return ""
 

@@ -50,6 +50,7 @@ _DIGITS_IN_TEXT = re.compile(
     re.IGNORECASE,
 )
 _QUOTED_COMMA = re.compile(r'"\s*[+-]?\d[\d.]*,\d[^"]*"')
+# A line with only these characters has no content.
 EMPTY = " \t;,|\"'"
 # A cell between spaces: quoted, or with the unit that follows a heading, as in time (ms).
 _SPACED_CELL = re.compile(r'"[^"]*"|\S+(?: [(\[][^\s)\]]*[)\]])?')
@@ -167,45 +168,57 @@ def detect_dialect(
     declared = find_declared_separator(lines)
     start = int(bool(declared))
     filled = ((i, line) for i, line in enumerate(lines) if i >= start and line.strip(EMPTY))
-    boot = _count_boot_lines(lines) if log else 0
-    head = list(itertools.islice(filled, boot + HEAD_LINES))
+    boot_lines = _count_boot_lines(lines) if log else 0
+    head = list(itertools.islice(filled, boot_lines + HEAD_LINES))
     if not head:
         raise NoNumbers("it holds no numbers")
-    form = Dialect(declared or detect_separator([line for _, line in head[boot:]]), 0, 0, (), ())
-    every = [(i, form.split(line.lstrip("#") if _is_comment(line) else line)) for i, line in head]
-    widths = Counter(len(row) for _, row in every[boot:])
+    dialect = Dialect(
+        declared or detect_separator([line for _, line in head[boot_lines:]]), 0, 0, (), ()
+    )
+    split_lines = [
+        (i, dialect.split(line.lstrip("#") if _is_comment(line) else line)) for i, line in head
+    ]
+    widths = Counter(len(row) for _, row in split_lines[boot_lines:])
     width = max(widths, key=lambda each: (widths[each], each))
     if log:
-        every = [(i, [] if is_message(row, is_first=not i) else row) for i, row in every]
-    if width > 1 and not any(row[-1] for _, row in every if len(row) == width):
-        every = [(i, row[: width - 1]) for i, row in every]  # each line ends with a separator
+        split_lines = [
+            (i, [] if is_message(row, is_first=not i) else row) for i, row in split_lines
+        ]
+    if width > 1 and not any(row[-1] for _, row in split_lines if len(row) == width):
+        split_lines = [
+            (i, row[: width - 1]) for i, row in split_lines
+        ]  # each line ends with a separator
         width -= 1
-    rows = [(i, row) for i, row in every if len(row) == width]
-    heads: list[list[str]] = []
-    while rows and not _is_data_row(rows[0][1], first=not heads):
-        heads.append(rows.pop(0)[1])
+    rows = [(i, row) for i, row in split_lines if len(row) == width]
+    # Rows of the commonest width before the first row of data may be headings. The rules below
+    # correct that choice for logs and for R's tables.
+    heading_rows: list[list[str]] = []
+    while rows and not _is_data_row(rows[0][1], first=not heading_rows):
+        heading_rows.append(rows.pop(0)[1])
     if not rows:
         raise NoNumbers(f"line {head[0][0] + 1} holds no numbers: {head[0][1][:60]!a}")
     begin = rows[0][0]
-    above = [(i + 1, row) for i, row in every if i < begin]
-    if log and heads[1:]:
-        heads = _find_nearest_headings(above, width)
-    if log and not heads:  # opening a port resets the board, after the rest of its last output
-        heads = [row for _, row in rows if width > 1 and _are_late_headings(row, named)][:1]
+    above = [(i + 1, row) for i, row in split_lines if i < begin]
+    if log and heading_rows[1:]:
+        heading_rows = _find_nearest_headings(above, width)
+    if (
+        log and not heading_rows
+    ):  # opening a port resets the board, after the rest of its last output
+        heading_rows = [row for _, row in rows if width > 1 and _are_late_headings(row, named)][:1]
     if named.layout and not named.layout[0]:  # the data set's other logs have no headings
-        heads = [row for row in heads if has_usual_headings(row)]
+        heading_rows = [row for row in heading_rows if has_usual_headings(row)]
     if len(headings) == width:
-        heads = [list(headings)]
-    if above and not heads and _has_row_names(above[-1][1], rows, lines[begin]):
-        heads = [["", *above[-1][1]]]
+        heading_rows = [list(headings)]
+    if above and not heading_rows and _has_row_names(above[-1][1], rows, lines[begin]):
+        heading_rows = [["", *above[-1][1]]]
     # A title, or a row that groups the columns, fills fewer cells than the headings do.
-    fullest = max(heads, key=lambda row: sum(map(bool, row)), default=[])
-    names = tuple(next((row for row in heads if _has_label_heading(row)), fullest))
+    fullest = max(heading_rows, key=lambda row: sum(map(bool, row)), default=[])
+    names = tuple(next((row for row in heading_rows if _has_label_heading(row)), fullest))
     remarks = (f"lines {above[0][0]} to {above[-1][0]} were read as a header",) if above[1:] else ()
     if log and len(above) == 1 and not (names and tuple(above[0][1]) in (names, names[1:])):
         remarks = (f"left out line {above[0][0]}, which is no whole row",)
-    form = Dialect(form.separator, begin, width, names, remarks)
-    return _with_column_kinds(form, [row for _, row in rows], named)
+    dialect = Dialect(dialect.separator, begin, width, names, remarks)
+    return _with_column_kinds(dialect, [row for _, row in rows], named)
 
 
 def is_message(cells: Sequence[str], *, is_first: bool = False) -> bool:

@@ -19,6 +19,7 @@ _MARKS = (
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
+# A quoted cell that is still open at the end of its line.
 _OPEN_QUOTE = re.compile(r'(?:^|[,;\t|] ?)"(?:[^"]|"")*$')
 _MAX_CELL_LINES = 20
 _CONTROL = re.compile(r"[\x00-\x08\x0e-\x1b\x7f]")
@@ -54,19 +55,19 @@ def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> s
         NotATable: the file is binary or too large.
     """
     parts: list[bytes] = []
-    held = 0
-    ends = 0
+    byte_count = 0
+    line_ends = 0
     at_end = False
-    while not at_end and (lines is None or ends < lines):
-        if held >= MAX_TEXT_BYTES or (lines is None and file.size > MAX_TEXT_BYTES):
+    while not at_end and (lines is None or line_ends < lines):
+        if byte_count >= MAX_TEXT_BYTES or (lines is None and file.size > MAX_TEXT_BYTES):
             raise NotATable(
                 f"it is text of more than {MAX_TEXT_BYTES >> 20} MiB: save the numbers as .npz"
             )
         # Larger steps each time: each missing part of an excerpt costs a call.
-        part = file.read(max(_BLOCK, held) if lines is not None else MAX_TEXT_BYTES)
+        part = file.read(max(_BLOCK, byte_count) if lines is not None else MAX_TEXT_BYTES)
         parts.append(part)
-        held += len(part)
-        ends += max(part.count(b"\n"), part.count(b"\r"))
+        byte_count += len(part)
+        line_ends += max(part.count(b"\n"), part.count(b"\r"))
         at_end = file.tell() >= file.size
     data = b"".join(parts)
     text = _decode_text(data, whole=at_end)

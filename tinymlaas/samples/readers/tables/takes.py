@@ -59,6 +59,8 @@ def number_takes(
     else:
         messages = set(damage.messages)
         slots = damage.number_readings(row_lines)
+        # For each reading that follows empty lines or messages, their texts without digits and
+        # punctuation.
         texts = dict[int, set[str]]()
         for at in (np.flatnonzero(np.diff(row_lines) > 1) + 1).tolist():
             between = range(row_lines[at - 1] + 1, row_lines[at])
@@ -161,6 +163,8 @@ def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
     if not starts:
         return []
     lengths = np.diff([0, *starts, rows])
+    # The length that covers the most rows. A start is stray if it cuts a take of that length in
+    # two.
     usual = int(np.bincount(lengths, lengths).argmax())
     is_stray = lengths[:-1] + lengths[1:] == usual
     equal = np.count_nonzero(lengths == usual) + is_stray.any()

@@ -13,7 +13,9 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.numbers import is_whole
 from tinymlaas.samples.readers.tables.headings import SECONDS_IN
 
-_GAP = 1.75  # usual steps: one missing reading makes 2, and jitter stays below
+# A step of over this many usual steps is a gap. One missing reading makes 2, and jitter stays
+# below.
+_GAP_FACTOR = 1.75
 _MAX_GUESS_RATIO = 10  # units are 1,000 apart, so one that gives a rate this near is the right one
 _MAX_PERIOD_SECONDS = 3600
 _MIN_PAUSE_SECONDS = 0.5
@@ -79,16 +81,16 @@ def check_timing(
     usual = float(np.quantile(steps[steps > 0], 0.9, method="lower"))
     ticks = np.flatnonzero(steps)
     repeats = bool((steps == 0).any())
-    period, counted = _mean_period(steps, usual)
-    if (gaps := np.flatnonzero(steps > _GAP * usual)).size:
+    period, measured_rows = _mean_period(steps, usual)
+    if (gaps := np.flatnonzero(steps > _GAP_FACTOR * usual)).size:
         missing = float(steps[gaps].sum()) / period - len(gaps)
         remarks.append(
             f"{column} has a gap in {_format_places(len(gaps))}, first after line "
             f"{line_before(int(gaps[0])):,}: the missing readings, about {missing:,.0f} in all, "
             "were not filled in"
         )
-    once = repeats and len(ticks) < 2
-    if wanted is None or once:
+    changes_once = repeats and len(ticks) < 2
+    if wanted is None or changes_once:
         why = f"{column} changes only once" if wanted else "the model does not state one"
         remarks.append(note_unchecked_rate(wanted, why))
         return LogTiming(backwards, None, tuple(remarks))
@@ -101,13 +103,16 @@ def check_timing(
         return LogTiming(backwards, None, tuple(remarks))
     rate = 1 / (period * SECONDS_IN[unit])
     # A packet of readings with one time stamp may be late by a step; a whole second by a row.
-    late = 1 if usual * SECONDS_IN[unit] >= 1 else usual / period
-    coarse = late / counted if repeats else 0.0
+    late_rows = 1 if usual * SECONDS_IN[unit] >= 1 else usual / period
+    coarse_clock_tolerance = late_rows / measured_rows if repeats else 0.0
     spanned = steps[ticks[0] + 1 : ticks[-1] + 1] if repeats else steps
-    overall = len(spanned) / (float(np.abs(spanned).sum()) * SECONDS_IN[unit])
+    rate_with_gaps = len(spanned) / (float(np.abs(spanned).sum()) * SECONDS_IN[unit])
     seconds = None if jumps.size else (stamps - stamps[0]) * SECONDS_IN[unit]
     start = float(stamps[0]) * SECONDS_IN[unit]
-    if min(abs(rate / wanted - 1), abs(overall / wanted - 1)) <= RATE_TOLERANCE + coarse:
+    if (
+        min(abs(rate / wanted - 1), abs(rate_with_gaps / wanted - 1))
+        <= RATE_TOLERANCE + coarse_clock_tolerance
+    ):
         return LogTiming(backwards, None, tuple(remarks), seconds, start)
     return LogTiming(backwards, rate, tuple(filter(None, (*remarks, guessed))), seconds, start)
 
@@ -150,9 +155,9 @@ def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> A
         return rows[:0]
     usual = float(np.quantile(steps[steps > 0], 0.8, method="lower"))
     period = _mean_period(steps, usual)[0]
-    second = 1 / SECONDS_IN[unit] if unit else period * (rate or 0)
-    pause = max(3 * usual, _MIN_PAUSE_READINGS * period, _MIN_PAUSE_SECONDS * second)
-    if rate and period * rate < second / _MAX_GUESS_RATIO:  # the stamps come in bursts
+    units_per_second = 1 / SECONDS_IN[unit] if unit else period * (rate or 0)
+    pause = max(3 * usual, _MIN_PAUSE_READINGS * period, _MIN_PAUSE_SECONDS * units_per_second)
+    if rate and period * rate < units_per_second / _MAX_GUESS_RATIO:  # the stamps come in bursts
         pause = np.inf
     for overflow in (2.0**8, 2.0**16, 2.0**32):
         steps[np.abs(steps + overflow - period) < period / 2] = period
@@ -161,9 +166,9 @@ def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> A
         return np.asarray((step > pause) | (step < -_MIN_RESTART_READINGS * period))
 
     jumps = is_jump(steps)
-    returns = jumps[:-1] & jumps[1:] & ~is_jump(steps[:-1] + steps[1:])
-    jumps[:-1] &= ~returns
-    jumps[1:] &= ~returns
+    is_single_outlier = jumps[:-1] & jumps[1:] & ~is_jump(steps[:-1] + steps[1:])
+    jumps[:-1] &= ~is_single_outlier
+    jumps[1:] &= ~is_single_outlier
     return np.asarray(rows[1:][jumps])
 
 
@@ -189,12 +194,12 @@ def note_unchecked_rate(wanted: float | None, why: str) -> str:
 def _mean_period(steps: Array, usual: float) -> tuple[float, int]:
     """Return a log's mean sampling period, ignoring gaps, and the rows that it was measured on."""
     ticks = np.flatnonzero(steps)
-    regular = (steps[ticks] > 0) & (steps[ticks] <= _GAP * usual)
+    regular = (steps[ticks] > 0) & (steps[ticks] <= _GAP_FACTOR * usual)
     between = regular[1:] & regular[:-1]
     # A coarse clock tells nothing about the rows before its first tick and after its last.
     if len(ticks) < len(steps) and (rows := int(np.diff(ticks)[between].sum())):
         return float(steps[ticks[1:]][between].sum()) / rows, rows
-    even = steps[np.abs(steps) <= _GAP * usual]
+    even = steps[np.abs(steps) <= _GAP_FACTOR * usual]
     return float(even.mean()) if even.sum() > 0 else usual, len(even)
 
 

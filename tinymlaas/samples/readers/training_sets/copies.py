@@ -33,6 +33,7 @@ _MAX_REMNANT_READINGS = 8
 _MIN_SHUFFLED_SHARE = 0.9
 _MAJORITY_SHARE = 0.6
 _MIN_SAME_TAKE_SHARE = 0.2  # of the readings; less may be a chime with which every take begins
+# A file counts as a shuffled copy only if less than this share of its mixed-up rows is known too.
 _MAX_CHANCE_HITS = 0.3
 _MAX_SHUFFLED_ROWS = 1 << 24
 
@@ -123,18 +124,20 @@ def _cut_out_repeats(
     series = _number_series(recordings, runs, has_groups=has_groups)
     is_test = np.array([is_for_testing(each.split) for each in recordings])
     usual_length = np.median([len(_get_original(each)) for each in recordings])
-    owners = np.full((2, len(counts)), _NO_OWNER)  # for training and for the test
+    # The recording that owns each run: row 0 is for training, and row 1 for the test. With
+    # `across_splits`, all recordings use row 1.
+    owners = np.full((2, len(counts)), _NO_OWNER)
     parts = [[each] for each in recordings]
     unique = _UniqueReadings()
     for at in _rank_owners(recordings, runs, len(counts)):
         recording = recordings[at]
-        own = runs[at]
+        own_runs = runs[at]
         owner = owners[int(is_test[at] or across_splits)]
-        earlier = owner[own.ids]
+        earlier = owner[own_runs.ids]
         is_seen = (earlier != _NO_OWNER) & (series[earlier] != series[at])
-        is_shared = _mark_readings(own, is_seen, len(_get_original(recording)))
+        is_shared = _mark_readings(own_runs, is_seen, len(_get_original(recording)))
         if is_shared.sum() < min(_MIN_SHARED_READINGS, _MAJORITY_SHARE * len(is_shared)):
-            owner[own.ids[~is_seen]] = at
+            owner[own_runs.ids[~is_seen]] = at
             continue
         partners = np.unique(earlier[is_seen])
         if is_test[partners].any() and not is_test[at]:
@@ -146,10 +149,10 @@ def _cut_out_repeats(
                 recordings[at] = replace(recording, group=recordings[partners[0]].group)
         parts[at] = []
         for first, end in [] if recording.is_window else find_stretches(is_shared, len(is_shared)):
-            inside = own.ids[slice(*own.starts.searchsorted([first, end]))]
+            inside = own_runs.ids[slice(*own_runs.starts.searchsorted([first, end]))]
             # What is left around a trimmed copy is no take of its own.
             is_large = (
-                len(inside) > _MAJORITY_SHARE * len(own.ids) or end - first >= 2 * usual_length
+                len(inside) > _MAJORITY_SHARE * len(own_runs.ids) or end - first >= 2 * usual_length
             )
             if len(inside) and is_large and not is_shared[first]:
                 owner[inside] = at
@@ -173,6 +176,7 @@ def _drop_remnants(unique: _UniqueReadings) -> None:
 
 def _mark_readings(runs: Runs, chosen: Array, length: int) -> Array:
     """Mark the readings that lie in one of the `chosen` runs."""
+    # With +1 at each start and -1 at each end, the running sum counts the runs over each reading.
     depth = np.zeros(length + 1, np.int16)
     np.add.at(depth, runs.starts[chosen], 1)
     np.add.at(depth, runs.ends[chosen], -1)
@@ -318,6 +322,7 @@ def _with_recordings(data: DataSet, recordings: Sequence[Recording]) -> DataSet:
     present = sorted({number for each in recordings for number in _list_classes(each)})
     classes = tuple(data.classes[at] for at in present)
     if classes != data.classes:
+        # The extra last entry is the one that the index `UNLABELLED`, -1, selects.
         numbers = np.full(len(data.classes) + 1, UNLABELLED, np.int32)
         numbers[present] = range(len(present))
         recordings = [

@@ -35,9 +35,12 @@ from tinymlaas.samples.readers.training_sets.role_rules import (
     judge_columns,
 )
 
-_MAX_VALUES = 1 << 24  # of all logs; beyond that, the beginning of each is judged
-_MIN_ROWS = 64  # of such a beginning
-_MAX_AXES = 12  # that are looked for in a row without headings
+# If all logs together have more values, only the beginning of each is judged.
+_MAX_VALUES = 1 << 24
+# Such a beginning has at least this many rows.
+_MIN_ROWS = 64
+# The most axes that are looked for when a row holds a whole window.
+_MAX_AXES = 12
 
 
 @dataclass(frozen=True)
@@ -80,32 +83,32 @@ def survey_logs(
     name = logs[0].name
     tables = [each.table for each in logs]
     check_label_words(tables, signal, name)
-    found = find_reading_columns(first)
-    if not (has_samples or signal.columns) and _has_row_windows(first, found):
-        survey = _survey_row_windows(first, found, signal)
+    roles = find_reading_columns(first)
+    if not (has_samples or signal.columns) and _has_row_windows(first, roles):
+        survey = _survey_row_windows(first, roles, signal)
         return replace(survey, has_subjects=first.has_subjects, group_column=first.group_column)
     has_words = has_samples and first.words is not None
-    if has_words and found.label is not None and first.columns[found.label].casefold() == "y":
-        found = replace(found, data=sorted([*found.data, found.label]), label=None)
-    classes = [tables] if signal.label_is_value else _sort_by_class(logs, found)
-    rules = judge_columns(classes, found, has_samples=has_samples)
+    if has_words and roles.label is not None and first.columns[roles.label].casefold() == "y":
+        roles = replace(roles, data=sorted([*roles.data, roles.label]), label=None)
+    classes = [tables] if signal.label_is_value else _sort_by_class(logs, roles)
+    rules = judge_columns(classes, roles, has_samples=has_samples)
     notes = list[str]()
     is_chosen_here = not signal.columns
-    data, reason = _choose_inputs(first, found, rules, signal, kept, name)
+    inputs, reason = _choose_inputs(first, roles, rules, signal, kept, name)
     if is_chosen_here and not has_samples:
-        data = _sort_axes(first, data)
+        inputs = _sort_axes(first, inputs)
         signal = _settle_labels(
-            logs, found, [at for at in found.data if at not in data], rules, signal, notes
+            logs, roles, [at for at in roles.data if at not in inputs], rules, signal, notes
         )
-    columns = _list_uses(first, rules, data, reason, signal)
-    notes += _describe_choice(first, found, rules, data, signal)
-    axes = tuple(map(first.name_column, data))
+    columns = _list_uses(first, rules, inputs, reason, signal)
+    notes += _describe_choice(first, roles, rules, inputs, signal)
+    axes = tuple(map(first.name_column, inputs))
     survey = Survey(signal, axes if first.columns else (), tuple(notes), columns=columns)
     if has_samples:
         if not first.columns and signal.label is None and first.are_labels_settled:
             signal = replace(signal, label=first.label_column)
         return replace(survey, signal=replace(signal, width=None, rate=None, columns=axes))
-    rate = _measure_rate(tables, replace(found, data=data), signal, notes)
+    rate = _measure_rate(tables, replace(roles, data=inputs), signal, notes)
     survey = replace(
         survey, notes=tuple(notes), has_subjects=first.has_subjects, group_column=first.group_column
     )
@@ -158,6 +161,7 @@ def _rank_layout(logs: Sequence[_PeekedLog]) -> tuple[int, bool, int]:
 
 
 def _sort_by_class(logs: Sequence[_PeekedLog], found: ColumnRoles) -> list[list[Table]]:
+    """Group the logs' tables by class: the label of a log's middle row, or else of its file."""
     classes = defaultdict[str, list[Table]](list)
     for log in logs:
         labels = log.table.words if found.label is None else log.table.values[:, found.label]

@@ -38,7 +38,8 @@ from tinymlaas.samples.readers.groups import (
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, UnfitLog
 from tinymlaas.samples.readers.training_sets.log_survey import survey_logs
 
-MAX_MAGNITUDE = 1e15  # whose square float32 still holds
+# The limit of a value, chosen so that its square still fits into float32.
+MAX_MAGNITUDE = 1e15
 MAX_TABLE_ROWS = 200_000
 MAX_TABLE_FILES = 3  # for training, validation and testing; more files are probably logs
 _MAX_ORIGINAL_SAMPLES = 1 << 26  # of resampled audio, which is kept only to find copies
@@ -127,6 +128,8 @@ class RecordingReader:
         self._options = options
         self._original_room = _MAX_ORIGINAL_SAMPLES
         self._notes = [note for _, folder in splits for note in folder.notes]
+        # Notes on labels in file names are hidden until a log turns out to have no labels in its
+        # rows.
         self._void_notes = {
             note for _, x in splits if isinstance(x, LogFolder) for note in x.name_notes
         }
@@ -202,23 +205,23 @@ class RecordingReader:
         signal = replace(self._signal, label=options.truth_column, group=options.group_column)
         signal = replace(signal, guesses_labels=folder.labels is None)
         signal = replace(signal, label_is_value=options.regression is not None)
-        found = survey_logs(
+        survey = survey_logs(
             partial(self._open_log, folder),
             len(folder.paths),
             signal,
             has_samples=options.table,
             kept=options.kept_columns,
         )
-        self._signal = found.signal
-        self.rate = found.signal.rate
-        self.axes = found.axes
-        self._notes += found.notes
-        self.is_audio = found.is_sound
-        self.columns = found.columns
-        if found.columns:
+        self._signal = survey.signal
+        self.rate = survey.signal.rate
+        self.axes = survey.axes
+        self._notes += survey.notes
+        self.is_audio = survey.is_sound
+        self.columns = survey.columns
+        if survey.columns:
             self._signal = replace(self._signal, are_roles_shown=options.are_roles_shown)
-        self.group_column = found.group_column
-        self.has_stated_groups |= found.has_subjects
+        self.group_column = survey.group_column
+        self.has_stated_groups |= survey.has_subjects
 
     def _name(self, path: Path) -> str:
         return path_text(path.relative_to(self._root).as_posix())

@@ -24,7 +24,8 @@ from tinymlaas.samples.readers.tables.takes import find_numbered_starts
 from tinymlaas.samples.readers.tables.time_stamps import is_unix_time
 
 _MIN_ROWS = 16  # fewer show a pattern only if many logs agree
-_MAX_ODD_SHARE = 0.4  # of a class's logs
+# A test holds for a class if at most this share of its logs fail it.
+_MAX_ODD_SHARE = 0.4
 
 
 @dataclass(frozen=True)
@@ -56,6 +57,7 @@ class Column:
         """Return the same for a `test` that needs other columns too."""
         for own in self.classes:
             failures = (table for table in own if not test(table))
+            # Skip the tolerated failures; one more decides, and the other logs need no test.
             if any(islice(failures, int(_MAX_ODD_SHARE * len(own)), None)):
                 return False
         return bool(self.classes)

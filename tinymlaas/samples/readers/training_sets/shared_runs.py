@@ -13,12 +13,15 @@ import numpy as np
 
 from tinymlaas.models.arrays import Array
 
-_RUN_BITS = 128  # twice a hash, as axes and neighbours depend on each other
+# The information that a run must carry. It is twice a hash's 64 bits, since axes and neighbouring
+# readings are correlated.
+_RUN_BITS = 128
 _MAX_VALUE_BITS = 8  # so that a few spikes make no run
 _MIN_RUN_READINGS = 8
 _MAX_RUN_READINGS = 256
 _MAX_REPEATS = 3  # of a run within a recording
-_MAX_RUNS = 1 << 21  # of more, only those with certain hashes are kept: the same in every copy
+# Beyond this many runs, a subset is kept. It is chosen by hash, so every copy keeps the same runs.
+_MAX_RUNS = 1 << 21
 _MIN_GRID_STEPS = 4  # equal differences between a signal's values, which show its resolution
 _MIN_COARSE_FACTOR = 3
 _CHUNK_READINGS = 1 << 16
@@ -47,10 +50,10 @@ def hash_rows(readings: Array) -> Array:
 def find_runs(signals: Sequence[Array]) -> list[Runs]:
     """Return the runs of each of the `signals`, which have the shape [readings, axes]."""
     hasher = _RunHasher(signals)
-    found = [hasher.hash_signal(each) for each in signals]
-    ids = np.unique(np.concatenate([each.ids for each in found]), return_inverse=True)[1]
-    parts = np.split(ids, np.cumsum([len(each.ids) for each in found[:-1]], dtype=int))
-    return [Runs(own, x.starts, x.ends) for own, x in zip(parts, found, strict=True)]
+    hashed = [hasher.hash_signal(each) for each in signals]
+    ids = np.unique(np.concatenate([each.ids for each in hashed]), return_inverse=True)[1]
+    parts = np.split(ids, np.cumsum([len(each.ids) for each in hashed[:-1]], dtype=int))
+    return [Runs(own, x.starts, x.ends) for own, x in zip(parts, hashed, strict=True)]
 
 
 class _RunHasher:
@@ -77,6 +80,7 @@ class _RunHasher:
         return Runs(hashes[kept], starts[kept], ends[kept])
 
     def _hash_chunk(self, signal: Array, first: int, resolution: Array) -> Runs:
+        """Return the runs that start in the chunk at reading `first`, with hashes as `ids`."""
         readings = signal[first : first + _CHUNK_READINGS + _MAX_RUN_READINGS].astype(np.float32)
         # A value carries about as many bits as it takes to write its distance from a straight line.
         bends = np.abs(np.diff(readings, 2, axis=0)) / resolution
@@ -90,6 +94,8 @@ class _RunHasher:
         ends = ends[fits]
         sums = np.zeros(len(readings) + 1, np.uint64)
         sums[1:] = (hash_rows(readings) * self._powers[: len(readings)]).cumsum()
+        # Arithmetic is modulo 2**64. The inverse power makes a hash independent of the run's
+        # position.
         hashes = (sums[ends] - sums[starts]) * self._inverses[starts]
         kept = (hashes >> np.uint64(32)) % np.uint64(self._stride) == 0
         return Runs(hashes[kept], starts[kept] + first, ends[kept] + first)

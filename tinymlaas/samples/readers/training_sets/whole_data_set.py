@@ -249,20 +249,20 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
             f"{path}: has no row of numbers: write each reading as a line such as 0.1,0.2,9.8",
             *reader.notes[-1:],
         )
-    found = number_classes_and_groups(recordings)
-    are_takes = _are_takes(found, reader.group_column, reader.rate)
+    data_set = number_classes_and_groups(recordings)
+    are_takes = _are_takes(data_set, reader.group_column, reader.rate)
     if reader.has_stated_groups and not (reader.group_column or options.file_pattern):
         # A script may number its files user_1, user_2 and so on.
-        are_takes = len(found.groups) == len(recordings) and _are_short(recordings, reader.rate)
-    found = replace(
-        found,
+        are_takes = len(data_set.groups) == len(recordings) and _are_short(recordings, reader.rate)
+    data_set = replace(
+        data_set,
         has_stated_groups=reader.has_stated_groups,
         groups_are_takes=are_takes,
         columns=reader.columns,
     )
-    notes = [*notes, *reader.notes, *found.notes]
+    notes = [*notes, *reader.notes, *data_set.notes]
     return replace(
-        found, rate=reader.rate, axes=reader.axes, is_audio=reader.is_audio, notes=(*notes,)
+        data_set, rate=reader.rate, axes=reader.axes, is_audio=reader.is_audio, notes=(*notes,)
     )
 
 
@@ -358,16 +358,16 @@ def read_arrays(
 
 
 def _collect(recordings: Iterable[Recording], path: Path) -> list[Recording]:
-    found = []
-    held = 0
+    collected = []
+    value_count = 0
     for each in recordings:
-        found.append(replace(each, readings=each.readings.astype(np.float32, copy=False)))
-        if (held := held + each.readings.size) > MAX_VALUES:
+        collected.append(replace(each, readings=each.readings.astype(np.float32, copy=False)))
+        if (value_count := value_count + each.readings.size) > MAX_VALUES:
             raise UsageError(
                 f"{path}: has more than {MAX_VALUES:,} values: choose some files with "
                 "--file-pattern, or give a lower --rate"
             )
-    return found
+    return collected
 
 
 def number_classes_and_groups(recordings: Sequence[Recording]) -> DataSet:
@@ -427,6 +427,7 @@ def _choose_groups(recordings: Sequence[Recording]) -> list[str]:
     paths = [each.file.removeprefix(f"{each.split}/") for each in recordings]
     chosen = choose_file_groups(paths, [each.classes for each in recordings])
     return [
+        # A file keeps its split in its group's name, and a folder does not.
         each.group if each.group is not None else each.file if own == path else own
         for each, path, own in zip(recordings, paths, chosen, strict=True)
     ]
