@@ -1,6 +1,7 @@
-"""Suggests the option ``weights=ram`` if it would make a module much faster.
+"""Names the option that helps if a module waits much for its weights in flash.
 
-It is never chosen for the user, since firmware may have a fixed or shared arena.
+That is mostly ``weights=ram``. It is never chosen for the user, since firmware may have a fixed or
+shared arena.
 """
 
 from __future__ import annotations
@@ -9,19 +10,24 @@ from collections.abc import Iterator
 from math import ceil
 
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.results.report import CompileResult
+from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.race_rules import broken_limits
 from tinymlaas.targets.speed import estimate_cycles
 
 _MIN_SPEEDUP = 4 / 3
+_LONG_WAITS = 1 / 3  # of a module's time
+_MIN_SPEEDUP_OF_LONG_WAITS = 1.1
 _RESERVED_BYTES = 528  # that the compiler leaves beside the arena, for the stack and for alignment
 
 
 def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     """Yield one note if weights in RAM would make the job's module faster by a third.
 
+    If it waits for flash a third of its time, a smaller gain is enough, and other ways are named.
     A module that is too slow for the job's limit counts too, so a rejected job may get the note.
     """
     rows = [row for row in plan.table if row.report is not None]
@@ -40,21 +46,47 @@ def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     winner = None if result.chosen is None else rows[result.chosen]
     # Each entry is a row and its cycles. The winner comes first, and then the fastest.
     usable.sort(key=lambda each: (each[0] is not winner, each[1]))
+    if not usable:
+        return
+    best, best_cycles = usable[0]
+    waiting_share = 1 - _estimate_time_left(best, left_in_flash=0, runs_from_flash=False)
+    waits_long = waiting_share > _LONG_WAITS
+    min_speedup = _MIN_SPEEDUP_OF_LONG_WAITS if waits_long else _MIN_SPEEDUP
     # If the winner's compiler lacks the option, the next best module of the same model is used.
-    same_model = (row for row, _ in usable if row.quantisation is usable[0][0].quantisation)
+    same_model = (row for row, _ in usable if row.quantisation is best.quantisation)
     row = next((row for row in same_model if row.movable_weights), None)
     if row is not None and (found := _estimate_in_ram(row, limits.ram_bytes)):
         cycles, ram_bytes = found
-        speedup = usable[0][1] / cycles
-        if speedup >= _MIN_SPEEDUP:
+        if (speedup := best_cycles / cycles) >= min_speedup:
             yield Code.SLOW_FLASH(speedup=speedup, cycles=cycles, ram_bytes=ram_bytes)
+            return
+    waits_for_weights = _estimate_time_left(best, left_in_flash=0) * min_speedup <= 1
+    if waits_long and waits_for_weights and (advice := _find_other_way(plan, best, row)):
+        yield Code.WAITS_FOR_FLASH(share=waiting_share, advice=advice)
+
+
+def _find_other_way(plan: Plan, best: CandidateRow, movable: CandidateRow | None) -> str:
+    """Return what shortens the waits for weights where ``weights=ram`` alone does not, or ""."""
+    order = plan.order
+    if order.build_options().get("updatable") or order.options.get(WEIGHTS_BLOCK) == "on":
+        return "if it need not take new weights, replace --updatable by --option weights=ram"
+    if movable and movable.report and (found := _estimate_in_ram(movable, None)):
+        cycles, ram_bytes = found
+        if best.report and (best.report.cycles or 0) >= _MIN_SPEEDUP_OF_LONG_WAITS * cycles:
+            needed = (movable.report.ram_bytes or 0) + ram_bytes + _RESERVED_BYTES
+            return (
+                f"to copy its weights to RAM, add --option weights=ram and set --max-ram {needed}"
+            )
+    if best.summary and best.summary.dtype is DType.FLOAT32 and not order.quantises:
+        return "to make its weights a quarter as large, add --int8 and give --calibration samples"
+    return ""
 
 
 def _estimate_in_ram(row: CandidateRow, max_ram: int | None) -> tuple[int, int] | None:
     """Return a candidate's cycles with its weights in RAM, and the bytes that would move there.
 
     Its reads of flash are taken to be spread evenly over all constants. The arrays are chosen as
-    the compiler chooses them: the largest first, as far as they fit the board's RAM and `max_ram`
+    the compiler chooses them: in their order, as far as they fit the board's RAM and `max_ram`
     bytes. The result is None if none fits, or if the candidate has no trace of its flash reads.
     """
     report = row.report
@@ -73,9 +105,23 @@ def _estimate_in_ram(row: CandidateRow, max_ram: int | None) -> tuple[int, int] 
     if not moved:
         return None
     share_in_flash = 1 - moved / max(weights.total_bytes, moved)
-    lines = tuple(
-        tuple(round(share_in_flash * count) for count in each) for each in work.flash.lines
-    )
-    faster = work.model_copy(update={"flash": work.flash.model_copy(update={"lines": lines})})
-    cycles = report.cycles * estimate_cycles(faster, board) / estimate_cycles(work, board)
-    return ceil(cycles), moved
+    return ceil(report.cycles * _estimate_time_left(row, left_in_flash=share_in_flash)), moved
+
+
+def _estimate_time_left(
+    row: CandidateRow, *, left_in_flash: float, runs_from_flash: bool = True
+) -> float:
+    """Return the share of a candidate's time that remains with this share of its reads of weights.
+
+    It is 1 if the candidate has no trace of its flash reads.
+    """
+    work = row.work
+    if not (work and work.cycles and work.flash and row.board):
+        return 1
+    lines = tuple(tuple(round(left_in_flash * n) for n in each) for each in work.flash.lines)
+    flash = work.flash.model_copy(update={"lines": lines})
+    if not runs_from_flash:
+        no_reads = (0,) * len(flash.jumps)
+        flash = flash.model_copy(update={"jumps": no_reads, "code_bytes": no_reads})
+    faster = work.model_copy(update={"flash": flash})
+    return estimate_cycles(faster, row.board) / estimate_cycles(work, row.board)

@@ -98,6 +98,7 @@ class Code(Enum):
         "reading weights from flash slows the module down: with --option weights=ram it would be "
         "about {speedup:.1f} times as fast ({cycles:,} cycles), and need {ram_bytes:,} B more RAM"
     )
+    WAITS_FOR_FLASH = "the module waits for flash during {share:.0%} of its time: {advice}"
     TIME_MARGIN_NARROW = (
         "the limit of {limit_ms:g} ms is met by {margin:.1%}, but a real chip may take "
         "{possible_ms:.4g} ms (the time's error is {error}), so measure it on {board}"
