@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
-from tinymlaas.compiler.board_memory import available_bytes
+from tinymlaas.compiler.board_memory import available_bytes, has_room
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.emit.source import Module
 from tinymlaas.compiler.kernels.chain.rows import fuse_into_row_chains
+from tinymlaas.compiler.kernels.choice.bands import with_banded_layers
 from tinymlaas.compiler.kernels.choice.table import generic_kernel
+from tinymlaas.compiler.kernels.choice.worth import is_worth_leaving_loop
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import choose_kernel_target
@@ -19,13 +23,14 @@ from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.finite_checks import find_checked_inputs
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.layers.step_check import check_steps
-from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.loop_body import loop_kernel
 from tinymlaas.compiler.memory import taps
 from tinymlaas.compiler.memory.arena import Layout, live_bytes, plan_arena
 from tinymlaas.compiler.memory.fetched_constants import with_ram_copy
 from tinymlaas.compiler.memory.kernel_choice import KernelChooser, with_overriding_kernels
 from tinymlaas.compiler.memory.layout_check import check_layout
+from tinymlaas.compiler.passes.loop_products import move_products_out_of_loops
 from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.compiler.updatable.architecture import renumber
@@ -44,6 +49,7 @@ _HOSTED_STACK = 4096
 _STRIPS_STACK = 128  # what strips and fast kernels may add
 _WORTH_A_COPY = 64  # bytes of RAM; the copy takes about as many of flash
 _FLAG_BYTES = 4  # a whole word, since arenas are copied and filled by words
+_MAX_PRODUCT_BYTES = 64 << 10  # for the products that leave a loop
 _ADDRESSES = 1 << 16  # of an MSP430
 
 
@@ -62,7 +68,9 @@ def generic_kernels(
             body = renumber(layer.body)
         else:
             body = optimise(layer.body, inner).with_outputs_copied()
-        return loop_kernel(layer, function, _assemble(body, function, target, inner).module)
+        module = _assemble_with_bands(body, function, target, inner).module
+        stay_in_flash = switches.updatable or switches.packed or context.core.small
+        return loop_kernel(layer, function, module, passes_constants=not stay_in_flash)
 
     return [kernel(step.layer, f"{entry}_l{i}") for i, step in enumerate(program.steps)]
 
@@ -86,12 +94,65 @@ def assemble(
     """
     if conflicts := list(find_conflicts(target, switches)):
         raise UnsupportedModel(*conflicts)
+    if not switches.updatable and codes is None:
+        return _assemble_with_shorter_loops(program, entry, target, switches, tapped=tapped)
     if not switches.updatable:
         return _assemble(program, entry, target, switches, codes, tapped=tapped)
     program = renumber(program)
     built = _assemble(program, entry, target, switches, codes, tapped=tapped)
     block = lay_out_block(program, entry, built.module.constants(), switches.lowering_options())
     return replace(built, module=replace(built.module, block=block))
+
+
+def _assemble_with_shorter_loops(
+    program: Program, entry: str, target: CapabilityClass, switches: Switches, *, tapped: bool
+) -> BuiltModule:
+    """Build a module with the products of a loop's input before that loop, if there is RAM.
+
+    As with long tiles, they may take a quarter of the RAM that would be free without them.
+    """
+    is_worth = partial(is_worth_leaving_loop, context=KernelContext(target, switches))
+    moved = move_products_out_of_loops(program, is_worth)
+    extra = max((_count_new_input_bytes(program, moved, step) for step in moved.steps), default=0)
+    if 0 < extra <= min(_MAX_PRODUCT_BYTES, switches.fast_ram // 4 or sys.maxsize):
+        built = _assemble_with_bands(moved, entry, target, switches, tapped=tapped)
+        if _has_ram_for(built.layout.size + 3 * extra, target, switches):
+            return built
+    return _assemble_with_bands(program, entry, target, switches, tapped=tapped)
+
+
+def _count_new_input_bytes(before: Program, after: Program, step: Step) -> int:
+    return sum(after.values[n].nbytes for n in step.inputs if n not in before.values)
+
+
+def _assemble_with_bands(
+    program: Program,
+    entry: str,
+    target: CapabilityClass,
+    switches: Switches,
+    *,
+    tapped: bool = False,
+) -> BuiltModule:
+    """Build a module without the zeros of banded matrices, unless that needs RAM which is short.
+
+    A banded layer runs neither in place nor in strips.
+    """
+    banded = with_banded_layers(program, KernelContext(target, switches))
+    built = _assemble(banded, entry, target, switches, tapped=tapped)
+    if banded is program:
+        return built
+    if not switches.least_ram and _has_ram_for(built.layout.size, target, switches):
+        return built
+    with suppress(TooBigToAddress):
+        full = _assemble(program, entry, target, switches, tapped=tapped)
+        if full.layout.size < built.layout.size:
+            return full
+    return built
+
+
+def _has_ram_for(arena_bytes: int, target: CapabilityClass, switches: Switches) -> bool:
+    wanted = arena_bytes + (_STACK if record_of(target.core).small else _stack_bytes(target))
+    return wanted <= (switches.ram or wanted) and has_room(target.memory, ram=wanted)
 
 
 def _assemble(

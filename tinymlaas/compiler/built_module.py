@@ -273,7 +273,7 @@ class BuiltModule:
         # If the board has a separate fast RAM, the arena is in slow RAM.
         if switches.resident or switches.updatable or switches.fast_ram or not self.chosen_for:
             return None
-        return describe_movable(self.module.codes, self.weight_bytes)
+        return describe_movable(self.program, self.module.codes, self.weight_bytes)
 
     def _kernel_notes(self) -> tuple[str, ...]:
         codes = [code for _, _, code in self.module.live_steps()]

@@ -2,16 +2,27 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from tinymlaas.compiler.emit.source import Module, emit_calls
-from tinymlaas.compiler.kernels.common.code import Body, KernelCode, parameter_names
+from tinymlaas.compiler.kernels.common.code import Body, Constant, KernelCode, parameter_names
 from tinymlaas.compiler.layers.loop import LoopLayer
+from tinymlaas.compiler.layers.steps import Value
+from tinymlaas.compiler.memory.resident_constants import list_movable, take_as_input
+from tinymlaas.contract.tensors import DType
 
 
-def loop_kernel(layer: LoopLayer, function: str, module: Module) -> KernelCode:
+def loop_kernel(
+    layer: LoopLayer, function: str, module: Module, *, passes_constants: bool
+) -> KernelCode:
     """Return the C kernel of a loop layer, which runs the compiled body `module` in each iteration.
 
-    The C names in `module` begin with `function`.
+    The C names in `module` begin with `function`. If the loop `passes_constants` to the layers of
+    its body, only its own function names them, and so they can be moved into RAM.
     """
+    passed: dict[str, Constant] = {}
+    if passes_constants:
+        module, passed = _pass_constants(module)
     program = module.program
     codes = [code for _, _, code in module.live_steps()]
     sources, targets = parameter_names(len(program.inputs), len(program.outputs))
@@ -46,9 +57,30 @@ def loop_kernel(layer: LoopLayer, function: str, module: Module) -> KernelCode:
     return KernelCode(
         function,
         Body("".join(f"  {line}\n" for line in lines), len(sources), len(targets), helpers),
-        tuple(module.constants()),
+        tuple(passed.get(each.name, each) for each in module.constants()),
         scratch_bytes=module.layout.size,
         includes=tuple(dict.fromkeys(name for code in codes for name in code.includes)),
         snippets=tuple(snippet for code in codes for snippet in code.snippets),
         library=tuple(name for code in codes for name in code.library),
     )
+
+
+def _pass_constants(module: Module) -> tuple[Module, dict[str, Constant]]:
+    """Make the constants of a body's kernels inputs of their steps.
+
+    Also return them by their new names, since a tensor does not keep their alignment.
+    """
+    values = dict(module.program.values)
+    steps = list(module.program.steps)
+    codes = list(module.codes)
+    passed = {}
+    for index, _, code in module.live_steps():
+        for constant in list_movable(code):
+            number = max(values) + 1
+            name = module.tensor_name(number, "data")
+            passed[name] = replace(constant, name=name)
+            values[number] = Value(name, (constant.data.nbytes,), DType.INT8, constant.data)
+            steps[index] = replace(steps[index], inputs=(*steps[index].inputs, number))
+            codes[index] = take_as_input(codes[index], constant)
+    program = replace(module.program, values=values, steps=tuple(steps))
+    return replace(module, program=program, codes=codes), passed

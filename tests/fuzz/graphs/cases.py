@@ -47,6 +47,7 @@ PASSED, PASSED_INSIDE, LEFT_OUT = "passed", "passed, with inner tensors", "left 
 FIRST_CONVERTED = 10**12
 """Cases from this number on are Keras models, and need TensorFlow."""
 SUPPLIED = "with kernels of TVM"
+WITH_BANDS = "with a banded kernel"
 KERNELS = ("portable", "tvm")
 # The C for each of these has a plain form, which this machine can run.
 TARGETS = {**CORES, **{c.value: CapabilityClass(core=c) for c in (Core.AVR, Core.HOST)}}
@@ -58,6 +59,7 @@ _CYCLE = 20
 _EXTREME_SUMS = (19,)
 _UNLIKE_UNITS = (9,)
 _BROADCASTS = (3,)
+_BANDED = (11,)
 _UNGUARDED = (1, 5, 7, 13, 17)
 _MANUAL = Path(__file__).parents[3] / "docs" / "reference" / "compilers.md"
 _REFUSING_SECTION = "### What only TFLM runs"
@@ -96,7 +98,7 @@ def list_seeds(first: int, count: int) -> Iterator[int]:
     """Yield `count` seeds of grown graphs, and after some of them also their negative."""
     for seed in range(first, first + count):
         yield seed
-        if seed % _CYCLE in (*_EXTREME_SUMS, *_UNLIKE_UNITS, *_UNGUARDED, *_BROADCASTS):
+        if seed % _CYCLE in (*_EXTREME_SUMS, *_UNLIKE_UNITS, *_UNGUARDED, *_BROADCASTS, *_BANDED):
             yield -seed
 
 
@@ -124,6 +126,8 @@ def drawn(seed: int) -> Case:
         graph = moves.grown(rng, quantised=pick(False, False, True), mixed=mixed, unguarded=True)
     elif broadcasts:
         graph = tflite_moves.grown_with_broadcasts(rng)
+    elif seed < 0 and -seed % _CYCLE in _BANDED:
+        graph = moves.grown(rng, quantised=bool(quantised), mixed=False, banded=True)
     elif seed >= 0:
         graph = moves.grown(rng, quantised=bool(quantised), mixed=mixed)
     else:
@@ -243,8 +247,9 @@ def options_for(case: Case, allowed) -> dict[str, str]:
 
 
 def _kernels(folder: Path) -> tuple[str, ...]:
-    supplied = re.search(r"void k\d+_\w*\(", (folder / "model.c").read_text())
-    return (SUPPLIED,) if supplied else ()
+    source = (folder / "model.c").read_text()
+    patterns = {SUPPLIED: r"void k\d+_\w*\(", WITH_BANDS: "each band's first tap"}
+    return tuple(way for way, pattern in patterns.items() if re.search(pattern, source))
 
 
 def _is_in_the_manual(reason: str, graph: Graph) -> bool:

@@ -139,6 +139,12 @@ class Grower:
             data[self.rng.random(shape[0]) < 0.4] = 0
         return np.asarray(data, "f4")
 
+    def banded_weights(self, channels: int, depth: int) -> np.ndarray:
+        """Return weights of which each channel has a short run, as a filter bank has."""
+        middles = np.linspace(0, depth - 1, channels)[:: self.pick(1, -1), None]
+        reaches = self.rng.uniform(0, self.pick(1.5, 4), (channels, 1))
+        return self.weights(channels, depth) * (abs(np.arange(depth) - middles) <= reaches)
+
     def image(self) -> list[int]:
         """Return batch, height, width and channels; at times large enough for the fast kernels."""
         if self.quantised and self.chance(0.12):

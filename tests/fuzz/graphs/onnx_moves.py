@@ -73,6 +73,18 @@ def dense(n: G, x: str) -> str:
     return n.real("Gemm", x, *operands, transA=left, transB=right, **factors)
 
 
+def filter_bank(n: G, x: str) -> str:
+    """Widen `x`, and multiply it by a banded matrix from either side."""
+    depth = n.between(60, 130)
+    x = ranked(n, x, 2)
+    x = n.real("MatMul", x, *n.weighted(x, n.weights(n.shape(x)[1], depth), 1, 0))
+    bands = n.banded_weights(n.between(20, 70), depth)
+    if n.chance(0.6):
+        return n.real("Gemm", x, *n.weighted(x, bands, 0, len(bands)), transB=1)
+    x = n.moved("Transpose", x, perm=[1, 0])
+    return n.real("MatMul", *n.weighted(x, bands, 0, 0), x)
+
+
 def pool(n: G, x: str) -> str:
     x, op = ranked(n, x, 4, 4, 3), n.pick("MaxPool", "AveragePool")
     if n.chance(0.2):
@@ -451,14 +463,21 @@ OTHERS = (
 
 
 def grown(
-    rng: np.random.Generator, *, quantised: bool, mixed: bool, unguarded: bool = False
+    rng: np.random.Generator,
+    *,
+    quantised: bool,
+    mixed: bool,
+    unguarded: bool = False,
+    banded: bool = False,
 ) -> Graph:
     """Return a random graph; a `mixed` one also has operators for which we have no kernel.
 
-    An `unguarded` one has flat samples, and may divide by zero.
+    An `unguarded` one has flat samples, and may divide by zero. A `banded` one has filter banks.
     """
     n = G(rng, quantised=quantised)
     moves = OWN + OTHERS * mixed
+    if banded:
+        moves += (filter_bank,) * len(moves)
     if unguarded:
         n.allow_singularities()
         moves += (singular,) * (len(moves) // 2)

@@ -26,7 +26,11 @@ def test_random_graphs_compile_to_correct_outputs():
     assert not {number: each for number, each in found.items() if each.kind in FAULTS}
     right = [each for each in found.values() if each.kind == RIGHT]
     assert len(right) > 0.9 * len(found)
-    assert {way for each in right for way in each.ways} >= {*cases.KERNELS, cases.SUPPLIED}
+    assert {way for each in right for way in each.ways} >= {
+        *cases.KERNELS,
+        cases.SUPPLIED,
+        cases.WITH_BANDS,
+    }
 
 
 def test_graph_generation_is_deterministic_per_seed():

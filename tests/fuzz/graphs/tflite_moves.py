@@ -62,6 +62,16 @@ def dense(n: G, x: str) -> str:
     return n("FULLY_CONNECTED", x, *operands, table="FullyConnected", keepNumDims=keep, **fused(n))
 
 
+def filter_bank(n: G, x: str) -> str:
+    """Widen `x`, and multiply it by a banded matrix."""
+    depth = n.between(60, 130)
+    count = n.between(20, 70)
+    x = ranked(n, x, 2)
+    x = n("FULLY_CONNECTED", x, n.weights(depth, n.shape(x)[1]), "", table="FullyConnected")
+    operands = n.banded_weights(count, depth), n.weights(count) if n.chance(0.5) else ""
+    return n("FULLY_CONNECTED", x, *operands, table="FullyConnected", **fused(n))
+
+
 def pool(n: G, x: str, ops=("MAX_POOL_2D", "AVERAGE_POOL_2D")) -> str:
     (height, width), how = window(n, x := ranked(n, x, 4))
     return n(n.pick(*ops), x, table="Pool2D", filterHeight=height, filterWidth=width, **how)
@@ -302,14 +312,21 @@ OTHERS = (
 
 
 def grown(
-    rng: np.random.Generator, *, quantised: bool, mixed: bool, unguarded: bool = False
+    rng: np.random.Generator,
+    *,
+    quantised: bool,
+    mixed: bool,
+    unguarded: bool = False,
+    banded: bool = False,
 ) -> Graph:
     """Return a random graph; a `mixed` one also has operators for which we have no kernel.
 
-    An `unguarded` one has flat samples, and may divide by zero.
+    An `unguarded` one has flat samples, and may divide by zero. A `banded` one has filter banks.
     """
     n = G(rng, quantised=quantised)
     moves = OWN + OTHERS * mixed
+    if banded:
+        moves += (filter_bank,) * len(moves)
     if unguarded:
         n.allow_singularities()
         moves += (singular,) * (len(moves) // 2)

@@ -7,6 +7,7 @@ import re
 import pytest
 
 from tests.unit.compiler.onnx_networks import Net
+from tests.unit.compiler.test_loop_weights import Recurrence
 
 pytestmark = pytest.mark.slow
 _NOTE = re.compile(r"weights=ram .*?\(([\d,]+) cycles\), and need ([\d,]+) B more RAM")
@@ -44,3 +45,27 @@ def test_there_is_no_note_if_the_option_cannot_help(cli, arguments):
     built = compile_policy(cli, *arguments)
     assert built.status == 0, built.err
     assert not _NOTE.search(built.out)
+
+
+def test_long_waits_under_a_ram_limit_name_a_limit_that_helps(cli):
+    tight = compile_policy(cli, "rpi-pico2", "--max-ram=8k")
+    assert "waits-for-flash" in tight.out
+    limit = re.search(r"add --option weights=ram and set --max-ram (\d+)", tight.out)[1]
+    moved = compile_policy(cli, "rpi-pico2", f"--max-ram={limit}", "--option=weights=ram")
+    before, after = (each.json["candidates"][each.json["chosen"]] for each in (tight, moved))
+    assert after["cycles"] < before["cycles"] / 4
+    assert "waits-for-flash" not in moved.out
+
+
+def test_long_waits_of_an_updatable_module_name_the_other_choice(cli):
+    assert "replace --updatable by" in compile_policy(cli, "rpi-pico2", "--updatable").out
+
+
+def test_the_note_counts_the_weights_of_a_loop(cli):
+    (cli.home / "loop.tflite").write_bytes(Recurrence("int8", units=160).file)
+    options = ("--board=rpi-pico2", "--compiler=native", "--option=objective=latency", "--json")
+    usual = cli("compile", "loop.tflite", *options)
+    moved = cli("compile", "loop.tflite", *options, "--option=weights=ram")
+    predicted = int(_NOTE.search(usual.out)[1].replace(",", ""))
+    cycles = moved.json["candidates"][moved.json["chosen"]]["cycles"]
+    assert predicted == pytest.approx(cycles, rel=0.1)

@@ -20,7 +20,7 @@ from tinymlaas.compiler.layers.extents import EXTENT_RULES, UNCHECKED, access_ex
 from tinymlaas.compiler.layers.trained import TRAINED_FIELDS
 from tinymlaas.compiler.stream.rules import STREAM_RULES
 
-_BASE_CLASSES = ("Convolution", "ConvolutionS16", "ConvolutionF32", "FloatLayer")
+_BASE_CLASSES = ("BandedProduct", "Convolution", "ConvolutionS16", "ConvolutionF32", "FloatLayer")
 # Each exemption maps a reason to the classes that have it, without the suffix "Layer".
 Exemptions = dict[str, str]
 
@@ -46,7 +46,9 @@ WITHOUT_MACS: Exemptions = {
     "its MACs are not counted yet, so a profile shows none": "Svdf",
 }
 WITHOUT_STREAM_RULE: Exemptions = {
-    "it is made when streams are planned, or later": "History FrontEnd Camera RowFused Strips",
+    "it is made when streams are planned, or later": (
+        "History FrontEnd Camera RowFused Strips Banded BandedF32"
+    ),
     "it is another compiler's code": "Delegated ExternalCall",
     "each of its steps depends on all earlier ones": "Lstm RecurrentF32 Svdf Loop",
     "a result may depend on any element of the window": (
@@ -60,6 +62,7 @@ WITHOUT_STREAM_RULE: Exemptions = {
 }
 WITHOUT_TRAINED_FIELDS: Exemptions = {
     "`trained_fields` decides by the layer's values": "Move Unquantised",
+    "an updatable module never has it": "Banded BandedF32",
     "its steps have their own": "Loop RowFused Strips",
     "it is another compiler's code": "Delegated ExternalCall",
     "training changes none of its fields": (

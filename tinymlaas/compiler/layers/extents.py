@@ -9,6 +9,7 @@ from typing import Any
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers import classical, features, normalisation, selection
 from tinymlaas.compiler.layers import float32 as f32
+from tinymlaas.compiler.layers.banded import BandedF32Layer, BandedLayer, BandedProduct
 from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.indexing import (
     GatherLayer,
@@ -98,6 +99,13 @@ def _dense(layer: layers.DenseLayer) -> Extents:
     return [layer.batch * layer.weights.shape[1]], [layer.batch * len(layer.weights)]
 
 
+def _banded(layer: BandedProduct) -> Extents:
+    vectors = layer.vectors
+    reach = extent((*vectors.counts, vectors.depth), (*vectors.source_strides, vectors.tap_stride))
+    results = prod(vectors.counts) * layer.channels
+    return [reach, results], [results]
+
+
 def _broadcast(layer: layers.ElementwiseLayer | f32.BinaryF32Layer | UnquantisedLayer) -> Extents:
     return [extent(layer.shape, each) for each in layer.strides], [prod(layer.shape)]
 
@@ -130,6 +138,7 @@ def _lstm(layer: layers.LstmLayer) -> Extents:
 
 def _recurrent(layer: f32.RecurrentF32Layer) -> Extents:
     depth, state = (layer.batch * weights.shape[1] for weights in layer.weights)
+    depth = layer.batch * len(layer.weights[0]) if layer.takes_products else depth
     first = layer.steps * state if layer.sequence else 1
     return [layer.steps * depth, state, state], [first, state, state]
 
@@ -147,6 +156,8 @@ def _by_size(layer: Any) -> Extents:
 
 
 EXTENT_RULES: dict[type, Callable[[Any], Extents]] = {
+    BandedF32Layer: _banded,
+    BandedLayer: _banded,
     BiasedMatMulLayer: _biased_matmul,
     f32.ActivationF32Layer: _by_size,
     f32.BinaryF32Layer: _broadcast,

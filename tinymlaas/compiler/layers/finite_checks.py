@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 import numpy as np
 
 from tinymlaas.compiler.layers import MoveLayer, ReshapeLayer, ScatterLayer
+from tinymlaas.compiler.layers.banded import BandedF32Layer
 from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.compiler.layers.float32 import (
     ActivationF32Layer,
@@ -22,6 +23,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.models.float_limits import FLOAT_MAX, has_huge_values
 
 _COPIES = (ReshapeLayer, MoveLayer, HistoryLayer, GatherLayer, ScatterLayer, ScatterNdLayer)
+_Bounded = BinaryF32Layer | ConvolutionF32 | BandedF32Layer
 
 
 def find_checked_inputs(program: Program) -> list[int]:
@@ -80,9 +82,7 @@ def find_saturating_states(program: Program) -> set[int]:
 
 
 def _saturates(step: Step) -> bool:
-    layers = (
-        x for x in with_body_layers(step.layer) if isinstance(x, BinaryF32Layer | ConvolutionF32)
-    )
+    layers = (x for x in with_body_layers(step.layer) if isinstance(x, _Bounded))
     return any(layer.bounds[1] == FLOAT_MAX for layer in layers)
 
 

@@ -205,3 +205,11 @@ class RecurrentF32Layer(FloatLayer):
     gate_clip: float = 0.0  # the limit of each gate's pre-activation, if it is positive
     peepholes: Floats | None = None  # an LSTM's cell-to-gate weights: input, output, forget
     int16_inputs: tuple[bool, bool] = (False, False)  # for both `weights`; see `ConvolutionF32`
+
+    @property
+    def takes_products(self) -> bool:
+        """Whether its input has been multiplied by the weights already, and has their biases.
+
+        The layer then has weights of the input with no columns, and biases of zero.
+        """
+        return not self.weights[0].shape[1]

@@ -12,6 +12,9 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, parameter_names
 from tinymlaas.compiler.kernels.common.pack import round_up
+from tinymlaas.compiler.layers import Layer, LstmLayer
+from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
+from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.layers.steps import Program, Value
 from tinymlaas.contract.module.compiler import MAX_MOVABLE_ARRAYS, MovableWeights
 from tinymlaas.contract.tensors import DType
@@ -20,21 +23,49 @@ _MIN_CONSTANT_BYTES = 64  # bytes; the copy takes code, and the pointer a regist
 _ALIGNMENT = 16
 
 
-def _list_movable(codes: Sequence[KernelCode]) -> list[tuple[int, Constant]]:
-    """Return each constant that can move, with the index of its step, the largest first."""
-    movable = [
-        (index, c)
-        for index, code in enumerate(codes)
+def list_movable(code: KernelCode) -> list[Constant]:
+    """Return the constants of a kernel that can become its inputs."""
+    return [
+        c
         for c in code.constants
         if not c.far and c.data.nbytes >= _MIN_CONSTANT_BYTES
         if c.name in code.body.statements and c.name not in code.body.helpers
     ]
-    return sorted(movable, key=lambda each: -each[1].data.nbytes)
 
 
-def describe_movable(codes: Sequence[KernelCode], weight_bytes: int) -> MovableWeights | None:
+def take_as_input(code: KernelCode, constant: Constant) -> KernelCode:
+    """Return a kernel that reads `constant` through a further, last input."""
+    inputs = code.body.inputs + 1
+    pointer = parameter_names(inputs, 0)[0][-1]
+    line = f"  const {constant.ctype} *const {constant.name} = (const void *){pointer};\n"
+    return replace(
+        code,
+        body=replace(code.body, statements=line + code.body.statements, inputs=inputs),
+        constants=tuple(each for each in code.constants if each is not constant),
+    )
+
+
+def _rank_movable(program: Program, codes: Sequence[KernelCode]) -> list[tuple[int, Constant]]:
+    """Return each constant that can move, with the index of its step.
+
+    Those of loops come first, since each turn reads them again, and then the largest.
+    """
+    movable = [(index, c) for index, code in enumerate(codes) for c in list_movable(code)]
+    turns = [_count_turns(step.layer) for step in program.steps]
+    return sorted(movable, key=lambda each: (-turns[each[0]], -each[1].data.nbytes))
+
+
+def _count_turns(layer: Layer) -> int:
+    if isinstance(layer, RecurrentF32Layer | LstmLayer):
+        return layer.steps * layer.batch
+    return layer.turns if isinstance(layer, LoopLayer) else 1
+
+
+def describe_movable(
+    program: Program, codes: Sequence[KernelCode], weight_bytes: int
+) -> MovableWeights | None:
     """Return what `copy_constants_to_arena` could move of a module's `weight_bytes`."""
-    sizes = [round_up(each.data.nbytes, _ALIGNMENT) for _, each in _list_movable(codes)]
+    sizes = [round_up(each.data.nbytes, _ALIGNMENT) for _, each in _rank_movable(program, codes)]
     if not sizes:
         return None
     # Layers that share an array in flash would each get a copy.
@@ -45,25 +76,17 @@ def describe_movable(codes: Sequence[KernelCode], weight_bytes: int) -> MovableW
 def copy_constants_to_arena(
     program: Program, codes: Sequence[KernelCode], room: int
 ) -> tuple[Program, Sequence[KernelCode]]:
-    """Return the program with as many constants in the arena as fit `room`, the largest first."""
+    """Return the program with as many constants in the arena as fit `room` bytes."""
     values = dict(program.values)
     steps = list(program.steps)
     changed = list(codes)
     room -= _ALIGNMENT
-    for number, (index, c) in enumerate(_list_movable(codes), max(values, default=0) + 1):
+    for number, (index, c) in enumerate(_rank_movable(program, codes), max(values, default=0) + 1):
         if (size := round_up(c.data.nbytes, _ALIGNMENT)) > room:
             continue
         room -= size
         content = np.frombuffer(c.data.tobytes(), np.int8)
-        code = changed[index]
         values[number] = Value(c.name, content.shape, DType.INT8, initial=content, resident=True)
         steps[index] = replace(steps[index], inputs=(*steps[index].inputs, number))
-        inputs = code.body.inputs + 1
-        pointer = parameter_names(inputs, 0)[0][-1]
-        line = f"  const {c.ctype} *const {c.name} = (const void *){pointer};\n"
-        changed[index] = replace(
-            code,
-            body=replace(code.body, statements=line + code.body.statements, inputs=inputs),
-            constants=tuple(each for each in code.constants if each is not c),
-        )
+        changed[index] = take_as_input(changed[index], c)
     return replace(program, values=values, steps=tuple(steps)), changed

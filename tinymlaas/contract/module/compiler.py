@@ -410,7 +410,7 @@ _Bytes = Annotated[int, Field(ge=0, le=1 << 60)]
 
 
 class MovableWeights(Model):
-    """The arrays that the option ``weights=ram`` could copy into the arena, the largest first.
+    """The arrays that the option ``weights=ram`` could copy into the arena, in its order.
 
     `total_bytes` also counts the constants that would stay in flash.
     """

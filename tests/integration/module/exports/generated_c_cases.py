@@ -17,6 +17,7 @@ from tests.integration.compiler import test_front_ends, test_image_front_ends
 from tests.integration.module.exports.kernel_models import FAMILIES, RECIPES
 from tests.support.random_trees import Ensembles
 from tests.unit.compiler import onnx_networks, rounded_networks, small_graphs
+from tests.unit.compiler.banded_models import BandedModel
 from tests.unit.compiler.kernels.test_trees import fit_forest
 from tests.unit.compiler.memory import tall_networks
 from tests.unit.compiler.onnx_networks import Net
@@ -221,6 +222,9 @@ def _rare_layers() -> Iterator[Case]:
     yield Case("gru with int8 weights", gru, [(M4, ""), (M0, "")])
     lstm = rounded_networks.recurrent("LSTM", 5, 7, peepholes=True)
     yield Case("lstm with peepholes", lstm, [(M4, ""), (M7, ""), (M55, "")])
+    for dtype in ("int8", "float32"):
+        file = BandedModel(0, dtype, width=13).model.to_bytes()
+        yield Case(f"banded {dtype}", file, [(M4, ""), (M55, _LEAST_FLASH), (AVR, _LEAST_FLASH)])
     packed = product([M4, M55, AVR], ["packing=huffman", f"packing=huffman {_LEAST_RAM}"])
     yield Case("few weight values", _few_weight_values(), list(packed))
 

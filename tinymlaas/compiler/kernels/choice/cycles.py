@@ -11,10 +11,13 @@ from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.layers import float32 as f32
+from tinymlaas.compiler.layers.banded import BandedProduct
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.contract.device import Fpu
 
 _CALL = 60
+_BAND = 30  # cycles for each result of a banded product
+_BAND_MAC = 5
 _FLASH = 0.5  # cycles for each byte of weights that a call reads first
 
 
@@ -62,6 +65,9 @@ def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> flo
     if isinstance(layer, layers.DenseLayer):
         each = 1.5 * prices.product * layer.weights.size + prices.result * len(layer.weights)
         return _CALL + _FLASH * layer.weights.size + layer.batch * each
+    if isinstance(layer, BandedProduct):
+        results = layer.channels * prod(layer.vectors.counts)
+        return _CALL + max(prices.product, _BAND_MAC) * layer.macs + _BAND * results
     if not isinstance(layer, _IMAGES):
         return 0 if isinstance(layer, layers.ReshapeLayer) else _CALL + prices.result * elements
     *sides, channels = layer.output_shape

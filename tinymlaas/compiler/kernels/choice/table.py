@@ -17,6 +17,7 @@ from tinymlaas.compiler.kernels.activation import fast as activation_fast
 from tinymlaas.compiler.kernels.activation import float32 as activation_float32
 from tinymlaas.compiler.kernels.activation import pie as activation_pie
 from tinymlaas.compiler.kernels.activation import table as activation_table
+from tinymlaas.compiler.kernels.banded import products as banded_products
 from tinymlaas.compiler.kernels.choice import adapters
 from tinymlaas.compiler.kernels.choice.adapters import (
     as_convolution,
@@ -111,6 +112,7 @@ from tinymlaas.compiler.kernels.softmax import helium as softmax_helium
 from tinymlaas.compiler.kernels.unsigned import wide_weights as unsigned_wide_weights
 from tinymlaas.compiler.layers import Layer, features, indexing, normalisation, selection
 from tinymlaas.compiler.layers import float32 as f32
+from tinymlaas.compiler.layers.banded import BandedF32Layer, BandedLayer
 from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer, TreesLayer
 from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.matmul import BiasedMatMulLayer, MatMulF32Layer, MatMulLayer
@@ -346,6 +348,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(SPECIALISED, adapters.specialised_dense),
         Kernel(GENERIC, cmsis_api(dense_generic.dense_s8)),
     ],
+    BandedLayer: [Kernel(GENERIC, banded_products.banded_s8)],
     layers.TransposeConvLayer: [
         Kernel(SIMD, _simd_transposed),
         Kernel(FAST, _fast_transposed),
@@ -462,6 +465,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(SIMD, convolution_vector.weighted_kernel),
         Kernel(GENERIC, convolution_float32.conv_f32),
     ],
+    BandedF32Layer: [Kernel(GENERIC, banded_products.banded_f32)],
     f32.GroupedConvF32Layer: [Kernel(GENERIC, convolution_float32.conv_f32)],
     f32.DepthwiseF32Layer: [
         Kernel(SOFT_FLOAT, soft_float_layers.depthwise, when=[has_soft_float_kernel]),
@@ -503,7 +507,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     features.FrontEndLayer: [Kernel(GENERIC, adapters.front_end)],
     features.CameraLayer: [Kernel(GENERIC, adapters.camera)],
     features.FourierLayer: [Kernel(GENERIC, adapters.fourier)],
-    features.FilterBankLayer: [Kernel(GENERIC, from_template("features/bands_f32.c.j2"))],
+    features.FilterBankLayer: [Kernel(GENERIC, banded_products.filter_bank)],
     # Layers that move or select elements of any type.
     layers.MoveLayer: [
         Kernel(FAST, masked(movement_fast.move), when=[has_fast_elements]),

@@ -14,6 +14,7 @@ from tinymlaas.compiler.kernels.choice.conditions import (
 )
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Family
+from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.convolution import transposed
 from tinymlaas.compiler.kernels.convolution.grouped import count_groups
 from tinymlaas.compiler.kernels.convolution.vector import Weighted
@@ -30,8 +31,11 @@ from tinymlaas.compiler.layers import (
     PoolS16Layer,
     TransposeConvLayer,
 )
-from tinymlaas.compiler.layers.float32 import FloatLayer, RecurrentF32Layer
+from tinymlaas.compiler.layers.float32 import ConvF32Layer, FloatLayer, RecurrentF32Layer
+from tinymlaas.compiler.layers.loop import with_body_layers
+from tinymlaas.compiler.layers.macs import macs_of
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
+from tinymlaas.compiler.passes.loop_products import Loop, Product
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.tensors import DType
 
@@ -49,6 +53,13 @@ _MIN_CHANNEL_MACS = 8  # of a depthwise layer; fewer do not repay the calls for 
 _MIN_SIMD_MACS_ON_HOST = 200_000
 _MIN_SIMD_MACS = 256
 _MIN_SOFT_FLOAT_MACS = 32  # in a program; fewer are not worth a kilobyte of code
+# A product leaves its loop only if it then fills tiles, and gets a fast kernel.
+_MIN_TURNS = 8
+_MIN_TURNS_WITHOUT_WAITS = 16
+_TILE_ROWS = 4
+_MAX_TILE_WASTE = 1.1
+_MIN_LOOP_MACS = 8192
+_MIN_LOOP_SHARE = 0.2  # of a loop's MACs; a product with fewer is not worth its RAM
 _Image = ConvLayer | DepthwiseLayer | ConvS16Layer | DepthwiseS16Layer
 
 
@@ -135,6 +146,42 @@ def _has_many_elements(layer: Layer, context: KernelContext, times: int) -> bool
     vectors = isinstance(layer, layers.SvdfLayer) and isa.family is Family.MVE
     least = _MIN_OWN_COPY if moves or vectors else _MIN_SIZES.get(type(layer), _MIN_SIZE)
     return times * count_fast_elements(layer, context) >= least
+
+
+def is_worth_leaving_loop(product: Product, loop: Loop, *, context: KernelContext) -> bool:
+    """Return whether a product with the input of `loop` is faster for all turns at once."""
+    switches = context.switches
+    traits = context.traits
+    turns = loop.steps if isinstance(loop, RecurrentF32Layer) else loop.turns
+    macs = turns * macs_of(product)
+    wanted = traits.for_speed and switches.is_on("special-cases") and not traits.small
+    if not wanted or turns < _MIN_TURNS or macs < _MIN_LOOP_MACS:
+        return False
+    is_float = isinstance(product, ConvF32Layer)
+    if isinstance(product, ConvF32Layer) and (traits.soft_float or product.int16_inputs):
+        return False  # these kernels read all weights for each row
+    has_large_share = macs >= _MIN_LOOP_SHARE * macs_of(loop)
+    # The loop's code needs room in the cache too.
+    if has_large_share and switches.outgrows_flash_cache(_count_weight_bytes(loop) * 4 // 3):
+        return True
+    # The kernel of a float LSTM or GRU is about as fast as tiles are.
+    if isinstance(loop, RecurrentF32Layer) or turns < _MIN_TURNS_WITHOUT_WAITS:
+        return False
+    if is_float:
+        return has_large_share and traits.scalar_arm
+    return _has_faster_integer_tiles(macs // product.weights.size, context)
+
+
+def _has_faster_integer_tiles(rows: int, context: KernelContext) -> bool:
+    if context.isa.family is Family.DSP:  # its tiles gain little, so the last must not waste much
+        return round_up(rows, _TILE_ROWS) <= _MAX_TILE_WASTE * rows
+    return context.isa.family is Family.MVE or context.traits.pie
+
+
+def _count_weight_bytes(loop: Loop) -> int:
+    if isinstance(loop, RecurrentF32Layer):
+        return sum(weights.nbytes for weights in loop.weights)
+    return sum(x.weights.nbytes for x in with_body_layers(loop) if isinstance(x, Product))
 
 
 def is_worth_simd(network: Sequence[Layer], context: KernelContext) -> bool:

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 _COMPILED = FOLDER / "__pycache__"
 _RARE_FOLDERS = (
+    "banded/",
     "classical/",
     "features/",
     "indexing/",

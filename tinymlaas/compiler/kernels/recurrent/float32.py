@@ -51,7 +51,7 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
         for name, (weights, _) in matrices.items()
         if is_rounded(layer, name)
     }
-    shapes = [weights.shape for name, (weights, _) in matrices.items() if name not in rounded]
+    shapes = [x.shape for name, (x, _) in matrices.items() if name not in rounded and x.size]
     half = not (context.traits.tiled or context.updatable or rounded) and compact.fits_float16(
         *layer.weights
     )
@@ -61,6 +61,8 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
         arrays = tiled_arrays(prefix, pack_rounded_recurrent, layer, context, **stored)
     else:
         arrays = weight_arrays(prefix, pack_recurrent, layer, context, **stored)
+    if layer.takes_products:
+        arrays = tuple(each for each in arrays if not each.name.startswith(f"{prefix}_input_"))
     constants = [
         as_float16(each) if half and each.name.endswith("_weights") else each for each in arrays
     ]

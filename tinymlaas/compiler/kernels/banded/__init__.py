@@ -1,0 +1,1 @@
+"""Kernels that multiply by a banded matrix, and leave out its zeros."""

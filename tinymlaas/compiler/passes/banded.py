@@ -1,0 +1,125 @@
+"""Finds the bands of the constant matrix in a dense layer, convolution or matrix product."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.compiler import strides
+from tinymlaas.compiler.layers import ConvLayer, DenseLayer, Requantisation
+from tinymlaas.compiler.layers.banded import BandedF32Layer, BandedLayer, Vectors
+from tinymlaas.compiler.layers.float32 import SHORT_SUM, ConvF32Layer
+from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
+from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.features.tables import SparseFilterBank
+
+_MAX_SHARE = 0.4  # of a matrix that its bands may cover
+
+
+def to_banded_step(program: Program, step: Step) -> Step | None:
+    """Return a step that computes `step` from the bands of its matrix; None if it has none."""
+    layer = step.layer
+    if isinstance(layer, MatMulLayer):
+        return _from_matmul(program, step, layer)
+    if not isinstance(layer, DenseLayer | ConvLayer | ConvF32Layer):
+        return None
+    vectors = _find_vectors(layer)
+    if vectors is None or not (bands := _find_bands(layer.weights.reshape(-1, vectors.depth))):
+        return None
+    if not isinstance(layer, ConvF32Layer):
+        return replace(step, layer=BandedLayer(vectors, bands, layer.bias, layer.quant))
+    if layer.scales is not None:  # its inputs are quantised at run time
+        return None
+    banded = BandedF32Layer(
+        vectors,
+        bands,
+        bias=layer.bias if layer.bias.any() else None,
+        bounds=layer.bounds,
+        residual=layer.residual,
+        pairwise=layer.pairwise,
+    )
+    return replace(step, layer=banded)
+
+
+def _find_bands(matrix: Array) -> SparseFilterBank | None:
+    """Return the bands of a [channel, tap] matrix, if they are a small part of it."""
+    most = _MAX_SHARE * matrix.size
+    if not 0 < np.count_nonzero(matrix) <= most:
+        return None
+    bands = SparseFilterBank.from_dense(matrix)
+    return bands if bands.weights.size <= most else None
+
+
+def _find_vectors(layer: DenseLayer | ConvLayer | ConvF32Layer) -> Vectors | None:
+    """Return a layer's windows as vectors; None unless each is one run of its input."""
+    if isinstance(layer, DenseLayer):
+        channels, depth = layer.weights.shape
+        return _merge_loops(Vectors((layer.batch,), (depth,), (channels,), depth))
+    _, rows, columns, depth = layer.weights.shape
+    spans_rows = rows > 1 and (columns != layer.input_shape[2] or layer.dilation[0] > 1)
+    spans_columns = columns > 1 and layer.dilation[1] > 1
+    if any(layer.padding) or depth != layer.input_shape[3] or spans_rows or spans_columns:
+        return None
+    image, row, pixel, _ = strides.contiguous(layer.input_shape)
+    windows = Vectors(
+        counts=layer.output_shape[:3],
+        source_strides=(image, row * layer.stride[0], pixel * layer.stride[1]),
+        target_strides=strides.contiguous(layer.output_shape)[:3],
+        depth=rows * columns * depth,
+    )
+    return _merge_loops(windows)
+
+
+def _merge_loops(vectors: Vectors) -> Vectors:
+    counts, (source, target) = strides.merge(
+        vectors.counts, vectors.source_strides, vectors.target_strides
+    )
+    return replace(vectors, counts=counts, source_strides=source, target_strides=target)
+
+
+def _from_matmul(program: Program, step: Step, layer: MatMulLayer) -> Step | None:
+    """Return the banded step of a product of which either operand is one constant matrix."""
+    constant = [at for at, n in enumerate(step.inputs) if program.values[n].data is not None]
+    if len(constant) != 1 or layer.dtype not in (DType.INT8, DType.FLOAT32):
+        return None
+    side = constant[0]
+    other = 1 - side
+    sizes = (layer.rows, layer.columns)
+    data = np.asarray(program.values[step.inputs[side]].data)
+    if data.size != sizes[side] * layer.depth:
+        return None
+    matrix = (
+        data.reshape(layer.depth, -1).T if layer.turned[side] else data.reshape(sizes[side], -1)
+    )
+    if layer.dtype is DType.INT8:
+        matrix = matrix.view(np.int8).astype(np.int16) - layer.zero_points[side]
+        matrix = matrix.astype(np.int8) if np.abs(matrix).max() <= 127 else matrix
+    if not (bands := _find_bands(matrix)):
+        return None
+    vector_stride, tap_stride = layer.steps(other)
+    result_strides = (layer.columns, 1)
+    *outer_targets, _, _ = strides.contiguous((*layer.outer, *sizes))
+    outer_sources = (each * sizes[other] * layer.depth for each in layer.strides[other])
+    vectors = Vectors(
+        counts=(*layer.outer, sizes[other]),
+        source_strides=(*outer_sources, vector_stride),
+        target_strides=(*outer_targets, result_strides[other]),
+        depth=layer.depth,
+        tap_stride=tap_stride,
+        channel_stride=result_strides[side],
+    )
+    step = replace(step, inputs=(step.inputs[other],))
+    if isinstance(layer, MatMulF32Layer):
+        pairwise = layer.pairwise and int(bands.counts.max()) > SHORT_SUM
+        return replace(step, layer=BandedF32Layer(_merge_loops(vectors), bands, pairwise=pairwise))
+    quant = Requantisation(
+        input_zero_point=layer.zero_points[other],
+        output_zero_point=layer.zero_points[2],
+        multipliers=np.array([layer.factor[0]], np.int32),
+        shifts=np.array([layer.factor[1]], np.int32),
+    )
+    bias = np.zeros(sizes[side], np.int32)
+    return replace(step, layer=BandedLayer(_merge_loops(vectors), bands, bias, quant))
