@@ -133,7 +133,8 @@ _MODULES = (
     "tinymlaas.checks.fit.interface",
     "tinymlaas.client.quantisation",
 )
-_OF_FEATURES = (
+# These public names are looked up in `_FEATURE_MODULES`, and all others in `_MODULES`.
+_FEATURE_NAMES = (
     *("Features", "ImageFeatures", "read_features", "compute_features", "read_wav"),
     *("check_features", "FeatureCheck", "write_features", "WrittenFeatures"),
     *("inspect_data", "DataSetSummary"),
@@ -146,14 +147,16 @@ _FEATURE_MODULES = (
 )
 
 # In a clone these are links to folders beside this one.
-_LINKED = tuple(f"tinymlaas.{name}" for name in ("broker", "scheduler", "storage", "workers"))
+_LINKED_PACKAGES = tuple(
+    f"tinymlaas.{name}" for name in ("broker", "scheduler", "storage", "workers")
+)
 
 
 def __getattr__(name: str) -> object:
     """Import a public name on first use, so that ``import tinymlaas`` itself stays fast."""
     from importlib import import_module
 
-    modules = _FEATURE_MODULES if name in _OF_FEATURES else _MODULES
+    modules = _FEATURE_MODULES if name in _FEATURE_NAMES else _MODULES
     for module in modules if name in __all__ else ():
         if name in (names := vars(import_module(module))):
             return names[name]
@@ -170,7 +173,7 @@ class _FallbackFinder:
 
     @staticmethod
     def find_spec(name: str, *_: object) -> object:
-        if name in _LINKED:  # Git for Windows checks a link out as a text file
+        if name in _LINKED_PACKAGES:  # Git for Windows checks a link out as a text file
             from importlib.machinery import PathFinder
             from os.path import dirname
 

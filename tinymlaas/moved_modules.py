@@ -97,6 +97,7 @@ _MOVED |= {
     for former in ("models.samples", "samples.readers")
     for package, names in _READERS.items()
 }
+# The present name of each module or package that has moved, by its former name.
 _PRESENT_NAMES = {
     "models.samples": "samples.readers",
     "models.samples.folders": "samples.readers.folder_samples",
@@ -129,6 +130,7 @@ def find_present_names(name: str) -> list[str]:
 
 
 def _find_name_after_move(name: str) -> str:
+    """Return `name` with its longest moved prefix replaced; empty if no prefix has moved."""
     parts = name.split(".")
     for length in range(len(parts), 0, -1):
         if present := _PRESENT_NAMES.get(".".join(parts[:length])):

@@ -16,6 +16,7 @@ from typing import Any
 
 from tinymlaas.moved_modules import find_present_names
 
+# The attributes of a retired module, by name. Each function below returns those of one module.
 _Names = dict[str, Any]
 
 
@@ -82,6 +83,7 @@ def _cli_options() -> _Names:
     return {"Output": lambda out, err, as_json: Output(as_json)}  # it finds the consoles itself
 
 
+# A module is named after its function, without the underscore: `_local` gives `tinymlaas.local`.
 _MODULES: dict[str, Callable[[], _Names]] = {
     f"tinymlaas.{names.__name__[1:]}": names
     for names in (
@@ -98,6 +100,7 @@ def _moved_names(module: str, *names: str) -> Callable[[], _Names]:
 _MODULES |= {
     f"tinymlaas.{name}": names
     for name, names in {
+        # These packages have no attributes of their own, so their function is `dict`.
         **dict.fromkeys(("boards", "workers.models", "workers.quantise", "workers.verify"), dict),
         "boards.catalog": _moved_names("tinymlaas.targets.catalog", "get"),
         "client.compiling": _moved_names("tinymlaas.client.compilation", "compile_here"),

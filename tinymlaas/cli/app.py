@@ -107,7 +107,7 @@ _SANDBOXED = frozenset(
         "verify",
     ]
 )
-# These commands do part of their work without running any job.
+# The commands that are left out here can do part of their work without running any job.
 _ALWAYS_RUN_JOBS = _SANDBOXED - {"compile", "evidence", "run", "train", "verify"}
 _HELP = """Start with one of these; 'tinymlaas boards' lists the boards' names:
 
@@ -117,8 +117,10 @@ _HELP = """Start with one of these; 'tinymlaas boards' lists the boards' names:
 
 TinyML as a Service: from a trained model to a verified, signed inference module.
 """
+# What counts as a value of `train --stream`.
 _HOP = re.compile(r"auto|-?\d+")
-_HELPS = "tinymlaas.helps"  # in the context: only a command's help is asked for
+# A key of `ctx.meta`: whether the arguments include -h or --help.
+_ASKS_FOR_HELP = "tinymlaas.helps"
 
 
 class _RootCommand(LazyGroup):
@@ -134,7 +136,7 @@ class _RootCommand(LazyGroup):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments, accepting ``--no-sandbox`` after a subcommand's name too."""
         given = [flag for flag in (sandbox_choice.FLAG, UNSAFE_FLAG) if flag in args]
-        ctx.meta[_HELPS] = not {"-h", "--help"}.isdisjoint(args)
+        ctx.meta[_ASKS_FOR_HELP] = not {"-h", "--help"}.isdisjoint(args)
         return super().parse_args(ctx, [*given, *(arg for arg in args if arg not in given)])
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
@@ -219,7 +221,7 @@ def root(
         os.environ[UNSAFE_VARIABLE] = "1"
     if context.invoked_subcommand not in _SANDBOXED:
         return
-    if context.invoked_subcommand in _ALWAYS_RUN_JOBS and not context.meta[_HELPS]:
+    if context.invoked_subcommand in _ALWAYS_RUN_JOBS and not context.meta[_ASKS_FOR_HELP]:
         require_job_runner()
     from tinymlaas.contract.codes import Code
     from tinymlaas.settings import writable_cache

@@ -34,6 +34,7 @@ def _matching_profile_paths(incomplete: str) -> Iterator[str]:
     folder, _, begun = incomplete.rpartition("/")
     before = incomplete[: len(incomplete) - len(begun)]
     try:
+        # With no folder, the text is either in the root (`before` is "/") or has no slash.
         for path in Path(folder or (before or ".")).iterdir():
             if path.name.startswith(begun):
                 if path.is_dir():

@@ -18,7 +18,7 @@ from tinymlaas.contract.requests.options import READING, Options, flag, to_argum
 if TYPE_CHECKING:
     from tinymlaas.compression.request import CompressedVariant
 
-_USUAL_BOARD = "nucleo-l4r5zi"
+_DEFAULT_BOARD = "nucleo-l4r5zi"
 _PASSED_TO_COMPILE = (
     *("clock", "flash_size", "ram_size", "classes", "classes_encoding"),
     *("max_time", "features", "stream", "state"),
@@ -39,7 +39,7 @@ def compress(
         typer.Option(
             metavar="NAME",
             autocompletion=completion.boards,
-            help=f"The board to estimate flash, RAM and time for; default: {_USUAL_BOARD}.",
+            help=f"The board to estimate flash, RAM and time for; default: {_DEFAULT_BOARD}.",
         ),
     ] = None,
     output: Annotated[
@@ -79,8 +79,8 @@ def compress(
     from tinymlaas.tools.model_tools import compression
     from tinymlaas.tools.model_tools.quantisation import write_model
 
-    assumed = board is None
-    board = _USUAL_BOARD if board is None else board
+    is_default_board = board is None
+    board = _DEFAULT_BOARD if board is None else board
     shown = Output(as_json)
     options = options.checked(flag)
     found = catalog.find(board, Overrides.of(options))
@@ -94,10 +94,11 @@ def compress(
     request = compression.make_compression_request(
         model, profile, options, target, student, effort, plot is not None
     )
-    if assumed:
+    if is_default_board:
         shown.notices(
             [f"memory, sizes and times are those of {board}; for another board, use --board"]
         )
+    # The search appends each new best variant, so that Ctrl-C can save the last one.
     best: list[CompressedVariant] = []
     try:
         with shown.progress() as progress:

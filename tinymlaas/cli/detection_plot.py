@@ -35,7 +35,7 @@ def _make_figure(report: DetectionReport, name: str) -> Any:
     from matplotlib.figure import Figure
 
     rows = [_metrics_at_threshold(point, report.events) for point in report.thresholds]
-    own = _metrics_at_threshold(report.point, report.events)
+    in_use = _metrics_at_threshold(report.point, report.events)
     detector = report.detector
     figure = Figure(figsize=(10, 7), layout="constrained")
     title = f"{name}: smooth {detector.smooth}, pause {detector.pause}, ★ at {detector.threshold:g}"
@@ -59,14 +59,14 @@ def _make_figure(report: DetectionReport, name: str) -> Any:
             field, legend = _DASHED[y]
             axes.plot(across, [row[field] for row in rows], "C0--", label=legend)
             axes.legend(fontsize=8)
-        axes.plot(own[x], own[y], "C1*", markersize=14, clip_on=False)
+        axes.plot(in_use[x], in_use[y], "C1*", markersize=14, clip_on=False)
         axes.set(xlabel=labels[x], ylabel=labels[y])
         axes.grid(visible=True, alpha=0.3)
     if report.point.per_hour is not None:
-        # Linear up to one false accept, so that none at all has a place too.
-        one = 3600 / report.background_seconds
-        rate.set_yscale("symlog", linthresh=one)
-        trade.set_xscale("symlog", linthresh=one)
+        # Linear up to one false accept, so that a rate of zero can be drawn too.
+        rate_of_one_accept = 3600 / report.background_seconds
+        rate.set_yscale("symlog", linthresh=rate_of_one_accept)
+        trade.set_xscale("symlog", linthresh=rate_of_one_accept)
         rate.set_ylim(bottom=0)
         trade.set_xlim(left=0)
     return figure

@@ -71,6 +71,7 @@ def _show_fleet_keys(output: Output, found: FleetKeys, as_json: bool) -> None:
     revoked_keys, warnings = _find_key_problems(found)
     rows = [_format_group_row(group, revoked_keys) for group in found.groups]
     rows = rows or [("devices", "none has registered", "", "")]
+    # This runs once for the latest key list, or not at all if there is none.
     for latest in (each.content for each in stored_key_lists(found)[-1:]):
         revoked = f"revokes {' '.join(latest.revoked)}" if latest.revoked else ""
         rows.insert(0, ("latest list", format_trusted_keys(latest.reported_keys), revoked, ""))

@@ -133,6 +133,7 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
 
 
 def _tensors_in_mask(mask: int) -> str:
+    """Describe `DeviceFacts.scaled_tensors`, whose bit 30 also stands for all later tensors."""
     if mask >> 30:
         return "all"
     return "those of tensors " + ", ".join(str(bit) for bit in range(30) if mask >> bit & 1)

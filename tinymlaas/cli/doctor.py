@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from tinymlaas.checks.doctor.connections import Connection
     from tinymlaas.system.routes import Route
 
-_FARM = {
+_FARM_STATES = {
     None: "not configured (TINYMLAAS_API_URL, or TINYMLAAS_AMQP_URL)",
     True: "answers",
     False: "cannot be used",
@@ -67,7 +67,9 @@ def doctor(
     silence_logs()
     output = Output(as_json)
     found = run_checks(test, farm_only=farm_only)
-    found = found.model_copy(update={"connections": (*found.connections, *_of_scheduler())})
+    found = found.model_copy(
+        update={"connections": (*found.connections, *_scheduler_connections())}
+    )
     if as_json:
         output.json(found)
     else:
@@ -75,16 +77,18 @@ def doctor(
     raise typer.Exit(0 if found.ok else 1)
 
 
-def _of_scheduler() -> Iterator[Connection]:
-    """Yield the ways that only a scheduler takes, if this is its environment."""
+def _scheduler_connections() -> Iterator[Connection]:
+    """Yield the connections that only a scheduler makes, if this is its environment."""
     from tinymlaas.checks.doctor.connections import describe_service
 
     if access_file := os.environ.get("TINYMLAAS_API_ACCESS", "").strip():
-        yield from describe_service("sign-in keys", lambda: _to_providers(access_file), needs="jwt")
-    yield from describe_service("webhooks", _to_webhook_hosts)
+        yield from describe_service(
+            "sign-in keys", lambda: _routes_to_providers(access_file), needs="jwt"
+        )
+    yield from describe_service("webhooks", _routes_to_webhook_hosts)
 
 
-def _to_providers(access_file: str) -> Iterator[Route]:
+def _routes_to_providers(access_file: str) -> Iterator[Route]:
     from pathlib import Path
 
     from tinymlaas.web.api.access_file import OWN_CLUSTER, read_access
@@ -97,7 +101,7 @@ def _to_providers(access_file: str) -> Iterator[Route]:
             yield route_to_provider(rule.jwks_uri or rule.issuer, rule)
 
 
-def _to_webhook_hosts() -> Iterator[str]:
+def _routes_to_webhook_hosts() -> Iterator[str]:
     from tinymlaas.system import tls
     from tinymlaas.webhooks import hosts
 
@@ -122,11 +126,11 @@ def _show_findings(output: Output, found: Diagnosis, test: FarmOptions, *, farm_
                 output.line(f"        {'':<{width}}  {alternative}")
     if found.connections:
         output.line("\nconnections, as configured")
-    for way in found.connections:
-        output.line(f"  {'     ' if way.ok else 'WRONG'} {way.service:<{width}}  {way.detail}")
+    for link in found.connections:
+        output.line(f"  {'     ' if link.ok else 'WRONG'} {link.service:<{width}}  {link.detail}")
     output.line("")
     here = "compiles and verifies" if found.compiles else "cannot compile and verify"
     facts = [] if farm_only else [("here", f"{here} modules for Cortex-M")]
-    farm = "answers, and finishes jobs" if found.farm and test.jobs else _FARM[found.farm]
+    farm = "answers, and finishes jobs" if found.farm and test.jobs else _FARM_STATES[found.farm]
     output.facts([*facts, ("farm", farm)])
     output.notices(found.notes)

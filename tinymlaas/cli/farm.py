@@ -79,6 +79,7 @@ def up(
     tenants = farm.parse_tenants(tenant or ())
     address = None if listen is None else farm.parse_listen(listen)
     workers = farm.parse_workers(pool or ())
+    # The last two fields of `FarmSpec`: the tenants to remove, and those to renew.
     changes = tuple(without or ()), tuple(renew or ())
     folder = state.expanduser()
     if not tenant:

@@ -125,19 +125,20 @@ def _check_report_rows(report: FeatureCheck, name: str) -> Iterator[tuple[str, s
         yield "result", f"{verdict}: they differ by {report.error:.2g} of their range; {limit}"
     if report.fixed_error not in (None, report.error):
         yield "fixed point", f"differs by {report.fixed_error:.2g}; cores without an FPU use it"
-    left = "" if report.changed_error is None else f", to {report.changed_error:.2g}"
+    remaining_error = "" if report.changed_error is None else f", to {report.changed_error:.2g}"
     if report.explained and not report.changes:
         yield "cause", "in your training code; see the note"
     elif report.explained:
-        yield "cause", f"they match{left}, with this in {name}:"
+        yield "cause", f"they match{remaining_error}, with this in {name}:"
     elif report.changes:
-        yield "cause", f"not found; they come closer{left}, with this in {name}:"
+        yield "cause", f"not found; they come closer{remaining_error}, with this in {name}:"
     elif not report.matches:
         yield "cause", "not found"
 
 
 def _as_toml(change: FeatureChange) -> str:
     """Format a suggested change of a setting as a line of TOML for the features file."""
+    # A former value of more than two items is not written out.
     was = "a list" if isinstance(change.was, tuple) and change.was[2:] else _toml(change.was)
     if change.value is None:
         return f"# remove {change.key}, which is {was}"

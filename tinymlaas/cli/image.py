@@ -59,7 +59,7 @@ def image(
     from tinymlaas.tools import modules
     from tinymlaas.tools.module_tools import images
 
-    lines = Output(as_json)
+    printer = Output(as_json)
     try:
         slot = None if address is None else int(address, 0)
     except ValueError:
@@ -77,7 +77,7 @@ def image(
     else:
         from tinymlaas.client.new_weights import write_weights_image
 
-        options = with_class_names(options.checked(flag), lines)
+        options = with_class_names(options.checked(flag), printer)
         made = write_weights_image(
             model=module,
             module=modules.verify(code, key),
@@ -88,9 +88,9 @@ def image(
             sign_with=sign_with,
         )
     if as_json:
-        lines.json(made)
+        printer.json(made)
         return
-    lines.notices(made.remarks)
+    printer.notices(made.remarks)
     what = f" of weights for the code {made.code_id[:12]}" if made.code_id else ""
     size = f"{made.bytes:,} bytes{what}"
-    lines.line(f"{made.file}: {size}, version {made.version}, run on {made.machine}")
+    printer.line(f"{made.file}: {size}, version {made.version}, run on {made.machine}")

@@ -73,13 +73,13 @@ def submit(
     options = options.checked(flag)
     if options.data is not None and not is_folder_or_zipped(options.data):
         _check_data(options.data, model, need_labels=options.needs_labels())
-    named, own, remarks = _resolve_board(board, options)
+    board_name, profile, remarks = _resolve_board(board, options)
     output = Output(as_json)
     output.notices(remarks)
     trace = _read_trace_context()
     with _open_farm_client(tenant, farm) as client:
         job = with_cli_flags(client.submit)(
-            model, named, job_id=job_id, traceparent=trace, device=own, **options
+            model, board_name, job_id=job_id, traceparent=trace, device=profile, **options
         )
         if wait:
             _follow_job(output, client, job.id, quiet=as_json, details=details)
@@ -306,6 +306,7 @@ def log(job: JobArgument, tenant: TenantOption = None, farm: FarmOption = None) 
         raise Rejection(f"job {job} has no log: one is kept only if a build has failed")
     output = Output()
     for line in found.splitlines():
+        # Write control characters as escapes; the slice removes the quotes that `ascii` adds.
         output.line("".join(c if c.isprintable() else ascii(c)[1:-1] for c in line.expandtabs()))
 
 

@@ -54,9 +54,9 @@ def new(builder: _Builder = "local", valid: _Valid = None, as_json: JsonOption =
     """Make a signing key for a builder, and add it to the keyring."""
     from tinymlaas.signing import key_report, own_keyring, trust
 
-    lasting = _parse_validity(valid)
+    validity = _parse_validity(valid)
     folder, now = key_report.folder_and_time()
-    changed = own_keyring.create_key(folder, trust.builder_id(builder), lasting, now)
+    changed = own_keyring.create_key(folder, trust.builder_id(builder), validity, now)
     _print_keys_report(key_report.build_keys_report(folder, now, changed.done), as_json)
 
 
@@ -72,10 +72,12 @@ def add(
     """Add a public key that was made elsewhere to the keyring, for a builder."""
     from tinymlaas.signing import key_report, own_keyring, trust
 
-    lasting = _parse_validity(valid)
+    validity = _parse_validity(valid)
     (given,) = trust.key_trust(file).trusted
     folder, now = key_report.folder_and_time()
-    changed = own_keyring.add_public_key(folder, given.key, trust.builder_id(builder), lasting, now)
+    changed = own_keyring.add_public_key(
+        folder, given.key, trust.builder_id(builder), validity, now
+    )
     _print_keys_report(key_report.build_keys_report(folder, now, changed.done), as_json)
 
 
@@ -92,10 +94,10 @@ def rotate(
     """Replace a builder's signing key by a new one."""
     from tinymlaas.signing import key_report, own_keyring, trust
 
-    lasting = _parse_validity(valid)
-    lap = parse(parse_age, overlap, "--overlap")
+    validity = _parse_validity(valid)
+    overlap_time = parse(parse_age, overlap, "--overlap")
     folder, now = key_report.folder_and_time()
-    changed = own_keyring.rotate(folder, trust.builder_id(builder), lap, lasting, now)
+    changed = own_keyring.rotate(folder, trust.builder_id(builder), overlap_time, validity, now)
     _print_keys_report(key_report.build_keys_report(folder, now, changed.done), as_json)
 
 

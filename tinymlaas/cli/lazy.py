@@ -16,6 +16,7 @@ class _CommandWithExamples(TyperCommand):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse `args`, and note how often each option occurs: Typer keeps only its last value."""
+        # The parser's third result lists each parameter once for every time that it was given.
         self._occurrences = self.make_parser(ctx).parse_args(list(args))[2]
         return super().parse_args(ctx, args)
 

@@ -168,7 +168,7 @@ def run(
         )
     elif threshold is not None or smooth > 1 or pause or ignore:
         raise UsageError("to find hits in a stream, give --threshold a score such as 0.8")
-    patience = parse(parse_positive_seconds, timeout, "--timeout")
+    timeout_seconds = parse(parse_positive_seconds, timeout, "--timeout")
     connection = probe_connection(
         gdb=gdb,
         probe=probe,
@@ -176,7 +176,7 @@ def run(
         probe_target=probe_target,
         flash=flash,
         ram_address=ram_address,
-        timeout=patience,
+        timeout=timeout_seconds,
         flash_range=flash_range,
         firmware=firmware,
     )
@@ -185,11 +185,13 @@ def run(
     if connection is not None and serial is not None:
         raise UsageError("--serial cannot be combined with --probe or --gdb")
     modules.prepare_to_run(on_board=bool(connection or serial), with_original=bool(original))
-    probed = None
+    probe_runner = None
     if connection is not None:
-        probed = _set_up_probe(modules.verify(module, key), module, connection, board, profile, yes)
+        probe_runner = _set_up_probe(
+            modules.verify(module, key), module, connection, board, profile, yes
+        )
     with output.progress() as progress:
-        on_board = None if serial is None else make_serial_runner(serial, patience, progress)
+        on_board = None if serial is None else make_serial_runner(serial, timeout_seconds, progress)
         report = with_cli_flags(modules.run_samples)(
             module,
             data,
@@ -202,7 +204,7 @@ def run(
             meanings=options.checked(flag).meanings,
             **{name: options.checked(flag)[name] for name in READING},
             progress=progress,
-            on_board=probed.make_sample_runner(progress) if probed else on_board,
+            on_board=probe_runner.make_sample_runner(progress) if probe_runner else on_board,
         )
     output.notices(report.remarks)
     if as_json:
@@ -334,7 +336,7 @@ def verify(
     from tinymlaas.tools import modules
     from tinymlaas.tools.running import profiles
 
-    patience = parse(parse_positive_seconds, timeout, "--timeout")
+    timeout_seconds = parse(parse_positive_seconds, timeout, "--timeout")
     connection = probe_connection(
         gdb=gdb,
         probe=probe,
@@ -342,21 +344,23 @@ def verify(
         probe_target=probe_target,
         flash=flash,
         ram_address=ram_address,
-        timeout=patience,
+        timeout=timeout_seconds,
         flash_range=flash_range,
         firmware=firmware,
     )
-    places = {"--gpu": gpu, "--ssh": ssh, "--gdb" if gdb else "--probe": connection}
-    _check_single_run_method(places, (rerun, layers, serial is not None, outputs is not None))
+    other_options = {"--gpu": gpu, "--ssh": ssh, "--gdb" if gdb else "--probe": connection}
+    _check_single_run_method(
+        other_options, (rerun, layers, serial is not None, outputs is not None)
+    )
     if board is not None and serial is None and connection is None:
         raise UsageError("--board needs --serial, --probe or --gdb")
     if profile and connection is None:
         raise UsageError("--profile needs --probe or --gdb")
     output = Output(as_json)
-    demands = modules.SignaturePolicy(
+    policy = modules.SignaturePolicy(
         key, keyring, root, tuple(builder or ()), threshold, require_sandbox, bundle
     )
-    checked = modules.verify(module, demands=demands)
+    checked = modules.verify(module, demands=policy)
     if layers:
         _compare_layers(checked, model, module.name, output)
         return
@@ -368,18 +372,18 @@ def verify(
         found = modules.rerun(checked)
     elif serial is not None:
         how = "run on the board now:"
-        found = modules.replay_on_board(checked, serial, patience)
+        found = modules.replay_on_board(checked, serial, timeout_seconds)
     elif connection is not None:
-        probed = _set_up_probe(checked, module, connection, board, profile, yes)
+        probe_runner = _set_up_probe(checked, module, connection, board, profile, yes)
         with output.progress() as progress:
             how = "run on the board now:"
-            found = probed.verify(progress)
+            found = probe_runner.verify(progress)
     elif gpu is not None:
         found = modules.replay_on_gpu(checked, gpu)
         how = "executed on the GPU now:" if found.milliseconds else "run now, but not on a GPU:"
     elif ssh is not None:
         how = "run on the board now:"
-        found = modules.replay_over_ssh(checked, ssh, patience)
+        found = modules.replay_over_ssh(checked, ssh, timeout_seconds)
     elif outputs is not None:
         how = "from the board's outputs:"
         found = modules.verify_board_output_file(checked, outputs)
@@ -398,14 +402,16 @@ def verify(
         output.line(render.compare_times(took, check, board_known=bool(device), clock_hz=clock_hz))
 
 
-def _check_single_run_method(places: Mapping[str, object], usual: Iterable[bool]) -> None:
+def _check_single_run_method(
+    other_options: Mapping[str, object], main_options: Iterable[bool]
+) -> None:
     """Raise `UsageError` if more than one way to run the module was chosen.
 
-    `usual` says whether each of the four options that the message always names was given. `places`
-    has the other options by flag, which the message names only if their value is not None.
+    `main_options` says whether each of the four options that the message always names was given.
+    `other_options` has values by flag; the message names a flag only if its value is not None.
     """
-    given = [name for name, value in places.items() if value is not None]
-    if len(given) + sum(usual) > 1:
+    given = [name for name, value in other_options.items() if value is not None]
+    if len(given) + sum(main_options) > 1:
         also = "".join(f"{name}, " for name in given)
         raise UsageError(f"give one of {also}--rerun, --layers, --serial and --outputs")
 
@@ -458,6 +464,7 @@ def _print_signature_check(checked: CheckedModule, name: str, output: Output) ->
     signers = [key.fingerprint for key, _ in checked.signed]
     by = f"key {signers[0]}" if len(signers) == 1 else f"{len(signers)} keys"
     output.line(f"ok: {name} is signed by {by} and unchanged")
+    # List the signers only if there are several; a single one is named in the line above.
     for signer in signers[1:] and signers:
         output.line(f"    {signer}")
 
@@ -481,14 +488,14 @@ def bundle(
     """
     from tinymlaas.tools import modules
 
-    lines = Output()
-    demands = modules.SignaturePolicy(
+    printer = Output()
+    policy = modules.SignaturePolicy(
         key, keyring, root, tuple(builder or ()), threshold, require_sandbox
     )
-    checked = modules.verify(module, demands=demands)
-    lines.notices(checked.remarks)
+    checked = modules.verify(module, demands=policy)
+    printer.notices(checked.remarks)
     for path in modules.write_bundles(checked, module, output):
-        lines.line(f"{path}")
+        printer.line(f"{path}")
 
 
 def harness(

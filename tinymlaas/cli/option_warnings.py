@@ -122,6 +122,7 @@ def _warn_if_doctor_has_no_farm(given: Given) -> Iterator[str]:
                 yield no_effect_warning(flag, "without a farm to test: set TINYMLAAS_API_URL")
 
 
+# Matches NAME=VALUE. A number keeps its decimal comma and its percent sign.
 _PAIR = r"(?:^|[\s,;])([\w.-]+)\s*=\s*([\d.,]*\d\s*%?|[^\s,;]*)"
 _PROBE = ("--probe", "--gdb", "--probe-id", "--probe-target")
 _YES = RequiresOptionRule("--yes", _PROBE)

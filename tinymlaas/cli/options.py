@@ -27,14 +27,14 @@ from tinymlaas.contract.requests.options import (
 
 Command = Callable[..., None]
 
-_COMPLETED = {"compiler": completion.compilers, "objective": completion.objectives}
+_COMPLETERS = {"compiler": completion.compilers, "objective": completion.objectives}
 _TYPES = {
     **dict.fromkeys((*FILES, FEATURES), Path),
     **dict.fromkeys((*REPEATABLE, CLASSES), list[str]),
 }
 # The help shows these first, beside the command's own options.
 _COMMON = ("name", "objective", "calibration", "quantised_only", "data", "classes")
-_TAKEN = {f"--{each.flag}": name for name, each in OPTIONS.items() if each.flag}
+_OPTION_OF_FLAG = {f"--{each.flag}": name for name, each in OPTIONS.items() if each.flag}
 
 
 def job_options(*names: str) -> Callable[[Command], Command]:
@@ -104,13 +104,14 @@ def with_class_names(options: Options, output: Output) -> Options:
 def _make_cli_parameter(name: str, *, grouped: bool) -> inspect.Parameter:
     option = OPTIONS[name]
     kind: Any = type(option.default) if isinstance(option.default, int) else str
+    # An option also answers to its Python name, unless that is the flag of another option.
     flags = dict.fromkeys((flag(name), f"--{name}".replace("_", "-")))
     declared = typer.Option(
-        *(each for each in flags if _TAKEN.get(each, name) == name),
+        *(each for each in flags if _OPTION_OF_FLAG.get(each, name) == name),
         metavar=option.written or None,
         help=option.help,
         rich_help_panel=option.group if grouped and name not in _COMMON else None,
-        autocompletion=_COMPLETED.get(name),
+        autocompletion=_COMPLETERS.get(name),
         readable=False,  # we report unreadable files ourselves
     )
     annotation: Any = Annotated[_TYPES.get(option.written, kind) | None, declared]

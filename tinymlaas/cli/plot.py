@@ -83,6 +83,7 @@ def _make_figure(result: CompileResult, title: str) -> Any:
     axes.set_title(title, parse_math=False)
     ran = [r for r in result.candidates if r.cycles or r.instructions]
     level = ran[0].cycle_level if ran and all(r.cycles for r in ran) else None
+    # `speed` is both the axis's label and the field of a report that is drawn along it.
     speed = "cycles" if level else "instructions"
     if any(r.cycle_level is Level.MEASURED and not r.on_board for r in result.candidates):
         speed = "milliseconds"
@@ -96,15 +97,15 @@ def _make_figure(result: CompileResult, title: str) -> Any:
     axes.set_ylabel("flash in bytes (linked)")
     axes.grid(visible=True, alpha=0.3)
     axes.yaxis.set_major_formatter(EngFormatter())
-    known = [
+    drawable = [
         (index, report)
         for index, report in enumerate(result.candidates)
         if getattr(report, speed) is not None and report.flash_bytes is not None
     ]
-    if not known:
+    if not drawable:
         axes.text(0.5, 0.5, "no candidate was run", ha="center", transform=axes.transAxes)
         return figure
-    for number, (index, report) in enumerate(known):
+    for number, (index, report) in enumerate(drawable):
         _draw_dot(axes, report, speed, f"C{number}", chosen=index == result.chosen)
     axes.set_xlim(left=0)
     axes.set_ylim(bottom=0)
@@ -119,24 +120,26 @@ def _draw_time_against_loss(axes: Any, report: CandidateReport) -> None:
     """Draw all variants of a compressed model, and the measured loss of the one in `report`."""
     from matplotlib.ticker import EngFormatter, LogLocator, NullFormatter
 
-    made = report.compression
+    compression = report.compression
     loss = report.loss
-    for each in sorted(made.variants if made else (), key=lambda each: each.cycles):
+    for each in sorted(compression.variants if compression else (), key=lambda each: each.cycles):
         marker = "D" if each.student else "o"
         lost = 100 * each.expected_loss
         axes.plot(each.cycles, lost, marker, label=each.name.replace("$", r"\$"))
     if loss is not None and report.cycles:
         bounds = [[100 * (loss.value - loss.low)], [100 * (loss.high - loss.value)]]
-        look = {"marker": "*", "markersize": 14, "color": "black", "linestyle": "none"}
-        axes.errorbar(report.cycles, 100 * loss.value, bounds, label="the module, measured", **look)
+        style = {"marker": "*", "markersize": 14, "color": "black", "linestyle": "none"}
+        axes.errorbar(
+            report.cycles, 100 * loss.value, bounds, label="the module, measured", **style
+        )
     axes.set(xscale="log", xlabel="cycles (estimated)", ylabel="loss in % (expected)")
     axes.grid(visible=True, alpha=0.3)
     axes.xaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
     axes.xaxis.set_major_formatter(EngFormatter())
     axes.xaxis.set_minor_formatter(NullFormatter())
     if axes.lines:
-        look = {"loc": "outside right lower", "fontsize": 8, "title": "◆ a new network"}
-        axes.figure.legend(*axes.get_legend_handles_labels(), **look)
+        style = {"loc": "outside right lower", "fontsize": 8, "title": "◆ a new network"}
+        axes.figure.legend(*axes.get_legend_handles_labels(), **style)
 
 
 def _draw_dot(axes: Any, report: CandidateReport, speed: str, colour: str, *, chosen: bool) -> None:

@@ -37,8 +37,8 @@ app = typer.Typer(
 )
 
 RolloutId = Annotated[str, typer.Argument(metavar="ROLLOUT", help="The id that 'start' printed.")]
-_IMAGE_BYTES = 64 << 20
-_THEN = "20%,100%"
+_MAX_IMAGE_BYTES = 64 << 20
+_DEFAULT_LATER_GROUPS = "20%,100%"
 
 
 @app.callback()
@@ -89,7 +89,7 @@ def start(
         typer.Option(
             metavar="20%,100%", help="The groups after the canary, as running totals: 20%,50%,100%."
         ),
-    ] = _THEN,
+    ] = _DEFAULT_LATER_GROUPS,
     stop_at: Annotated[
         str,
         typer.Option(
@@ -234,12 +234,12 @@ def start(
         raise UsageError("--sign-with needs a model: images and firmware are signed already")
     with open_fleet(output) as fleet:
         if firmware:
-            file = read_input(firmware, "firmware", _IMAGE_BYTES)
+            file = read_input(firmware, "firmware", _MAX_IMAGE_BYTES)
             order = fleet.start_firmware(
                 file, plan, name=firmware.name, version=firmware_version, as_is=firmware_as_is
             )
         elif ready_made:
-            images = [read_input(path, "image", _IMAGE_BYTES) for path in files]
+            images = [read_input(path, "image", _MAX_IMAGE_BYTES) for path in files]
             order = fleet.start_images(images, plan, data=data, modules=modules or (), **limits)
         elif len(files) > 1 or files[0].suffix.lower() == ".zip":
             raise UsageError("give one model, or images that 'tinymlaas image MODULE.zip' made")
@@ -369,6 +369,7 @@ def _send_rollout_command(rollout_id: str, command: str, as_json: bool) -> None:
 
 
 def _device_row_limit(as_json: bool) -> int | None:
+    """Return how many devices a status lists: all for JSON, and none for text."""
     return None if as_json else 0
 
 
@@ -391,11 +392,13 @@ def _check_class_names(options: Options) -> tuple[str, ...]:
 
 
 def _parse_worse_limits(texts: list[str] | None) -> dict[Signal, float | None]:
+    """Parse ``--worse`` into a fraction for each signal; None switches a signal off."""
     limits: dict[Signal, float | None] = {}
     for pair in split_pairs(texts, "--worse"):
         name, _, value = pair.lower().partition("=")
         if name not in tuple(Signal):
             raise UsageError(f"--worse takes {', '.join(Signal)}, not {name[:40]!a}")
+        # These two may get worse by more than 100%, which `parse_share` would refuse.
         if name in (Signal.TIME, Signal.VALUES) and re.fullmatch(r"[0-9]{3,6}\s*%", value):
             limits[Signal(name)] = int(value[:-1]) / 100
         else:
@@ -409,9 +412,9 @@ def _parse_group_sizes(canary: str, then: str) -> tuple[str, ...]:
         if not re.fullmatch(GROUP, group):
             raise UsageError(f"--canary and --then take devices as 5 or 20%, not {group[:40]!a}")
     # A large canary group may exceed the first default group, which is allowed.
-    for before, after in pairwise(groups[1:] if then == _THEN else groups):
-        alike = before.endswith("%") == after.endswith("%")
-        if alike and float(after.rstrip("%")) < float(before.rstrip("%")):
+    for before, after in pairwise(groups[1:] if then == _DEFAULT_LATER_GROUPS else groups):
+        same_unit = before.endswith("%") == after.endswith("%")
+        if same_unit and float(after.rstrip("%")) < float(before.rstrip("%")):
             raise UsageError(
                 "--then must not decrease: each group includes those before it, as in 20%,50%,100%"
             )

@@ -117,7 +117,7 @@ def train(
     from tinymlaas.targets.overrides import Overrides
 
     output = Output(as_json)
-    told = list[str]()
+    data_notes = list[str]()
     silence_logs()
     farm = open_farm_client(farm_url)
     check_plot_path(plot)
@@ -125,21 +125,21 @@ def train(
     asked = {"window": window, "normal": normal, "effort": effort, "seed": seed}
     asked |= {"stream": stream, "background": ",".join(background) if background else None}
     asked |= {"table": is_table, "regression": regression}
-    job = prepare_training(data, board, options, asked, axes, earlier, directory, told.extend)
+    job = prepare_training(data, board, options, asked, axes, earlier, directory, data_notes.extend)
     device = catalog.get(job.board, Overrides.of(job.options))
     systems = resolve_build_systems(export or (), device.core)
     if job.data_set is not None and not as_json:
         with redirect_stdout(sys.stderr):  # it is progress: the result still begins with its figure
             show_data_set(output, job.data_set)
             output.line("")
-    output.notices(dict.fromkeys(told))
+    output.notices(dict.fromkeys(data_notes))
     with output.progress(details=details) as progress:
         done = train_anywhere(farm, job, progress, systems)
     result = done.result
     report = done.result.training
-    result = result.model_copy(update={"notes": tuple(dict.fromkeys((*told, *result.notes)))})
+    result = result.model_copy(update={"notes": tuple(dict.fromkeys((*data_notes, *result.notes)))})
     notes = notes_to_show(
-        (each for each in dict.fromkeys(done.remarks) if each not in told),
+        (each for each in dict.fromkeys(done.remarks) if each not in data_notes),
         details=details or as_json or not result.module,
     )
     for table in list_training_tables(report, device) if report and details and not as_json else ():
@@ -190,9 +190,9 @@ def _make_figure(report: TrainingReport, board: DeviceProfile) -> Any:
 
     from tinymlaas.cli.compression_plot import pareto_front
 
-    per_unit = board.clock_hz / 1000 if board.clock_hz else 1
+    cycles_per_unit = board.clock_hz / 1000 if board.clock_hz else 1
     tried = [each for each in report.candidates if each.score is not None]
-    points = [(max(each.cycles, 1) / per_unit, 100 * (each.score or 0)) for each in tried]
+    points = [(max(each.cycles, 1) / cycles_per_unit, 100 * (each.score or 0)) for each in tried]
     figure = Figure(figsize=(8, 5), layout="constrained")
     axes = figure.subplots()
     axes.step(*zip(*pareto_front(points), strict=True), where="post", color="0.6", zorder=1)

@@ -60,7 +60,8 @@ if TYPE_CHECKING:
     from tinymlaas.devices.management.fleet import Fleet
 
 _ANSWER_SECONDS = 5.0
-_SOON_SECONDS = 0.5
+# How long `result` waits for the final event of a job before it begins to poll.
+_QUICK_END_SECONDS = 0.5
 
 
 class Client(JobClient):
@@ -252,8 +253,8 @@ class Client(JobClient):
         """Wait for a compile job to end, and return its final status. Raises as `watch` does."""
         key = self._access.job_key(job_id)
         begun = time.monotonic()
-        if self._access.has_sent(key):  # then the end comes to us, without having been asked for
-            soon = _SOON_SECONDS if timeout is None else min(_SOON_SECONDS, timeout)
+        if self._access.has_sent(key):  # the sender gets the final event without asking for it
+            soon = _QUICK_END_SECONDS if timeout is None else min(_QUICK_END_SECONDS, timeout)
             end = self._wait_for_end(key, soon)
             if end is not None:
                 return self._access.to_status(end)
@@ -264,16 +265,17 @@ class Client(JobClient):
         raise NotFinished(f"job {job_id} has not ended")  # pragma: no cover - `watch` ends final
 
     def _wait_for_end(self, key: EventKey, seconds: float) -> JobEnded | None:
+        """Wait up to `seconds` for a job's final event; None leaves the decision to `watch`."""
         with self._access.connection.open_job_inbox(key, events=False) as inbox:
             end = self._access.connection.end_of(key)
             deadline = time.monotonic() + seconds
             while end is None and (received := inbox.get(deadline - time.monotonic())) is not None:
                 end = received.event if isinstance(received.event, JobEnded) else None
         if end is not None and (end.retryafter is not None or not self._access.is_latest(key, end)):
-            return None  # `watch` looks closer
+            return None  # a refusal as busy, or the end of an earlier attempt
         if end is not None and is_refusal(end):
             raise Refused(*end.data.reasons)
-        if end is not None:  # of an earlier order under that name, perhaps
+        if end is not None:  # it may be the end of an earlier order with the same id
             self._access.check_end_matches_order(key, end)
         return end
 
@@ -318,19 +320,19 @@ class Client(JobClient):
             UsageError: `directory` cannot be written or has another model's module of that name,
                 or there is no key.
         """
-        own = self._farm.trust() if key is None else None
+        trust = self._farm.trust() if key is None else None
         end = self._access.find_end_event(self._access.job_key(job_id))
         if end is not None:
             self._access.check_end_matches_order(self._access.job_key(job_id), end)
         status = self.status(job_id)
-        if own is None:
+        if trust is None:
             assert key is not None  # noqa: S101 - for the type checker
             pem = key if isinstance(key, bytes) else read_input(key, "public key", MAX_KEY_BYTES)
-            own = module_download.trust_single_key(pem, status)
+            trust = module_download.trust_single_key(pem, status)
         order = end.data.order if end is not None else None
-        found, remarks = module_download.fetch(self._farm, status, own, Path(directory), order)
+        fetched, remarks = module_download.fetch(self._farm, status, trust, Path(directory), order)
         self._farm.remarks.extend(remarks)
-        return found
+        return fetched
 
     def order(self, job_id: str) -> CompileOrder | None:
         """Return the order (model, board and options) of a finished job, or None if unknown."""

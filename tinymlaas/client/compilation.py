@@ -66,9 +66,10 @@ if TYPE_CHECKING:
 
 HERE = "none"
 """In place of a farm's URL: on this machine, whatever the environment names."""
-_FARM_OUTAGE_SECONDS = 120.0  # for which a farm may be away while it has our job, as for a restart
+# How long a farm that has our job may be unreachable, for example while it restarts.
+_FARM_OUTAGE_SECONDS = 120.0
 _CANCEL_SECONDS = 2.0
-_FARM = "farm"
+_FARM = "farm"  # the name in progress displays for work that belongs to no candidate
 
 
 @dataclass(frozen=True)
@@ -138,16 +139,19 @@ def compile(
     if client is None:
         warn(farm_only_option_warnings(vars(given)), stacklevel=4)
     with open_progress(progress) as shown:
-        given, cuts = collect_samples_for(model, given, example)
+        given, sample_notes = collect_samples_for(model, given, example)
         is_read_later = example is None and not is_address(model)
         source = model if is_read_later else load_job_model(model, given, example)
-        answer = compile_anywhere(client, source, str(board), Path(directory), given, shown)
-        if answer.result.module is None or answer.order is None or answer.board is None:
-            raise _make_error(answer, given, str(board))
+        outcome = compile_anywhere(client, source, str(board), Path(directory), given, shown)
+        if outcome.result.module is None or outcome.order is None or outcome.board is None:
+            raise _make_error(outcome, given, str(board))
+    # Multiplying by a bool keeps the note or drops it.
     notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
     typed = find_typed_values(model, board, checked, example)
-    job = JobRecord(answer.result, answer.order, typed, answer.layer_names, client, answer.job_id)
-    return load_compiled_model(job, answer.board, (*notes, *cuts, *answer.remarks))
+    job = JobRecord(
+        outcome.result, outcome.order, typed, outcome.layer_names, client, outcome.job_id
+    )
+    return load_compiled_model(job, outcome.board, (*notes, *sample_notes, *outcome.remarks))
 
 
 def check_argument_types(directory: object, farm: object, progress: object) -> None:
@@ -251,6 +255,7 @@ def _compile_for_chip(
     progress: Progress | None,
     attached: ProbeSetup | None,
 ) -> CompileOutcome:
+    """Compile for `board`; if the model lacks RAM and the part has PSRAM, try again with that."""
     done = _compile_for_board(farm, model, board, directory, options, progress, attached)
     if done.result.status is not ResultStatus.REJECTED or not external_memory.psram_bytes(board):
         return done
@@ -272,6 +277,7 @@ def _compile_for_board(
     progress: Progress | None,
     attached: ProbeSetup | None,
 ) -> CompileOutcome:
+    """Run one job, here or on `farm`, and write its module into `directory`."""
     if farm is None:
         return compile_here(model, board, directory, options, progress, attached=attached)
     plan = _CompileSteps(model, board, directory, options, from_environment())
@@ -370,7 +376,7 @@ class _CompileSteps:
         self._board = found
         self._remarks = found.remarks
         self.output: OutputGuard | None = None
-        if file is not None:  # another model's module is in the way before the work, too
+        if file is not None:  # refuse to overwrite another model's module before any work is done
             module = directory / f"{self._name}-{device.name}.zip"
             self.output = OutputGuard(settings.store, module, file, named=options.name is not None)
             self.output.check()
@@ -484,9 +490,9 @@ def _cancel_farm_job(farm: HttpClient, job_id: str) -> None:
         with contextlib.suppress(TinymlaasError):
             farm.cancel(job_id)
 
-    telling = threading.Thread(target=tell, name="cancel", daemon=True)
-    telling.start()
-    telling.join(_CANCEL_SECONDS)
+    thread = threading.Thread(target=tell, name="cancel", daemon=True)
+    thread.start()
+    thread.join(_CANCEL_SECONDS)
 
 
 def _renaming_note(name: str) -> tuple[str, ...]:

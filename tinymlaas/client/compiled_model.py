@@ -122,8 +122,8 @@ class ModuleReport(CandidateReport):
 
     def __repr__(self) -> str:
         """Return the main figures on one line, and how to get the others."""
-        ways = "report() writes the HTML page, report.model_dump() has all figures"
-        return f"<ModuleReport {'; '.join((*_list_main_figures(self), ways))}>"
+        hint = "report() writes the HTML page, report.model_dump() has all figures"
+        return f"<ModuleReport {'; '.join((*_list_main_figures(self), hint))}>"
 
 
 def _list_main_figures(report: CandidateReport) -> list[str]:
@@ -255,18 +255,21 @@ class CompiledModel:
         if "," in system:
             raise UsageError("give one build system, and call `export` again for another")
         content = self._require_content()
-        (found,) = find_build_systems([system])
-        if features is not None and found is not TFLM:
+        (build_system,) = find_build_systems([system])
+        if features is not None and build_system is not TFLM:
             raise UsageError("`features` is for the export that replaces TFLM: give 'tflm'")
-        found.check_core_supported(content.archive.manifest.target.core)
-        has_moved = self.path.parent.absolute() != content.folder  # the working directory has
-        beside = content.folder if has_moved else self.path.parent
-        folder = beside if directory is None else Path(directory)
+        build_system.check_core_supported(content.archive.manifest.target.core)
+        # A relative path no longer leads to the module if the working directory has changed.
+        has_moved = self.path.parent.absolute() != content.folder
+        module_folder = content.folder if has_moved else self.path.parent
+        folder = module_folder if directory is None else Path(directory)
         release = Metadata(version.removeprefix("v"), license)
-        warn(exporting.find_export_notes(content.archive, [found]), stacklevel=3)
+        warn(exporting.find_export_notes(content.archive, [build_system]), stacklevel=3)
         with use_sandbox(content.sandbox):
             source = None if array is None else Path(array)
-            made = exporting.export(content.archive, found, folder, release, source, features)
+            made = exporting.export(
+                content.archive, build_system, folder, release, source, features
+            )
         warn([] if made.fits else [made.note], stacklevel=3)
         return made
 

@@ -41,7 +41,8 @@ from tinymlaas.tools.module_tools import images
 if TYPE_CHECKING:
     from tinymlaas.devices.management.fleet_preflight import RolloutSource
 
-# The last two: the farm has made no image, and this machine cannot.
+# The errors that mean that a job gives no image. The last two arise if the farm has linked none,
+# and this machine cannot link one.
 _NO_IMAGE = (Rejection, ToolchainError, NeedsLinux)
 _COSTS: Mapping[str, str] = {
     Objective.LATENCY: "cycles",
@@ -258,17 +259,19 @@ class ImageMaker:
     def _make_image_that_fits(
         self, model: Source, facts: DeviceFacts, arguments: Mapping[str, Any], job: _JobHandle
     ) -> Image:
+        """Return the image of `job`; if it is too large, compile again for less RAM or flash."""
         made = self._best_image(model, facts, arguments, job.result())
         made = fit_sequence(made, facts.slot_bytes)
-        if (lack := _memory_shortage(made, facts)) is not None:  # a slower module may be smaller
-            arguments = {**arguments, "objective": lack[0]}
+        if (shortage := _memory_shortage(made, facts)) is not None:
+            # A slower module may be smaller.
+            arguments = {**arguments, "objective": shortage[0]}
             made = self._best_image(
                 model, facts, arguments, self._submit_job(model, facts, arguments).result()
             )
             made = fit_sequence(made, facts.slot_bytes)
-        if (lack := _memory_shortage(made, facts)) is not None:
+        if (shortage := _memory_shortage(made, facts)) is not None:
             raise Rejection(
-                f"{lack[1]}: quantise it (--calibration), or choose other devices (--to)"
+                f"{shortage[1]}: quantise it (--calibration), or choose other devices (--to)"
             )
         return made
 
@@ -279,15 +282,16 @@ class ImageMaker:
         try:
             return self._download_or_build_image(race)
         except _NO_IMAGE:
-            cost = _COSTS.get(str(arguments["objective"]).lower(), "cycles")  # of weights, too
+            # An objective that is a set of weights ranks by cycles too.
+            cost = _COSTS.get(str(arguments["objective"]).lower(), "cycles")
             others = (each for at, each in enumerate(race.candidates) if at != race.chosen)
             verified = [each for each in others if each.status is CandidateStatus.VERIFIED]
             for each in sorted(verified, key=lambda each: getattr(each, cost) or 0):
                 compiler = "/".join(filter(None, (each.compiler, each.kernels)))
-                alone = {**arguments, "compiler": compiler, "options": each.options}
+                one_candidate = {**arguments, "compiler": compiler, "options": each.options}
                 with contextlib.suppress(*_NO_IMAGE):
                     return self._download_or_build_image(
-                        self._submit_job(model, facts, alone).result()
+                        self._submit_job(model, facts, one_candidate).result()
                     )
             raise
 

@@ -141,13 +141,15 @@ def make_weights(
     require_job_runner()
     require_updatable(module)
     record = read_record(module)
-    kept = () if options.features else _warn_of_kept_normalisation(module)
+    normalisation_notes = () if options.features else _warn_of_kept_normalisation(module)
     is_named = bool(options.classes)
-    stated = options.checked()
-    limits = merge_limits(record, stated)
+    stated_options = options.checked()
+    limits = merge_limits(record, stated_options)
     if is_tested:
         limits = limits.model_copy(update={"accuracy": None})
-    options, cuts = collect_samples_for(model, _as_first_job(module, record, stated), example)
+    options, sample_notes = collect_samples_for(
+        model, _as_first_job(module, record, stated_options), example
+    )
     check_same_order(find_headings(options), record.headings, "the table", "the module")
     loaded = load_job_model(model, options, example)
     order, files = make_order(_TENANT, loaded, options)
@@ -158,30 +160,36 @@ def make_weights(
     is_quantised = isinstance(loaded, ModelFile) and loaded.is_quantised
     prepared = _prepare(order, record, tools, is_quantised=is_quantised)
     job = _make_job(module, record, order, prepared.inspection)
-    own = class_names.read_embedded(fetch_model_files(job, tools.store).static)
-    own = class_names.find_own_names(own) or own
-    if not is_named and _has_new_names(own, record) and own != order.classes:
-        order = order.model_copy(update={"classes": own})
+    model_classes = class_names.read_embedded(fetch_model_files(job, tools.store).static)
+    model_classes = class_names.find_own_names(model_classes) or model_classes
+    if not is_named and _has_new_names(model_classes, record) and model_classes != order.classes:
+        order = order.model_copy(update={"classes": model_classes})
         job = _make_job(module, record, order, prepared.inspection)
+    # `files` has the model, then any calibration samples, then any test data. Here the test data
+    # comes first, and a file that is given as both counts once.
     samples = list({each.digest: each for each in reversed(files[1:])}.values())
-    normal = files[1] if record.anomaly_threshold else None
-    new = make_new_weights(module, job, tools, samples, normal, limits_of(stated).seconds)
+    normal_samples = files[1] if record.anomaly_threshold else None
+    new = make_new_weights(
+        module, job, tools, samples, normal_samples, limits_of(stated_options).seconds
+    )
     figures = Figures(None, prepared.quantisation, new.error, new.ran.instructions)
     # The quantiser and the threshold have their own figures on the calibration samples.
-    if order.data or (order.calibration and not (prepared.quantisation or normal)):
+    if order.data or (order.calibration and not (prepared.quantisation or normal_samples)):
         evaluation = evaluate_weights(new.module, files[-1], limits, is_test_data=bool(order.data))
         figures = replace(figures, evaluation=evaluation)
     notes = (
         *(loaded.notes if isinstance(loaded, ModelFile) else ()),
-        *cuts,
-        *kept,
-        *_describe_classes(read_record(new.module), record, is_named=is_named or bool(own)),
+        *sample_notes,
+        *normalisation_notes,
+        *_describe_classes(
+            read_record(new.module), record, is_named=is_named or bool(model_classes)
+        ),
         *prepared.notes,
         *filter(Code.SUMS_OVERFLOW.matches, prepared.inspection.notes),
         *filter(Code.DYNAMIC_SUMS_OVERFLOW.matches, prepared.inspection.notes),
         *new.notes,
         *images.warn_of_short_hop(module),
-        *judge_weights(new.module, figures, limits, stated),
+        *judge_weights(new.module, figures, limits, stated_options),
     )
     image = images.describe_image(new.image, new.module, record.task)
     return replace(new, image=image, notes=tuple(dict.fromkeys(notes)), accuracy=figures.accuracy)
@@ -230,16 +238,21 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
         raise UsageError("the module was compiled without --detector: leave it out")
     if given.features is not None and manifest.front_end is None:
         raise UsageError("the module was compiled without --features: leave it out")
-    first = _first_step(record)
-    of_quantiser: dict[str, Any] = {x: first[x] for x in QUANTISER_OPTIONS if x in first}
-    is_wide = manifest.inputs[0].spec.dtype is DType.INT16 and manifest.front_end is None
+    first_parameters = _first_step(record)
+    quantiser_options: dict[str, Any] = {
+        x: first_parameters[x] for x in QUANTISER_OPTIONS if x in first_parameters
+    }
+    has_int16_inputs = manifest.inputs[0].spec.dtype is DType.INT16 and manifest.front_end is None
     stream = manifest.stream.asked if manifest.stream else None
     sensor = record.sensor or Sensor()
     return Options(
         board=_ANY_BOARD,
         shapes=code.shapes,
-        signature=code.signature or (str(first["signature"]) if "signature" in first else None),
-        activations=str(first.get("activations", Activations.INT16X8 if is_wide else "int8")),
+        signature=code.signature
+        or (str(first_parameters["signature"]) if "signature" in first_parameters else None),
+        activations=str(
+            first_parameters.get("activations", Activations.INT16X8 if has_int16_inputs else "int8")
+        ),
         features=given.features or (manifest.front_end.features if manifest.front_end else None),
         stream=stream.hop if stream else None,
         time_axis=stream.axis if stream else None,
@@ -256,7 +269,7 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
         label_column=given.label_column or sensor.label,
         group_column=given.group_column or sensor.group,
         file_pattern=given.file_pattern,
-        **of_quantiser,
+        **quantiser_options,
     ).checked()
 
 
@@ -326,8 +339,10 @@ def _prepare(
         raise UsageError(
             "the module's model was quantised, and this one is float: give samples as --calibration"
         )
-    of_keras = inspection.converted or (quantised and quantised.report.source is FloatFormat.KERAS)
-    if of_keras and (check := make_compare_task(order)):
+    was_converted = inspection.converted or (
+        quantised and quantised.report.source is FloatFormat.KERAS
+    )
+    if was_converted and (check := make_compare_task(order)):
         handlers.plan_compare_task(check, service, tools).load_or_compute(tools.store)
     if quantised is None:
         return _Prepared(inspection)
@@ -343,8 +358,8 @@ def _quantise(
     """Quantise each layer to its type in the module; None if the model is quantised already."""
     from tinymlaas.workers.build.models.quantised_model import SECONDS
 
-    form = {"input_factors": bool(_first_step(record).get("input_factors"))}
-    work = make_quantise_task(order).model_copy(update=form)
+    settings = {"input_factors": bool(_first_step(record).get("input_factors"))}
+    work = make_quantise_task(order).model_copy(update=settings)
     try:
         planned = handlers.plan_quantise_task(work, SECONDS, tools, record.precisions)
         return planned.load_or_compute(tools.store)

@@ -48,11 +48,12 @@ from tinymlaas.tools.inputs.model_files import ModelFile, load_model
 from tinymlaas.tools.inputs.sample_files import DATA, collect_job_samples, open_job_samples
 from tinymlaas.tools.inputs.uploads import Upload
 
-_FILE_NAME = 80
+_MAX_FILE_NAME_CHARS = 80
 _MODEL = "model"
 _FILES = (str, Path, bytes, bytearray, memoryview, UserFile)
 _ANY_TENANT = "default"
-_NAMES_BESIDE_FILES = 60_000  # bytes; more leave no room for files inside the same message
+# Class names of more bytes than this leave no room for files in the same message.
+_MAX_NAMES_BYTES_BESIDE_FILES = 60_000
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -117,7 +118,7 @@ def make_farm_order(
     options = replace(options, classes=names or None)
 
     def sent(file: UserFile, name: str) -> Payload:
-        if file.data is None or names_json_bytes(names) > _NAMES_BESIDE_FILES:
+        if file.data is None or names_json_bytes(names) > _MAX_NAMES_BYTES_BESIDE_FILES:
             return _by_reference(tenant, file, name)
         return Payload.of(file.data, tenant, name)
 
@@ -181,7 +182,9 @@ def load_job_model(model: Source, options: Options, example: object = None) -> U
     Raises:
         Rejection: see `load_model`.
     """
-    if isinstance(model, UserFile) and model.training:  # only a farm limits recordings so much
+    if (
+        isinstance(model, UserFile) and model.training
+    ):  # recordings have a size limit only on a farm
         return model
     if is_address(model):
         from tinymlaas.client.model_addresses import download_model
@@ -196,7 +199,10 @@ def load_job_model(model: Source, options: Options, example: object = None) -> U
 
 
 def _samples_for_conversion(options: Options) -> UserSamples:
-    """Return a job's files of samples, but for large ones and pipes, which can be read once."""
+    """Return the samples to compare a converted model on, without large files and pipes.
+
+    A pipe can be read only once, and the job itself needs it.
+    """
     from tinymlaas.samples.readers.formats.python_objects import take_first_sample
 
     options = options.checked()
@@ -251,47 +257,48 @@ def _build_order(
     if refusal := find_refusal(list_given(vars(options)), "client"):
         raise UsageError(refusal)
     model, *samples = files
-    facts = {name: options[name] for name in options.keys() if name in CompileOrder.model_fields}  # noqa: SIM118 - no dictionary
-    facts |= _board_order_fields(options)
-    facts |= {
+    fields = {name: options[name] for name in options.keys() if name in CompileOrder.model_fields}  # noqa: SIM118 - no dictionary
+    fields |= _board_order_fields(options)
+    fields |= {
         "tenant": tenant,
         "name": to_identifier(options.name) if options.name else module_name(Path(model.name).stem),
         "model": payload(model, _safe_name(model.name, "model")),
     }
-    facts["prepared"] = _describe_preparation(model, options)
-    facts["training"] = model.training
+    fields["prepared"] = _describe_preparation(model, options)
+    fields["training"] = model.training
     if isinstance(model, ModelFile) and model.meanings and samples and not options.meanings:
-        facts["meanings"] = dict(model.meanings)
+        fields["meanings"] = dict(model.meanings)
     if options.features is not None:
         from tinymlaas.tools.features.extraction import read_features
 
-        facts["features"] = read_features(options.features)
+        fields["features"] = read_features(options.features)
     if options.classes is not None:
-        facts["classes"] = classes_of(options.classes, options.classes_encoding)
+        fields["classes"] = classes_of(options.classes, options.classes_encoding)
     if isinstance(options.deadline, timedelta):
-        facts["deadline"] = datetime.now(UTC) + options.deadline
+        fields["deadline"] = datetime.now(UTC) + options.deadline
     if options.student is not None:
+        # The files are taken from the end; their order is that of `_collect_input_files`.
         student = samples.pop()
-        facts["student"] = payload(student, _safe_name(student.name, "student"))
+        fields["student"] = payload(student, _safe_name(student.name, "student"))
     if options.data is not None:
         labelled = samples.pop()
-        facts["data"] = payload(labelled, _safe_name(labelled.name, "data.npz"))
+        fields["data"] = payload(labelled, _safe_name(labelled.name, "data.npz"))
     try:
         if options.calibration is not None:
-            facts["calibration"] = Calibration.model_validate(
+            fields["calibration"] = Calibration.model_validate(
                 {
                     "samples": payload(samples[0], _safe_name(samples[0].name, "calibration.npz")),
                     "activations": options.activations,
                     "only": options.quantised_only or _is_keras_model(model),
                 }
             )
-        return CompileOrder.model_validate(facts | _race_order_fields(options))
+        return CompileOrder.model_validate(fields | _race_order_fields(options))
     except ValidationError as error:
         raise UsageError(format_error(error)) from None
 
 
 def _describe_preparation(model: UserFile, options: Options) -> Prepared | None:
-    """Return what the job's files no longer say of those that the user gave."""
+    """Return what converting and packing have removed from the user's files, such as headings."""
     first = options.data if options.calibration is None else options.calibration
     if first is None or isinstance(first, _FILES) or options.columns:
         return model.prepared
@@ -348,6 +355,7 @@ def _race_order_fields(options: Options) -> dict[str, Any]:
     objective = options["objective"]
     weights = race.weights
     if isinstance(objective, dict):
+        # The objective was given as weights; the heaviest becomes the order's objective.
         objective, weights = max(objective, key=objective.__getitem__), objective
     return {"objective": objective, "race": {"weights": weights, "limits": limits_of(options)}}
 
@@ -419,7 +427,7 @@ def _load_input_file(source: UserFile | bytes | str | Path, what: str) -> UserFi
 
 def _safe_name(name: str, otherwise: str) -> str:
     """Replace the characters that an order's file names may not contain with underscores."""
-    plain = re.sub(r"[^A-Za-z0-9_.-]", "_", name)[-_FILE_NAME:].lstrip(".-")
+    plain = re.sub(r"[^A-Za-z0-9_.-]", "_", name)[-_MAX_FILE_NAME_CHARS:].lstrip(".-")
     return plain or otherwise
 
 

@@ -51,13 +51,13 @@ def quantize(
     if options.calibration is None:
         raise UsageError("quantising needs samples: give --calibration")
     require_job_runner()
-    options, cuts = collect_samples_for(model, options, example)
+    options, sample_notes = collect_samples_for(model, options, example)
     loaded = load_job_model(model, options, example)
     name = Path(loaded.name or "model")
     target = Path(output or quantisation.default_output_path(name, options["activations"]))
     with open_progress(progress) as shown:
-        report, broken = quantisation.quantise_to_file(loaded, options, target, shown)
-    warn((*cuts, *report.warnings), stacklevel=4)
-    if broken:
-        raise Rejection(*broken)
+        report, broken_limits = quantisation.quantise_to_file(loaded, options, target, shown)
+    warn((*sample_notes, *report.warnings), stacklevel=4)
+    if broken_limits:
+        raise Rejection(*broken_limits)
     return report

@@ -171,6 +171,7 @@ def train(
     if any(map(Code.BELOW_MIN_ACCURACY.matches, result.reasons)):
         raise Rejection(*result.reasons)
     warn(result.reasons, stacklevel=4)
+    # Multiplying by a bool keeps the note or drops it.
     notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
     typed = find_typed_values(recordings, job.board, given)
     record = JobRecord(result, done.order, typed, {}, client, done.job_id)
@@ -208,13 +209,13 @@ def prepare_training(
     for name, option in OPTIONS.items():
         if name not in TRAINING and options[name] is not option.default:
             raise refuse_for_training(name)
-    kept = None
+    earlier_module = None
     if earlier is not None:
         from tinymlaas.tools.modules import verify
 
-        kept = verify(Path(earlier), None)
-        options, asked, board = _follow_module(kept, Path(earlier), options, asked, board)
-    least = OPTIONS["min_accuracy"].parse(options.min_accuracy)
+        earlier_module = verify(Path(earlier), None)
+        options, asked, board = _follow_module(earlier_module, Path(earlier), options, asked, board)
+    min_accuracy = OPTIONS["min_accuracy"].parse(options.min_accuracy)
     options = replace(options, min_accuracy=None).checked(flag)
     check_directory(directory)
     if not isinstance(board, str | PathLike | None):
@@ -230,25 +231,28 @@ def prepare_training(
     except ValidationError as error:
         raise UsageError(format_error(error)) from None
     goal = make_training_goal(training, Limits(seconds=options["max_time"]), profile)
-    first = read_record(kept.archive).training if kept else None
-    reading = replace(to_read_options(options, axes), kept_columns=first.columns if first else ())
+    earlier_report = read_record(earlier_module.archive).training if earlier_module else None
+    reading = replace(
+        to_read_options(options, axes),
+        kept_columns=earlier_report.columns if earlier_report else (),
+    )
     data = read_for_training(source, options.groups, reading, training)
     if options.classes is not None:
         data = name_classes(data, classes_of(options.classes, options.classes_encoding))
-    problems = _check_split(data, goal, least)
-    if first is not None:
-        check_same_order(data.axes, first.columns, "the data set", "the module")
-        data = restore_counts(data, first)
-    tell((*data.notes, *problems, *(check_units(data, first) if first else ())))
+    problems = _check_split(data, goal, min_accuracy)
+    if earlier_report is not None:
+        check_same_order(data.axes, earlier_report.columns, "the data set", "the module")
+        data = restore_counts(data, earlier_report)
+    tell((*data.notes, *problems, *(check_units(data, earlier_report) if earlier_report else ())))
     path = Path(source).absolute() if isinstance(source, str | PathLike) else Path("recordings")
-    prepared = None if least is None else Prepared(min_accuracy=least)
+    prepared = None if min_accuracy is None else Prepared(min_accuracy=min_accuracy)
     file = replace(
         UserFile.of(pack_data_set(data), path.name), training=training, prepared=prepared
     )
     options = replace(
         options,
         name=options.name or module_name(path.stem if isinstance(source, str | PathLike) else ""),
-        rate=None,  # for a job it would count inferences
+        rate=None,  # a job's rate counts inferences, not readings
         classes=None,
         classes_encoding=None,
         file_pattern=None,
@@ -256,24 +260,25 @@ def prepare_training(
     )
     module = directory / f"{options.name}-{profile.name}.zip"
     if earlier is not None and module.exists() and module.samefile(earlier):
-        directory /= "retrained"  # devices have its code, so later weights need it
+        # Keep the earlier module: devices have its code, so later weights are made for it.
+        directory /= "retrained"
     has_predecessor = (directory / module.name).exists()
     return TrainingJob(
         file,
         str(board),
         options,
         directory,
-        least,
-        kept,
+        min_accuracy,
+        earlier_module,
         has_predecessor,
         summarise_recordings(data),
     )
 
 
-def _check_split(data: DataSet, goal: TrainingGoal, least: float | None) -> tuple[str, ...]:
+def _check_split(data: DataSet, goal: TrainingGoal, min_accuracy: float | None) -> tuple[str, ...]:
     """Check that `data` can be split for training, before the job is sent; return any notes.
 
-    `least` is ``--min-accuracy``, which is refused for a regression or an anomaly detector.
+    A `min_accuracy` is refused for a regression or an anomaly detector.
     """
     from tinymlaas.training.data_checks import split_recordings
     from tinymlaas.training.sandboxed import make_request
@@ -288,9 +293,9 @@ def _check_split(data: DataSet, goal: TrainingGoal, least: float | None) -> tupl
         codes = (Code.LOOKS_LIKE_TABLE, Code.LOOKS_LIKE_VALUES)
         hints = [note for note in data.notes if any(each.matches(note) for each in codes)]
         raise UsageError(*error.reasons, *hints) from None
-    if data.has_values and least is not None:
+    if data.has_values and min_accuracy is not None:
         raise UsageError("a regression has no --min-accuracy to meet: leave it out")
-    if parts.is_detector and least is not None:
+    if parts.is_detector and min_accuracy is not None:
         raise UsageError("these recordings give an anomaly detector, which has no --min-accuracy")
     return parts.notes
 
@@ -316,29 +321,34 @@ def _follow_module(
         raise UsageError(f"{path} was not made by 'tinymlaas train', so it has no design to keep")
     if asked["window"] not in (None, report.design["window"]):
         raise UsageError(f"{path} has a window of {report.design['window']}: leave out --window")
-    own = module.asked.build_options() | {"name": module.archive.manifest.name, "rate": report.rate}
+    module_options = module.asked.build_options() | {
+        "name": module.archive.manifest.name,
+        "rate": report.rate,
+    }
     asked = asked | _follow_stream(report, path, asked)
     for name in ("stream", "time_axis", "detector"):  # the training sets these
-        own.pop(name, None)
+        module_options.pop(name, None)
     if record.updatable is not None:  # by default it would follow the size of the new model
-        own["capacity"] = read_capacity(module.archive)
-    own["columns"] = record.sensor and record.sensor.columns
+        module_options["capacity"] = read_capacity(module.archive)
+    module_options["columns"] = record.sensor and record.sensor.columns
     if report.is_table:
-        own["columns"] = report.columns or own["columns"]
-    for name, had in (("table", report.is_table), ("regression", report.regression)):
-        if asked.get(name) and not had:
+        module_options["columns"] = report.columns or module_options["columns"]
+    for name, module_value in (("table", report.is_table), ("regression", report.regression)):
+        if asked.get(name) and not module_value:
             raise UsageError(f"{path} was trained without --{name}: leave out --for or --{name}")
-        asked[name] = asked.get(name) or had
+        asked[name] = asked.get(name) or module_value
     limits = record.limits or Limits()
-    own["min_accuracy"] = limits.accuracy
+    module_options["min_accuracy"] = limits.accuracy
     profile = board_of(module.archive, path) if board is None or record.limits else None
     if profile and board in (None, profile.name) and options.race is None:
         for name in (*COST_LIMITS, "max_flash"):
-            own[name] = getattr(limits, str(OPTIONS[name].limit))
+            module_options[name] = getattr(limits, str(OPTIONS[name].limit))
     if board is None and profile:
         board = profile.name
-        own |= {"clock": profile.clock_hz} if record.board else {}
-    defaults = {name: x for name, x in own.items() if options[name] is OPTIONS[name].default}
+        module_options |= {"clock": profile.clock_hz} if record.board else {}
+    defaults = {
+        name: x for name, x in module_options.items() if options[name] is OPTIONS[name].default
+    }
     normal = report.normal if asked["normal"] is None else asked["normal"]
     return replace(options, **defaults), asked | {"design": report.design, "normal": normal}, board
 
@@ -393,6 +403,7 @@ def train_anywhere(
 def _train_and_write(
     farm: HttpClient | None, job: TrainingJob, progress: Progress, systems: Sequence[BuildSystem]
 ) -> CompileOutcome:
+    """Run the training job, and repeat it for a smaller model if the module misses a limit."""
     file = job.recordings
     asked = job.recordings.training or Training()
     if farm is not None and file.size > MAX_FILE_BYTES:
@@ -444,10 +455,13 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
     if report is None:
         raise Failure(Code.CANNOT_TRAIN(part="compilers' workers are"))
     content = archive.members[TRAINED_MODEL_PATH]
+    # A TFLite file has its identifier in bytes 4 to 7.
     model = path.with_suffix(".tflite" if content[4:8] == b"TFL3" else ".onnx")
     write_file(model, content)
-    if isinstance(keys := report.design.get("features"), dict):
-        text = "".join(f"{name} = {json.dumps(x)}\n" for name, x in keys.items() if x is not None)
+    if isinstance(feature_keys := report.design.get("features"), dict):
+        text = "".join(
+            f"{name} = {json.dumps(x)}\n" for name, x in feature_keys.items() if x is not None
+        )
         write_file(features_path(model), text.encode())
     changes: dict[str, object] = {"training": report, "model": str(model)}
     if reasons := list_shortfalls(report, job.min_accuracy):
@@ -455,14 +469,16 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
     elif job.earlier is not None and read_record(job.earlier.archive).code_id is not None:
         from tinymlaas.client.new_weights import write_weights_image
 
-        named = Options(
-            classes=report.classes or None, features=features_path(model) if keys else None
+        weights_options = Options(
+            classes=report.classes or None, features=features_path(model) if feature_keys else None
         )
-        named = replace(named, **{name: job.options[name] for name in (*COST_LIMITS, "race")})
+        weights_options = replace(
+            weights_options, **{name: job.options[name] for name in (*COST_LIMITS, "race")}
+        )
         if report.stream is not None:
-            named = replace(named, detector=report.stream.detector.model_dump())
+            weights_options = replace(weights_options, detector=report.stream.detector.model_dump())
         target = path.with_suffix(".tmi")
-        image = write_weights_image(model, job.earlier, target, named, is_tested=True)
+        image = write_weights_image(model, job.earlier, target, weights_options, is_tested=True)
         changes["image"], done = image.file, replace(done, remarks=(*done.remarks, *image.remarks))
     return replace(done, result=done.result.model_copy(update=changes))
 

@@ -65,12 +65,14 @@ class Figures:
 
 def merge_limits(record: ModuleRecord, options: Options) -> ModuleLimits:
     """Return a module's recorded limits, overridden by any limits in `options`."""
-    kept = record.limits or ModuleLimits()
+    recorded = record.limits or ModuleLimits()
     stated = limits_of(options)
-    metrics = {each.subject: each for each in (*(kept.metrics or ()), *(stated.metrics or ()))}
+    metrics = {each.subject: each for each in (*(recorded.metrics or ()), *(stated.metrics or ()))}
     changes = {name: value for name, value in stated if value is not None}
     # Weights are never compressed, so a limit on that loss does not apply.
-    return kept.model_copy(update=changes | {"metrics": (*metrics.values(),) or None, "loss": None})
+    return recorded.model_copy(
+        update=changes | {"metrics": (*metrics.values(),) or None, "loss": None}
+    )
 
 
 def evaluate_weights(
@@ -94,7 +96,7 @@ def evaluate_weights(
     except UsageError:
         if is_test_data and (limits.accuracy or limits.metrics):
             raise
-        return None  # comparing the module on them names the cause
+        return None  # verifying the module on these samples reports what is wrong
 
 
 def judge_weights(

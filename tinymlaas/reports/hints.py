@@ -58,17 +58,19 @@ def next_steps(
     from tinymlaas.contract.results.report import ResultStatus
 
     quantised = options.calibration is not None
-    found = {report.cause for report in result.candidates}
-    # Before there are candidates, all that can fail is the sandbox and the libraries that read.
+    causes = {report.cause for report in result.candidates}
+    # Before there are candidates, only the sandbox and the libraries that read models can fail.
     # But a job past its deadline reports no candidates either.
-    early = not found and options.deadline is None
-    if result.status is ResultStatus.FAILED and (ReasonCode.NOT_INSTALLED in found or early):
+    failed_before_building = not causes and options.deadline is None
+    if result.status is ResultStatus.FAILED and (
+        ReasonCode.NOT_INSTALLED in causes or failed_before_building
+    ):
         yield Code.RUN_DOCTOR()
     if result.status is not ResultStatus.REJECTED:
         return
-    if not quantised and found - {ReasonCode.OTHER_FORMAT} == {ReasonCode.NEEDS_INT8}:
+    if not quantised and causes - {ReasonCode.OTHER_FORMAT} == {ReasonCode.NEEDS_INT8}:
         yield Code.MAY_WORK_AS_INT8(advice=_TRY_INT8)
-    if ReasonCode.TOO_LARGE not in found:
+    if ReasonCode.TOO_LARGE not in causes:
         return
     if _exceeds_fpga(result.candidates):
         yield Code.TRY_LARGER_FPGA()
@@ -117,7 +119,7 @@ def _external_memory_hints(result: CompileResult, options: Options, board: str) 
 def _int8_size_hint(summary: ModelSummary, device: DeviceProfile) -> str:
     from tinymlaas.contract.device import MemoryKind
 
-    flash = summary.parameters
+    flash = summary.parameters  # one byte each as int8
     ram = -(-summary.estimated_ram_bytes // _FLOAT32_BYTES)
     target = device.capability_class()
     rooms = (target.capacity(MemoryKind.FLASH), target.capacity(MemoryKind.RAM))

@@ -77,25 +77,35 @@ def _describe_kind(operator: str) -> str:
 def _apply_user_names(
     layers: tuple[LayerProfile, ...],
     result: CompileResult,
-    own: Mapping[str, str],
+    user_names: Mapping[str, str],
     manifest: ModuleManifest,
 ) -> tuple[LayerProfile, ...]:
+    """Return `layers` with the user's names, and those of one name in a row merged.
+
+    `user_names` is a `Conversion.layer_names`, in which the key "" names all other layers.
+    """
     chosen = result.candidates[result.chosen or 0]
-    names = own
-    usual = own.get("")
-    nodes = (result.quantisation.origins if result.quantisation else None) or {}
-    if chosen.quantised and ((nodes and own) or not chosen.int8_weights):
-        names = {operator: own.get(node, usual or node) for operator, node in nodes.items()}
+    names = user_names
+    default_name = user_names.get("")
+    origins = (result.quantisation.origins if result.quantisation else None) or {}
+    if chosen.quantised and ((origins and user_names) or not chosen.int8_weights):
+        # The quantiser has renumbered the operators. `origins` has their names in the float model.
+        names = {
+            operator: user_names.get(node, default_name or node)
+            for operator, node in origins.items()
+        }
 
     def rename(layer: LayerProfile) -> LayerProfile:
-        found = (names.get(each, usual) for each in layer.operator.split(_THROUGH))
-        tensors = _THROUGH.join(filter(None, found)) or layer.name
-        of_keras = (find_layer(each, own, outputs) or each for each in tensors.split(_THROUGH))
+        renamed = (names.get(each, default_name) for each in layer.operator.split(_THROUGH))
+        tensors = _THROUGH.join(filter(None, renamed)) or layer.name
+        of_keras = (
+            find_layer(each, user_names, outputs) or each for each in tensors.split(_THROUGH)
+        )
         return layer.model_copy(update={"name": _THROUGH.join(dict.fromkeys(of_keras))})
 
-    outputs = [each.spec.name for each in manifest.outputs]
+    outputs = [each.spec.name for each in manifest.outputs]  # used by `rename`
     layers = tuple(map(rename, layers))
-    if own and usual is None:  # else other layers have the same name
+    if user_names and default_name is None:  # with a default name, unrelated layers would be merged
         layers = tuple(_join(list(each)) for _, each in groupby(layers, lambda x: x.name))
     return layers
 

@@ -75,8 +75,10 @@ def describe_module(
         for label, text in summary.brief(result, board, archive.manifest)
         if has_job or result.training or label != "accuracy"
     ]
-    before = next((at for at, (label, _) in enumerate(facts) if label == "precision"), len(facts))
-    facts.insert(before, ("input", summary.describe_inputs(archive.manifest)))
+    input_row_index = next(
+        (at for at, (label, _) in enumerate(facts) if label == "precision"), len(facts)
+    )
+    facts.insert(input_row_index, ("input", summary.describe_inputs(archive.manifest)))
     facts += [("note", each) for each in summary.notes_to_show(remarks, details=False)]
     profile = board and profile_of(archive, board)
     profile = profile and rename_layers(profile, result, layer_names, archive.manifest)

@@ -96,9 +96,9 @@ def render_report(
         facts["signers"] = [info.key.path.rpartition("/")[2].split(".")[0] for info in envelopes]
         if order.data is not None:
             service = service_digest()
-            whose = (pool,) if pool else pools_of(chosen.compiler)
-            said = order.criteria
-            known = (
+            pools = (pool,) if pool else pools_of(chosen.compiler)
+            criteria = order.criteria
+            stored_accuracies = (
                 read_stored_accuracy(
                     module=chosen.built_digest or digest,
                     data=order.data.digest,
@@ -106,13 +106,13 @@ def render_report(
                     service=service,
                     pool=each,
                     sequence=order.sequence,
-                    meanings=said.meanings,
-                    limits=said.limits,
+                    meanings=criteria.meanings,
+                    limits=criteria.limits,
                 )
-                for each in whose
+                for each in pools
             )
-            found = next(filter(None, known), None)
-            facts["matrix"] = found and _sample_matrix(found, names, outputs)
+            accuracy = next(filter(None, stored_accuracies), None)
+            facts["matrix"] = accuracy and _sample_matrix(accuracy, names, outputs)
     if chosen is not None:
         facts["headline"] = describe_outcome(
             chosen, is_trained=result.training is not None, has_reasons=bool(result.reasons)
@@ -130,6 +130,7 @@ def render_report(
         device=board,
         board=board.name if board else order.board,
         command=command,
+        # `...` marks an argument that was an object in memory; see `find_typed_values`.
         objects=[name for name, value in (typed or {}).items() if value is ...],
         files=files,
         **candidate_table_values(result),

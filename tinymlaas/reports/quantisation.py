@@ -10,7 +10,7 @@ from tinymlaas.contract.results.report import MIXED
 from tinymlaas.evaluate import text
 from tinymlaas.evaluate.limits import overall_loss
 
-_LISTED = 3
+_MAX_LISTED_LAYERS = 3
 
 
 def loss_line(report: QuantisationReport) -> str:
@@ -64,8 +64,8 @@ def mixed_rows(report: QuantisationReport) -> Iterator[tuple[str, str]]:
     """Yield a labelled line on the layers that mixed precision keeps in a wider type, if any."""
     if not (wider := [each for each in report.layers or () if each.reason]):
         return
-    names = ", ".join(f"{each.operator} in {each.dtype}" for each in wider[:_LISTED])
-    more = ", …" if len(wider) > _LISTED else ""
+    names = ", ".join(f"{each.operator} in {each.dtype}" for each in wider[:_MAX_LISTED_LAYERS])
+    more = ", …" if len(wider) > _MAX_LISTED_LAYERS else ""
     count = f"{len(wider):,} of {len(report.layers or ()):,} layers"
     has_fft = any(each.operator == "RFFT2D" for each in wider)  # its layers were never tried
     verdict = "does not suit" if has_fft else "would damage"

@@ -168,15 +168,15 @@ def compression_text(report: CandidateReport) -> str:
     )
     bits = sum(each.weights * (each.coded_bits or each.bits or 8) for each in layers)
     kept = f"{after:,} of {before:,} weights" if after != before else f"all {after:,} weights"
-    each_of = (
+    of_bits = (
         f" of {bits / max(after, 1):.1f} bits" if PACKED.items() <= report.options.items() else ""
     )
     if report.compression and (student := report.compression.student):
         return (
-            f"a new network of {after:,} weights{each_of}, learnt from {student.samples:,} samples"
+            f"a new network of {after:,} weights{of_bits}, learnt from {student.samples:,} samples"
         )
     distilled = ", distilled" if any(each.distilled for each in layers) else ""
-    return f"{kept}{each_of}{distilled}"
+    return f"{kept}{of_bits}{distilled}"
 
 
 def has_labels(reports: Sequence[CandidateReport]) -> bool:
@@ -188,19 +188,19 @@ def _evidence_level_lines(reports: Sequence[CandidateReport]) -> list[str]:
     """Return a line on how the candidates' figures were obtained, such as linked or simulated."""
     sized = [r for r in reports if r.size_level and r.flash_bytes is not None]
     ran = [r for r in reports if r.level and r.max_rel_error is not None]
-    known = [f"flash and RAM {_most_common_level(sized, 'size_level')}"] if sized else []
+    parts = [f"flash and RAM {_most_common_level(sized, 'size_level')}"] if sized else []
     columns = "instructions, error, accuracy" if has_labels(reports) else "instructions, error"
-    known += [f"{columns} and the stack in RAM {_most_common_level(ran, 'level')}"] if ran else []
+    parts += [f"{columns} and the stack in RAM {_most_common_level(ran, 'level')}"] if ran else []
     timed = [r for r in reports if r.cycle_level]
     unit = "cycles" if any(r.cycles for r in timed) else "time"
-    known += [f"{unit} {_most_common_level(timed, 'cycle_level')}"] if timed else []
+    parts += [f"{unit} {_most_common_level(timed, 'cycle_level')}"] if timed else []
     if found := next((r.on_board for r in reports if r.on_board), None):
-        known.append(f"measured {found.text}")
+        parts.append(f"measured {found.text}")
     chips = [r.chip for r in reports if r.chip and r.chip.run_by]
     if vendors := sorted({chip.run_by for chip in chips}):
         did = "ran and timed" if any(chip.cycles for chip in chips) else "ran"
-        known.append(f"{' and '.join(vendors)} {did} its own modules")
-    return [f"how known: {'; '.join(known)}"] if known else []
+        parts.append(f"{' and '.join(vendors)} {did} its own modules")
+    return [f"how known: {'; '.join(parts)}"] if parts else []
 
 
 def _most_common_level(reports: Sequence[CandidateReport], field: str) -> str:
@@ -310,6 +310,7 @@ def unused_accelerator(result: CompileResult) -> Iterator[tuple[str, str]]:
     """Yield "NPU" or "FPGA" and the reason if the chosen module does not use that accelerator."""
     own = [r for r in result.candidates if r.compiler in COMPILER_OF.values()]
     if own and result.chosen is not None and result.candidates[result.chosen] not in own:
+        # Prefer a candidate that says why it lost, and then a quantised one.
         best = min(own, key=lambda r: (not r.lost, not r.quantised))
         why = best.lost or next(iter(best.reasons), best.status.value)
         kind = "FPGA" if best.compiler == COMPILER_OF[FPGA] else "NPU"

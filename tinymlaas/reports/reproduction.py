@@ -66,19 +66,21 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
         values["classes"] = "classes.json"
         files["classes.json"] = as_json(order.classes)
     verb = "compile"
-    own = dict[str, Any]()
+    training_options = dict[str, Any]()
     if order.training is not None:
         verb = "train"
-        own = order.training.model_dump(exclude_defaults=True, exclude={"design", "headroom"})
+        training_options = order.training.model_dump(
+            exclude_defaults=True, exclude={"design", "headroom"}
+        )
         if order.training.background:
-            own["background"] = ",".join(order.training.background)
+            training_options["background"] = ",".join(order.training.background)
     if any(each is ... for each in typed.values()):
-        return _write_call(verb, values, own), files
+        return _write_call(verb, values, training_options), files
     model = str(values.pop("model"))
     board = values.pop("board")
     model = f"./{model}" if model.startswith("-") else model
     words = ["tinymlaas", verb, model, "--board", board, *to_arguments(values)]
-    for name, value in own.items():
+    for name, value in training_options.items():
         words += [f"--{name}"] if value is True else [f"--{name}", str(value)]
     return shlex.join(words), files
 
@@ -108,7 +110,7 @@ def write_form_fields(order: CompileOrder) -> dict[str, list[str]]:
     return {name: texts for name, texts in fields.items() if texts}
 
 
-def _write_call(verb: str, values: Mapping[str, Any], own: Mapping[str, Any]) -> str:
+def _write_call(verb: str, values: Mapping[str, Any], training_options: Mapping[str, Any]) -> str:
     """Return a call of the function `verb`, in which each object is a variable of its own name."""
 
     def write(name: str) -> str:
@@ -128,7 +130,7 @@ def _write_call(verb: str, values: Mapping[str, Any], own: Mapping[str, Any]) ->
         if value is ... or (name in OPTIONS and any(to_arguments({name: value})))
         if name != "model"
     )
-    more = (f"{name}={value!r}" for name, value in own.items())
+    more = (f"{name}={value!r}" for name, value in training_options.items())
     return f"tinymlaas.{verb}({', '.join((write('model'), write('board'), *keywords, *more))})"
 
 

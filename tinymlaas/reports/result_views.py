@@ -12,14 +12,14 @@ from tinymlaas.evaluate import text
 from tinymlaas.reports import report_text
 from tinymlaas.reports.trade_chart import lay_out_chart
 
-_ROWS = 200
-_WHY = 100
+_MAX_CANDIDATE_ROWS = 200
+_MAX_EXPLANATIONS = 100
 _MAX_UNFOLDED_ROWS = 4  # of single classes or values; more get a table that can be closed
 
 
 @dataclass(frozen=True)
 class CandidateRow:
-    """One candidate, as the table of `tinymlaas compile` has it."""
+    """One candidate, as the table of `tinymlaas compile` has it. `right` is its accuracy."""
 
     name: str
     status: str
@@ -37,8 +37,9 @@ class CandidateRow:
 
 @dataclass(frozen=True)
 class MemoryRow:
-    """A row of the memory table: one section's bytes in a region, or (`whole`) the
-    region's total.
+    """A row of the memory table: the bytes of one section in a region.
+
+    If it is `whole`, it has the region's total instead, and `over` says that the region overflows.
     """
 
     region: str
@@ -64,9 +65,12 @@ class BoardFit:
 def candidate_table_values(result: CompileResult) -> dict[str, Any]:
     """Return the template values for a result's table of candidates and their memory use."""
     return {
-        "rows": [_make_row(result, index) for index in range(min(len(result.candidates), _ROWS))],
+        "rows": [
+            _make_row(result, index)
+            for index in range(min(len(result.candidates), _MAX_CANDIDATE_ROWS))
+        ],
         "judged": report_text.has_labels(result.candidates),
-        "why": report_text.explanations(result)[:_WHY],
+        "why": report_text.explanations(result)[:_MAX_EXPLANATIONS],
         "fits": [_board_fit(report) for report in report_text.candidates_with_memory_map(result)],
         "changes": _compression_changes(result),
         "evaluation": evaluation_values(result),

@@ -227,8 +227,11 @@ def _time_rows(chosen: CandidateReport, board: DeviceProfile | None) -> Iterator
             yield "worst case", _describe_worst_case(chosen.worst_case, chosen)
         if chosen.on_board is not None and (modelled := chosen.on_board.modelled_cycles):
             error = modelled / chosen.on_board.cycles - 1
-            alike = chosen.on_board.place == "flash"  # the model includes its wait states
-            yield "modelled", f"{modelled:,} cycles {f'({error:+.1%})' if alike else 'from flash'}"
+            is_comparable = chosen.on_board.place == "flash"  # modelled cycles assume flash
+            yield (
+                "modelled",
+                f"{modelled:,} cycles {f'({error:+.1%})' if is_comparable else 'from flash'}",
+            )
     elif chosen.chip and chosen.cycles is not None:  # no clock is known
         yield "time", f"{chosen.cycles:,} cycles, {chosen.cycle_level}"
 
@@ -306,12 +309,12 @@ def _quantisation_rows(
     result: CompileResult, quantisation: QuantisationReport, chosen: CandidateReport
 ) -> Iterator[tuple[str, str]]:
     """Yield the accuracy that quantising has cost, or why the quantised model was not chosen."""
-    barred = (each.shortfalls for each in result.candidates if each.quantised)
+    shortfalls_of_each = (each.shortfalls for each in result.candidates if each.quantised)
     if chosen.quantised:
-        if chosen.loss is None:  # which was measured with the module itself
+        if chosen.loss is None:  # otherwise the summary has the loss of the module itself
             yield "loss", loss_line(quantisation)
         yield from mixed_rows(quantisation)
-    elif shortfalls := next(filter(None, barred), None):
+    elif shortfalls := next(filter(None, shortfalls_of_each), None):
         label = "quantised" if quantisation.mixed else quantisation.activations.value
         yield label, f"not chosen: {headline(shortfalls)}"
 

@@ -17,7 +17,7 @@ FOLDER = Path(__file__).parent
 STYLE_SHEET = FOLDER / "static" / "style.css"
 """The style that the report shares with the pages of a farm."""
 _TAB = "    "
-_SHORT = 12
+_SHORT_JOB_ID_CHARS = 12
 _SIGNS = {
     "queued": "○",
     "waiting": "○",
@@ -105,4 +105,4 @@ def _escape_if_text(value: object) -> object:
 
 
 def _shorten_job_id(job_id: str) -> str:
-    return job_id if len(job_id) <= _SHORT + 1 else f"{job_id[:_SHORT]}…"
+    return job_id if len(job_id) <= _SHORT_JOB_ID_CHARS + 1 else f"{job_id[:_SHORT_JOB_ID_CHARS]}…"

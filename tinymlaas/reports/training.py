@@ -72,6 +72,7 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
         known = "later recordings of the people or machines that it was trained on"
         yield "known", f"{_describe(report.known_groups)} on {known}"
     yield from figures[1:]
+    # `weakest_class` is the lowest recall and the name of its class.
     if not report.false_alarms and (weakest := report.weakest_class) and weakest[0] < 1:
         yield "weakest", f"'{weakest[1]}', with a recall of {weakest[0]:.1%}"
     yield "trained", _describe_model(report)
@@ -211,6 +212,7 @@ def list_training_tables(report: TrainingReport, board: DeviceProfile | None) ->
 
 def list_sketch_lines(sketch: str) -> Iterator[str]:
     """Yield the points of an SVG polyline for each axis of a `sketch`; see `DataPreview`."""
+    # Each byte is a height from 0 to 255, and the y axis of SVG points down.
     for heights in map(bytes.fromhex, sketch.split()):
         step = _SKETCH_WIDTH / max(len(heights) - 1, 1)
         yield " ".join(f"{at * step:.0f},{255 - each}" for at, each in enumerate(heights))

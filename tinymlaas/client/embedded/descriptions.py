@@ -20,7 +20,8 @@ from tinymlaas.targets import xtensa
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 from tinymlaas.workers.compilers.interface import Compiler
 
-_TREE = ("TINYMLAAS_", "_ROOT")  # prefix and suffix of variables that name a tree of kernel sources
+# The prefix and suffix of the variables that name a tree of kernel sources.
+_SOURCE_ROOT_AFFIXES = ("TINYMLAAS_", "_ROOT")
 
 
 def describe(
@@ -52,7 +53,7 @@ def describe(
 
 
 def _has_tree_variable(variables: Iterable[str]) -> bool:
-    begin, end = _TREE
+    begin, end = _SOURCE_ROOT_AFFIXES
     return any(name.startswith(begin) and name.endswith(end) for name in variables)
 
 

@@ -26,9 +26,9 @@ class BuildProgressReporter(NullJobObserver):
     def __init__(self, progress: Progress) -> None:
         """Report to `progress`; no job is known yet."""
         self.progress = progress
-        self._names: dict[str, str] = {}  # by action, of what is built or judged
-        self._open: set[str] = set()
-        self._places: dict[str, int] = {}
+        self._names: dict[str, str] = {}  # the candidate's name, by a task's action digest
+        self._open: set[str] = set()  # the candidates whose end has not been reported yet
+        self._places: dict[str, int] = {}  # by action; see `request_position`
         self._count = itertools.count()
 
     def request_position(self, action: str) -> int:
@@ -71,7 +71,7 @@ class BuildProgressReporter(NullJobObserver):
         """Record a new task's order and display name; see `JobObserver.on_task_requested`."""
         self._places[item.digest] = next(self._count)
         if item.runs_compiler:
-            self._register_candidate(job, item)  # a spare was not planned
+            self._register_candidate(job, item)  # a spare candidate was not announced with the plan
         else:
             judged = plan_of(job).rows_by_judge.get(item.digest, [])
             for place in judged:

@@ -143,7 +143,7 @@ class InProcessFarm:
             self._display.request_position,
             self._abort_after_crash,
         )
-        self._known: set[str] = set()
+        self._known: set[str] = set()  # the pools that are registered with the scheduler
         self._closed = False
         self._guard = threading.Lock()
         self.records = LocalStore(self._results, self.signer, remark)
@@ -303,7 +303,7 @@ class InProcessFarm:
                 files = [each.digest for each in work.comparing.files]
                 facts["check"] = stored_check(self._results, work.module, files, task.service, pool)
             if work.comparing is None or not work.comparing.only:
-                said = work.criteria or Criteria()
+                criteria = work.criteria or Criteria()
                 found = read_stored_accuracy(
                     module=work.module,
                     data=work.samples.digest,
@@ -311,19 +311,20 @@ class InProcessFarm:
                     service=task.service,
                     pool=pool,
                     sequence=work.sequence,
-                    meanings=said.meanings,
-                    limits=said.limits,
+                    meanings=criteria.meanings,
+                    limits=criteria.limits,
                 )
                 if found is None:
                     return None
                 facts |= {"accuracy": found.accuracy, "evaluation": found.evaluation}
         except StoreError:  # the worker needs the store too, and reports the error
             return None
+        # A check that is needed but not stored is None in `facts`; a worker must then run it.
         return None if facts.get("check", True) is None else make_end(task, task.pool, **facts)
 
     def _run_task(self, task: PoolTask) -> TaskEnd:
         """Run a worker task in the calling thread, and return its result."""
-        if task.pool == PREPARE_POOL:  # a processor is idle now, and none will be later
+        if task.pool == PREPARE_POOL:  # start the signer now, before builds occupy all processors
             self.signer.warm_up()
         from tinymlaas.workers.tasks.execution import execute_task
 

@@ -71,6 +71,7 @@ def check_labelled_samples(
 def _collect_notes(
     order: CompileOrder, model: UserFile, data: UserFile, store: ObjectStore, progress: Progress
 ) -> tuple[str, ...]:
+    """Do the uncached work of `check_labelled_samples`, and return its notes."""
     content = model.data or b""
     if order.streaming is not None or may_declare_state(content):
         return ()  # a recording is read for the module, once there is one

@@ -9,7 +9,7 @@ from pathlib import Path
 from tinymlaas.contract.job.pool_messages import PoolTask, TaskEnd, TaskStatus
 from tinymlaas.system import files, fork_server, guardian
 
-_KEPT = 50
+_MAX_KEPT_LOGS = 50
 
 
 def run_task(
@@ -19,7 +19,7 @@ def run_task(
     with contextlib.ExitStack() as stack:
         try:
             log = stack.enter_context(guardian.scratch_folder("task")) / "log"
-        except OSError:  # the task may not need the disk, and else says so itself
+        except OSError:  # run without a log; a task that needs the disk reports the error itself
             return do()
         with fork_server.redirect_thread_logs(log):
             end = do()
@@ -35,6 +35,8 @@ def _save_log(path: Path, printed: bytes) -> Path:
     files.make_private_folder(path.parent)
     files.replace(path, printed, path.parent)
     with contextlib.suppress(OSError):  # another process removes them too
-        for old in sorted(path.parent.glob("*.log"), key=lambda log: log.stat().st_mtime)[:-_KEPT]:
+        for old in sorted(path.parent.glob("*.log"), key=lambda log: log.stat().st_mtime)[
+            :-_MAX_KEPT_LOGS
+        ]:
             old.unlink()
     return path

@@ -22,7 +22,8 @@ from tinymlaas.workers.tasks.task_end import make_end
 
 SOURCE = "tinymlaas/client/embedded"
 _THREADS = 2
-_KILL_SECONDS = 0.2  # between two kills of a task, which may start another job after the first
+# The pause between two kills of a task, which may start another subprocess after the first.
+_KILL_SECONDS = 0.2
 
 
 class Workers:
@@ -50,15 +51,17 @@ class Workers:
         self._tell = tell
         self._place = place
         self._on_crash = on_crash
-        self._change = threading.Condition()
+        self._condition = threading.Condition()
+        # Both queues hold (priority, serial number, task). A task stays in `_sent` until
+        # `start_queued_tasks` moves it to `_waiting`, from which the threads take it.
         self._sent: list[tuple[int, int, PoolTask]] = []
         self._waiting: list[tuple[int, int, PoolTask]] = []
         self._running: dict[str, guardian.TaskProcessScope] = {}
         self._killed: set[str] = set()
         self._count = itertools.count()
         self._threads = 0
-        self._side_threads = 0
-        self._answered = False
+        self._side_threads = 0  # those of `run_if_idle`
+        self._answered_from_store = False
         self._closed = False
 
     def send(self, pool: str, body: bytes, confirmed: Confirmed) -> None:
@@ -66,10 +69,10 @@ class Workers:
         task = parse(body, TaskSent, MAX_TRUSTED_BYTES).data
         end = self._known(task)
         if end is None:
-            with self._change:
+            with self._condition:
                 self._sent.append((self._place(task.action), next(self._count), task))
         else:
-            self._answered = True
+            self._answered_from_store = True
             self._report_task_end(end)
         confirmed(None)
 
@@ -79,10 +82,10 @@ class Workers:
         If a task was just answered from the store, nothing starts yet: the scheduler may find that
         it no longer needs the others.
         """
-        if self._answered:
-            self._answered = False
+        if self._answered_from_store:
+            self._answered_from_store = False
             return
-        with self._change:
+        with self._condition:
             if not self._sent or self._closed:
                 return
             self._waiting = sorted(self._waiting + self._sent)
@@ -91,14 +94,14 @@ class Workers:
             for _ in range(self._threads, wanted):
                 self._threads += 1
                 threading.Thread(target=self._run_worker_loop, name="worker", daemon=True).start()
-            self._change.notify_all()
+            self._condition.notify_all()
 
     def run_if_idle(self, step: Callable[[], None]) -> None:
         """Start a `step` of a running task in a thread of its own, unless all workers are needed.
 
         It takes a worker's place, so there are never more jobs in memory than without it.
         """
-        with self._change:
+        with self._condition:
             tasks = len(self._sent) + len(self._waiting) + len(self._running)
             if self._closed or tasks + self._side_threads >= _THREADS:
                 return
@@ -111,16 +114,16 @@ class Workers:
         except BaseException as error:
             self._on_crash(error)
         finally:
-            with self._change:
+            with self._condition:
                 self._side_threads -= 1
-                self._change.notify_all()
+                self._condition.notify_all()
 
     def kill(self, pool: str, body: bytes) -> None:
         """Cancel a queued or running task. Roll calls are ignored: they are for remote workers."""
         if RollCalled.TYPE.encode() in body:
             return
         task_id = parse(body, TaskKilled).data.task_id
-        with self._change:
+        with self._condition:
             for queue in (self._sent, self._waiting):
                 for each in [each for each in queue if each[2].task_id == task_id]:
                     queue.remove(each)
@@ -130,27 +133,27 @@ class Workers:
 
     def close(self, *, wait: bool) -> None:
         """Start no more tasks and kill the running ones; with `wait`, block until they end."""
-        with self._change:
+        with self._condition:
             self._closed = True
             self._waiting.clear()
             self._kill_tasks_until_ended(*self._running)
-            self._change.notify_all()
+            self._condition.notify_all()
             while wait and (self._running or self._side_threads):
-                self._change.wait()
+                self._condition.wait()
 
     def _kill_tasks_until_ended(self, *tasks: str) -> None:
         """Kill the subprocesses of these running tasks repeatedly, until the tasks have ended."""
-        alone = not self._killed
+        needs_killer_thread = not self._killed
         self._killed |= {*tasks}
-        if alone and tasks:
+        if needs_killer_thread and tasks:
             threading.Thread(target=self._kill_cancelled_tasks, name="killer", daemon=True).start()
 
     def _kill_cancelled_tasks(self) -> None:
-        with self._change:
+        with self._condition:
             while self._killed:
                 for task_id in self._killed:
                     self._running[task_id].kill_all()
-                self._change.wait(_KILL_SECONDS)
+                self._condition.wait(_KILL_SECONDS)
 
     def _run_worker_loop(self) -> None:
         try:
@@ -164,17 +167,17 @@ class Workers:
             with self._running[task.task_id].track_children():
                 end = self._do(task)
         finally:
-            with self._change:
+            with self._condition:
                 del self._running[task.task_id]
                 killed = task.task_id in self._killed
                 self._killed.discard(task.task_id)
-                self._change.notify_all()
+                self._condition.notify_all()
         return make_end(task, task.pool, status=TaskStatus.KILLED) if killed else end
 
     def _wait_for_next_task(self) -> PoolTask | None:
         """Wait for the next queued task and return it; return None after `close`."""
-        with self._change:
-            self._change.wait_for(lambda: self._can_start_task() or self._closed)
+        with self._condition:
+            self._condition.wait_for(lambda: self._can_start_task() or self._closed)
             if not self._closed:
                 _, _, task = self._waiting.pop(0)
                 self._running[task.task_id] = guardian.TaskProcessScope()

@@ -111,7 +111,7 @@ class BrokerConnection(EventDispatcher):
                 if time.monotonic() >= deadline:
                     raise
                 time.sleep(_SLICE_SECONDS if isinstance(error, NotRouted) else 0.0)
-            except BrokerUnavailable:  # a repetition has the same id, and does no harm
+            except BrokerUnavailable:  # a repetition has the same id, so it does no harm
                 self._diagnose()
                 if time.monotonic() >= deadline:
                     raise

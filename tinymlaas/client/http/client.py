@@ -49,11 +49,11 @@ if TYPE_CHECKING:
     from tinymlaas.client.http.pins import HttpPins
     from tinymlaas.client.http.webhooks import HttpWebhooks
 
-_OF_A_JOB: Errors = {HTTPStatus.NOT_FOUND: UnknownJob, HTTPStatus.CONFLICT: NoModule}
-_OF_A_FILE: Errors = {HTTPStatus.NOT_FOUND: ObjectNotFound, HTTPStatus.CONFLICT: NoModule}
-_MAX_DEADLINE_SECONDS = 999_999  # that the API takes as a duration
+_JOB_ERRORS: Errors = {HTTPStatus.NOT_FOUND: UnknownJob, HTTPStatus.CONFLICT: NoModule}
+_FILE_ERRORS: Errors = {HTTPStatus.NOT_FOUND: ObjectNotFound, HTTPStatus.CONFLICT: NoModule}
+_MAX_DEADLINE_SECONDS = 999_999  # the longest duration that the API takes
 # The API takes all other fields of an order as they are.
-_APART = {"tenant", "model", "calibration", "data", "student", "deadline", "reply"}
+_NOT_PLAIN_FIELDS = {"tenant", "model", "calibration", "data", "student", "deadline", "reply"}
 
 
 class HttpClient(JobClient):
@@ -97,7 +97,7 @@ class HttpClient(JobClient):
         """The name of the tenant that the API token belongs to."""
         if self._tenant is None:
             try:
-                answer = self._requests.call("GET", "/v1/token", errors=_OF_A_FILE)
+                answer = self._requests.call("GET", "/v1/token", errors=_FILE_ERRORS)
             except ObjectNotFound:  # an earlier farm
                 answer = self._requests.call("GET", "/v1/jobs?limit=1")
             self._tenant = self._requests.parse(answer, JobList).tenant  # both have this field
@@ -161,12 +161,14 @@ class HttpClient(JobClient):
         """Submit a compile job as `submit` does, and also return the order that was sent."""
         if traceparent is not None and not is_valid_traceparent(traceparent):
             raise UsageError("traceparent must be W3C trace context: 00-<32>-<16>-<2> of 0-9a-f")
-        # With an id of ours the request can be repeated, and is one job all the same.
+        # The client chooses the id, so that a repeated request does not make a second job.
         job_id = uuid.uuid4().hex if job_id is None else checked_job_id(job_id)
         order, contents = make_http_order(model, wish)
         seconds = deadline_seconds(wish)
         if not self._requests.has_answered:
-            self._keyring()  # a refusal in the middle of an upload would arrive as a broken pipe
+            # Test the token with a small request: a refusal during an upload looks like a broken
+            # pipe.
+            self._keyring()
         trace = traceparent or current_traceparent()
 
         def post(sent: CompileOrder) -> bytes:
@@ -192,7 +194,7 @@ class HttpClient(JobClient):
 
     def status(self, job_id: str) -> JobStatus:
         """Return a compile job's current status; see `Client.status`."""
-        answer = self._requests.call("GET", _route(job_id), errors=_OF_A_JOB)
+        answer = self._requests.call("GET", _route(job_id), errors=_JOB_ERRORS)
         return self._requests.parse(answer, JobStatus)
 
     def watch(self, job_id: str, timeout: float | None = None) -> Iterator[JobStatus]:
@@ -200,7 +202,7 @@ class HttpClient(JobClient):
         job = WatchTarget(
             events=_route(job_id, "/events"),
             status=_route(job_id),
-            errors={**_OF_A_JOB, HTTPStatus.CONFLICT: Refused},
+            errors={**_JOB_ERRORS, HTTPStatus.CONFLICT: Refused},
             has_ended=lambda data: self._requests.parse(data, JobStatus).final,
         )
         unfinished = f"job {job_id} has not ended yet; it keeps running"
@@ -218,7 +220,7 @@ class HttpClient(JobClient):
 
     def cancel(self, job_id: str) -> JobStatus:
         """Cancel a compile job; see `Client.cancel`."""
-        answer = self._requests.call("DELETE", _route(job_id), errors=_OF_A_JOB)
+        answer = self._requests.call("DELETE", _route(job_id), errors=_JOB_ERRORS)
         return self._requests.parse(answer, JobStatus)
 
     def jobs(
@@ -259,7 +261,7 @@ class HttpClient(JobClient):
     def order(self, job_id: str) -> CompileOrder | None:
         """Return the model, board and options of a job; see `Client.order`."""
         try:
-            answer = self._requests.call("GET", _route(job_id, "/order"), errors=_OF_A_FILE)
+            answer = self._requests.call("GET", _route(job_id, "/order"), errors=_FILE_ERRORS)
         except ObjectNotFound:
             return None
         return self._requests.parse(answer, CompileOrder)
@@ -267,7 +269,7 @@ class HttpClient(JobClient):
     def log(self, job_id: str) -> str | None:
         """Return the log of a job's failed or running build; see `Client.log`."""
         try:
-            data = self._requests.call("GET", _route(job_id, "/log"), errors=_OF_A_FILE)
+            data = self._requests.call("GET", _route(job_id, "/log"), errors=_FILE_ERRORS)
         except ObjectNotFound:
             self.status(job_id)  # raises if it is the job that is missing
             return None
@@ -275,7 +277,7 @@ class HttpClient(JobClient):
 
     def report(self, job_id: str) -> bytes:
         """Return a finished job's report, a page of HTML."""
-        return self._requests.call("GET", _route(job_id, "/report"), errors=_OF_A_JOB)
+        return self._requests.call("GET", _route(job_id, "/report"), errors=_JOB_ERRORS)
 
     def fetch(
         self, job_id: str, directory: Path | str, key: Path | bytes | None = None
@@ -336,7 +338,7 @@ class HttpClient(JobClient):
     def _keyring(self) -> bytes | None:
         with contextlib.suppress(ObjectNotFound):
             return self._requests.call(
-                "GET", "/v1/keyring", errors=_OF_A_FILE, limit=MAX_KEYRING_BYTES
+                "GET", "/v1/keyring", errors=_FILE_ERRORS, limit=MAX_KEYRING_BYTES
             )
         return None
 
@@ -347,9 +349,11 @@ class HttpClient(JobClient):
         @functools.cache
         def download(part: str) -> bytes:
             path = _route(job.job_id, part)
-            return self._requests.call("GET", path, errors=_OF_A_FILE, limit=MAX_ARCHIVE_BYTES)
+            return self._requests.call("GET", path, errors=_FILE_ERRORS, limit=MAX_ARCHIVE_BYTES)
 
         def read(key: keys.Key) -> bytes:
+            # A provenance file is named after its signer's fingerprint. Any other key is that of an
+            # image (.tmi) or of the module's archive.
             stem, _, kind = key.path.rpartition("/")[2].partition(".")
             if stem not in signers:
                 return verify_read_bytes(
@@ -372,7 +376,7 @@ def _encode(order: CompileOrder, contents: list[bytes], job_id: str, seconds: fl
     `contents` are the bytes of its files. `seconds` is the time until its deadline, if that was
     given as a duration.
     """
-    values = order.model_dump(mode="json", exclude=_APART) | {"job_id": job_id}
+    values = order.model_dump(mode="json", exclude=_NOT_PLAIN_FIELDS) | {"job_id": job_id}
     names = ["model"]
     if order.calibration is not None:
         values["activations"] = order.calibration.activations.value

@@ -15,9 +15,10 @@ from tinymlaas.contract.client_errors import FarmUnavailable, NotFinished
 from tinymlaas.contract.errors import Failure
 
 T = TypeVar("T")
-Event = tuple[str, bytes]
+Event = tuple[str, bytes]  # the name and the data of a server-sent event
 
-_SLICE_SECONDS = 0.25  # Windows interrupts no wait for Ctrl-C
+# Long waits are cut into slices, because Ctrl-C does not interrupt a wait on Windows.
+_SLICE_SECONDS = 0.25
 _AGAIN_SECONDS = 1.0
 _FIRST_EVENT_SECONDS = 5.0  # a farm sends the present status at once
 _NEXT_EVENT_SECONDS = 25.0  # and a comment after 15 seconds without news
@@ -65,6 +66,7 @@ def follow(
 
 def _read_in_thread(items: Iterator[T]) -> Generator[T | None]:
     """Yield `items`, and None whenever the next has not come yet, so that the caller can stop."""
+    # An item is wrapped in a tuple, to tell it from an error. StopIteration marks the end.
     inbox: queue.SimpleQueue[tuple[T] | Exception] = queue.SimpleQueue()
     closed = threading.Event()
 
@@ -117,6 +119,7 @@ class _Follower:
             self.left.wait(_AGAIN_SECONDS)
 
     def _tolerate(self, problem: Failure) -> None:
+        """Ignore `problem`, unless the farm has been unavailable for longer than our patience."""
         self._away_since = self._away_since or time.monotonic()
         if time.monotonic() - self._away_since > self._requests.patience:
             raise problem
@@ -138,7 +141,9 @@ class _Follower:
                 if event[0] == "error":
                     self._handle_error_event(event[1])
                     return True
-                if count:  # the first event comes also where all that follows fails
+                # Only a second event ends an outage: a farm sends the first one even if all that
+                # follows fails.
+                if count:
                     self._away_since = None
                 count = count + 1
                 deadline = time.monotonic() + _NEXT_EVENT_SECONDS
@@ -174,5 +179,7 @@ class _Follower:
             elif is_new:
                 yield _STATUS, data
                 if has_ended:
-                    return  # a stream that ends passes a proxy's buffer too
+                    # Let the stream confirm the end. Even a proxy that buffers events passes
+                    # them on once the stream has ended.
+                    return
             self.left.wait(_AGAIN_SECONDS)

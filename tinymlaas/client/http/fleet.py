@@ -46,11 +46,11 @@ if TYPE_CHECKING:
     from tinymlaas.client.orders import Source
 from tinymlaas.contract.requests.options import Samples
 
-_OF_A_DEVICE: Errors = {HTTPStatus.NOT_FOUND: UnknownDevice}
-_OF_A_ROLLOUT: Errors = {HTTPStatus.NOT_FOUND: UnknownRollout}
+_DEVICE_ERRORS: Errors = {HTTPStatus.NOT_FOUND: UnknownDevice}
+_ROLLOUT_ERRORS: Errors = {HTTPStatus.NOT_FOUND: UnknownRollout}
 _MAX_LISTED = 200
 _MAX_PAGE_SIZE = 1000
-_WHOLE_BYTES = 512 << 20  # of a list of all devices
+_MAX_ANSWER_BYTES = 512 << 20  # enough for a list of all devices
 _KEYS_AT_ONCE_BYTES = 7 << 20  # the API takes 8 MiB
 _MAX_ROLLOUT_IMAGES = 32  # that the API takes for a rollout
 _KEYS = "/v1/device-keys"
@@ -79,12 +79,12 @@ class HttpFleet:
         """List the devices that meet the conditions `to`; see `Fleet.devices`."""
         path = "/v1/devices" + _to_query(to=to or None, after=after, limit=_clamp(limit))
         return self._requests.parse(
-            self._requests.call("GET", path, limit=_WHOLE_BYTES), DeviceList
+            self._requests.call("GET", path, limit=_MAX_ANSWER_BYTES), DeviceList
         )
 
     def device(self, name: str) -> DeviceStatus:
         """Return the status of one device; see `Fleet.device`."""
-        answer = self._requests.call("GET", _device_url_path(name), errors=_OF_A_DEVICE)
+        answer = self._requests.call("GET", _device_url_path(name), errors=_DEVICE_ERRORS)
         return self._requests.parse(answer, DeviceStatus)
 
     def add(
@@ -121,6 +121,7 @@ class HttpFleet:
         parts = [
             self.import_keys(dict(each), replace=replace) for each in (items[:half], items[half:])
         ]
+        # Add up the counts of both halves. Iterating over a model yields (field, value).
         return ImportedKeys(**{name: count + getattr(parts[1], name) for name, count in parts[0]})
 
     def label(self, names: Sequence[str], labels: Mapping[str, str]) -> None:
@@ -133,7 +134,7 @@ class HttpFleet:
         for name in names:
             self.device(name)
         for name in dict.fromkeys(names):
-            self._requests.call("DELETE", _device_url_path(name), errors=_OF_A_DEVICE)
+            self._requests.call("DELETE", _device_url_path(name), errors=_DEVICE_ERRORS)
 
     def start(
         self,
@@ -197,6 +198,8 @@ class HttpFleet:
         return self._send(files, plan)
 
     def _send(self, files: Sequence[bytes], plan: RolloutPlan) -> RolloutOrder:
+        """Start a rollout. If an older farm refuses the plan's newer fields, leave them out."""
+
         def post(without: set[str]) -> RolloutOrder:
             fields = {"plan": plan.model_dump_json(exclude=without)}
             parts = (("images", "image.tmi", data) for data in files)
@@ -243,7 +246,7 @@ class HttpFleet:
     def image(self, digest: str) -> bytes:
         """Download a rollout's signed image by its SHA-256; see `Fleet.image`."""
         path = f"/v1/device-images/{quote(digest, safe='', errors='replace')}"
-        return self._requests.call("GET", path, errors=_OF_A_ROLLOUT, limit=_WHOLE_BYTES)
+        return self._requests.call("GET", path, errors=_ROLLOUT_ERRORS, limit=_MAX_ANSWER_BYTES)
 
     def keys(self) -> FleetKeys:
         """Group the devices by the signing keys that they trust; see `Fleet.keys`."""
@@ -273,7 +276,7 @@ class HttpFleet:
 
     def order(self, rollout_id: str) -> RolloutOrder:
         """Return the plan and images that a rollout was started with; see `Fleet.order`."""
-        answer = self._requests.call("GET", _route(rollout_id, "/order"), errors=_OF_A_ROLLOUT)
+        answer = self._requests.call("GET", _route(rollout_id, "/order"), errors=_ROLLOUT_ERRORS)
         return self._requests.parse(answer, RolloutOrder)
 
     def watch(
@@ -283,7 +286,7 @@ class HttpFleet:
         rollout = WatchTarget(
             events=_route(rollout_id, "/events"),
             status=_route(rollout_id, _to_query(limit=0)),
-            errors=_OF_A_ROLLOUT,
+            errors=_ROLLOUT_ERRORS,
             has_ended=lambda data: self._requests.parse(data, RolloutStatus).has_ended,
             provisional=True,  # its status does not show a command that is still to be carried out
         )
@@ -309,20 +312,23 @@ class HttpFleet:
 
     def delete(self, rollout_id: str) -> RolloutOrder:
         """Delete a rollout that has ended; see `Fleet.delete`."""
-        answer = self._requests.call("DELETE", _route(rollout_id, "/order"), errors=_OF_A_ROLLOUT)
+        answer = self._requests.call("DELETE", _route(rollout_id, "/order"), errors=_ROLLOUT_ERRORS)
         return self._requests.parse(answer, RolloutOrder)
 
     def _post_rollout(self, body: Body) -> RolloutOrder:
         path = "/v1/rollouts"
-        answer = self._requests.call("POST", path, body, repeatable=False, limit=_WHOLE_BYTES)
+        answer = self._requests.call("POST", path, body, repeatable=False, limit=_MAX_ANSWER_BYTES)
         return self.order(self._requests.parse(answer, RolloutStatus).rollout_id)
 
     def _status(self, method: str, path: str, body: Body | None = None) -> RolloutStatus:
-        answer = self._requests.call(method, path, body, errors=_OF_A_ROLLOUT, limit=_WHOLE_BYTES)
+        answer = self._requests.call(
+            method, path, body, errors=_ROLLOUT_ERRORS, limit=_MAX_ANSWER_BYTES
+        )
         return self._requests.parse(answer, RolloutStatus)
 
 
 def _is_unknown_field(name: str, refusal: Exception) -> bool:
+    """Return whether `refusal` is about the plan's field `name` itself, not a part of it."""
     return re.search(rf"plan\.{name}\b[^.[]", f"{refusal} ") is not None
 
 

@@ -34,8 +34,8 @@ MAX_JSON_BYTES = 64 << 20
 _MAX_FIELD_BYTES = 64 << 10  # the API takes a longer one, such as many class names, only as a file
 _SILENT_SECONDS = 60.0  # a stream of events sends a comment four times as often
 _AGAIN_SECONDS = 1.0
-_AWAY = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
-_BY_A_PROXY = (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT)
+_TEMPORARY_STATUSES = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
+_GATEWAY_STATUSES = (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT)
 
 
 class ErrorBody(CodedModel):
@@ -94,8 +94,10 @@ class Requests:
         self.in_the_clear = self.url.startswith("http:") and not is_loopback(host)
         self._tokens = token_source(token, self.url)
         self._headers = {
-            "Accept": "*/*",  # earlier versions send none, and get errors as they know them
-            "Tinymlaas-Spelling": "flags",  # each of our interfaces rewrites them itself
+            # The API recognises clients of earlier versions by the lack of this header.
+            "Accept": "*/*",
+            # Ask for messages that name options by their flags; each interface respells them.
+            "Tinymlaas-Spelling": "flags",
         }
         self._route = route_to_farm(self.url)
         self.has_answered = False
@@ -142,7 +144,8 @@ class Requests:
                     return data
             except FarmUnavailable as error:
                 pause = error.retry_after if isinstance(error, _RateLimited) else 0
-                # A mistyped address is told at once, and so is a limit that lasts for long.
+                # Fail at once if the farm has never answered, as its address may be mistyped, or
+                # if the wait for a rate limit would outlast our patience.
                 if not (repeatable and self.has_answered) or time.monotonic() + pause > until:
                     raise
                 time.sleep(max(pause, _AGAIN_SECONDS))
@@ -182,6 +185,7 @@ class Requests:
             request = open_url(
                 self._route, method, self.url + path, sent, body=data, timeout=_SILENT_SECONDS
             )
+            # `opened` is the ExitStack below, which closes the response.
             answer = opened.enter_context(request)
             self.has_answered = True
             if answer.status >= HTTPStatus.MULTIPLE_CHOICES:
@@ -217,11 +221,15 @@ class Requests:
         if status == HTTPStatus.UNAUTHORIZED:
             refused = f"the farm at {self.url} does not accept {self._tokens.name}"
             return _TokenRefused(f"{refused}: {'; '.join(reasons)}")
-        if status in _AWAY:
-            told = [f"the farm at {self.url}: {each}" for each in reasons]
-            later = answer.headers.get("Retry-After", "")
-            busy = status == HTTPStatus.TOO_MANY_REQUESTS and re.fullmatch("[0-9]{1,9}", later)
-            return _RateLimited(*told, retry_after=int(later)) if busy else FarmUnavailable(*told)
+        if status in _TEMPORARY_STATUSES:
+            messages = [f"the farm at {self.url}: {each}" for each in reasons]
+            delay = answer.headers.get("Retry-After", "")
+            busy = status == HTTPStatus.TOO_MANY_REQUESTS and re.fullmatch("[0-9]{1,9}", delay)
+            return (
+                _RateLimited(*messages, retry_after=int(delay))
+                if busy
+                else FarmUnavailable(*messages)
+            )
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
             return Failure(*(f"the farm at {self.url}: {each}" for each in reasons))
         kinds: dict[int, type[TinymlaasError]] = {HTTPStatus.BAD_REQUEST: UsageError}
@@ -232,7 +240,7 @@ class Requests:
         """Return the error for a response that a proxy, an ingress or another server has sent."""
         explained = self._route.explain_answer(answer.status, answer.headers, body)
         said = explained or f"it answers {format_status(answer.status)}"
-        if answer.status in (*_AWAY, *_BY_A_PROXY):
+        if answer.status in (*_TEMPORARY_STATUSES, *_GATEWAY_STATUSES):
             return FarmUnavailable(f"the farm at {self.url} is unavailable: {said}")
         if place := answer.headers.get("Location"):
             said += f"; it points to {place[:200]}"

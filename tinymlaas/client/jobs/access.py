@@ -44,14 +44,18 @@ from tinymlaas.storage.port import ObjectNotFound, ObjectStore, StoreUnavailable
 from tinymlaas.tools.outputs.written_modules import OutputGuard
 
 SOURCE = "tinymlaas/client"
-_REMEMBERED = 10_000
+_MAX_REMEMBERED_SUBMISSIONS = 10_000
 _MAX_ASKS = 3
-_RECONNECTION_SECONDS = 0.5  # how often a wait for an answer looks for one
-_SOON_SECONDS = 1.0  # in which an active scheduler answers
-_QUICK_LOOKUP_SECONDS = 2.0  # for the store or the broker, where the other may know enough
+# While waiting for an answer, check this often whether the connection was reopened.
+_RECONNECTION_SECONDS = 0.5
+# An active scheduler answers within this time.
+_ANSWER_SECONDS = 1.0
+# The store or the broker gets only this long when the other one may have the answer too.
+_QUICK_LOOKUP_SECONDS = 2.0
 # A question may overtake the request it is about, which is in another queue.
 _RETRY_PAUSES = (0.05, 0.2, 0.5)
-_BACKLOG = (1.0,) * 9  # just when the farm is busy, its requests wait long to be read
+# More pauses, in seconds, for a job that this client has sent: a busy farm reads requests late.
+_BACKLOG_PAUSES = (1.0,) * 9
 
 
 class Connection(Protocol):
@@ -98,7 +102,7 @@ class Farm(Protocol):
     tenant: str
     patience: float
     url: str
-    """Of the store: modules are below it."""
+    """The URL of the store that holds the modules."""
     remarks: list[str]
     """Lines that the user should read."""
 
@@ -138,7 +142,11 @@ class Farm(Protocol):
 
 
 class _SubmittedRequest(NamedTuple):
-    """A submitted request: fingerprints of its order and attempt, and whether its id is new."""
+    """What this client remembers of a request that it has submitted.
+
+    `order` is the order's fingerprint, `CompileOrder.mark`. `sending` is the id of this submission,
+    `CompileRequested.submission_id`. `new` says that the client has generated the job's id.
+    """
 
     order: str
     sending: str
@@ -208,7 +216,7 @@ class JobAccess:
         with self._guard:
             self._orders.pop(key, None)
             self._orders[key] = _SubmittedRequest(order.mark(), sending, new)
-            while len(self._orders) > _REMEMBERED:
+            while len(self._orders) > _MAX_REMEMBERED_SUBMISSIONS:
                 self._orders.popitem(last=False)
 
     def has_sent(self, key: EventKey) -> bool:
@@ -219,7 +227,7 @@ class JobAccess:
         """Return a job's final event, or None if it is still running or is being retried.
 
         Raises:
-            Refused: it is another order's than the one that we have sent under that name.
+            Refused: the job's order is not the one that this client has sent with that id.
             FarmBusy: the request that we have sent was turned away.
             StoreUnavailable: the store does not answer at once.
         """
@@ -232,22 +240,33 @@ class JobAccess:
 
     def _end_unless_resubmitted(self, key: EventKey) -> JobEnded | None:
         """Return how a job ended, unless that is a failure and the job has been sent again."""
-        heard = self.connection.end_of(key)
-        end = heard if heard is not None and not is_refusal(heard) else self._read_record_fast(key)
+        received = self.connection.end_of(key)
+        end = (
+            received
+            if received is not None and not is_refusal(received)
+            else self._read_record_fast(key)
+        )
         if end is None or not end.data.state.repeatable:
             return end
         if (sent := self._orders.get(key)) is not None:
-            other = end.data.order is not None and end.data.order.mark() != sent.order
-            dated = end is heard or end.sendings is not None
-            return end if other or (dated and self.is_latest(key, end)) else None
-        with contextlib.suppress(BrokerError, NoScheduler):  # then the record is all there is
-            late = NoScheduler("no scheduler is answering")
-            found = run_within(
-                _QUICK_LOOKUP_SECONDS, lambda: self._ask_scheduler(key, _SOON_SECONDS), late
+            is_other_order = end.data.order is not None and end.data.order.mark() != sent.order
+            # A stored record without submission ids may be that of an earlier attempt.
+            can_tell_attempt = end is received or end.sendings is not None
+            return (
+                end if is_other_order or (can_tell_attempt and self.is_latest(key, end)) else None
             )
-            if isinstance(found, JobEnded):
-                return found
-            if found.state is not None:
+        # Another client may have sent the job again. Only the scheduler knows; if it does not
+        # answer, the record counts.
+        with contextlib.suppress(BrokerError, NoScheduler):
+            timeout_error = NoScheduler("no scheduler is answering")
+            answer = run_within(
+                _QUICK_LOOKUP_SECONDS,
+                lambda: self._ask_scheduler(key, _ANSWER_SECONDS),
+                timeout_error,
+            )
+            if isinstance(answer, JobEnded):
+                return answer
+            if answer.state is not None:
                 return None
         with contextlib.suppress(StoreError):  # the next try may have ended meanwhile
             return self._read_record_fast(key) or end
@@ -287,7 +306,8 @@ class JobAccess:
         latest = self._latest
         self._check_same_order(key, order, "not finished yet")
         if order is None and latest is not None and latest.id == key[1]:
-            # Nobody would hear a later "try later". The copy is the same job, and gets a record.
+            # The scheduler has not confirmed the job, and the caller would miss a later refusal
+            # as busy. So send a promised copy: it is the same job, and is sure to get a record.
             self.connection.send(latest.model_copy(update={"promised": True}), key[0])
 
     def _check_same_order(self, key: EventKey, order: CompileOrder | None, state: str) -> None:
@@ -304,12 +324,12 @@ class JobAccess:
             FarmBusy: it was turned away.
         """
         with contextlib.suppress(NoScheduler, BrokerUnavailable):
-            for pause in (*_RETRY_PAUSES, *(_BACKLOG if self.has_sent(key) else ()), 0.0):
-                found = self._ask_scheduler(key, _SOON_SECONDS, details=True)
-                if isinstance(found, JobEnded):
-                    return found.data.order
-                if found.state is not None:
-                    return None if found.details is None else found.details.order
+            for pause in (*_RETRY_PAUSES, *(_BACKLOG_PAUSES if self.has_sent(key) else ()), 0.0):
+                answer = self._ask_scheduler(key, _ANSWER_SECONDS, details=True)
+                if isinstance(answer, JobEnded):
+                    return answer.data.order
+                if answer.state is not None:
+                    return None if answer.details is None else answer.details.order
                 if self.connection.end_of(key) is not None:
                     self._raise_if_refused_as_busy(key)
                     break
@@ -320,13 +340,13 @@ class JobAccess:
         """Return a job's final event, or else the scheduler's details on it; raises as `status`."""
         if (end := self._end_unless_resubmitted(key)) is not None:
             return end
-        found = self._ask_scheduler(key, seconds, details=True)
-        if isinstance(found, JobEnded):
-            return found
-        if found.state is None:  # it is unknown, on its way, or has just ended
+        answer = self._ask_scheduler(key, seconds, details=True)
+        if isinstance(answer, JobEnded):
+            return answer
+        if answer.state is None:  # it is unknown, on its way, or has just ended
             self.status(key, seconds)
             return self.find_end_event(key)
-        return found.details
+        return answer.details
 
     def request_status(self, key: EventKey, *, details: bool = False) -> None:
         """Ask the scheduler for a job's status; the answer arrives in the job's inboxes.
@@ -346,38 +366,42 @@ class JobAccess:
             Refused: its request, sent by this client, was not taken.
             NoScheduler: none has answered within `seconds`.
         """
-        busy: tuple[str, ...] = ()
+        busy_reasons: tuple[str, ...] = ()
         for pause in (*_RETRY_PAUSES, 0.0):
             end = None
-            unread = False
+            store_failed = False
             try:
                 end = self._end_unless_resubmitted(key)
             except (StoreUnavailable, StoreFault):
-                unread = True  # the scheduler knows an unfinished job, and why it waits
+                store_failed = True  # the scheduler knows an unfinished job, and why it waits
             if end is not None:
                 return self.to_status(end)
             try:
-                found = self._ask_scheduler(key, seconds)
+                answer = self._ask_scheduler(key, seconds)
             except (NoScheduler, BrokerUnavailable):
-                if unread and (end := self.find_end_event(key)) is not None:
+                if store_failed and (end := self.find_end_event(key)) is not None:
                     return self.to_status(end)
                 raise
-            if isinstance(found, JobEnded):
-                return self.to_status(found)
-            if found.state is not None:
-                return unfinished_job_status(found, found.state)
-            if unread and (end := self.find_end_event(key)) is not None:
+            if isinstance(answer, JobEnded):
+                return self.to_status(answer)
+            if answer.state is not None:
+                return unfinished_job_status(answer, answer.state)
+            if store_failed and (end := self.find_end_event(key)) is not None:
                 return self.to_status(end)
             self._raise_if_refused_as_busy(key)
-            busy = found.reasons
+            busy_reasons = answer.reasons
             time.sleep(pause)
         if (end := self.find_end_event(key)) is not None:
             return self.to_status(end)
-        raise self.unknown_error(key, busy)
+        raise self.unknown_error(key, busy_reasons)
 
     def _ask_scheduler(
         self, key: EventKey, seconds: float, *, details: bool = False
     ) -> JobStanding | JobEnded:
+        """Return the scheduler's answer about a job. Raises NoScheduler after `seconds`.
+
+        The answer's `state` is None if the scheduler does not know the job.
+        """
         with self.connection.open_job_inbox(key, events=False) as inbox:
             ask = partial(self.request_status, key, details=details)
             for received in self.await_answers(ask, inbox, seconds):

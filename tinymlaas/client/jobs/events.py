@@ -25,9 +25,10 @@ from tinymlaas.contract.wire import (
 )
 
 EventKey = tuple[str, str]  # tenant and job id, or "" and a question's id
-BYTES = 8 * 1024 * 1024
+BYTES = 8 * 1024 * 1024  # the default size of `RecentResults`
 _REFUSAL = "refusal-"
-_SLICE_SECONDS = 1.0  # Windows interrupts no wait for Ctrl-C
+# Long waits are cut into slices, because Ctrl-C does not interrupt a wait on Windows.
+_SLICE_SECONDS = 1.0
 _log = logging.getLogger(__name__)
 
 
@@ -168,7 +169,7 @@ class EventDispatcher:
             return
         key = ("", event.id) if isinstance(event, QueueStatusReply) else _job_key_of_event(event)
         with self._guard:
-            # A refusal by the name of a job that has ended is of another request.
+            # A refusal with the id of a job that has ended is about another request: keep the end.
             if isinstance(event, JobEnded) and not (is_refusal(event) and key in self._ends):
                 self._ends.put(key, body)
             inboxes = list(self._inboxes.get(key, ()))

@@ -56,31 +56,34 @@ def _canonical_board_name(board: str | None) -> str | None:
 
 
 def _list_page(farm: Farm, view: View, wanted: JobFilter, cursor: str | None, most: int) -> JobList:
+    """Return one page of jobs. Only the first page, without a `cursor`, has unfinished jobs."""
     before = job_history.Position.from_cursor(cursor) if cursor else None
-    unfinished = before is None and wanted.can_match_unfinished
-    seen = FarmView()
+    lists_unfinished = before is None and wanted.can_match_unfinished
+    from_scheduler = FarmView()
     if before is None or before.end_time > datetime.now(UTC) - _RECENT:
         try:
-            seen = view(MAX_LISTED if before else min(most + 1, MAX_LISTED), wanted)
+            from_scheduler = view(MAX_LISTED if before else min(most + 1, MAX_LISTED), wanted)
         except NoScheduler:
-            if unfinished:
+            if lists_unfinished:
                 raise
     if not most:
         return JobList(tenant=farm.tenant)
-    read = partial(_read_history_page, farm, wanted, before, most, seen.ended)
+    read = partial(_read_history_page, farm, wanted, before, most, from_scheduler.ended)
     if before is not None or wanted != JobFilter():
         page, notes = read()
     else:  # people look at this list in an outage, too
         try:
             page, notes = run_within(_STORE_SECONDS, read, StoreError("the store does not answer"))
         except StoreError as error:
-            page = job_history.Page(seen.ended[:most], None)
+            page = job_history.Page(from_scheduler.ended[:most], None)
             notes = (f"only the jobs that the scheduler remembers are listed: {error}",)
-    # An earlier scheduler does not know filters.
-    jobs = [each for each in seen.jobs if wanted.matches(each.state, each.board, each.labels)]
+    # A scheduler of an earlier version ignores the filter, so it is applied here too.
+    jobs = [
+        each for each in from_scheduler.jobs if wanted.matches(each.state, each.board, each.labels)
+    ]
     return JobList(
         tenant=farm.tenant,
-        jobs=tuple(jobs[:most]) if unfinished else (),
+        jobs=tuple(jobs[:most]) if lists_unfinished else (),
         ended=page.lines,
         next=page.next and page.next.cursor,
         notes=notes,

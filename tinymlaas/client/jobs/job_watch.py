@@ -24,10 +24,11 @@ from tinymlaas.storage.port import StoreUnavailable
 
 LOOK_SECONDS = 5.0  # from the first question to the second, and between those that go unanswered
 _MAX_POLL_SECONDS = 180.0  # between two questions while only progress is reported
-_GROWTH = 3.0
+_BACKOFF_FACTOR = 3.0
 ANSWER_SECONDS = 15.0  # a scheduler that takes over for another has answered by then
-_DOUBT_SECONDS = 0.2
-_DOUBTS = 5
+# If the scheduler does not know the job, it is asked again after one, two, three… times this pause.
+_UNKNOWN_RETRY_SECONDS = 0.2
+_MAX_UNKNOWN_ANSWERS = 5
 
 
 class JobWatcher:
@@ -43,15 +44,15 @@ class JobWatcher:
         self._access = access
         self._key = key
         self._accepted = accepted
-        self._until = None if timeout is None else time.monotonic() + timeout
+        self._deadline = None if timeout is None else time.monotonic() + timeout
         self._last: JobStatus | None = None
-        self._doubts = 0
-        self._epoch = -1
-        self._look_at = 0.0
-        self._pause = LOOK_SECONDS
-        self._asked_at: float | None = None  # the first question without an answer
-        self._record = False
-        self._held_up = False  # by an outage, whose end no event reports
+        self._unknown_answers = 0
+        self._epoch = -1  # `Connection.epoch` at the last poll
+        self._next_poll_at = 0.0
+        self._poll_seconds = LOOK_SECONDS
+        self._asked_at: float | None = None  # when the oldest unanswered question was sent
+        self._should_read_record = False
+        self._is_in_outage = False  # no event reports the end of an outage
 
     def statuses(self) -> Iterator[JobStatus]:
         """Yield the job's status whenever it changes; see `Client.watch`."""
@@ -83,37 +84,47 @@ class JobWatcher:
 
     def _wait_for_next_status(self, inbox: Inbox) -> JobStatus | None:
         """Wait for one event or poll; return the job's new status, or None if there is no news."""
-        if time.monotonic() >= self._look_at or self._access.connection.epoch != self._epoch:
+        if time.monotonic() >= self._next_poll_at or self._access.connection.epoch != self._epoch:
             status = self._poll_status()
             if status is not None:
                 return status
         now = time.monotonic()
-        until = self._look_at if self._until is None else min(self._look_at, self._until)
+        until = (
+            self._next_poll_at
+            if self._deadline is None
+            else min(self._next_poll_at, self._deadline)
+        )
         received = inbox.get(until - now)
         if received is not None:
             self._asked_at = None
             return self._status_from_event(received)
-        if self._until is not None and time.monotonic() >= self._until:
+        if self._deadline is not None and time.monotonic() >= self._deadline:
             raise NotFinished(f"job {self._key[1]} has not ended yet; it keeps running")
         if self._asked_at is not None and time.monotonic() - self._asked_at >= ANSWER_SECONDS:
             return self._status_without_scheduler()
         return None
 
     def _poll_status(self) -> JobStatus | None:
-        """Poll the scheduler for the job's status, and also read its record if that may not
-        suffice.
+        """Ask the scheduler for the job's status; its answer arrives in the inbox.
 
-        A service that is unreachable now is tried again later.
+        The job's record is read first if the final event may have been missed. A status is returned
+        only if that record exists, or if the broker is unreachable; it is then tried again later.
         """
         now = time.monotonic()
-        again = self._access.connection.epoch != self._epoch or self._asked_at is not None
+        may_have_missed_events = (
+            self._access.connection.epoch != self._epoch or self._asked_at is not None
+        )
         self._epoch = self._access.connection.epoch
-        self._pause = LOOK_SECONDS if again else min(self._pause * _GROWTH, _MAX_POLL_SECONDS)
-        self._look_at = now + self._pause * random.uniform(0.5, 1.0)  # noqa: S311 - to spread them
+        self._poll_seconds = (
+            LOOK_SECONDS
+            if may_have_missed_events
+            else min(self._poll_seconds * _BACKOFF_FACTOR, _MAX_POLL_SECONDS)
+        )
+        self._next_poll_at = now + self._poll_seconds * random.uniform(0.5, 1.0)  # noqa: S311 - jitter
         self._asked_at = now if self._asked_at is None else self._asked_at
-        record = self._record or again
-        self._record = False
-        end = self._find_end_event() if record else None
+        reads_record = self._should_read_record or may_have_missed_events
+        self._should_read_record = False
+        end = self._find_end_event() if reads_record else None
         if end is not None:
             return self._access.to_status(end)
         try:
@@ -126,9 +137,9 @@ class JobWatcher:
         if self._last is None:
             raise error
         self._asked_at = None  # no scheduler is to blame
-        self._record = True
-        self._held_up = True
-        self._pause = LOOK_SECONDS / _GROWTH
+        self._should_read_record = True
+        self._is_in_outage = True
+        self._poll_seconds = LOOK_SECONDS / _BACKOFF_FACTOR
         return self._last.model_copy(update={"waits_for": error.reasons})
 
     def _status_without_scheduler(self) -> JobStatus:
@@ -148,13 +159,13 @@ class JobWatcher:
             return None
         if event.data.state is None:
             return self._handle_unknown_job(event.data.reasons)
-        self._doubts = 0
+        self._unknown_answers = 0
         status = unfinished_job_status(event.data, event.data.state)
         if self._last is None or self._last.status is not status.status:
-            self._pause = LOOK_SECONDS  # only an answer says what the job waits for now
-            self._look_at = min(self._look_at, time.monotonic() + LOOK_SECONDS)
-        if not received.answer and (status.waits_for or self._held_up):
-            self._held_up = bool(status.waits_for)
+            self._poll_seconds = LOOK_SECONDS  # only an answer says what the job waits for now
+            self._next_poll_at = min(self._next_poll_at, time.monotonic() + LOOK_SECONDS)
+        if not received.answer and (status.waits_for or self._is_in_outage):
+            self._is_in_outage = bool(status.waits_for)
         elif not received.answer and self._last is not None and self._last.status is status.status:
             # Only answers say what a job waits for, unless that is an outage.
             kept = ("position", "waits_for", "estimate_seconds")
@@ -167,12 +178,13 @@ class JobWatcher:
         The query may have overtaken the request, or the job may have ended before its record was
         stored.
         """
-        self._record = True
-        self._doubts += 1
-        self._look_at = time.monotonic() + _DOUBT_SECONDS * self._doubts
-        if self._doubts <= _DOUBTS:
+        self._should_read_record = True
+        self._unknown_answers += 1
+        self._next_poll_at = time.monotonic() + _UNKNOWN_RETRY_SECONDS * self._unknown_answers
+        if self._unknown_answers <= _MAX_UNKNOWN_ANSWERS:
             return None
-        try:  # however long it takes, and whichever try it is of
+        # As a last resort, read the record without a time limit, and accept that of any attempt.
+        try:
             end = None if busy else self._access.find_end_event(self._key)
         except StoreUnavailable as error:
             return self._status_during_outage(error)

@@ -62,8 +62,8 @@ def trust_single_key(pem: bytes, job: JobStatus) -> Trust:
     Raises:
         VerificationError: `pem` is no P-256 public key.
     """
-    named = job.chosen is not None and job.chosen < len(job.candidates)
-    pools = pools_of(job.candidates[job.chosen or 0].compiler) if named else ()
+    has_chosen = job.chosen is not None and job.chosen < len(job.candidates)
+    pools = pools_of(job.candidates[job.chosen or 0].compiler) if has_chosen else ()
     return Trust((trusted_key(pem, *map(pool_builder, pools), LOCAL_BUILDER),))
 
 
@@ -74,7 +74,7 @@ def load(read: Read, job: JobStatus, trust: Trust, order: CompileOrder | None = 
 
     Raises:
         NoModule: the job has none; says why.
-        VerificationError: the module is not what they signed.
+        VerificationError: the module is not what the trusted keys have signed.
         ObjectDamaged: the store's bytes are not those the record names.
     """
     digest = module_digest(job)
@@ -101,6 +101,7 @@ def load(read: Read, job: JobStatus, trust: Trust, order: CompileOrder | None = 
 def _find_job_facts(archive: Archive, job: JobStatus, order: CompileOrder | None) -> JobFacts:
     if has_job_facts(archive):
         return read_record(archive).job_facts
+    # None if no candidate was chosen, or if the record's index is out of range.
     chosen = dict(enumerate(job.candidates)).get(-1 if job.chosen is None else job.chosen)
     stated = order.criteria.meanings if order else {}
     outputs = archive.manifest.outputs

@@ -13,7 +13,8 @@ T = TypeVar("T")
 
 _THREAD_NAME = "timed-call"
 _EXIT_SECONDS = 2.0
-_room = threading.Semaphore(256)  # calls that nobody waits for pile up while a service hangs
+# Limits the running calls, because those that have timed out pile up while a service hangs.
+_call_slots = threading.Semaphore(256)
 
 
 def run_within(seconds: float, call: Callable[[], T], late: Exception) -> T:
@@ -30,9 +31,9 @@ def run_within(seconds: float, call: Callable[[], T], late: Exception) -> T:
         except Exception as error:
             answer.set_exception(error)
         finally:
-            _room.release()
+            _call_slots.release()
 
-    if not _room.acquire(blocking=False):
+    if not _call_slots.acquire(blocking=False):
         raise late
     threading.Thread(target=run, name=_THREAD_NAME, daemon=True).start()
     try:

@@ -7,12 +7,12 @@ import secrets
 import sys
 
 _API = "opentelemetry.trace"
-_SOUND = re.compile(r"00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
+_TRACEPARENT = re.compile(r"00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
 
 
 def is_valid_traceparent(traceparent: str | None) -> bool:
     """Return whether `traceparent` is a well-formed W3C trace context of a known version."""
-    return traceparent is not None and _SOUND.fullmatch(traceparent) is not None
+    return traceparent is not None and _TRACEPARENT.fullmatch(traceparent) is not None
 
 
 def current_traceparent() -> str:

@@ -25,6 +25,7 @@ def layer_changes_table(name: str, layers: Iterable[LayerChange]) -> RenderableT
     """Return a table of how compression changed each layer of the model variant `name`."""
     title = Text(f"Layers of the compressed model '{name}'")
     table = Table(title=title, title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
+    # Columns 1 to 3 hold numbers: channels, weights and bits.
     for number, heading in enumerate(report_text.LAYER_COLUMNS):
         table.add_column(heading, justify="right" if 0 < number < 4 else "left", overflow="fold")
     for layer in layers:

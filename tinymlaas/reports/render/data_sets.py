@@ -27,18 +27,24 @@ def list_data_set_facts(found: DataSetSummary) -> Iterator[tuple[str, str]]:
     yield "groups", f"{_list_names(found.groups)}{meaning}"
     if found.lengths is None:
         return
-    least, usual, most = found.lengths
-    if most > 1:  # the rows of a table have no rate
+    shortest, median, longest = found.lengths
+    if longest > 1:  # the rows of a table have no rate
         yield "rate", f"{found.rate:,g} Hz" if found.rate else "not known: give --rate"
-    length = f"{usual:,}" if least == most else f"{least:,} to {most:,} (median {usual:,})"
+    length = (
+        f"{median:,}" if shortest == longest else f"{shortest:,} to {longest:,} (median {median:,})"
+    )
     axes = f" ({', '.join(found.axes)})" if found.axes else ""
     yield "shape", f"{length} readings × {found.width}{axes} in each recording"
     names = defaultdict[tuple[str, str], list[str]](list)
     for each in found.columns:
         names[each.role, each.reason].append(each.name)
-    for (role, reason), own in names.items():
-        more = f" and {len(own) - _LISTED_COLUMNS:,} more" if own[_LISTED_COLUMNS:] else ""
-        listed = ", ".join(own[:_LISTED_COLUMNS])
+    for (role, reason), column_names in names.items():
+        more = (
+            f" and {len(column_names) - _LISTED_COLUMNS:,} more"
+            if column_names[_LISTED_COLUMNS:]
+            else ""
+        )
+        listed = ", ".join(column_names[:_LISTED_COLUMNS])
         yield "columns", f"{_ROLES.get(role, role)}: {listed}{more} ({reason})"
 
 
@@ -52,15 +58,17 @@ def _describe_files(found: DataSetSummary) -> str:
 
 def list_class_rows(found: DataSetSummary) -> Iterator[Sequence[str]]:
     """Yield a table's headings, then a row that counts the samples of each class and split."""
-    timed = found.lengths is not None
-    headings = ("class", "split", "recordings" if timed else "pictures", "groups")
-    amount = ("seconds" if found.rate else "readings",) * timed
-    shown = [at for at in range(4 + timed) if at != 1 or found.splits]
-    most = _LISTED_CLASSES * max(len(found.splits), 1)
-    for row in ((*headings, *amount), *(_to_cells(x, found.rate) for x in found.parts[:most])):
-        yield [row[at] for at in shown]
-    if found.parts[most:]:
-        yield ["… (--json has all)", *[""] * (len(shown) - 1)]
+    has_readings = found.lengths is not None
+    headings = ("class", "split", "recordings" if has_readings else "pictures", "groups")
+    # Pictures lack the fifth column, the amount. Column 1, the split, is shown only if there are
+    # splits.
+    amount = ("seconds" if found.rate else "readings",) * has_readings
+    shown_columns = [at for at in range(4 + has_readings) if at != 1 or found.splits]
+    max_rows = _LISTED_CLASSES * max(len(found.splits), 1)
+    for row in ((*headings, *amount), *(_to_cells(x, found.rate) for x in found.parts[:max_rows])):
+        yield [row[at] for at in shown_columns]
+    if found.parts[max_rows:]:
+        yield ["… (--json has all)", *[""] * (len(shown_columns) - 1)]
 
 
 def _to_cells(part: DataSetPart, rate: float | None) -> tuple[str, ...]:

@@ -27,6 +27,7 @@ def make_erasure_report(store: str, found: ErasurePlan, *, erased: bool) -> Eras
 
     kinds: dict[str, list[int]] = defaultdict(list)
     for path, size in found.own.items():
+        # The kind is a key's first part, or the third in tenants/TENANT/KIND/….
         top, _, below, *_ = path.split("/")
         kinds[below if top == "tenants" else top].append(size)
     for info in found.shared:

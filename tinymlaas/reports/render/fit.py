@@ -15,7 +15,7 @@ from tinymlaas.reports.render.table import Table
 from tinymlaas.reports.report_text import format_3_digits, format_in_millions, number
 
 _STYLES = {Verdict.FITS: "green", Verdict.TIGHT: "yellow"}
-_ABLE = (Verdict.FITS, Verdict.TIGHT)
+_MAY_FIT = (Verdict.FITS, Verdict.TIGHT)
 _LISTED_REASONS = 8
 
 
@@ -24,7 +24,7 @@ def board_fits(report: FitReport, *, quantisable: bool = False) -> Iterator[Rend
 
     A `quantisable` model is float and may fit more boards as int8.
     """
-    able = [board for board in report.boards if board.verdict in _ABLE]
+    able = [board for board in report.boards if board.verdict in _MAY_FIT]
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 0))
     for heading in ("board", "verdict", "compiler", "known"):
         table.add_column(heading, no_wrap=heading != "compiler", overflow="fold")
@@ -42,7 +42,7 @@ def board_fits(report: FitReport, *, quantisable: bool = False) -> Iterator[Rend
     for board in able:
         if board.milliseconds is not None and board.time_level is not Level.ESTIMATED:
             yield Text(_format_time_and_energy(board))
-    unable = [board for board in report.boards if board.verdict not in _ABLE]
+    unable = [board for board in report.boards if board.verdict not in _MAY_FIT]
     for board in (*(board for board in able if board.reasons), *unable):
         reasons = "; ".join(board.reasons[:_LISTED_REASONS])
         yield Text(f"{board.board}: {board.verdict}: {reasons}")

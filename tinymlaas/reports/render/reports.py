@@ -369,6 +369,7 @@ def _format_hit(hit: Hit, files: Sequence[FileRun]) -> str:
         when = f"{printable(file.file)}, "
     when += f"hop {hop:,}"
     if hit.seconds is not None:
+        # `hit.seconds` counts from the start of the first file; scale it to the hop in this file.
         when += f", {hit.seconds / (hit.hop + 1) * (hop + 1):.2f} s"
     return f"{when}: {printable(hit.name or f'class {hit.class_number}')} ({hit.score:.3g})"
 
@@ -377,6 +378,7 @@ def _format_output(spec: TensorSpec, values: Sequence[float]) -> str:
     """Format an output tensor: a short one as real values, a long one as range and argmax."""
     if scaled := spec.quantization:
         values = [(value - scaled.zero_point) * scaled.scale for value in values]
+    # 19 digits show any 64-bit integer in full.
     digits = 4 if scaled else 6 if spec.dtype.startswith("float") else 19
     text = "  ".join(f"{value:.{digits}g}" for value in values[:_VALUES_SHOWN])
     if len(values) > _VALUES_SHOWN:

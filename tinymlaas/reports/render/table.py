@@ -30,6 +30,8 @@ class Table(rich.table.Table):
         return super().__rich_console__(console, unlimited)
 
     def _narrow_columns(self, console: Console, unlimited: ConsoleOptions, excess: int) -> None:
+        """Limit the columns' widths to save `excess` characters, if that is possible."""
+        # Each column's width: on one line, wrapped between words, and with words broken.
         full = []
         wrapped = []
         folded = []

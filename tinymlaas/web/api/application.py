@@ -54,13 +54,15 @@ ROUTERS = (
 )
 OPERATIONS = tuple(each for router in ROUTERS for each in router.routes if isinstance(each, Route))
 DOCUMENT = "/v1/openapi.json"
-# at a time; one that waits or follows holds a thread
+# The limits on concurrent requests. One that waits for a job or follows it holds a thread.
 REQUESTS = 256
 REQUESTS_OF_A_TENANT = 128
-_ALWAYS = [(b"cache-control", b"no-store"), (b"x-accel-buffering", b"no")]  # nginx holds events
+# The second header keeps nginx from buffering server-sent events.
+_COMMON_HEADERS = [(b"cache-control", b"no-store"), (b"x-accel-buffering", b"no")]
 _CHALLENGE = "WWW-Authenticate"
 _BEARER = 'Bearer realm="tinymlaas"'
-_OIDC_THREADS = 8  # of their own: a slow provider keeps no other token waiting
+# OIDC tokens are verified in threads of their own, so that a slow provider delays no other token.
+_OIDC_THREADS = 8
 _EXPECTED = (TinymlaasError, Busy, RequestValidationError, HTTPException, ClientDisconnect)
 _log = logging.getLogger(__name__)
 
@@ -92,11 +94,11 @@ class Api:
         self._tokens = tokens
         tokens.load()
         self._providers = OidcVerifier()
-        self._strangers = RequestLimiter(_OIDC_THREADS)
+        self._oidc_limiter = RequestLimiter(_OIDC_THREADS)
         self._answered = answered
         self._services: Services | None = None
         self._limiter = RequestLimiter(REQUESTS)
-        self._shares: dict[str, RequestLimiter] = {}
+        self._tenant_limiters: dict[str, RequestLimiter] = {}
         self._bodies = BodyReader()
         self._routes = FastAPI(
             routes=list(OPERATIONS),
@@ -125,7 +127,7 @@ class Api:
             if message["type"] == "http.response.start":
                 visit.status = int(message["status"])
                 self._answered(visit.status)
-                message["headers"] = [*message["headers"], *_ALWAYS]
+                message["headers"] = [*message["headers"], *_COMMON_HEADERS]
             await send(message)
 
         try:
@@ -150,7 +152,9 @@ class Api:
             if found is None:
                 if not rules:
                     raise BadToken("the token is not known")
-                found = await self._strangers.in_thread(lambda: self._providers.grant(token, rules))
+                found = await self._oidc_limiter.in_thread(
+                    lambda: self._providers.grant(token, rules)
+                )
             if found.tenant in self._removed:
                 raise BadToken(f"tenant {found.tenant} was removed from this farm")
             return found
@@ -159,6 +163,7 @@ class Api:
             raise HttpError(HTTPStatus.UNAUTHORIZED, *error.reasons, headers=invalid) from None
 
     async def _answer(self, visit: Entry, headers: Headers, receive: Receive, send: Send) -> None:
+        """Authenticate a request, and route it within the limits of its tenant and of the API."""
         scope = visit.scope
         path = scope["path"]
         if not self._tokens.is_api_enabled:
@@ -170,8 +175,8 @@ class Api:
             await self._limiter.send(found, scope, receive, send)
             return
         grant = visit.grant = await self._authenticate(headers)
-        if grant.tenant not in self._shares:
-            self._shares[grant.tenant] = RequestLimiter(REQUESTS_OF_A_TENANT)
+        if grant.tenant not in self._tenant_limiters:
+            self._tenant_limiters[grant.tenant] = RequestLimiter(REQUESTS_OF_A_TENANT)
             # FastAPI runs routes, and Starlette writes uploads, in the loop's 40 default threads.
             to_thread.current_default_thread_limiter().total_tokens = REQUESTS
         head_only = scope["method"] == "HEAD"
@@ -192,9 +197,10 @@ class Api:
             **scope,
             CONTEXT: context,
             "method": "GET" if head_only else scope["method"],
+            # Accept a trailing slash after a collection, as in /v1/jobs/.
             "path": path.removesuffix("/") if path.count("/") == 3 else path,
         }
-        with self._shares[grant.tenant].occupy_slot(), self._limiter.occupy_slot():
+        with self._tenant_limiters[grant.tenant].occupy_slot(), self._limiter.occupy_slot():
             await self._routes(routed, receive, send)
 
 

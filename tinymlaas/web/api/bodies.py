@@ -37,14 +37,16 @@ from tinymlaas.web.api.upload_space import Reservation, UploadSpace
 from tinymlaas.web.status.http import Busy
 
 FORM = "multipart/form-data"
-MAX_BODY_BYTES = 200 << 20  # of a form, which has up to three files of 64 MiB, and of all at a time
+# The limit for one form, with up to three files of 64 MiB, and also for all bodies together.
+MAX_BODY_BYTES = 200 << 20
 MAX_JSON_BYTES = 8 << 20  # without its large files; parsed, it may take many times that
 MAX_FIELD_BYTES = 64 << 10  # of a form's field, unless it is sent as a file
 MAX_FORM_FIELDS = 256  # a repeatable option takes one for each use
 MAX_FORM_FILES = 40
 MAX_CONTENT_TYPE_CHARS = 1024  # its parameters take quadratic time to parse
 _MAX_FILENAME_CHARS = 255
-_SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]|\xed[\xa0-\xbf]|\0")  # the last may be UTF-16
+# Finds JSON that may hold a surrogate: as an escape, in UTF-8, or in UTF-16, which has zero bytes.
+_SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]|\xed[\xa0-\xbf]|\0")
 _BASE64 = r"^\s*(([A-Za-z0-9+/]\s*){4})*(([A-Za-z0-9+/]\s*){2}(=|[A-Za-z0-9+/])\s*=\s*)?$"
 _REPEATABLE = {n for name, o in OPTIONS.items() if o.written in REPEATABLE for n in (name, o.alias)}
 _SILENT_SECONDS = 20.0
@@ -118,6 +120,8 @@ def collect_fields(kind: type[Model], pairs: Iterable[tuple[str, Any]]) -> dict[
 
 
 class _Parser(MultiPartParser):
+    """Starlette's form parser, extended to collect the files of a repeated field in a folder."""
+
     spool_max_size = MAX_FIELD_BYTES  # a larger file goes to a temporary file without a name
 
     def __init__(
@@ -211,6 +215,7 @@ class BodyReader:
             )
         announced = int(request.headers.get("content-length", 0))
         _check_size(announced)
+        # The timeout of the read that is under way. `interrupt` makes it expire at once.
         silence: asyncio.Timeout | None = None
 
         def interrupt() -> None:
@@ -258,6 +263,7 @@ async def _parse_body_fields(
     kind: type[Model],
     files: contextlib.AsyncExitStack,
 ) -> Any:
+    """Return the fields of a JSON body or a form. Closing `files` deletes the uploaded files."""
     try:
         async with asyncio.timeout(_UPLOAD_SECONDS):
             named = file_fields(kind)
@@ -375,7 +381,7 @@ def _parse_json(text: str | bytes, what: str) -> Any:
     try:
         value = json.loads(text)
         if _SURROGATE.search(text if isinstance(text, bytes) else text.encode(errors="replace")):
-            json.dumps(value, ensure_ascii=False).encode()  # half of a pair is no text
+            json.dumps(value, ensure_ascii=False).encode()  # raises for an unpaired surrogate
         return value
     except UnicodeEncodeError:
         raise UsageError(f"{what} has an escape \\uD800 to \\uDFFF without its pair") from None

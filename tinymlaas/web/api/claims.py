@@ -73,6 +73,7 @@ def _flatten(value: object) -> Iterator[object]:
 
 def _matches(value: object, pattern: str | int) -> bool:
     if isinstance(value, str) and isinstance(pattern, str):
+        # Only * is a wildcard, so ? and [ are escaped.
         return fnmatchcase(value, re.sub(r"([?[])", r"[\1]", pattern))
     return type(value) is type(pattern) and value == pattern
 
@@ -83,6 +84,7 @@ def _granted_scopes(claims: Mapping[str, Any], rule: OidcRule) -> tuple[str, ...
     If the token names them more than once, in both claims or under several prefixes, it gets what
     all of them allow. So the scopes of another API never add a right.
     """
+    # The scopes that the token names, by claim and prefix.
     named: dict[tuple[str, str], set[str]] = defaultdict(set)
     for claim in _SCOPE_CLAIMS:
         texts = (each for each in _flatten(claims.get(claim)) if isinstance(each, str))

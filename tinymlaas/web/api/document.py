@@ -64,12 +64,13 @@ def _find_schemas(part: object, schemas: dict[str, Any]) -> set[str]:
 
 
 def _to_form_schema(schema: dict[str, Any], files: frozenset[str]) -> dict[str, Any]:
+    """Return the schema of a JSON body as that of a form, in which `files` are binary parts."""
     parts = {
         name: field | {"items": _BINARY} if "items" in field else _BINARY
         for name, field in schema["properties"].items()
         if name in files
     }
-    # Tools cannot hold binary parts against conditions; those of the JSON hold for a form too.
+    # Tools cannot check conditions on binary parts, so they are left out. They still apply.
     plain: dict[str, Any] = _without_conditions(schema)
     return plain | {"title": f"{schema['title']}Form", "properties": plain["properties"] | parts}
 

@@ -90,24 +90,24 @@ def as_http_error(error: Exception) -> HttpError:
 
 def _from_tinymlaas_error(error: TinymlaasError) -> HttpError:
     if isinstance(error, FarmBusy):
-        later = {"Retry-After": str(error.retry_after)}
-        return HttpError(HTTPStatus.TOO_MANY_REQUESTS, *error.reasons, headers=later)
-    ours = HTTPStatus.SERVICE_UNAVAILABLE if error.retryable else HTTPStatus.BAD_GATEWAY
-    status = next((status for kind, status in _STATUSES if isinstance(error, kind)), ours)
+        headers = {"Retry-After": str(error.retry_after)}
+        return HttpError(HTTPStatus.TOO_MANY_REQUESTS, *error.reasons, headers=headers)
+    server_status = HTTPStatus.SERVICE_UNAVAILABLE if error.retryable else HTTPStatus.BAD_GATEWAY
+    status = next((status for kind, status in _STATUSES if isinstance(error, kind)), server_status)
     return HttpError(status, *error.reasons)
 
 
 def error_body(error: HttpError, request_headers: Mapping[str, str]) -> bytes:
     """Return the `ApiError` as JSON."""
     retryable = error.status in _RETRY_SECONDS
-    ours = retryable or error.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+    is_server_fault = retryable or error.status >= HTTPStatus.INTERNAL_SERVER_ERROR
     body = ApiError(
         error=CODES[error.status],
-        status="error" if ours else "rejected",
+        status="error" if is_server_fault else "rejected",
         reasons=respell(error.reasons, request_headers),
         retryable=retryable,
     )
-    if ours and _is_earlier_client(request_headers):
+    if is_server_fault and _is_earlier_client(request_headers):
         body = body.model_copy(update={"status": "failed"})
     return body.model_dump_json(warnings=False).encode()
 

@@ -311,9 +311,13 @@ def _stream_json_response(
     status: HTTPStatus = HTTPStatus.OK,
     **headers: str,
 ) -> Response:
-    """Stream a JSON response of `head` plus one long `field`, without holding it in memory."""
+    """Stream a JSON response of `head` plus one long `field`, without holding it in memory.
+
+    `brackets` is "[]" for an array or "{}" for an object, and `members` are its items as JSON.
+    """
 
     def pieces() -> Iterator[bytes]:
+        # Reopen the object of `head` by dropping its closing brace.
         piece = f'{head.model_dump_json(exclude={field})[:-1]},"{field}":{brackets[0]}'
         for at, member in enumerate(members):
             piece += f",{member}" if at else member
@@ -330,6 +334,7 @@ def _stream_json_response(
         yield first
         yield from rest
 
+    # Only the last piece ends with a newline.
     return respond(HttpResponse(status, JSON, first if first.endswith(b"\n") else whole(), headers))
 
 
@@ -342,7 +347,7 @@ def _rollout_events(fleet: Fleet, last: RolloutSummary) -> Generator[bytes]:
                     last = status.summary()
                     yield event("status", last)
         except NotFinished:
-            yield b":\n\n"
+            yield b":\n\n"  # a comment, which keeps the stream open
         else:
             yield event("end", last)
             return

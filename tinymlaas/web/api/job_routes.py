@@ -73,13 +73,14 @@ _AGAIN_SECONDS = 1.0
 ZIP = "application/zip"
 _BYTES = "application/octet-stream"
 _WHEN = "an RFC 3339 time, a day of UTC, or an age such as 12h."
+# How long a request waits for recently finished jobs to be written to the history.
 _SETTLE_SECONDS = 3.0
 _LISTING_SECONDS = 20.0
-# pages put together at a time, to bound their memory
+# How many lists of jobs may be assembled at a time; this bounds their memory.
 LISTINGS = 8
 LISTINGS_OF_A_TENANT = 3
-_listing = threading.Semaphore(LISTINGS)
-_shares: dict[str, threading.Semaphore] = {}
+_listing_slots = threading.Semaphore(LISTINGS)
+_tenant_listing_slots: dict[str, threading.Semaphore] = {}
 router = make_router("jobs")
 # These patterns are for the document: the client checks a value, and says how to write one.
 _Cursor = Annotated[str, Field(json_schema_extra={"pattern": f"^({CURSOR})?$"})]
@@ -269,8 +270,10 @@ def list_jobs(call: Call, query: Annotated[_Listing, Query()]) -> Response:
     conditions = query.model_dump(exclude={"limit", "label"}, exclude_defaults=True)
     if query.label:
         conditions["labels"] = query.label
-    share = _shares.setdefault(call.grant.tenant, threading.Semaphore(LISTINGS_OF_A_TENANT))
-    with _acquire_listing_slot(share), _acquire_listing_slot(_listing):
+    share = _tenant_listing_slots.setdefault(
+        call.grant.tenant, threading.Semaphore(LISTINGS_OF_A_TENANT)
+    )
+    with _acquire_listing_slot(share), _acquire_listing_slot(_listing_slots):
         return as_json(call.client.jobs(query.limit, **conditions))
 
 
@@ -344,7 +347,7 @@ def _job_events(client: Client, last: JobStatus, headers: Mapping[str, str]) -> 
             # The job outlasts a service that is away, and a refusal is of another request.
             if not error.retryable and not isinstance(error, Refused):
                 raise
-            yield b":\n\n"
+            yield b":\n\n"  # a comment, which keeps the stream open
             time.sleep(0 if isinstance(error, NotFinished) else _AGAIN_SECONDS)
 
 

@@ -21,6 +21,7 @@ _MIN_FILE_CHARS = 64 << 10
 _CONTENT = re.compile(rb'"content"\s{0,80}:\s{0,80}"')
 _MAX_CONTENT_CHARS = 200  # of a match
 _MAX_ESCAPE_CHARS = len(r"\u002B")
+# A table for `str.translate` that deletes white space, of which U+3000 is the last character.
 _WHITESPACE = dict.fromkeys(code for code in range(0x3001) if chr(code).isspace())
 
 
@@ -49,7 +50,7 @@ class JsonFiles:
         self.files: dict[str, BinaryIO] = {}
         self._opened = opened
         self._keep_bytes = keep_bytes
-        self._searched = 0
+        self._searched = 0  # the offset in `text` from which to look for the next file
         self._decoder: _Decoder | None = None
 
     def add(self, piece: bytes) -> None:
@@ -100,6 +101,7 @@ class _Decoder:
 
     def __init__(self, write: Callable[[bytes], object]) -> None:
         self._write = write
+        # Held back for the next piece: an escape that may be cut short, and undecoded base64.
         self._escape = b""
         self._digits = ""
 
@@ -111,7 +113,7 @@ class _Decoder:
         try:
             text = json.loads(f'"{piece.decode("ascii")}"')
             digits = self._digits + text.translate(_WHITESPACE)
-            # The last group waits, as only it may have padding.
+            # Decode whole groups of four digits. The last is held back: only it may have padding.
             whole = len(digits) if is_last else max(len(digits) - 1, 0) // 4 * 4
             if not is_last and "=" in digits[:whole]:
                 raise ValueError

@@ -30,9 +30,10 @@ from tinymlaas.web.api.grant import BadToken, Grant
 _KEY_TYPES = {"RS": "RSA", "PS": "RSA", "ES": "EC", "Ed": "OKP"}
 _ALGORITHMS = [*(f"{k}{bits}" for k in ("RS", "PS", "ES") for bits in (256, 384, 512)), "EdDSA"]
 _CLOCK_SKEW_SECONDS = 30
-_FRESH_SECONDS = 300.0
-_ASK_SECONDS = 10.0  # between two requests to a provider, whatever tokens arrive
-_STALE_SECONDS = 86_400.0  # for which keys outlast a provider that is away
+_FRESH_SECONDS = 300.0  # older keys are fetched again
+# The least time between two requests to a provider, whatever tokens arrive.
+_MIN_FETCH_INTERVAL_SECONDS = 10.0
+_STALE_SECONDS = 86_400.0  # how long keys are still used while their provider is unreachable
 _TIMEOUT_SECONDS = 5.0
 _MAX_DOCUMENT_BYTES = 1 << 20
 _UNREADABLE = (OSError, UsageError, ValueError, KeyError, TypeError, AttributeError)
@@ -103,6 +104,7 @@ class _SigningKeyCache:
         self._now = now
         self._fetching = threading.Lock()
         self._keys: list[dict[str, Any]] = []
+        # The times of the last attempt to fetch the keys, and of the last success.
         self._asked = self._fetched = float("-inf")
 
     def get_keys(self, name: object) -> list[dict[str, Any]]:
@@ -113,13 +115,14 @@ class _SigningKeyCache:
         """
         known = self._cached_keys(name)
         due = not known or self._now() - self._fetched > _FRESH_SECONDS
+        # A thread that has usable keys does not wait while another one is fetching.
         if due and self._fetching.acquire(blocking=not known):
             try:
                 self._refresh()
             finally:
                 self._fetching.release()
             known = self._cached_keys(name)
-        if not known and self._asked > self._fetched:
+        if not known and self._asked > self._fetched:  # the last attempt has failed
             raise RetryableFailure(
                 f"the keys of {self._rule.issuer} cannot be fetched: see the scheduler's log"
             )
@@ -131,7 +134,7 @@ class _SigningKeyCache:
         return [key for key in self._keys if name is None or key.get("kid") == name]
 
     def _refresh(self) -> None:
-        if self._now() - self._asked < _ASK_SECONDS:
+        if self._now() - self._asked < _MIN_FETCH_INTERVAL_SECONDS:
             return
         try:
             listed = _load_key_set(self._rule)["keys"]

@@ -154,6 +154,7 @@ class _ParsedBodyRequest(Request):
         self._headers = Headers(raw=[*others, (b"content-type", JSON.encode())])
 
     async def body(self) -> bytes:
+        # FastAPI calls `json` only if the body is not empty, so any bytes will do.
         return b"read"
 
     async def json(self) -> Any:
@@ -190,15 +191,13 @@ class Route(APIRoute):
         return kind if isinstance(kind, type) and issubclass(kind, Model) else None
 
     def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
-        """Wrap FastAPI's handler with checks of the token's scope, the query and the
-        body's size.
-        """
+        """Wrap FastAPI's handler with checks of the token's scope, the query and the body."""
         handle = super().get_route_handler()
 
         async def checked(request: Request) -> Response:
             context: RequestContext = request.scope[CONTEXT]
             self._check_scope(context.grant)
-            _ = context.farm
+            _ = context.farm  # raises while the scheduler is starting
             self._check_query(request)
             if (kind := self.body_model) is None:
                 return await handle(request)
@@ -218,9 +217,7 @@ class Route(APIRoute):
             )
 
     def _check_query(self, request: Request) -> None:
-        """Reject query parameters that FastAPI would silently ignore: repeated or
-        unexpected ones.
-        """
+        """Reject repeated or unexpected query parameters, which FastAPI would ignore."""
         pairs = request.query_params.multi_items()
         if pairs and not self.dependant.query_params:
             raise UsageError(f"{pairs[0][0][:80]}: this request takes no query")

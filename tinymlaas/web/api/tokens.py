@@ -30,7 +30,7 @@ ACCESS_VARIABLE = "TINYMLAAS_API_ACCESS"
 # What `farm up` writes for a tenant's own scripts.
 URL_VARIABLE = API_URL_VARIABLE
 TOKEN_VARIABLE = API_TOKEN_VARIABLE
-LOOK_SECONDS = 1.0  # whether the access file has changed
+LOOK_SECONDS = 1.0  # between two checks of whether the access file has changed
 _PAIR = re.compile(rf"({TENANT})=([!-~]{{16,256}})")
 _log = logging.getLogger(__name__)
 
@@ -46,8 +46,8 @@ class Tokens:
         self._fixed = dict(fixed or {})
         self._file = file
         self._grants = self._fixed
-        self._seen: object = None
-        self._looked = float("-inf")
+        self._seen: object = None  # the access file's stamp when it was last read
+        self._checked_at = float("-inf")
         self.oidc: tuple[OidcRule, ...] = ()
 
     @property
@@ -88,6 +88,7 @@ class Tokens:
         return found
 
     def _access_file_stamp(self) -> object:
+        """Return a value that changes whenever the access file is edited or replaced."""
         try:
             found = self._file.stat() if self._file else None
         except OSError:
@@ -95,9 +96,9 @@ class Tokens:
         return found and (found.st_ino, found.st_ctime_ns, found.st_size)
 
     def _reload_if_changed(self) -> None:
-        if self._file is None or time.monotonic() - self._looked < LOOK_SECONDS:
+        if self._file is None or time.monotonic() - self._checked_at < LOOK_SECONDS:
             return
-        self._looked = time.monotonic()
+        self._checked_at = time.monotonic()
         if self._access_file_stamp() != self._seen:
             try:
                 self.load()

@@ -26,7 +26,7 @@ from tinymlaas.webhooks.hosts import HOSTS_VARIABLE
 from tinymlaas.webhooks.registry import Registry, TooManySecrets, TooManyWebhooks
 
 router = make_router("webhooks")
-_SHOWS = {WebhookType.JOB_ENDED: "jobs:read", WebhookType.ROLLOUT_ENDED: "rollouts:read"}
+_SCOPE_OF_EVENT = {WebhookType.JOB_ENDED: "jobs:read", WebhookType.ROLLOUT_ENDED: "rollouts:read"}
 _DAY = 86_400
 _UNKNOWN = "there is no webhook with this id"
 
@@ -53,8 +53,10 @@ def add_webhook(call: Call, order: WebhookOrder) -> Response:
     Your token must be allowed to read the jobs or rollouts that it is told of.
     """
     for each in order.events:
-        if not call.grant.allows(_SHOWS[each]):
-            reason = f"your token lacks the scope {_SHOWS[each]}: leave {each} out of `events`"
+        if not call.grant.allows(_SCOPE_OF_EVENT[each]):
+            reason = (
+                f"your token lacks the scope {_SCOPE_OF_EVENT[each]}: leave {each} out of `events`"
+            )
             raise HttpError(HTTPStatus.FORBIDDEN, reason)
     try:
         return as_json(_registry(call).add(call.grant.tenant, order), HTTPStatus.CREATED)
@@ -101,7 +103,9 @@ def list_webhook_deliveries(call: Call, id: str, query: Annotated[_Listing, Quer
     if not registry.exists(tenant, id):
         raise HttpError(HTTPStatus.NOT_FOUND, _UNKNOWN)
     shown = (
-        each if call.grant.allows(_SHOWS[each.event]) else each.model_copy(update={"subject": None})
+        each
+        if call.grant.allows(_SCOPE_OF_EVENT[each.event])
+        else each.model_copy(update={"subject": None})
         for each in registry.deliveries.latest(tenant, id, query.limit)
     )
     return as_json(DeliveryList(deliveries=tuple(shown)))

@@ -125,8 +125,10 @@ def render_page() -> bytes:
     """Return the page's HTML."""
     sections = defaultdict(list)
     for name, option in OPTIONS.items():
-        usual = _SECTION_OF_GROUP.get(option.group, "Details of the model")
-        sections[_SECTION_OF_OPTION.get(name, usual)].append(_describe_field(name, option))
+        default_section = _SECTION_OF_GROUP.get(option.group, "Details of the model")
+        sections[_SECTION_OF_OPTION.get(name, default_section)].append(
+            _describe_field(name, option)
+        )
     for title, fields in _TRAINING_FIELDS.items():
         sections[title] += fields
     source = Path(__file__).with_name("index.html").read_text("utf-8")

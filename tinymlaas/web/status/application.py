@@ -1,6 +1,6 @@
 """Routes requests to a process's metrics and health checks, the status page and the HTTP API.
 
-Each kind of request has its own number of places, so that many or slow clients of one kind never
+Each kind of request has its own number of slots, so that many or slow clients of one kind never
 block a health probe.
 """
 
@@ -20,7 +20,7 @@ from tinymlaas.web.status.http import FORM, MAX_FORM_BYTES, Busy, HttpResponse, 
 from tinymlaas.web.status.reverse_proxy import PREFIX, prefix_locations, remove_prefix
 
 _FORM_SECONDS = 10.0
-# at a time
+# How many requests of each kind are served at a time.
 _PAGES = 24
 _FORMS = 24
 _SCRAPES = 8
@@ -69,7 +69,12 @@ class Application:
         """Create a separate concurrency limit for probes, metrics, pages and forms."""
         self._pages = pages
         probes = RequestLimiter(_PROBES)
-        self._own = {"/metrics": RequestLimiter(_SCRAPES), "/healthz": probes, "/readyz": probes}
+        # The paths that have a limiter of their own.
+        self._own = {
+            "/metrics": RequestLimiter(_SCRAPES),
+            "/healthz": probes,
+            "/readyz": probes,
+        }
         self._own["/backlog"] = RequestLimiter(_PROBES)  # asked for each pool, and may wait
         self._site = RequestLimiter(_PAGES)
         self._forms = RequestLimiter(_FORMS)
@@ -78,25 +83,26 @@ class Application:
         """Answer one request."""
         asked_path = scope["path"]
         scope = remove_prefix(scope, self._pages.prefix)
-        if scope["path"] in self._own:  # not below the prefix, all of which a proxy may pass on
+        # Metrics and probes are not served below the prefix, since a proxy may expose all of it.
+        if scope["path"] in self._own:
             scope["path"] = asked_path
         send = prefix_locations(send, scope[PREFIX])
         if self._pages.api is not None and scope["path"].startswith("/v1/"):
             await self._pages.api(scope, receive, send)
             return
-        reads = scope["method"] in {"GET", "HEAD"}
-        places = self._own.get(scope["path"], self._site) if reads else self._forms
+        is_read = scope["method"] in {"GET", "HEAD"}
+        limiter = self._own.get(scope["path"], self._site) if is_read else self._forms
 
         async def reply(answer: HttpResponse) -> None:
-            if self._pages.site is not None and places in (self._site, self._forms):
+            if self._pages.site is not None and limiter in (self._site, self._forms):
                 self._pages.answered(int(answer.status))
-            await places.send(answer, scope, receive, send)
+            await limiter.send(answer, scope, receive, send)
 
         try:
-            with places.occupy_slot():
+            with limiter.occupy_slot():
                 asked = Request(scope, receive)
-                form = b"" if reads else await _read_form_body(asked)
-                await reply(await places.in_thread(lambda: self._respond_or_500(asked, form)))
+                form = b"" if is_read else await _read_form_body(asked)
+                await reply(await limiter.in_thread(lambda: self._respond_or_500(asked, form)))
         except Busy:
             busy = text_answer(
                 HTTPStatus.SERVICE_UNAVAILABLE,

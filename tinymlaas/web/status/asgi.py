@@ -15,7 +15,7 @@ from tinymlaas.web.status.http import Busy, HttpResponse
 T = TypeVar("T")
 STOPPING = "tinymlaas.stopping"
 """The key in a request's scope of a `Future` that is done once the server drains."""
-_PIECE = 64 << 10
+_PIECE_BYTES = 64 << 10
 
 
 class RequestLimiter:
@@ -52,10 +52,10 @@ class RequestLimiter:
         body = answer.body
         length = answer.length
         if isinstance(body, bytes):
-            if len(body) <= _PIECE:
+            if len(body) <= _PIECE_BYTES:
                 await Response(body, answer.status, headers)(scope, receive, send)
                 return
-            # so that a slow reader holds its place
+            # Stream a large body, so that a slow reader keeps its slot until it has read it all.
             length = len(body)
             body = _split_chunks(body)
         if length is not None:
@@ -73,4 +73,4 @@ class RequestLimiter:
 
 
 def _split_chunks(data: bytes) -> Iterator[bytes]:
-    return (data[start : start + _PIECE] for start in range(0, len(data), _PIECE))
+    return (data[start : start + _PIECE_BYTES] for start in range(0, len(data), _PIECE_BYTES))

@@ -18,13 +18,13 @@ from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status.http import Busy
 from tinymlaas.web.status.status_client import Snapshot
 
-# that are shown
+# How many of each a page shows.
 _ROLLOUTS = 10
 _DEVICES = 100
 _MODULES = 10
-_LOOKED_AT = 2000  # devices, to find those that are offline
+_MAX_DEVICES_READ = 2000  # to find those that are offline
 _FRESH_SECONDS = 1.5
-_REST = 10  # a view is cached for this many times its reading time
+_CACHE_TIME_FACTOR = 10  # a view is cached for this many times its reading time
 _WAIT_SECONDS = 5.0
 _KEPT_BYTES = 4 << 20
 
@@ -41,6 +41,7 @@ class FleetCache:
         """Prepare to read fleet data from `store`, with an empty cache."""
         self._store = store
         self._reading = threading.Lock()
+        # By tenant, or "" for the list of tenants: (expiry time, snapshot, template values).
         self._views = RecentValues[str, tuple[float, Snapshot, Facts]](_KEPT_BYTES)
 
     def tenants(self) -> tuple[Snapshot, Facts]:
@@ -61,7 +62,7 @@ class FleetCache:
             if known is None or known[0] <= began:
                 facts = read()
                 text = repr(facts).encode()
-                until = began + max(_FRESH_SECONDS, _REST * (time.monotonic() - began))
+                until = began + max(_FRESH_SECONDS, _CACHE_TIME_FACTOR * (time.monotonic() - began))
                 known = until, Snapshot(None, sha256(text), datetime.now(UTC), 0.0), facts
                 self._views.put(key, known, len(text))
             return known[1:]
@@ -70,7 +71,7 @@ class FleetCache:
 
 
 def _fleet_page_values(fleet: Fleet) -> Facts:
-    page = fleet.devices(limit=_LOOKED_AT)
+    page = fleet.devices(limit=_MAX_DEVICES_READ)
     rollouts = fleet.rollouts(_ROLLOUTS).rollouts
     devices = page.devices
     running = Counter((d.facts.module, d.facts.version) for d in devices if d.facts.module)

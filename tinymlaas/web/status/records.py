@@ -27,10 +27,10 @@ from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status.fleets import FleetCache
 from tinymlaas.web.status.http import HTML, Busy, HttpResponse
 
-# at a time
+# How many reads of the store, and how many downloads, may run at a time.
 READS = 6
 DOWNLOADS = 4
-# cache sizes
+# The sizes of the caches of job records and of the ends of logs.
 _END_BYTES = 8 << 20
 _TAIL_BYTES = 1 << 20
 _WAIT_SECONDS = 2.0
@@ -109,7 +109,7 @@ class Records:
         """Return the end of the log of a job's failure, None if there is none (any more).
 
         Raises:
-            Busy, StoreError: see `end`.
+            Busy, StoreError: see `read_end`.
         """
         if end.log is None:
             return None
@@ -163,7 +163,7 @@ class Records:
         """Return an object, or None if it has more than `most` bytes.
 
         Raises:
-            Busy, StoreError: see `end`; ObjectNotFound if there is none.
+            Busy, StoreError: see `read_end`; ObjectNotFound if there is none.
         """
         with self._acquire_read_slot():
             found = self._store.head(key)
@@ -173,7 +173,7 @@ class Records:
         """Write an object to `stream`; return False if it is missing, damaged or too large.
 
         Raises:
-            Busy, StoreError: see `end`.
+            Busy, StoreError: see `read_end`.
         """
         with self._acquire_read_slot(), contextlib.suppress(ObjectNotFound, ObjectDamaged):
             length, pieces = self._store.pieces(key)
@@ -186,7 +186,7 @@ class Records:
         """Return the module's provenance with all its signatures, None if there is none.
 
         Raises:
-            Busy, StoreError: see `end`.
+            Busy, StoreError: see `read_end`.
         """
         digest = _module_digest(end)
         if digest is None:
@@ -206,7 +206,7 @@ class Records:
         """Return the module's image for devices that has this digest, None if there is none.
 
         Raises:
-            Busy, StoreError: see `end`.
+            Busy, StoreError: see `read_end`.
         """
         digest = _module_digest(end)
         if digest is None:
@@ -223,7 +223,7 @@ class Records:
         """Return the report of a job, None if nothing was compiled for it.
 
         Raises:
-            Busy, StoreError: see `end`.
+            Busy, StoreError: see `read_end`.
         """
         end = record.data
         if end.result is None or end.order is None:
@@ -238,7 +238,7 @@ class Records:
 
         Raises:
             NoScheduler: none has answered, so the pools are not known.
-            Busy, StoreError: see `end`.
+            Busy, StoreError: see `read_end`.
         """
         if not queue.scheduler:
             raise NoScheduler("no scheduler is answering: compilers cannot be listed without one")

@@ -32,8 +32,9 @@ from tinymlaas.web.status.status_client import Snapshot, StatusClient
 _FOLDER = Path(__file__).parent
 STATIC = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "image/svg+xml"}
 _PAGE = re.compile(rf"/|/fleets|/(tenants|fleets)/{TENANT}|/jobs/{TENANT}/{JOB_ID}(/report\.html)?")
-_PAGE_BYTES = 4 << 20  # of pages as they were last rendered
-_CALM = 3  # polls a second by pages that refresh themselves; above it they slow down
+_PAGE_BYTES = 4 << 20  # the size of the cache of rendered pages
+# Pages refresh themselves by polling. Above this total rate, they are told to poll less often.
+_CALM_POLLS_A_SECOND = 3
 _FASTEST_SECONDS = 2
 _SLOWEST_SECONDS = 30
 _WINDOW_SECONDS = 10.0
@@ -53,16 +54,17 @@ class StatusSite:
         self._guard = guard
         self._name = name
         self._records = reads
-        self._asking: StatusClient | None = None
+        self._status_client: StatusClient | None = None
         self._templates = Templates(_FOLDER / "templates")
         self._static = {name: _static_path(name).read_bytes() for name in STATIC}
         self._lock = Lock()
+        # Rendered pages, by path, ETag and the time of the data that they show.
         self._pages = RecentValues[tuple[str, str, str], bytes](_PAGE_BYTES)
-        self._looks: deque[float] = deque(maxlen=_MAX_RECENT_VISITS)
+        self._poll_times: deque[float] = deque(maxlen=_MAX_RECENT_VISITS)
 
     def set_status_client(self, asking: StatusClient) -> None:
         """Use `asking` to query the scheduler from now on."""
-        self._asking = asking
+        self._status_client = asking
 
     def answer(self, request: Request) -> HttpResponse:
         """Return the answer to `request`, with the headers of every page."""
@@ -161,9 +163,9 @@ class StatusSite:
     def _farm_page(
         self, request: Request, visitor: access.Visitor, tenant: str | None
     ) -> HttpResponse:
-        if self._asking is None:
+        if self._status_client is None:
             return self._starting_up_page(visitor)
-        seen = self._asking.overview(tenant)
+        seen = self._status_client.overview(tenant)
         facts: Facts = {"tenant": tenant, "view": None, "notice": _stale_notice(seen)}
         by = ""
         if isinstance(seen.event, QueueStatusReply):
@@ -186,12 +188,12 @@ class StatusSite:
         self, request: Request, visitor: access.Visitor, tenant: str, job_id: str
     ) -> HttpResponse:
         records = self._records()
-        if self._asking is None or records is None:
+        if self._status_client is None or records is None:
             return self._starting_up_page(visitor)
         facts: Facts = {"tenant": tenant, "job_id": job_id, "notice": None}
         if (record := records.cached_record(tenant, job_id)) is not None:
             return self._finished_job_page(request, visitor, record, records, facts)
-        seen = self._asking.job_status(tenant, job_id)
+        seen = self._status_client.job_status(tenant, job_id)
         event = seen.event if isinstance(seen.event, JobChanged) else None
         unfinished = event is not None and event.data.state is not None
         if not unfinished or seen.stale:
@@ -273,11 +275,11 @@ class StatusSite:
         """
         now = monotonic()
         with self._lock:
-            self._looks.append(now)
-            while self._looks[0] < now - _WINDOW_SECONDS:
-                self._looks.popleft()
-            rate = len(self._looks) / _WINDOW_SECONDS
-        wanted = round(_FASTEST_SECONDS * rate / _CALM)
+            self._poll_times.append(now)
+            while self._poll_times[0] < now - _WINDOW_SECONDS:
+                self._poll_times.popleft()
+            rate = len(self._poll_times) / _WINDOW_SECONDS
+        wanted = round(_FASTEST_SECONDS * rate / _CALM_POLLS_A_SECOND)
         return max(_FASTEST_SECONDS, min(_SLOWEST_SECONDS, wanted))
 
     def _handle_search(self, request: Request, visitor: access.Visitor) -> HttpResponse:
@@ -311,9 +313,11 @@ class StatusSite:
         )
         found: Download | None = None
         if record is not None:
-            whole = what == "/module.zip"
+            is_module = what == "/module.zip"
             found = (
-                records.read_module(record.data) if whole else records.read_provenance(record.data)
+                records.read_module(record.data)
+                if is_module
+                else records.read_provenance(record.data)
             )
         if found is None:
             return text_answer(HTTPStatus.NOT_FOUND, "the file does not exist, or has been deleted")
@@ -352,10 +356,10 @@ class StatusSite:
         again: bool = False,
     ) -> HttpResponse:
         """Return an error page; it refreshes itself if the error is temporary, or with `again`."""
-        passes = status is HTTPStatus.SERVICE_UNAVAILABLE
-        poll = _FASTEST_SECONDS if passes or again else 0
+        is_temporary = status is HTTPStatus.SERVICE_UNAVAILABLE
+        poll = _FASTEST_SECONDS if is_temporary or again else 0
         body = self._render("problem.html", visitor, title=title, reason=reason, poll=poll)
-        retry = {"Retry-After": "5"} if passes else {}
+        retry = {"Retry-After": "5"} if is_temporary else {}
         return HttpResponse(status, HTML, body, retry)
 
     def _render(self, template: str, visitor: access.Visitor | None, **facts: Any) -> bytes:

@@ -29,7 +29,7 @@ LISTED = 50  # jobs of each kind that are asked for
 _FRESH_SECONDS = 1.5
 _PATIENCE_SECONDS = 2.0
 _SILENT_SECONDS = 15.0  # after this, a scheduler that did not answer is waited for again
-_REMEMBERED = 128  # questions of which the last answer is kept
+_MAX_CACHED_QUERIES = 128
 # Limits on distinct questions: an overview costs the scheduler more, the more jobs are planned.
 _OVERVIEWS_A_SECOND = 5
 _JOBS_A_SECOND = 20
@@ -134,26 +134,29 @@ class StatusClient:
                 question.at = datetime.now(UTC)
                 self._answered.notify_all()
 
-    def _ask_cached(self, key: QueryKey, routing: str, asked: Callable[[], bytes]) -> Snapshot:
+    def _ask_cached(
+        self, key: QueryKey, routing_key: str, encode_question: Callable[[], bytes]
+    ) -> Snapshot:
+        """Return the answer for `key`; ask again if answer and last question are both too old."""
         with self._answered:
             question = self._known.setdefault(key, _StatusQuery())
             self._known.move_to_end(key)
-            while len(self._known) > _REMEMBERED:
+            while len(self._known) > _MAX_CACHED_QUERIES:
                 self._known.popitem(last=False)
             now = time.monotonic()
-            unanswered = (
+            unanswered_seconds = (
                 now - question.asked_at if question.answered_at < question.asked_at else 0.0
             )
-            silent = _FRESH_SECONDS < unanswered < _SILENT_SECONDS
-            ask = now - max(question.answered_at, question.asked_at) >= _FRESH_SECONDS
-            if ask:
+            scheduler_is_silent = _FRESH_SECONDS < unanswered_seconds < _SILENT_SECONDS
+            must_ask = now - max(question.answered_at, question.asked_at) >= _FRESH_SECONDS
+            if must_ask:
                 _enforce_rate_limit(self._jobs if key[0] else self._overviews, now)
                 question.asked_at = now
-        sent = self._send(routing, asked()) if ask else True
+        sent = self._send(routing_key, encode_question()) if must_ask else True
         with self._answered:
             # Wait for a pending answer, unless the previous question went unanswered.
             left = question.asked_at + _PATIENCE_SECONDS - time.monotonic()
-            if sent and not silent and left > 0:
+            if sent and not scheduler_is_silent and left > 0:
                 self._answered.wait_for(lambda: question.answered_at >= question.asked_at, left)
             age = max(0.0, time.monotonic() - question.answered_at)
             return Snapshot(question.event, question.mark, question.at, age)
