@@ -127,6 +127,57 @@ def transpose(n: G, x: str) -> str:
     return n("TRANSPOSE", x, n.rng.permutation(len(n.shape(x))))
 
 
+def transposed_and_back(n: G, x: str) -> str:
+    """Put layers that need no order of the axes between a transposition and its inverse."""
+    order = n.rng.permutation(len(n.shape(x := at_most_4(n, x))))
+    y = n("TRANSPOSE", x, order)
+    shape = n.shape(y)
+    if n.chance(0.3):  # as a sub-spectral normalisation
+        y = n("RESHAPE", y, n.factors(y, n.between(2, 4)))
+        y = n("RESHAPE", n("MUL", y, n.weights(*n.shape(y)[1:2], 1), table="Mul"), shape)
+    for _ in range(n.between(1, 3)):
+        axes = n.axes(y)
+        y = n.pick(
+            lambda y=y: n(n.pick("RELU", "TANH"), y),
+            lambda y=y: n("MUL", y, n.weights(*(n.pick(1, side) for side in shape)), table="Mul"),
+            lambda y=y: n("ADD", n("TRANSPOSE", n.twin(x), order), y, table="Add", **fused(n)),
+            lambda y=y, axes=axes: n(
+                "SUB", y, n("MEAN", y, axes, table="Reducer", keepDims=True), table="Sub"
+            ),
+        )()
+    if n.chance(0.3):
+        return mean(n, y)
+    return n("TRANSPOSE", y, np.argsort(order))
+
+
+def three_taps(n: G, x: str) -> str:
+    depth = n.shape(x := ranked(n, x, 4))[3]
+    side, size = n.pick(("H", (3, 1)), ("W", (1, 3)))
+    how = {"table": "DepthwiseConv2D", "depthMultiplier": 1, "strideH": 1, "strideW": 1}
+    how |= n.pick({}, {f"stride{side}": 2}, {f"dilation{side}Factor": 2}) | fused(n)
+    operands = n.weights(depth, *size, 1).transpose(3, 1, 2, 0), n.weights(depth)
+    return n("DEPTHWISE_CONV_2D", x, *operands, **how)
+
+
+def standardise(n: G, x: str) -> str:
+    """Normalise the last axis, in the operators that our quantiser writes for that."""
+
+    def row_mean(y: str) -> str:
+        return n("MEAN", y, [-1], table="Reducer", keepDims=True)
+
+    centred = n("SUB", x, row_mean(x), table="Sub")
+    variance = row_mean(n("MUL", centred, centred, table="Mul"))
+    factor = n("RSQRT", n("ADD", variance, 0.1, table="Add"))
+    return n("MUL", *(centred, factor)[:: n.pick(1, -1)], table="Mul")
+
+
+def layer_norm(n: G, x: str) -> str:
+    y = standardise(n, at_most_4(n, x))
+    side = n.shape(y)[-1]
+    y = n("MUL", y, 1 + n.weights(side), table="Mul") if n.chance(0.8) else y
+    return n("ADD", y, n.weights(side), table="Add", **fused(n)) if n.chance(0.8) else y
+
+
 def concat(n: G, x: str) -> str:
     x = at_most_4(n, x)
     parts = [x, *(n.twin(x) for _ in range(n.pick(1, 1, 2)))]
@@ -303,7 +354,7 @@ def singular(n: G, x: str) -> str:
 OWN = (
     *(conv, conv, conv, depthwise, depthwise, residual, dense, dense, pool, pool, activation),
     *(activation, arithmetic, arithmetic, arithmetic, nothing, nothing, reshape, transpose, concat),
-    *(concat, cut, split, pad, pad, mean),
+    *(concat, cut, split, pad, pad, mean, transposed_and_back, three_taps, layer_norm),
 )
 OTHERS = (
     *(function, function, function, binary, binary, condition, classes, rearranged, rearranged),

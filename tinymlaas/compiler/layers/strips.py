@@ -18,7 +18,7 @@ from tinymlaas.compiler.layers.value_range import lower_bound
 from tinymlaas.compiler.strides import merge
 from tinymlaas.contract.tensors import DType
 
-_EACH = (
+PER_ELEMENT = (
     layers.AddLayer,
     layers.DequantizeLayer,
     layers.LutLayer,
@@ -28,6 +28,7 @@ _EACH = (
     layers.ReluS16Layer,
     f32.ActivationF32Layer,
 )
+"""These compute each of their `size` elements from the same element of each input."""
 VIEWS = (layers.ReshapeLayer, layers.MoveLayer)
 """In strips these need no code: their readers read their input."""
 _PAIRS = (layers.ElementwiseLayer, f32.BinaryF32Layer)
@@ -169,7 +170,9 @@ def _is_row_wise(layer: layers.Layer, rows: int) -> bool:
         return tuple(merge(layer.shape, *layer.strides)[1]) == ((1,), (1,))
     if type(layer) is layers.DenseLayer:
         return layer.batch % rows == 0
-    return type(layer) in _EACH or (isinstance(layer, layers.ReshapeLayer) and not layer.apart)
+    return type(layer) in PER_ELEMENT or (
+        isinstance(layer, layers.ReshapeLayer) and not layer.apart
+    )
 
 
 def _row_axis(layer: Any) -> int:
@@ -223,7 +226,7 @@ def to_strip(layer: Any, rows: int, of: int) -> layers.Layer:
         changes = {"shape": (prod(layer.shape) // of * rows,), "strides": ((1,), (1,))}
     elif isinstance(layer, layers.DenseLayer):
         changes = {"batch": layer.batch // of * rows}
-    elif isinstance(layer, _EACH):
+    elif isinstance(layer, PER_ELEMENT):
         changes = {"size": layer.size // of * rows}
     else:
         axis = _row_axis(layer)

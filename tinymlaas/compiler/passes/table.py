@@ -11,6 +11,7 @@ from functools import partial
 from tinymlaas.compiler.layers.float32 import ConvF32Layer
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.compiler.passes.axis_order import cancel_transposes
 from tinymlaas.compiler.passes.clamps import move_clamps
 from tinymlaas.compiler.passes.dead_channels import drop_dead_channels
 from tinymlaas.compiler.passes.fusion import (
@@ -33,6 +34,7 @@ PASSES: tuple[tuple[str, Callable[[Program], Program]], ...] = (
     ("constant-folding", scalar_ops_to_lookup_tables),
     ("constant-folding", fold_transposes),
     ("constant-folding", partial(fold_transposes, kind=ConvF32Layer)),
+    ("reshape-removal", cancel_transposes),
     ("pad-fusion", fuse_padding),
     ("activation-fusion", tabulate_floats),
     ("activation-fusion", tabulate_chains),
@@ -47,6 +49,7 @@ _HIDING = (
     tabulate_floats,
     tabulate_chains,
     fold_transposes,
+    cancel_transposes,
     fuse_padding,
     fuse_activations,
     drop_dead_channels,
@@ -59,6 +62,8 @@ _BY_VALUE: dict[object, Callable[[Program], Program]] = {
     fuse_activations: fuse_activations_keeping_tables,
     drop_dead_channels: lambda program: program,
 }
+# Released updatable modules have the steps that these would remove.
+_NOT_IF_UPDATABLE = (cancel_transposes,)
 
 
 def optimise(program: Program, switches: Switches) -> Program:
@@ -66,6 +71,8 @@ def optimise(program: Program, switches: Switches) -> Program:
     program = drop_unread(program)
     program = regularise_trees(program) if switches.updatable else program
     for option, apply in PASSES:
+        if switches.updatable and apply in _NOT_IF_UPDATABLE:
+            continue
         if switches.is_on(option) and not (switches.stepwise and apply in _HIDING):
             words = apply is drop_dead_channels and switches.for_speed
             if switches.updatable and apply in _BY_VALUE:
