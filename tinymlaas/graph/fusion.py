@@ -154,11 +154,44 @@ def _fold_into_weights(graph: Graph, operator: Operator) -> Tensor | None:
     activation = operator.options.get(FUSED, 0)
     if not activation and (linear[1] == 1).all() and not linear[2].any():
         return x
+    return _scale_producer(graph, *linear, activation)
+
+
+def fold_across_transpose(graph: Graph, operator: Operator) -> Tensor | None:
+    """Fold a factor or offset for each channel into a layer from which a TRANSPOSE separates it.
+
+    That is a batch normalisation between reshapes that merge the channels with another axis. This
+    is a `Rule`.
+    """
+    if (linear := _match_scale_offset(operator)) is None:
+        return None
+    x = linear[0]
+    transpose = _fusable_producer(graph, x, "TRANSPOSE")
+    if transpose is None or (order := transpose.inputs[1].data) is None:
+        return None
+    shape = transpose.outputs[0].shape
+    axes = (order % len(shape)).tolist()
+    factor, offset = (
+        np.broadcast_to(value, x.shape).reshape(shape).transpose(np.argsort(axes))
+        for value in linear[1:]
+    )
+    activation = operator.options.get(FUSED, 0)
+    scaled = _scale_producer(graph, transpose.inputs[0], factor, offset, activation)
+    if scaled is None:
+        return None
+    graph.origin = transpose.origin
+    return graph.reshape(graph.transpose(scaled, axes), x.shape)
+
+
+def _scale_producer(
+    graph: Graph, x: Tensor, factors: Array, offsets: Array, activation: int
+) -> Tensor | None:
+    """Return x × `factors` + `offsets` from a copy of the layer that computes `x`, or None."""
     if (before := _fusable_producer(graph, x, *WEIGHTED)) is None:
         return None
     layout = WEIGHTED[before.name]
     channels = before.outputs[0].shape[-1]
-    factor, offset = (_per_channel_values(value, x, channels) for value in linear[1:])
+    factor, offset = (_per_channel_values(value, x, channels) for value in (factors, offsets))
     weights = before.inputs[1].data
     bias = (
         before.inputs[layout.bias].data if layout.bias < len(before.inputs) else np.zeros(channels)

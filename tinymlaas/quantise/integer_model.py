@@ -23,7 +23,7 @@ from tinymlaas.graph import (
     substitutes,
     to_tflite,
 )
-from tinymlaas.graph.fusion import fuse_operators
+from tinymlaas.graph.fusion import fold_across_transpose, fuse_operators
 from tinymlaas.graph.loops import unroll_loops
 from tinymlaas.graph.operators import WEIGHTED, traits
 from tinymlaas.graph.simplify import copy_aliased_outputs, fold_constants
@@ -85,13 +85,18 @@ def name_origins(graph: Graph, quantised: Graph) -> dict[str, str]:
 
 
 def prepare_and_calibrate(
-    model: FloatModel, samples: Samples, activations: Activations, *, floats: bool = False
+    model: FloatModel,
+    samples: Samples,
+    activations: Activations,
+    *,
+    floats: bool = False,
+    updatable: bool = True,
 ) -> tuple[Graph, float_run.Ranges]:
     """Rewrite a float model in operators that can be quantised, and calibrate its tensors' ranges.
 
     With `floats`, the operators of `substitutes.IN_FLOATS` stay whole and will be computed in
     floats. Otherwise they become ordinary operators, which compression can train through, and an
-    FFT is refused.
+    FFT is refused. For `updatable`, see `simplify`.
 
     Raises:
         UnsupportedModel: operators have no integer form, with a reason for each kind; or in
@@ -99,7 +104,7 @@ def prepare_and_calibrate(
     """
     if empty := [spec.name for spec in model.boundary.outputs if not spec.size]:
         raise UnsupportedModel(f"output {empty[0]!r} has no elements to quantise")
-    graph = unroll_loops(simplify(model.graph(), activations))
+    graph = unroll_loops(simplify(model.graph(), activations, updatable=updatable))
     if not floats:
         graph = substitutes.substitute_operators(graph, substitutes.IN_FLOATS)
     if not graph.operators:
@@ -134,11 +139,17 @@ def share_state_ranges(
     return shared
 
 
-def simplify(graph: Graph, activations: Activations) -> Graph:
-    """Fold constants, fuse operators, and replace those that have no integer kernel."""
+def simplify(graph: Graph, activations: Activations, *, updatable: bool = True) -> Graph:
+    """Fold constants, fuse operators, and replace those that have no integer kernel.
+
+    A graph that may be for an `updatable` module keeps the operators that released ones have.
+    """
     for operator in graph.operators:
-        operator.subgraphs = tuple(simplify(body, activations) for body in operator.subgraphs)
+        bodies = (simplify(body, activations, updatable=updatable) for body in operator.subgraphs)
+        operator.subgraphs = tuple(bodies)
     graph = substitutes.substitute_operators(fold_constants(graph), substitutes.BEFORE_FUSION)
+    if not updatable:
+        graph = graph.apply_rule(fold_across_transpose)
     graph = substitutes.substitute_operators(fuse_operators(graph), substitutes.AFTER_FUSION)
     if activations is Activations.INT16X8:
         graph = substitutes.substitute_operators(graph, substitutes.FOR_INT16)

@@ -354,7 +354,9 @@ def _quantise_activations(
     model: FloatModel, request: Request, samples: Samples, judges: Judges
 ) -> tuple[EvaluatedModel, dict[str, str]]:
     """Return the integer or mixed form of `model`, and the `QuantisationReport.origins` of that."""
-    graph, ranges = prepare_and_calibrate(model, samples, request.activations, floats=True)
+    graph, ranges = prepare_and_calibrate(
+        model, samples, request.activations, floats=True, updatable=request.updatable
+    )
     if request.activations is Activations.INT8:
         graph, ranges = improve_for_int8(graph, ranges, samples) or (graph, ranges)
     # Equal scales save a step, which the code of an earlier updatable module may have.

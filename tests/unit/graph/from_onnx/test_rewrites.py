@@ -6,9 +6,11 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
+from tests.unit.compiler.onnx_networks import Net
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.graph import float_run
 from tinymlaas.graph.from_onnx.reading import translate
+from tinymlaas.models.reference import OnnxReference
 from tinymlaas.quantise.integer_model import simplify
 from tinymlaas.quantise.scales import quantise_graph
 
@@ -79,3 +81,24 @@ def test_sign_in_int8_does_not_take_the_coarse_scale_of_its_input():
     x = np.array([[-90, -5, 0, 5, 70]], np.float32)
     got, _ = run_in_int8(translated("Sign", x), x)
     np.testing.assert_allclose(got, [[-1, -1, 0, 1, 1]], atol=0.01)
+
+
+def normalised_between_reshapes(bands: int, *, alike: bool) -> bytes:
+    """Return a convolution whose rows are batch-normalised in `bands`, as in BC-ResNet."""
+    net = Net(1, 3, 6, 5)
+    y = net("Reshape", net.conv("x", 4, 3, 1, 1), [1, 4 * bands, 6 // bands, 5])
+    numbers = net.rng.uniform(0.5, 2, (4, 4 if alike else 4 * bands))
+    y = net("BatchNormalization", y, *(numbers.repeat(bands, axis=1) if alike else numbers))
+    return net.model(net("Reshape", y, [1, 4, 6, 5]))
+
+
+@pytest.mark.parametrize(
+    ("alike", "updatable", "folded"),
+    [(True, False, True), (True, True, False), (False, False, False)],
+)
+def test_batch_normalisation_between_reshapes_is_folded_if_channels_allow(alike, updatable, folded):
+    model = normalised_between_reshapes(3, alike=alike)
+    graph = simplify(translate(model), Activations.INT8, updatable=updatable)
+    assert {"MUL", "ADD"}.isdisjoint(each.name for each in graph.operators) == folded
+    x = np.random.default_rng(0).normal(size=(1, 3, 6, 5)).astype("f4")
+    np.testing.assert_allclose(run(graph, x), OnnxReference(model).run([x])[0], atol=1e-5)
