@@ -19,8 +19,9 @@ from tests.integration.compiler.int8_graphs import (
 from tests.integration.compiler.operators.simulate import compile_for
 from tests.integration.compiler.operators.test_operators_on_cores import CASES
 from tests.support.optional import optional
+from tests.unit.compiler.operators import networks
 from tests.unit.compiler.operators.random_cases import draw, merged
-from tests.unit.compiler.operators.schema import Model
+from tests.unit.compiler.operators.schema import Model, T
 from tinymlaas.compiler.memory import kernel_choice
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu
 from tinymlaas.contract.errors import Failure
@@ -81,6 +82,19 @@ def read_outputs(compiled: Compiled, arena: bytes) -> list[np.ndarray]:
     return [
         np.frombuffer(arena, t.spec.dtype.value, t.spec.size, t.offset) for t in compiled.outputs
     ]
+
+
+def test_depthwise_sums_of_three_taps_equal_tflm(tmp_path: Path) -> None:
+    """Their high halves are read in a shorter way. Some of these sums are beyond 16 bits."""
+    model = Model()
+    shape = (1, 9, 10, 12)
+    x = model.input(T(shape, *networks.KIND))
+    for window in ((3, 1), (1, 3), (1, 2)):
+        weights = np.random.default_rng(0).choice([-128, 127, -90, 5], (1, *window, 12))
+        weights[..., :2] = (-128, 127)
+        model.outputs.append(networks.depthwise(model, x, weights.astype(np.int8), shape))
+    assert run_on_s3(model, tmp_path) == []
+    assert source_of(tmp_path).count("TK_SHARED void tk_pie_depthwise") == 3
 
 
 def test_extreme_scales_and_sizes_equal_tflm(tmp_path: Path) -> None:

@@ -142,6 +142,20 @@ def broadcasts() -> bytes:
     return m.to_bytes()
 
 
+def attention() -> bytes:
+    """Depthwise layers with three taps, and the two products of attention."""
+    m = Model()
+    kind = networks.KIND
+    shape = (1, 12, 12, 20)
+    x = networks.depthwise(m, m.input(T(shape, *kind)), _weights(1, 3, 1, 20, taps=3), shape)
+    y = networks.depthwise(m, x, _weights(1, 1, 3, 20, taps=3), shape)
+    scores = T((1, 12, 12, 12), "int8", 400 * kind[1] ** 2, 5)
+    z = m.op("BATCH_MATMUL", (x, y), scores, BatchMatMulOptions(False, True))
+    mixed = T(shape, "int8", 300 * 400 * kind[1] ** 3, -7)
+    m.outputs.append(m.op("BATCH_MATMUL", (z, y), mixed, BatchMatMulOptions(False, False)))
+    return m.to_bytes()
+
+
 def real() -> bytes:
     """Our float kernels, and between them operators that TVM generates."""
     n = onnx_networks.Net(1, 3, 6, 6)
@@ -266,6 +280,7 @@ RECIPES = {
     "real": Recipe(real, "onnx"),
     "hybrid": Recipe(hybrid, "tflite"),
     "sequences": Recipe(sequences, "tflite"),
+    "attention": Recipe(attention, "tflite"),
     "gated": Recipe(gated, "onnx"),
     "rounded": Recipe(rounded, "onnx"),
     "classical": Recipe(classical, "onnx"),
@@ -279,10 +294,10 @@ _ALL = (*_USUAL, "wide", "decoder", "small", "sequences", "gated", "rounded")
 FAMILIES = {
     "rpi-pico": (*_ALL, "classical"),
     "mps2-an385": ("mixed", "real"),
-    "mps2-an386": (*_ALL, "generic", "broadcasts"),
+    "mps2-an386": (*_ALL, "generic", "broadcasts", "attention"),
     "mps2-an500": _USUAL,
     "mps2-an505": ("mixed", "real"),
-    "mps3-an547": (*_ALL, "classical", "broadcasts"),
+    "mps3-an547": (*_ALL, "classical", "broadcasts", "attention"),
     "esp32-c3-devkitm-1": (*_ALL, "classical"),
     "arduino-mega2560": ("digits", "tiny"),
     "msp-exp430fr5994": ("digits", "tiny"),

@@ -153,6 +153,12 @@ def test_dual_mac_kernels_take_any_weights(tmp_path):
     _check("m4", [unusual.conv, unusual.dense, depthwise_3x3], 6, tmp_path)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("board", ["m4", "m55", "rv32"])
+def test_kernels_of_three_taps_take_any_weights(board, tmp_path):
+    _check(board, [windows.three_taps], 30, tmp_path)
+
+
 @pytest.mark.parametrize("board", ["m4", pytest.param("m55", marks=pytest.mark.slow)])
 def test_the_general_depthwise_routine_works_in_place(board, tmp_path):
     rng, cases = np.random.default_rng(0), []

@@ -72,6 +72,26 @@ def depthwise(rng: Random):
     return layers.DepthwiseLayer(*shapes, weights, *scaled(rng, weights, shapes[1][3]), *steps)
 
 
+def three_taps(rng: Random):
+    """Return a depthwise layer with a window of 3×1 or 1×3, and any steps and padding along it."""
+    channels = int(rng.choice([1, 3, 4, 4, 8, 8, 12]))
+    while True:
+        length = int(rng.choice([1, 2, 3, 5, 8, 13, 20, 49]))
+        lines = int(rng.choice([1, 1, 2, 5]))
+        stride, dilation = [(1, 1), (1, 1), (2, 1), (2, 1), (1, 2), (1, 3), (1, 8)][rng.integers(7)]
+        pads = [(0, 0), (dilation, dilation), (2 * dilation, 0), _pair(rng, 0, 1, 2, 3)]
+        before, after = pads[rng.integers(4)]
+        if (count := (length + before + after - 2 * dilation - 1) // stride + 1) > 0:
+            break
+    order = slice(None, None, int(rng.choice([1, -1])))
+    shapes = (1, *(lines, length)[order], channels), (1, *(lines, count)[order], channels)
+    weights = rng.integers(-128, 128, (1, *(1, 3)[order], channels)).astype(np.int8)
+    padding = (*(0, before)[order], *(0, after)[order])
+    numbers = scaled(rng, weights, channels)
+    steps = (1, stride)[order], (1, dilation)[order]
+    return layers.DepthwiseLayer(*shapes, weights, *numbers, *steps, padding)
+
+
 def depthwise_s16(rng: Random):
     shapes, weights, steps = _depthwise(rng, 2)
     scaling = _scaled_s16(rng, weights, shapes[1][3])
@@ -172,6 +192,19 @@ def matmul_s16(rng: Random):
     turned = bool(rng.random() < 0.3), bool(rng.random() < 0.6)
     factor = int(rng.integers(1 << 30, 1 << 31)), -int(rng.integers(14, 20))
     return MatMulLayer((2,), ((1,), (1,)), rows, columns, depth, turned, DType.INT16, factor=factor)
+
+
+def matmul(rng: Random):
+    """Return a product of int8 with two pairs of matrices, as in attention."""
+    rows = int(rng.choice([2, 3, 10]))
+    columns = int(rng.choice([4, 5, 7, 16]))
+    depth = int(rng.choice([8, 9, 15, 16, 17, 24, 31, 32, 45, 64]))
+    turned = False, bool(rng.random() < 0.5)
+    zeros = tuple(int(n) for n in rng.choice([-128, 127, 0, -31, 9, 50], 3))
+    multiplier = int(rng.choice([1 << 30, rng.integers(1 << 30, 1 << 31)]))
+    factor = multiplier, -int(rng.integers(8, 13))
+    sizes = rows, columns, depth
+    return MatMulLayer((2,), ((1,), (1,)), *sizes, turned, DType.INT8, zeros, factor)
 
 
 def matrix(rng: Random):

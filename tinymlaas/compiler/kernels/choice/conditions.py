@@ -146,6 +146,8 @@ def count_fast_elements(layer: Layer, context: KernelContext) -> int:
             count = layer.rows * layer.size
         case layers.BilinearLayer():
             count = len(layer.rows) * len(layer.columns) * layer.input_shape[3]
+        case MatMulLayer(dtype=DType.INT8) if has_helium(layer, context):
+            count = layer.macs
         case layers.SvdfLayer():
             count = layer.batch * (layer.features.size + layer.times.size)
     return count

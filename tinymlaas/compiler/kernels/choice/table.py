@@ -75,6 +75,7 @@ from tinymlaas.compiler.kernels.depthwise import generic as depthwise_generic
 from tinymlaas.compiler.kernels.depthwise import helium as depthwise_helium
 from tinymlaas.compiler.kernels.depthwise import p4_pie as depthwise_p4_pie
 from tinymlaas.compiler.kernels.depthwise import pie as depthwise_pie
+from tinymlaas.compiler.kernels.depthwise import three_taps as depthwise_three_taps
 from tinymlaas.compiler.kernels.depthwise import tiles as depthwise_tiles
 from tinymlaas.compiler.kernels.elementwise import fast as elementwise_fast
 from tinymlaas.compiler.kernels.elementwise import float32 as elementwise_float32
@@ -84,6 +85,7 @@ from tinymlaas.compiler.kernels.elementwise import pie as elementwise_pie
 from tinymlaas.compiler.kernels.elementwise import specialised as elementwise_specialised
 from tinymlaas.compiler.kernels.elementwise import vector as elementwise_vector
 from tinymlaas.compiler.kernels.matmul import generic as matmul_generic
+from tinymlaas.compiler.kernels.matmul import helium as matmul_helium
 from tinymlaas.compiler.kernels.matmul import pie as matmul_pie
 from tinymlaas.compiler.kernels.matmul import specialised as matmul_specialised
 from tinymlaas.compiler.kernels.movement import fast as movement_fast
@@ -330,6 +332,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(SIMD, convolution_vector.weighted_kernel),
         Kernel(VECTOR_UNIT, depthwise_pie.kernel, when=[is_plain]),
         Kernel(P4_VECTOR_UNIT, depthwise_p4_pie.kernel, when=[is_plain]),
+        Kernel(FAST, depthwise_three_taps.kernel, when=[is_plain, repays_a_copy]),
         Kernel(FAST, depthwise_fast.dsp_3x3_kernel, when=[is_plain, repays_a_copy, has_dual_mac]),
         Kernel(FAST, depthwise_helium.kernel, when=[is_plain, repays_a_copy, has_helium]),
         Kernel(FAST, depthwise_tiles.kernel, when=[is_plain, repays_a_copy, gains_from_tiles]),
@@ -394,6 +397,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     ],
     MatMulLayer: [
         Kernel(VECTOR_UNIT, matmul_pie.matmul, when=[is_int8]),
+        Kernel(FAST, matmul_helium.matmul, when=[is_int8, has_helium]),
         Kernel(SPECIALISED, matmul_specialised.kernels),
         Kernel(GENERIC, matmul_generic.matmul),
     ],

@@ -46,6 +46,7 @@ _MIN_SIZE = 512
 _MIN_OWN_COPY = 64
 # The generic kernel of two tensors is hardly smaller, and that of a softmax ten times as slow.
 _MIN_SIZES: dict[type, int] = {layers.ElementwiseLayer: 128, layers.SoftmaxLayer: 64}
+_MIN_SIZES[MatMulLayer] = 4096  # MACs
 # The vector unit's kernels gain more than scalar ones, and layers share most of their code.
 _MIN_VECTOR_UNIT_MACS = 512
 _MIN_CHANNEL_MACS = 8  # of a depthwise layer; fewer do not repay the calls for eight channels
