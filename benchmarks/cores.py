@@ -22,6 +22,7 @@ import hashlib
 import io
 import json
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -105,7 +106,7 @@ class Row:
         counts = Counter[str]()
         totals = Counter[str]()
         for numbered, cycles, _ in self.layers:
-            operator = numbered.rstrip("0123456789").strip()
+            operator = re.sub(r" \d+", "", numbered)
             counts[operator] += 1
             totals[operator] += cycles
         return [(name, cycles, f"× {counts[name]}") for name, cycles in totals.most_common()]
