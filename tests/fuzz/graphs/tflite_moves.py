@@ -134,7 +134,8 @@ def transposed_and_back(n: G, x: str) -> str:
     shape = n.shape(y)
     if n.chance(0.3):  # as a sub-spectral normalisation
         y = n("RESHAPE", y, n.factors(y, n.between(2, 4)))
-        y = n("RESHAPE", n("MUL", y, n.weights(*n.shape(y)[1:2], 1), table="Mul"), shape)
+        factors = n.weights(n.shape(y)[1], *[1] * (len(n.shape(y)) - 2))
+        y = n("RESHAPE", n("MUL", y, factors, table="Mul"), shape)
     for _ in range(n.between(1, 3)):
         axes = n.axes(y)
         y = n.pick(

@@ -208,6 +208,8 @@ EXTENT_RULES: dict[type, Callable[[Any], Extents]] = {
     MinMaxLayer: _reduce,
     NineBitWeightsLayer: _by_shapes,
     normalisation.L2NormalisationLayer: _by_size,
+    normalisation.LayerNormF32Layer: _by_size,
+    normalisation.LayerNormLayer: _by_size,
     normalisation.LogSoftmaxLayer: _by_size,
     ScatterNdLayer: _scatter_nd,
     UnquantisedLayer: _broadcast,

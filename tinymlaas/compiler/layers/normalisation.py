@@ -1,10 +1,12 @@
-"""The layers that normalise each row of an int8 tensor, other than SOFTMAX."""
+"""The layers that normalise each row of a tensor, other than SOFTMAX."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tinymlaas.compiler.layers import Factor, Layer
+from tinymlaas.compiler.layers import ElementwiseLayer, Factor, Layer, ReduceLayer
+from tinymlaas.compiler.layers.float32 import SHORT_REDUCTION, FloatLayer
+from tinymlaas.models.arrays import Array
 
 
 @dataclass(frozen=True)
@@ -29,3 +31,42 @@ class L2NormalisationLayer(Layer):
     rows: int
     size: int
     zero_point: int
+
+
+@dataclass(frozen=True, eq=False)
+class LayerNormLayer(Layer):
+    """Standardises rows of `size` int8, with the roundings of the layers that it is made of.
+
+    Attributes:
+        mean: Gives the mean of a row.
+        difference: Subtracts that from each element.
+        squares: The table that gives the square of a difference d at d + 128.
+        variance: Gives the mean of those.
+        factors: The table that likewise gives the inverse deviation for a variance.
+        product: Multiplies each difference, its first operand, by that.
+    """
+
+    rows: int
+    size: int
+    mean: ReduceLayer
+    difference: ElementwiseLayer
+    squares: Array
+    variance: ReduceLayer
+    factors: Array
+    product: ElementwiseLayer
+
+
+@dataclass(frozen=True, eq=False)
+class LayerNormF32Layer(FloatLayer):
+    """Standardises rows of `size` floats, and then applies each column's gain and offset."""
+
+    rows: int
+    size: int
+    epsilon: float
+    gains: Array | None
+    offsets: Array | None
+
+    @property
+    def pairwise(self) -> bool:
+        """Whether a row is so long that its sums need pairwise summation."""
+        return self.size > SHORT_REDUCTION

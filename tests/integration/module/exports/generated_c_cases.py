@@ -15,6 +15,7 @@ from onnx import TensorProto, helper, numpy_helper
 
 from tests.integration.compiler import test_front_ends, test_image_front_ends
 from tests.integration.module.exports.kernel_models import FAMILIES, RECIPES
+from tests.support import retrained_models
 from tests.support.random_trees import Ensembles
 from tests.unit.compiler import onnx_networks, rounded_networks, small_graphs
 from tests.unit.compiler.banded_models import BandedModel
@@ -213,6 +214,7 @@ def _rare_layers() -> Iterator[Case]:
         "suppression": _suppression(),
         "long product": _long_product(),
         "computed weights": _computed_weights(),
+        "layer normalisation": retrained_models.with_attention(1),
     }
     for name, file in files.items():
         yield Case(name, file, _fixed_and_updatable([M4]))

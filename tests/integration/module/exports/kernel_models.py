@@ -23,6 +23,7 @@ from tests.unit.compiler.operators.options import (
     ReducerOptions,
     ResizeBilinearOptions,
     SoftmaxOptions,
+    SubOptions,
     SVDFOptions,
     TransposeConvOptions,
 )
@@ -143,7 +144,7 @@ def broadcasts() -> bytes:
 
 
 def attention() -> bytes:
-    """Depthwise layers with three taps, and the two products of attention."""
+    """Depthwise layers with three taps, the two products of attention, and a layer norm."""
     m = Model()
     kind = networks.KIND
     shape = (1, 12, 12, 20)
@@ -153,6 +154,14 @@ def attention() -> bytes:
     z = m.op("BATCH_MATMUL", (x, y), scores, BatchMatMulOptions(False, True))
     mixed = T(shape, "int8", 300 * 400 * kind[1] ** 3, -7)
     m.outputs.append(m.op("BATCH_MATMUL", (z, y), mixed, BatchMatMulOptions(False, False)))
+    axis = networks.int32(m, [3])
+    rows = (1, 12, 12, 1)
+    mean = m.op("MEAN", (y, axis), T(rows, "int8", 0.01, 2), ReducerOptions(True))
+    centred = m.op("SUB", (y, mean), T(shape, "int8", 0.047, 3), SubOptions(0, False))
+    squares = m.op("MUL", (centred, centred), T(shape, "int8", 0.06, -128), MulOptions(0))
+    variance = m.op("MEAN", (squares, axis), T(rows, "int8", 0.02, -128), ReducerOptions(True))
+    factor = m.op("RSQRT", (variance,), T(rows, "int8", 0.02, -128))
+    m.outputs.append(m.op("MUL", (centred, factor), T(shape, "int8", 0.03, 1), MulOptions(0)))
     return m.to_bytes()
 
 

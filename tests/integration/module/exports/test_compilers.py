@@ -23,13 +23,13 @@ _DSP += " tk_depthwise_7x7"
 _SIGNS = {
     "rpi-pico": '"+h" tk_gates_of tk_sums_1x4 nn_add_rows NN_TAP_S16 from[11] nn_larger_rank(rank0',
     "mps2-an386": f"{_DSP} qsub nn_dot_s16 nn_taps_s16 nn_gemm_s16 arm_convolve_wrapper_s8"
-    " _group0 ssub8 sxtab16 smlald nn_product_w8 tk_three_taps",
+    " _group0 ssub8 sxtab16 smlald nn_product_w8 tk_three_taps _squares",
     "mps2-an500": _DSP,
     "mps2-an505": _DSP,
     "mps3-an547": "tk_product_vectors tk_product_s16 tk_depthwise_7x7 vmaxq_s8 tk_mve_conv"
     " tk_mve_dense tk_mve_depthwise tk_gates_of nn_tanh4 vmlaldavaq_s16 tk_copy_bytes"
     " vmladavaq_s16(sum vmulq_f32(vldrwq_f32(pixels vabsq_f32(vldrwq nn_lstm_cell4 w8_0plus7"
-    " tk_three_taps vqrdmlash.s32",
+    " tk_three_taps vqrdmlash.s32 _squares",
     "esp32-c3-devkitm-1": "tk_product_packed tk_fill_bytes",
     "arduino-mega2560": "nn_dot_s8 nn_far",
     "x86-64": "vpmaddwd wide_conv dot_conv wide_depthwise",

@@ -8,8 +8,9 @@ import numpy as np
 import pytest
 
 from tests.fuzz.graphs import onnx_moves, tflite_moves
+from tests.fuzz.graphs.tflite_graph import TfliteGrower
 from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.running import Oracle
+from tests.unit.compiler.operators.running import Oracle, assert_equal
 from tests.unit.compiler.stream.networks import Causal, onnx_network, tflite_network
 from tests.unit.compiler.stream.running import Module, ending, recording
 from tinymlaas import read_features
@@ -97,6 +98,26 @@ def test_streamed_graph_matches_its_unstreamed_module_along_any_axis(
                 got, whole.run([ending(signal, axis, end, length)]), strict=True
             ):
                 np.testing.assert_allclose(ours, theirs, 1e-5, 1e-6, err_msg=f"{axis}\n{graph}")
+
+
+@pytest.mark.parametrize("seed", _seeds(2, 12))
+def test_blocks_that_passes_rewrite_equal_tflm_in_a_stream(seed: int, tmp_path: Path) -> None:
+    n = TfliteGrower(np.random.default_rng(seed), quantised=True)
+    n.float_ends = False
+    n.most_elements = 3000
+    n.twin = lambda x: x  # and never a second input
+    x = tflite_moves.three_taps(n, n.input([1, 12, n.between(4, 9), n.pick(8, 12)]))
+    n.graph.outputs = [tflite_moves.transposed_and_back(n, tflite_moves.layer_norm(n, x))]
+    n.graph.outputs.append(tflite_moves.layer_norm(n, n.graph.inputs[0]))
+    file = n.graph.file()
+    hop = n.pick(1, 2, 4)
+    module = Module(file, tmp_path, hop=hop, axis=1)
+    oracle = Oracle(file)
+    (spec,) = module.summary.unstreamed().inputs
+    signal = recording(spec, 1, 24 * hop, n.rng)
+    for end in range(12 + hop, signal.shape[1] + 1, hop):
+        got = module.run([ending(signal, 1, end, hop)])
+        assert_equal(got, oracle.run([ending(signal, 1, end, 12)], 2))
 
 
 def _two_convolutions(**second) -> bytes:

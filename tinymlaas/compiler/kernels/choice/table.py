@@ -90,6 +90,7 @@ from tinymlaas.compiler.kernels.matmul import pie as matmul_pie
 from tinymlaas.compiler.kernels.matmul import specialised as matmul_specialised
 from tinymlaas.compiler.kernels.movement import fast as movement_fast
 from tinymlaas.compiler.kernels.movement import generic as movement_generic
+from tinymlaas.compiler.kernels.normalisation import layer_norm
 from tinymlaas.compiler.kernels.pooling import fast as pooling_fast
 from tinymlaas.compiler.kernels.pooling import float32 as pooling_float32
 from tinymlaas.compiler.kernels.pooling import generic as pooling_generic
@@ -336,6 +337,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(FAST, depthwise_fast.dsp_3x3_kernel, when=[is_plain, repays_a_copy, has_dual_mac]),
         Kernel(FAST, depthwise_helium.kernel, when=[is_plain, repays_a_copy, has_helium]),
         Kernel(FAST, depthwise_tiles.kernel, when=[is_plain, repays_a_copy, gains_from_tiles]),
+        Kernel(SPECIALISED, depthwise_three_taps.kernel, when=[is_plain, repays_a_copy]),
         Kernel(SPECIALISED, adapters.specialised_convolution),
         Kernel(GENERIC, cmsis_api(depthwise_generic.depthwise_s8)),
     ],
@@ -421,6 +423,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     normalisation.L2NormalisationLayer: [
         Kernel(GENERIC, from_template("normalisation/unit_length_s8.c.j2"))
     ],
+    normalisation.LayerNormLayer: [Kernel(GENERIC, layer_norm.int8)],
     # Layers of int16.
     layers.ConvS16Layer: [
         Kernel(VECTOR_UNIT, convolution_pie_int16.conv, when=[is_plain]),
@@ -494,6 +497,9 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     f32.SoftmaxF32Layer: [
         Kernel(GENERIC, softmax_helium.softmax),
         Kernel(GENERIC, from_template("softmax/softmax_f32.c.j2", in_place=True)),
+    ],
+    normalisation.LayerNormF32Layer: [
+        Kernel(GENERIC, from_template("normalisation/layer_norm_f32.c.j2", in_place=True))
     ],
     # Classical models.
     TreesLayer: [Kernel(GENERIC, adapters.trees)],

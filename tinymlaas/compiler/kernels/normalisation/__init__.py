@@ -1,0 +1,1 @@
+"""Kernels that normalise each row of a tensor, other than SOFTMAX."""

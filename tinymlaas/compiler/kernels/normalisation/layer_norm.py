@@ -1,0 +1,62 @@
+"""Layer normalisation row by row: where that is faster, and the kernel for int8."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.isa import Family
+from tinymlaas.compiler.kernels.common.rescale import requant
+from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
+from tinymlaas.compiler.kernels.common.templates import render_kernel
+from tinymlaas.compiler.layers import Layer
+from tinymlaas.compiler.layers.normalisation import LayerNormLayer
+from tinymlaas.compiler.packers.int8_elements import weighted_sum_factors
+from tinymlaas.contract.device import Fpu
+
+_RIGHT_SHIFTS = range(1, 23)  # so that the zero point, shifted left, fits beside a product
+_LANES = 4
+_MIN_HELIUM_SIZE = 3 * _LANES  # so many vectors are under way at once
+
+
+def is_wanted(context: KernelContext) -> bool:
+    """Return whether a module may have these kernels. An updatable one keeps its released steps."""
+    switches = context.switches
+    allowed = switches.is_on("specialise") and switches.is_on("activation-fusion")
+    same_steps = switches.updatable or switches.stepwise
+    microcontroller = not (context.core.small or context.target.core.hosted)
+    return switches.for_speed and allowed and microcontroller and not same_steps
+
+
+def is_faster(context: KernelContext, layer: Layer) -> bool:
+    """Return whether the kernel here takes `layer`, and beats those of the layer's steps."""
+    isa = context.isa
+    if not isinstance(layer, LayerNormLayer):
+        return context.target.fpu is not Fpu.NONE and isa.family is not Family.MVE
+    if isa.pie or not isa.long_multiply:
+        return False
+    if isa.family is Family.MVE and (layer.size % _LANES or layer.size < _MIN_HELIUM_SIZE):
+        return False
+    bounds = {(x.activation_min, x.activation_max) for x in (layer.difference, layer.product)}
+    usual = bounds == {(-128, 127)} and -layer.product.shifts[0] in _RIGHT_SHIFTS
+    return usual and weighted_sum_factors(layer.difference) is not None
+
+
+def int8(layer: LayerNormLayer, function: str, context: KernelContext) -> KernelCode:
+    """Return the kernel of an int8 layer that `is_faster`."""
+    family = context.isa.family
+    code = render_kernel(
+        "normalisation/layer_norm_s8.c.j2",
+        layer,
+        function,
+        in_place=True,
+        family=family,
+        weighted=weighted_sum_factors(layer.difference),
+        squares=np.roll(layer.squares, 128),
+    )
+    pairs = dsp_snippets() if family is Family.DSP else ()
+    code = replace(code, snippets=(*pairs, *requant.snippets(True, context.isa), *code.snippets))
+    return replace(code, includes=requant.HELIUM) if family is Family.MVE else code

@@ -1,0 +1,272 @@
+"""Finds the steps of a layer normalisation, and replaces them by one layer that goes row by row.
+
+Formats have no such operator for int8, and our reader decomposes that of floats. The int8 layer
+keeps each of their roundings. Its gain and offset stay layers of their own, whose kernels hold a
+column's numbers in registers and so are faster.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from math import inf, prod
+
+import numpy as np
+
+from tinymlaas.compiler.layers import (
+    AddLayer,
+    ElementwiseLayer,
+    Layer,
+    LutLayer,
+    MoveLayer,
+    ReduceLayer,
+    ReshapeLayer,
+)
+from tinymlaas.compiler.layers.evaluation import evaluate_pair
+from tinymlaas.compiler.layers.float32 import (
+    UNBOUNDED,
+    ActivationF32Layer,
+    BinaryF32Layer,
+    ReduceF32Layer,
+)
+from tinymlaas.compiler.layers.lookup_tables import EVERY_INT8
+from tinymlaas.compiler.layers.normalisation import LayerNormF32Layer, LayerNormLayer
+from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.compiler.strides import merge
+from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
+
+_Binary = ElementwiseLayer | BinaryF32Layer
+_Found = tuple[Layer, int]
+"""A layer normalisation, and the tensor that it reads."""
+
+
+class _NoMatch(Exception):
+    """The steps are no layer normalisation."""
+
+
+def fuse_layer_norms(program: Program, is_faster: Callable[[Layer], bool]) -> Program:
+    """Return `program` with one step for each layer normalisation whose new layer `is_faster`."""
+    writers = {number: step for step in program.steps for number in step.outputs}
+    reads = Counter(number for step in program.steps for number in step.inputs)
+    reads.update(program.outputs)
+    replaced = dict[Step, Step | None]()
+    for step in reversed(program.steps):  # so that a match takes its gain and offset along
+        if step in replaced or not isinstance(step.layer, _Binary):
+            continue
+        matcher = _Matcher(program, writers)
+        try:
+            layer, source = matcher.match(step)
+        except _NoMatch:
+            continue
+        inside = Counter(number for each in matcher.steps for number in each.inputs)
+        hidden = [each.outputs[0] for each in matcher.steps if each is not step]
+        if all(inside[number] == reads[number] for number in hidden) and is_faster(layer):
+            first = min(matcher.steps, key=program.steps.index)
+            same = first.origin == step.origin
+            origin = step.origin if same else f"{first.origin} to {step.origin}"
+            replaced |= dict.fromkeys(matcher.steps)
+            replaced[step] = replace(step, layer=layer, inputs=(source,), origin=origin)
+    steps = (replaced.get(step, step) for step in program.steps)
+    return replace(program, steps=tuple(filter(None, steps))) if replaced else program
+
+
+class _Matcher:
+    """Follows a layer normalisation from its last step back to its input, and collects its `steps`.
+
+    Its methods raise `_NoMatch` where a step is not the expected one.
+    """
+
+    def __init__(self, program: Program, writers: dict[int, Step]) -> None:
+        self.steps = set[Step]()
+        self._values = program.values
+        self._writers = writers
+        self._rows = 0
+        self._size = 0
+
+    def match(self, last: Step) -> _Found:
+        """Return the layer normalisation that ends in the step `last`."""
+        self.steps.add(last)
+        match = self._match_floats if isinstance(last.layer, BinaryF32Layer) else self._match_int8
+        layer, source = match(last)
+        numbers = [source, *(step.outputs[0] for step in self.steps)]
+        if any(self._values[number].persistent for number in numbers):
+            raise _NoMatch
+        return layer, source
+
+    def _match_int8(self, product: Step) -> _Found:
+        centred, factor = self._split_by_rows(product, "mul")
+        difference = self._find_writer(centred)
+        x, mean = self._split_by_rows(difference, "sub")
+        variance, factors = self._tabulate(factor)
+        first = self._find_row_sum(mean)
+        second = self._find_row_sum(variance)
+        squared, squares = self._tabulate(second.inputs[0], until=centred)
+        if (first.inputs[0], squared) != (x, centred):
+            raise _NoMatch
+        match first.layer, difference.layer, second.layer, product.layer:
+            case (
+                ReduceLayer(dtype=DType.INT8) as averaging,
+                ElementwiseLayer() as centring,
+                ReduceLayer(dtype=DType.INT8) as spreading,
+                ElementwiseLayer() as scaling,
+            ):
+                if product.inputs[0] != centred:
+                    scaling = replace(scaling, input_zero_points=scaling.input_zero_points[::-1])
+                layer = LayerNormLayer(
+                    rows=self._rows,
+                    size=self._size,
+                    mean=averaging,
+                    difference=centring,
+                    squares=squares,
+                    variance=spreading,
+                    factors=factors,
+                    product=scaling,
+                )
+                return layer, x
+        raise _NoMatch
+
+    def _tabulate(self, number: int, until: int | None = None) -> tuple[int, Array]:
+        """Return the int8 tensor of which `number` is a function, and the table of that."""
+        table: Array = EVERY_INT8.astype(np.int8)
+        while number != until and (step := self._writers.get(number)):
+            computed = {n for n in step.inputs if self._values[n].data is None}
+            if len(computed) != 1 or (own := self._tabulate_step(step)) is None:
+                break
+            self.steps.add(step)
+            table = table[own.astype(np.int64) + 128]
+            (number,) = computed
+        return number, table
+
+    def _tabulate_step(self, step: Step) -> Array | None:
+        layer = step.layer
+        if any(self._values[n].dtype is not DType.INT8 for n in (*step.inputs, *step.outputs)):
+            return None
+        if isinstance(layer, LutLayer):
+            return layer.table
+        if isinstance(layer, ReshapeLayer):
+            return EVERY_INT8
+        operands = (self._values[number].data for number in step.inputs)
+        arrays = [EVERY_INT8 if data is None else data.ravel() for data in operands]
+        sizes = {self._values[n].nbytes for n in step.inputs if self._values[n].data is not None}
+        if isinstance(layer, AddLayer | ElementwiseLayer) and sizes <= {1}:
+            return evaluate_pair(layer, *arrays)
+        return None
+
+    def _match_floats(self, last: Step) -> _Found:
+        step, offsets = self._take_columns(last, "add")
+        step, gains = self._take_columns(step, "mul")
+        divides = isinstance(step.layer, BinaryF32Layer) and step.layer.kind == "div"
+        centred, factor = self._split_by_rows(step, "div" if divides else "mul")
+        x, mean = self._split_by_rows(self._find_writer(centred), "sub")
+        shifted = self._undo(factor, "sqrt") if divides else self._undo_inverse_root(factor)
+        variance, epsilon = self._split_constant(self._find_writer(shifted), "add")
+        squares = self._find_writer(self._find_row_sum(variance).inputs[0])
+        if set(squares.inputs) != {centred} or _name_kind(squares) not in ("mul", "square"):
+            raise _NoMatch
+        self._check_float_mean(mean, x)
+        if epsilon.size != 1 or not 0 < epsilon.item() < inf:
+            raise _NoMatch
+        if any(each is not None and each.size != self._size for each in (gains, offsets)):
+            raise _NoMatch
+        return LayerNormF32Layer(self._rows, self._size, epsilon.item(), gains, offsets), x
+
+    def _take_columns(self, step: Step, kind: str) -> tuple[Step, Array | None]:
+        """Return the step before `step` and its constant, if it has one number for each column."""
+        constants = [at for at, n in enumerate(step.inputs) if self._values[n].data is not None]
+        if _name_kind(step) != kind or not constants:
+            return step, None
+        assert isinstance(step.layer, BinaryF32Layer)  # noqa: S101 - for the type checker
+        _, strides = merge(step.layer.shape, *step.layer.strides)
+        if strides[constants[0]] not in ((0, 1), (1,)) or not all(strides[1 - constants[0]]):
+            raise _NoMatch
+        computed, data = self._split_constant(step, kind)
+        return self._find_writer(computed), data
+
+    def _undo_inverse_root(self, number: int) -> int:
+        step = self._find_writer(number)
+        if _name_kind(step) == "rsqrt":
+            return step.inputs[0]
+        dividend = self._values[step.inputs[0]].data
+        if _name_kind(step) != "div" or dividend is None or dividend.ravel().tolist() != [1]:
+            raise _NoMatch
+        return self._undo(step.inputs[1], "sqrt")
+
+    def _check_float_mean(self, mean: int, x: int) -> None:
+        """Accept a row's mean, or its first element plus the mean of the differences from that."""
+        step = self._find_writer(mean)
+        if _name_kind(step) != "add":
+            if self._find_row_sum(mean).inputs[0] != x:
+                raise _NoMatch
+            return
+        first, rest = step.inputs
+        differences = self._find_writer(self._find_row_sum(rest).inputs[0])
+        picking = self._find_writer(first)
+        if self._split_by_rows(differences, "sub") != (x, first) or picking.inputs != (x,):
+            raise _NoMatch
+        if not isinstance(picking.layer, MoveLayer) or picking.layer.size != self._rows:
+            raise _NoMatch
+        region = picking.layer.regions[0]
+        loops = merge(region.counts, region.source_strides, region.target_strides)
+        if region.source_offset or loops != merge([self._rows], [self._size], [1]):
+            raise _NoMatch
+
+    def _undo(self, number: int, kind: str) -> int:
+        step = self._find_writer(number)
+        if _name_kind(step) != kind:
+            raise _NoMatch
+        return step.inputs[0]
+
+    def _split_constant(self, step: Step, kind: str) -> tuple[int, Array]:
+        if _name_kind(step) == kind:
+            for computed, other in _both_orders(step.inputs):
+                if (data := self._values[other].data) is not None:
+                    return computed, data.ravel()
+        raise _NoMatch
+
+    def _split_by_rows(self, step: Step, kind: str) -> tuple[int, int]:
+        """Return the whole operand of a step, and that with one number for each row."""
+        if _name_kind(step) != kind or not isinstance(layer := step.layer, _Binary):
+            raise _NoMatch
+        for whole, short in _both_orders((0, 1)) if kind == "mul" else [(0, 1)]:
+            rows = prod(self._values[step.inputs[short]].shape)
+            size = prod(layer.shape) // max(rows, 1)
+            loops = merge(layer.shape, layer.strides[whole], layer.strides[short])
+            alike = (self._rows, self._size) in ((0, 0), (rows, size))
+            if size > 1 and alike and loops == merge((rows, size), (size, 1), (1, 0)):
+                self._rows = rows
+                self._size = size
+                return step.inputs[whole], step.inputs[short]
+        raise _NoMatch
+
+    def _find_row_sum(self, number: int) -> Step:
+        step = self._find_writer(number)
+        if not isinstance(layer := step.layer, ReduceLayer | ReduceF32Layer):
+            raise _NoMatch
+        if isinstance(layer, ReduceF32Layer) and (layer.in_order or not layer.mean):
+            raise _NoMatch
+        expected = ((layer.kept, self._rows, self._size), (layer.reduced, self._size, 1))
+        for axes, count, stride in expected:
+            if merge([n for n, _ in axes], [step for _, step in axes]) != merge([count], [stride]):
+                raise _NoMatch
+        return step
+
+    def _find_writer(self, number: int) -> Step:
+        if (step := self._writers.get(number)) is None:
+            raise _NoMatch
+        self.steps.add(step)
+        return step
+
+
+def _name_kind(step: Step) -> str:
+    """Return what an element-wise step computes; nothing if it is another, or bounds its floats."""
+    layer = step.layer
+    if isinstance(layer, BinaryF32Layer | ActivationF32Layer):
+        return layer.kind if layer.bounds == UNBOUNDED else ""
+    return layer.kind if isinstance(layer, ElementwiseLayer) else ""
+
+
+def _both_orders(pair: tuple[int, ...]) -> Iterator[tuple[int, int]]:
+    yield pair[0], pair[1]
+    yield pair[1], pair[0]
