@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.integration.compiler.int8_graphs import S3, draw_samples, find_wrong_outputs
+from tests.integration.compiler.int8_graphs import S3, draw_samples, find_wrong_outputs, run_on_s3
 from tests.integration.compiler.operators.simulate import CORES, simulate
 from tests.integration.compiler.test_vector_unit import run_on_host, source_of
 from tests.integration.compiler.test_xtensa import with_tools
@@ -96,6 +96,17 @@ def test_sums_of_the_least_and_the_greatest_inputs_outgrow_16_bits(tmp_path):
     _, ran = simulate(data, CORES["m4"], tmp_path, [sample])
     np.testing.assert_array_equal(np.ravel(ran.outputs[0]), np.ravel(Oracle(data).run(sample, 3)))
     assert source_of(tmp_path).count("tk_add_bytes(&even") == 3
+
+
+@with_tools
+def test_a_mean_of_few_rows_uses_the_vector_unit(tmp_path):
+    layers = Layers(0)
+    for terms, results in ((3, 16), (4, 49), (5, 200)):
+        axis = T((1,), "int32", data=np.array([1], np.int32))
+        inputs = [T((16, terms, results), "int8", 1.0, 3), axis]
+        layers.add("MEAN", inputs, T((16, results), "int8", 0.7, -9), ReducerOptions(False))
+    assert run_on_s3(layers.model, tmp_path) == []
+    assert source_of(tmp_path).count("tk_pie_sum_columns(in") == 3
 
 
 @pytest.mark.slow

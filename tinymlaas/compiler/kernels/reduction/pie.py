@@ -36,7 +36,11 @@ def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelC
     columns = results > 1
     if not columns:
         outer, results = 1, outer
-    if min(results, VECTOR_BYTES) * terms < _MIN_INPUTS or (columns and results < _MIN_COLUMNS):
+    # A whole vector of results gains so much in its rescaling that it needs fewer terms.
+    fills_vectors = columns and results >= VECTOR_BYTES and context.switches.for_speed
+    least = _MIN_INPUTS // 2 if fills_vectors else _MIN_INPUTS
+    few_inputs = min(results, VECTOR_BYTES) * terms < least
+    if few_inputs or (columns and results < _MIN_COLUMNS):
         return context.decline("it has too few channels, or too few terms")
     if context.budget.max_bytes < _SCRATCH_BYTES:
         return None
