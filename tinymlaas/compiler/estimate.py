@@ -32,8 +32,8 @@ from tinymlaas.targets.cores import record_of
 _TABLE = re.compile(r"static const [^{;]*\{[^}]*\};")
 _COMMENT = re.compile(r"/\*.*?\*/", re.DOTALL)
 _LOOP = re.compile(r"( *)(?:for|while|do)\b")
-_BSS = 8
-_SHALLOW = 3
+_BSS_BYTES = 8
+_MAX_SHALLOW_DEPTH = 3
 _INTEGER_STACK = 80  # extra bytes of stack for float layers computed with integer arithmetic
 
 
@@ -44,7 +44,7 @@ class _CodeSizeCoefficients:
     Code takes `base` bytes in every image and `character` bytes for each character of C. Each
     inlined nn_requantize adds `rescale`; where ``int`` has 16 bits, each 32-bit variable adds
     `word`. `floats` replaces `_FPU` on a core without an FPU. `shallow` is the stack size if no
-    loop is nested deeper than `_SHALLOW`, and `deep` otherwise.
+    loop is nested deeper than `_MAX_SHALLOW_DEPTH`, and `deep` otherwise.
     """
 
     base: int
@@ -56,7 +56,8 @@ class _CodeSizeCoefficients:
     word: int = 0
 
 
-# Bytes of float code: for every image, for each token, for the first of `_CURVES`, and for each.
+# Bytes of float code, in this order: in every image, for each token of C, once if any
+# `_MATH_FUNCTION` is called, and for each such function.
 _FPU = (740, 0.6, 0, 420)
 _SOFT_THUMB2 = (1780, 0.81, 420, 470)
 _UNCALLED = 500  # bytes of the C library that a module saves if it only converts floats
@@ -76,7 +77,7 @@ _FAMILIES = {
 }
 
 _NO_CODE = re.compile(r"^\S.*\n|^.*NN_FORGET.*\n", re.MULTILINE)  # heads, and a loop's calls
-_CURVES = re.compile(r"\bnn_(exp|logistic|tanh|erf|gelu)")
+_MATH_FUNCTION = re.compile(r"\bnn_(exp|logistic|tanh|erf|gelu)")
 _ASSEMBLY = re.compile(r"#if.*?#else", re.DOTALL)
 _ALTERNATIVE = re.compile(r"^#else.*?^#endif", re.DOTALL | re.MULTILINE)
 # What nn_compiler.h has for a firmware's flags; with ours it gives no code.
@@ -85,8 +86,8 @@ _DIRECTIVE = re.compile(r"^(#|typedef ).*\n", re.MULTILINE)
 _HELPER = re.compile(r"^TK_INLINE \w+_t tk_.*?^}", re.DOTALL | re.MULTILINE)  # a few instructions
 _UNROLLED = re.compile(r"TK_UNROLL\((\d+)\)")
 _NEXT_INSTRUCTION = re.compile(r'"\s+"')  # of assembly; it counts as four characters
-_TURN = 60  # characters for each copy of an unrolled loop's body
-_CALL = 85  # characters of a layer's call in the entry
+_UNROLLED_COPY_CHARS = 60  # characters for each copy of an unrolled loop's body
+_CALL_CHARS = 85  # characters of a layer's call in the entry
 
 
 def sizes(built: BuiltModule, target: CapabilityClass) -> Estimate:
@@ -98,31 +99,41 @@ def sizes(built: BuiltModule, target: CapabilityClass) -> Estimate:
     arena = built.layout.size
     live = built.module.live_steps()
     core = record_of(target.core)
-    code = _coefficients_for_target(target)
+    coefficients = _coefficients_for_target(target)
     float_codes = [c for _, step, c in live if _is_float(step.layer)]
-    floats = _source_without_comments([c for c in float_codes if c.code_bytes is None])
+    float_source = _source_without_comments([c for c in float_codes if c.code_bytes is None])
     others = [c for _, step, c in live if not _is_float(step.layer)]
     library, _ = inline_library_files(name for c in others for name in c.library)
-    own = _approximate_preprocessed(_source_without_comments(others))
-    plain = own + _COMMENT.sub("", _TABLE.sub("", _FOR_FLAGS.sub("", library)))
-    text = code.character * (len(plain) + _CALL * len(others))
-    text += code.rescale * own.count("nn_requantize(") + code.word * plain.count("int32_t")
-    hard = target.fpu is not Fpu.NONE or target.core.hosted
-    base, token, first, each = _FPU if hard else code.floats
-    converting = max(base - _UNCALLED, code.base) if "float" in plain else code.base
+    kernel_source = _approximate_preprocessed(_source_without_comments(others))
+    integer_source = kernel_source + _COMMENT.sub("", _TABLE.sub("", _FOR_FLAGS.sub("", library)))
+    code_bytes = coefficients.character * (len(integer_source) + _CALL_CHARS * len(others))
+    code_bytes += coefficients.rescale * kernel_source.count(
+        "nn_requantize("
+    ) + coefficients.word * integer_source.count("int32_t")
+    has_fpu = target.fpu is not Fpu.NONE or target.core.hosted
+    base, per_token, shared_math, per_function = _FPU if has_fpu else coefficients.floats
+    converting = (
+        max(base - _UNCALLED, coefficients.base) if "float" in integer_source else coefficients.base
+    )
     links_library = any(c.library or not is_soft_float_kernel(c) for c in float_codes)
-    text += base if links_library else converting
-    text += sum(c.code_bytes or 0 for c in float_codes)
-    text += token * len(re.findall(r"\w+|\S", _NO_CODE.sub("", _ASSEMBLY.sub("", floats))))
-    curves = len(set(_CURVES.findall(floats)))
-    text += (first if curves else 0) + each * curves
-    stack = code.deep if _max_loop_depth(plain + floats) > _SHALLOW else code.shallow
+    code_bytes += base if links_library else converting
+    code_bytes += sum(c.code_bytes or 0 for c in float_codes)
+    code_bytes += per_token * len(
+        re.findall(r"\w+|\S", _NO_CODE.sub("", _ASSEMBLY.sub("", float_source)))
+    )
+    math_functions = len(set(_MATH_FUNCTION.findall(float_source)))
+    code_bytes += (shared_math if math_functions else 0) + per_function * math_functions
+    stack = (
+        coefficients.deep
+        if _max_loop_depth(integer_source + float_source) > _MAX_SHALLOW_DEPTH
+        else coefficients.shallow
+    )
     if any(map(is_soft_float_kernel, float_codes)):
         stack += _INTEGER_STACK
     in_ram = built.ram_const_bytes if core.family is CoreFamily.AVR else 0
     return Estimate(
-        flash_bytes=constants + round(text),
-        ram_bytes=arena + in_ram + _BSS + stack,
+        flash_bytes=constants + round(code_bytes),
+        ram_bytes=arena + in_ram + _BSS_BYTES + stack,
         flash_at_least=constants,
         ram_at_least=arena + in_ram,
         cycles_at_least=min_cycles(built.module, target),
@@ -152,18 +163,20 @@ def _source_without_comments(codes: Sequence[KernelCode]) -> str:
 def _approximate_preprocessed(source: str) -> str:
     """Return kernel source as gcc sees it: ``#else`` branches removed and loops unrolled."""
     source = _NEXT_INSTRUCTION.sub("    ", _DIRECTIVE.sub("", _ALTERNATIVE.sub("", source)))
-    return _UNROLLED.sub(lambda found: ";" * _TURN * int(found[1]), _HELPER.sub("", source))
+    return _UNROLLED.sub(
+        lambda found: ";" * _UNROLLED_COPY_CHARS * int(found[1]), _HELPER.sub("", source)
+    )
 
 
 def _max_loop_depth(source: str) -> int:
     """Return the maximum loop nesting depth of generated C, judged by its indentation."""
     deepest = 0
-    around = list[int]()
+    open_loop_indents = list[int]()
     for line in source.splitlines():
         indent = len(line) - len(line.lstrip())
-        while line.strip() and around and indent <= around[-1]:
-            around.pop()
+        while line.strip() and open_loop_indents and indent <= open_loop_indents[-1]:
+            open_loop_indents.pop()
         if _LOOP.match(line):
-            around.append(indent)
-            deepest = max(deepest, len(around))
+            open_loop_indents.append(indent)
+            deepest = max(deepest, len(open_loop_indents))
     return deepest

@@ -30,30 +30,36 @@ def with_integer_io(
     Raises:
         Rejection: the model is not accepted, or has nothing to change.
     """
-    found = inspect(data, name, shapes)
-    if found.format is not ModelFormat.ONNX:
+    inspected = inspect(data, name, shapes)
+    if inspected.format is not ModelFormat.ONNX:
         raise UsageError(
             f"{name}: is not an ONNX model; for TFLite, set the converter's inference_input_type "
             "and inference_output_type"
         )
-    model = onnx.load_from_string(found.model)
-    read = OnnxModel(found.model)
+    model = onnx.load_from_string(inspected.model)
+    reader = OnnxModel(inspected.model)
     graph = model.graph
-    main = read.read()
-    uses = Values(read.rewriter, read.rewriter.outputs)
+    main = reader.read()
+    uses = Values(reader.rewriter, reader.rewriter.outputs)
+    # For each input and output: its ONNX value, its quantisation if any, and whether it is an
+    # input.
     ends = [(value, affine_of_readers(uses, value.name), True) for value in runtime_inputs(graph)]
-    steps = {o.outputs[0]: o.inputs[0] for o in main.operators if o.name == "DEQUANTIZE"}
+    dequantised_from = {o.outputs[0]: o.inputs[0] for o in main.operators if o.name == "DEQUANTIZE"}
     for value, x in zip(graph.output, main.outputs, strict=True):
-        ends.append((value, steps[x].affine if x in steps else None, False))
+        ends.append((value, dequantised_from[x].affine if x in dequantised_from else None, False))
     if not any(affine for _, affine, _ in ends):
         raise UsageError(
             f"{name}: none of its float inputs or outputs is quantised to 8 bits; 'tinymlaas "
             "quantize' makes an integer model of a float one"
         )
-    for value, affine, given in ends:
+    for value, affine, is_input in ends:
         if affine is not None:
             _to_int8(
-                graph, value, affine, [read.rewriter.fresh_name() for _ in range(3)], given=given
+                graph,
+                value,
+                affine,
+                [reader.rewriter.fresh_name() for _ in range(3)],
+                given=is_input,
             )
     del graph.value_info[:]
     return inspect(model.SerializeToString(), name)

@@ -61,15 +61,17 @@ def move_outputs_off_inputs(program: Program, offsets: Offsets) -> tuple[Program
     moved = dict(offsets)
     outputs = list(program.outputs)
     inputs = _byte_ranges(program, offsets, program.inputs)
-    hit = [
+    overlapping = [
         position
         for position, number in enumerate(outputs)
         if any(
-            a < d and c < b for a, b in _byte_ranges(program, offsets, [number]) for c, d in inputs
+            start < input_end and input_start < end
+            for start, end in _byte_ranges(program, offsets, [number])
+            for input_start, input_end in inputs
         )
     ]
-    program = program.with_output_copies(hit)
-    for position in hit:
+    program = program.with_output_copies(overlapping)
+    for position in overlapping:
         outputs[position] = copy = program.outputs[position]
         moved[copy] = first_free_offset(program, moved, copy, (*program.inputs, *outputs))
     return program, moved
@@ -80,8 +82,8 @@ def placed_end_offset(program: Program, offsets: Offsets) -> int:
     operands = (number for step in program.steps for number in (*step.inputs, *step.outputs))
     used = {*program.inputs, *program.outputs, *operands}
     changing = (n for n in used if program.values[n].data is None)
-    in_turns = (n for n in changing if not program.values[n].persistent)
-    return max((end for _, end in _byte_ranges(program, offsets, in_turns)), default=0)
+    temporary = (n for n in changing if not program.values[n].persistent)
+    return max((end for _, end in _byte_ranges(program, offsets, temporary)), default=0)
 
 
 def build_around_placed_tensors(

@@ -67,13 +67,13 @@ def wrap_compiled_network(
     stream = task.summary.stream
     network, files = _rename_entry_points(network, files, name)
     bare, offsets = _as_single_step_program(network, f"{name}_network")
-    status = placed.round_up_to_cache_lines(network.arena.size)
+    status_offset = placed.round_up_to_cache_lines(network.arena.size)
     built = placed.build_around_placed_tensors(
         add_stream_and_features(bare, task.summary, placed=True),
         f"{name}_core_run",
         task.target,
         offsets,
-        status + placed.CACHE_LINE,
+        status_offset + placed.CACHE_LINE,
         switches=_SWITCHES,
         overlap=True,  # whether outputs lie on inputs was up to the network's compiler
     )
@@ -87,7 +87,7 @@ def wrap_compiled_network(
         declarations="".join(f"int32_t {function}(uint8_t *arena);\n" for function in functions),
         name=name,
         call=call,
-        status=status,
+        status=status_offset,
         entry=ours.entry,
     )
     init = network.init

@@ -138,9 +138,11 @@ class Module:
 
     def unique_constants(self) -> dict[str, Constant]:
         """Map each constant's name to the array that is emitted for it; equal arrays are shared."""
-        first: dict[tuple[str, bool, bytes], Constant] = {}
+        first_by_content: dict[tuple[str, bool, bytes], Constant] = {}
         return {
-            c.name: c if c.packing else first.setdefault((c.ctype, c.far, c.data.tobytes()), c)
+            c.name: c
+            if c.packing
+            else first_by_content.setdefault((c.ctype, c.far, c.data.tobytes()), c)
             for c in self.constants()
         }
 
@@ -199,7 +201,7 @@ def emit(module: Module) -> str:
     ]
     if module.init_name:
         setup = (*_init_state(module), *_emit_history_priming(module))
-        place = 0 if after else 1  # the check of the state calls it
+        place = 0 if after else 1  # the entry's state check calls setup, so define it first
         functions.insert(place, _c_function(module, module.init_name, setup))
     return "".join(parts + functions)
 
@@ -228,6 +230,10 @@ def _locate_constants(module: Module, block: Block) -> str:
 
 
 def _define(stored: Mapping[str, Constant], with_code: Collection[Constant] = ()) -> str:
+    """Return the C definitions of the `stored` arrays, and a macro for each duplicate.
+
+    The arrays in `with_code` are marked to stay out of the weights' section.
+    """
     parts = [""]
     listed = [array for array in stored.values() if not is_large(array)]
     if not all(np.isfinite(array.data).all() for array in listed):
@@ -335,21 +341,25 @@ def _emit_stepwise(module: Module, before: Sequence[str], after: Sequence[str]) 
     The statements `before` begin every step, and those `after` end the last.
     """
     cases = list[str]()
-    chains = list[str]()
-    first = 0
+    tick_ranges = list[str]()
+    first_step = 0
     for index, step, code in module.live_steps():
         origin = f"/* {module.label(step)} */"
-        is_last = first + (code.ticks or 1) == module.step_count
+        is_last = first_step + (code.ticks or 1) == module.step_count
         end = "goto check_state;" if after and is_last else "return 0;"
         if code.ticks:
-            call = _emit_kernel_call(module, index, f"step - {first}u")
-            chains.append(f"if (step - {first}u < {code.ticks}u) {{ {call} {end} }} {origin}")
+            # This kernel takes a range of step numbers, one for each tick. The subtraction is
+            # unsigned, so one comparison tests both ends of the range.
+            call = _emit_kernel_call(module, index, f"step - {first_step}u")
+            tick_ranges.append(
+                f"if (step - {first_step}u < {code.ticks}u) {{ {call} {end} }} {origin}"
+            )
         else:
-            cases.append(f"case {first}u: {_emit_kernel_call(module, index)} {end} {origin}")
-        first += code.ticks or 1
-    lines = ["(void)arena;", "NN_BARRIER();", *before, *chains, "switch (step) {"]
+            cases.append(f"case {first_step}u: {_emit_kernel_call(module, index)} {end} {origin}")
+        first_step += code.ticks or 1
+    lines = ["(void)arena;", "NN_BARRIER();", *before, *tick_ranges, "switch (step) {"]
     lines += (f"  {case}" for case in cases)
-    lines += ["  default: return -1;" if first else "  default: return step ? -1 : 0;", "}"]
+    lines += ["  default: return -1;" if first_step else "  default: return step ? -1 : 0;", "}"]
     if after:
         lines += ["check_state:", f"if (step != {module.step_count - 1}u) return 0;"]
         lines += [*after, "return 0;"]
@@ -397,6 +407,7 @@ def _emit_history_priming(module: Module) -> Iterator[str]:
     for index in history_init_steps(program):
         yield from emit_calls(module, index)
         step = program.steps[index]
+        # The step has filled the newest bytes of each row. Repeat them back to its start.
         if isinstance(kept := step.layer, HistoryLayer):
             start = layout.persistent[step.outputs[0]]
             yield f"for (uint32_t row = 0; row < {kept.rows}u; row++) {{"

@@ -58,10 +58,10 @@ def strided_indices(counts: Sequence[int], strides: Sequence[int]) -> Array:
     """Return the flat indices that nested loops with these `counts` and `strides` visit,
     in order.
     """
-    found = np.zeros(1, np.int64)
+    indices = np.zeros(1, np.int64)
     for count, stride in zip(counts, strides, strict=True):
-        found = np.add.outer(found, np.arange(count) * stride).ravel()
-    return found
+        indices = np.add.outer(indices, np.arange(count) * stride).ravel()
+    return indices
 
 
 def _evaluate_data_movement(layer: layers.MoveLayer, inputs: Sequence[Array]) -> Array:
@@ -96,7 +96,8 @@ def evaluate_pair(
             one = requantize(a << layer.left_shift, *factors[0])
             two = requantize(b << layer.left_shift, *factors[1])
             value = one + two if layer.kind == "add" else one - two
-            value = requantize(value ** (1 + (layer.kind == "squared_difference")), *factors[2])
+            exponent = 1 + (layer.kind == "squared_difference")
+            value = requantize(value**exponent, *factors[2])
     return np.clip(value + layer.output_zero_point, layer.activation_min, layer.activation_max)
 
 

@@ -13,7 +13,7 @@ _EXP_CENTRE = 1895147668  # exp(-1/8)
 _THIRD = 715827883
 _HALF_ROOT_2 = 1518500250
 _POWERS = (1672461947, 1302514674, 790015084, 290630308, 39332535, 720401, 242)  # exp(-2^k), k ≥ -2
-_FIRST = -2
+_FIRST_POWER_EXPONENT = -2  # the k of the first entry of `_POWERS`
 _INVERSE_OF_ZERO = -1515870788
 # Q2.29
 _48_OVER_17 = 1515870810
@@ -28,15 +28,17 @@ def exp_negative(value: int, integer_bits: int) -> int:
     quarter = 1 << (fraction_bits - 2)
     fraction = (value & (quarter - 1)) - quarter
     result = _exp_on_quarter_interval(saturate32(fraction << integer_bits))
+    # The rest is a whole number of quarters. Each of its set bits contributes one factor.
     rest = fraction - value
     for k, power in enumerate(_POWERS):
-        if integer_bits > k + _FIRST and rest & (quarter << k):
+        if integer_bits > k + _FIRST_POWER_EXPONENT and rest & (quarter << k):
             result = doubling_high_mul(result, power)
     return result
 
 
 def _exp_on_quarter_interval(value: int) -> int:
     """Return exp(value) for value in [-1/4, 0) as Q0.31."""
+    # A Taylor series of the fourth order around -1/8.
     x = value + (1 << 28)
     x2 = doubling_high_mul(x, x)
     x3 = doubling_high_mul(x2, x)
@@ -93,10 +95,11 @@ def inverse_sqrt(value: int) -> tuple[int, int]:
     """Return multiplier and shift of 1 / √value, for a whole number below 2^27."""
     if value <= 1:
         return _ONE, 0
+    # Normalise the value by a power of 4, so that its root changes by a power of 2.
     pairs = (31 - value.bit_length()) // 2 - 1
     half = rounding_shift_right(value << 2 * pairs >> 1, 1)
     x = 1 << 28  # Q3.28
-    for _ in range(5):
+    for _ in range(5):  # Newton's method: x = 3/2 × x - half × x³
         cube = saturate32(doubling_high_mul(doubling_high_mul(x, x), x) << 6)
         x = saturate32((doubling_high_mul(3 << 27, x) - doubling_high_mul(half, cube)) << 3)
     x = doubling_high_mul(x, _HALF_ROOT_2)

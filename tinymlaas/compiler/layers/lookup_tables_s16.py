@@ -45,6 +45,7 @@ def _make_table(scale: Real, zero: int, function: Callable[[Array], Array]) -> N
     step = (last - first) / Real(_STEPS)
     places = first + np.arange(_STEPS + 1, dtype=Real) * step
     samples = _round(function(places[:-1]) * inverse)
+    # Shift each entry by half the error that interpolation makes in the middle of its step.
     between = _round((function(places[1:]) * inverse + samples) / 2)
     errors = between - _round(function(places[:-1] + step / 2) * inverse)
     entries = np.append(samples - _round(errors / 2), _round(function(np.array([last])) * inverse))

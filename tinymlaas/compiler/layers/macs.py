@@ -22,6 +22,8 @@ def macs_of(layer: object) -> int:
         return layer.steps * layer.batch * sum(each.size for each in layer.weights)
     if own := getattr(layer, "macs", 0):
         return int(own)
+    # Each weight is used once for each output pixel or row; in a transposed convolution, once for
+    # each input pixel.
     weights = int(getattr(getattr(layer, "weights", None), "size", 0))
     transposed = isinstance(layer, TransposeConvLayer | TransposeConvS16Layer)
     shape = getattr(layer, "input_shape" if transposed else "output_shape", None)

@@ -32,8 +32,8 @@ def check_steps(program: Program) -> None:
         Failure: the program is wrong; the reason names the step and the tensor.
     """
     values = program.values
-    lasting = {number for number, value in values.items() if value.persistent}
-    written = {*program.inputs, *lasting, *(n for n, v in values.items() if v.data is not None)}
+    persistent = {number for number, value in values.items() if value.persistent}
+    written = {*program.inputs, *persistent, *(n for n, v in values.items() if v.data is not None)}
     for step in program.steps:
         for number in step.inputs:
             if number not in written:
@@ -41,9 +41,12 @@ def check_steps(program: Program) -> None:
                     f"{step.origin} reads {tensor_label(program, number)}, which nothing wrote"
                 )
         _check_sizes(program, step)
-        idle = isinstance(step.layer, f32.RecurrentF32Layer) and not step.layer.sequence
-        for number in step.outputs[idle:]:
-            if number in written and number not in lasting:
+        skips_first_output = (
+            isinstance(step.layer, f32.RecurrentF32Layer) and not step.layer.sequence
+        )
+        # As an index, True is 1.
+        for number in step.outputs[skips_first_output:]:
+            if number in written and number not in persistent:
                 name = tensor_label(program, number)
                 raise internal_error(
                     f"{step.origin} overwrites the tensor {name}, which has a value already"

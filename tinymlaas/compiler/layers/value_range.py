@@ -18,19 +18,20 @@ def lower_bound(program: Program, number: int) -> float:
     """
     values = program.values
     dtype = program.values[number].dtype
-    copied = {number}
+    untraced = {number}
     bounds = list[float]()
     for step in reversed(program.steps):
         target = step.outputs[0]
-        if target not in copied or values[target].persistent:
+        if target not in untraced or values[target].persistent:
             continue
-        copied.remove(target)
+        untraced.remove(target)
         if _is_pure_copy(step.layer) and values[step.inputs[0]].dtype is dtype:
-            copied.update(step.inputs)
+            untraced.update(step.inputs)
         else:
             bounds.append(_activation_lower_bound(step.layer))
-    least = np.iinfo(dtype.value).min if np.dtype(dtype.value).kind in "iu" else -inf
-    return least if copied else max(least, min(bounds))
+    type_minimum = np.iinfo(dtype.value).min if np.dtype(dtype.value).kind in "iu" else -inf
+    # A value that is still untraced is an input, a constant or state, so it may hold anything.
+    return type_minimum if untraced else max(type_minimum, min(bounds))
 
 
 def _is_pure_copy(layer: layers.Layer) -> bool:

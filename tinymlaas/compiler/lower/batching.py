@@ -18,8 +18,9 @@ from tinymlaas.graph import Tensor
 def lower_space_batch_operator(context: Context) -> None:
     """Lower SPACE_TO_BATCH_ND or BATCH_TO_SPACE_ND to a strided copy and a pad or crop."""
     context.check_arity(3)
-    spread = context.operator.name == "SPACE_TO_BATCH_ND"
-    space, batch = (context.input(), context.output())[:: 1 if spread else -1]
+    to_batch = context.operator.name == "SPACE_TO_BATCH_ND"
+    # The two operators are inverses: `space` is the input of one and the output of the other.
+    space, batch = (context.input(), context.output())[:: 1 if to_batch else -1]
     dtype = require_type(batch, require_type(space, *DType))
     blocks = context.const_ints(1, "block shape")
     margins = context.const_ints(2, "margins")
@@ -28,28 +29,41 @@ def lower_space_batch_operator(context: Context) -> None:
     images, *sides, depth = space.shape
     sides = [sum(each) for each in zip(margins[::2], sides, margins[1::2], strict=True)]
     parts = [side // block for side, block in zip(sides, blocks, strict=True)]
-    whole = list(map(mul, parts, blocks)) == sides
-    context.check_shapes(whole and batch.shape == (images * prod(blocks), *parts, depth))
+    divisible = list(map(mul, parts, blocks)) == sides
+    context.check_shapes(divisible and batch.shape == (images * prod(blocks), *parts, depth))
     padded = (images, *sides, depth)
-    first, *steps, _ = outer = contiguous(padded)
+    image_stride, *side_strides, _ = padded_strides = contiguous(padded)
+    # These loops visit the padded images in the order of the batched tensor's elements.
     counts = (*blocks, images, *parts, depth)
-    strides = (*steps, first, *map(mul, steps, blocks), 1)
-    start = sum(map(mul, steps, margins[::2]))
-    inner = contiguous(space.shape)
+    strides = (*side_strides, image_stride, *map(mul, side_strides, blocks), 1)
+    start = sum(map(mul, side_strides, margins[::2]))
+    space_strides = contiguous(space.shape)
     (source, *_) = context.operator.inputs
     (target,) = context.operator.outputs
-    between = source if spread else target
+    between = source if to_batch else target
     if any(margins):
         between = context.new_tensor(space.name, padded, dtype)
 
     def move(old: Tensor, new: Tensor, size: int, region: Region, fill: int | None = None) -> None:
+        # Without margins, the pad or crop has nothing to do.
         if old != new:
             context.add(MoveLayer(size, dtype.itemsize, (region,), fill), (old,), (new,))
 
-    if spread:
+    if to_batch:
         zero = batch.affine.zero_point % (1 << 8 * dtype.itemsize) if batch.affine else 0
-        move(source, between, prod(padded), Region(0, space.shape, inner, outer, 0, start), zero)
+        move(
+            source,
+            between,
+            prod(padded),
+            Region(0, space.shape, space_strides, padded_strides, 0, start),
+            zero,
+        )
         move(between, target, prod(padded), Region(0, counts, strides, contiguous(counts)))
     else:
         move(source, between, prod(padded), Region(0, counts, contiguous(counts), strides))
-        move(between, target, prod(space.shape), Region(0, space.shape, outer, inner, start))
+        move(
+            between,
+            target,
+            prod(space.shape),
+            Region(0, space.shape, padded_strides, space_strides, start),
+        )

@@ -23,6 +23,7 @@ from tinymlaas.models.arrays import Array
 MAX_INT64_SHIFT = 7  # to the left, where accumulators have 64 bits
 _MAX_ACCUMULATOR = 1 << 47
 _INT32_BIAS = 2  # of the schema's TensorType, as an operator without bias names it
+# Stride, dilation and padding.
 _Steps = tuple[layers.Pair, layers.Pair, tuple[int, int, int, int]]
 # The types of bias that TFLM's int16 kernels take, where these are not int64 and int32.
 _BIASES_S16 = {"DEPTHWISE_CONV_2D": (DType.INT64,), "TRANSPOSE_CONV": (DType.INT64, DType.INT16)}
@@ -171,15 +172,15 @@ def _scaling_s16(context: Context, weights: Array, axis: int = 0) -> ScalingS16:
 
 def weight_scales(context: Context, channels: int, axis: int, *, symmetric: bool = True) -> Array:
     """Return the scale of the weights, or one for each of their `channels` along `axis`."""
-    found = context.input(1).affine
-    if found is None:
+    affine = context.input(1).affine
+    if affine is None:
         raise CannotLower("its weights are not quantised")
-    if len(found.scales) != 1 and (len(found.scales) != channels or found.axis != axis):
+    if len(affine.scales) != 1 and (len(affine.scales) != channels or affine.axis != axis):
         raise CannotLower(
-            f"{len(found.scales)} weight scales along axis {found.axis} do not match the channels"
+            f"{len(affine.scales)} weight scales along axis {affine.axis} do not match the channels"
         )
-    if not np.all(np.isfinite(found.scales)) or np.any(found.scales < 0):
+    if not np.all(np.isfinite(affine.scales)) or np.any(affine.scales < 0):
         raise CannotLower("a weight scale is negative or not finite")
-    if symmetric and np.any(found.zero_points):
+    if symmetric and np.any(affine.zero_points):
         raise CannotLower("the zero point of its weights must be 0")
-    return found.scales
+    return affine.scales

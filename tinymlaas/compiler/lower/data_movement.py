@@ -232,6 +232,7 @@ def split_v(context: Context) -> None:
     context.check_arity(3, len(sizes))
     axis = normalise_axis(context.constant_integer(2, "axis"), len(tensor.shape))
     if sizes.count(-1) == 1:
+        # The sum includes the -1 itself, which the last term takes out again.
         sizes[sizes.index(-1)] = tensor.shape[axis] - sum(sizes) - 1
     if min(sizes) < 0 or sum(sizes) != tensor.shape[axis]:
         raise CannotLower(f"parts of {sizes} do not add up to {tensor.shape[axis]}")

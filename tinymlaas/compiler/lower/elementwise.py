@@ -120,10 +120,16 @@ def _multipliers(
         return [ratio(first, target, second.scale)]
     if kind == "prelu":
         return [ratio(first, target), ratio(first, target, second.scale)]
-    twice = 2 * float(max(first.scale, second.scale))
-    last = twice / ((1 << shift) * float(target.scale))
+    twice_max_scale = 2 * float(max(first.scale, second.scale))
+    output_multiplier = twice_max_scale / ((1 << shift) * float(target.scale))
     if kind == "squared_difference":
-        last = twice * twice / ((1 << 2 * shift) * float(target.scale))
-    elif last >= 1:
+        output_multiplier = (
+            twice_max_scale * twice_max_scale / ((1 << 2 * shift) * float(target.scale))
+        )
+    elif output_multiplier >= 1:
         raise CannotLower("its output scale is too small for its input scales")
-    return [float(first.scale) / twice, float(second.scale) / twice, last]
+    return [
+        float(first.scale) / twice_max_scale,
+        float(second.scale) / twice_max_scale,
+        output_multiplier,
+    ]

@@ -45,12 +45,20 @@ def _conv(context: Context) -> None:
     bias = context.bias(2, target[3], DType.FLOAT32)
     affine = context.input(1).affine
     # TFLite has one CONV_2D for weights with a scale for each channel, and one for the others.
-    each = not axis and affine is not None and len(set(affine.scales)) > 1
+    per_channel = not axis and affine is not None and len(set(affine.scales)) > 1
     kind = DepthwiseF32Layer if axis else GroupedConvF32Layer if grouped else ConvF32Layer
     layer = kind(
-        source, target, weights, bias, context.bounds(), stride, dilation, padding, in_turn=each
+        source,
+        target,
+        weights,
+        bias,
+        context.bounds(),
+        stride,
+        dilation,
+        padding,
+        in_turn=per_channel,
     )
-    _add_weighted(context, layer, axis=axis, asymmetric=each or bool(axis))
+    _add_weighted(context, layer, axis=axis, asymmetric=per_channel or bool(axis))
 
 
 def _dense(context: Context) -> None:

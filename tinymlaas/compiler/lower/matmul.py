@@ -99,6 +99,7 @@ def _build_matmul_layer(context: Context, kind: type[MatMulLayer], dtype: DType)
     if min(len(one), len(other)) < 2:
         raise CannotLower("its inputs must be matrices")
     turned = bool(context.options.adj_x), not context.options.adj_y
+    # `[:-3:-1]` is the last two dimensions, swapped.
     rows, depth = one[:-3:-1] if turned[0] else one[-2:]
     columns, width = other[:-3:-1] if turned[1] else other[-2:]
     outer = np.broadcast_shapes(one[:-2], other[:-2])

@@ -72,6 +72,7 @@ def _lower_padded_average_pool(context: Context) -> None:
     target = as_nhwc(context.output())
     size = options.filter_height, options.filter_width
     _, dilation, padding = steps = stride_dilation_padding(context, source, target, size)
+    # The tuple `size` is repeated to match the padding: top, left, bottom, right.
     sides = zip(padding, options.counted, size * 2, strict=True)
     uncounted = any(pad > counted or pad >= window for pad, counted, window in sides)
     if not options.average or uncounted or max(dilation) > 1:
@@ -114,6 +115,7 @@ def _interpolation_neighbours(matrix: Array) -> Array:
 def _recurrent(context: Context) -> None:
     options = context.options
     (steps, batch, _) = context.input().shape
+    # Input weights, recurrent weights, and the biases of each.
     w, r, wb, rb = (context.constant(position, "weights") for position in range(1, 5))
     how = options.backwards, options.reset_after, options.sequence
     layer = RecurrentF32Layer(options.kind, steps, batch, (w, r), (wb, rb), *how)
@@ -161,6 +163,7 @@ def _scatter(context: Context) -> None:
     rest = targets
     counts = list[int]()
     strides = list[int]()
+    # Recover the loops of the slice, innermost first. Each is a run of equal differences.
     while len(rest) > 1:
         steps = np.diff(rest)
         count = 1 + int(np.argmax(np.append(steps != steps[0], True)))

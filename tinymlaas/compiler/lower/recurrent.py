@@ -21,11 +21,14 @@ from tinymlaas.graph import Affine, Tensor
 from tinymlaas.graph.operators import ACTIVATION, FUSED_TANH
 
 _GATES = ("input", "forget", "cell", "output")
-_SWAP = (1, 0, 2)
+_SWAP_BATCH_AND_TIME = (1, 0, 2)
+# The positions in `_GATES` of ONNX's order of gates: input, output, forget, cell.
 _ONNX_ORDER = (0, 3, 1, 2)
 _GATE = Affine.of(2.0**-12, 0)  # of a gate's sum before its activation
 _UNIT = 2.0**-15  # scale of an activation's result
 _LSTM_INPUTS = 24
+# The positions of the two states among an LSTM's inputs. The gates' input weights begin at position
+# 1, their recurrent weights at 5, and their biases at 12.
 _HIDDEN = 18
 _CELL = 19
 _MIN_CELL_SCALE_EXPONENT = -42  # TFLM shifts an int32 by -12 - power
@@ -47,9 +50,9 @@ def svdf(context: Context) -> None:
     batch = context.input().shape[0]
     units, rest = divmod(filters, max(options.rank, 1))
     expected = (batch, depth), (batch, units), (batch, filters * times.shape[1])
-    found = context.input().shape, context.output().shape, context.input(4).shape
-    if rest or found != expected or len(times) != filters:
-        raise CannotLower(f"shapes {found} do not match {filters} filters of rank {options.rank}")
+    shapes = context.input().shape, context.output().shape, context.input(4).shape
+    if rest or shapes != expected or len(times) != filters:
+        raise CannotLower(f"shapes {shapes} do not match {filters} filters of rank {options.rank}")
     if context.input(2).element_type != context.input(4).element_type:
         raise CannotLower("its time weights and state must have the same type")
     if options.fused_activation_function not in (0, ACTIVATION["RELU"]):
@@ -102,16 +105,18 @@ def _add_lstm(
         context.add(layer, [x, *read], [y, *kept])
         return
     dtype = require_type(x, *DType)
-    steps = context.new_tensor(x.name, permute_axes(x.shape, _SWAP), dtype)
-    results = context.new_tensor(y.name, permute_axes(y.shape, _SWAP), dtype)
+    steps = context.new_tensor(x.name, permute_axes(x.shape, _SWAP_BATCH_AND_TIME), dtype)
+    results = context.new_tensor(y.name, permute_axes(y.shape, _SWAP_BATCH_AND_TIME), dtype)
     context.add(_swap_batch_and_time(x), [x], [steps])
     context.add(layer, [steps, *read], [results, *kept])
     context.add(_swap_batch_and_time(results), [results], [y])
 
 
 def _swap_batch_and_time(x: Tensor) -> MoveLayer:
-    counts = permute_axes(x.shape, _SWAP)
-    region = Region(0, counts, permute_axes(contiguous(x.shape), _SWAP), contiguous(counts))
+    counts = permute_axes(x.shape, _SWAP_BATCH_AND_TIME)
+    region = Region(
+        0, counts, permute_axes(contiguous(x.shape), _SWAP_BATCH_AND_TIME), contiguous(counts)
+    )
     return MoveLayer(prod(counts), x.dtype.itemsize, (region,))
 
 
@@ -124,10 +129,10 @@ def lstm_f32(context: Context) -> None:
     )
     (*outer, depth) = context.input().shape
     size = recurrent.shape[1]
-    found = [weights.shape, recurrent.shape, bias.shape]
-    found += [context.input(position).shape for position in (_HIDDEN, _CELL)]
-    if found != [(4 * size, depth), (4 * size, size), (4 * size,), (batch, size), (batch, size)]:
-        raise CannotLower(f"weights, biases and states of shapes {found} do not match")
+    shapes = [weights.shape, recurrent.shape, bias.shape]
+    shapes += [context.input(position).shape for position in (_HIDDEN, _CELL)]
+    if shapes != [(4 * size, depth), (4 * size, size), (4 * size,), (batch, size), (batch, size)]:
+        raise CannotLower(f"weights, biases and states of shapes {shapes} do not match")
     context.check_shapes(context.output().shape == (*outer, size))
     arrays = (weights, recurrent), (bias, np.zeros_like(bias))
     layer = RecurrentF32Layer("lstm", steps, batch, *arrays, clip=context.options.cell_clip)
@@ -142,6 +147,7 @@ def lstm(context: Context) -> None:
     shape = context.input().shape
     hidden = context.quantisation(context.input(_HIDDEN))
     cell = require_affine(context.input(_CELL), DType.INT16)
+    # For a power of two, `frexp` gives the fraction 0.5, so the scale is 2^(power - 1).
     fraction, power = frexp(float(cell.scale))
     if fraction != 0.5 or not _MIN_CELL_SCALE_EXPONENT <= power - 1 <= _MAX_CELL_SCALE_EXPONENT:
         raise CannotLower(f"cell scale {cell.scale} is not a supported power of 2")

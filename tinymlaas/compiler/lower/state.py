@@ -74,6 +74,7 @@ def mark_state(context: Context, position: int, *dtypes: DType) -> Tensor:
         raise CannotLower(f"state tensor {tensor.name!a} is not a variable of a supported type")
     context.variables.init_with_zeros(tensor)
     operator = context.operator
+    # A state counts as a further output of its operator, after the real outputs.
     number = len(operator.outputs) + sum(each.variable for each in operator.inputs[:position])
     computed = operator.outputs[0].source
     tensor.source = computed and replace(computed, output=number)

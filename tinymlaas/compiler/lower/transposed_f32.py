@@ -79,35 +79,40 @@ def transpose_conv(context: Context) -> None:
     y, x = (_Axis(*each) for each in zip(*sizes, strict=True))
     images = target[0]
     channels = target[3]
+    # If the stride exceeds the window, some phases have no tap. They read these zeros.
     weights = np.pad(weights, ((0, 0), (0, y.stride), (0, x.stride), (0, 0)))
     bias = context.bias(2, channels, DType.FLOAT32)
     parts = list[Tensor]()
     regions = list[Region]()
     full = images, y.steps * y.stride, x.steps * x.stride, channels
-    image = prod(full[1:])
-    row = prod(full[2:])
+    image_elements = prod(full[1:])
+    row_elements = prod(full[2:])
     for rows, columns in product(y.phases, x.phases):
-        own = weights[:, y.list_taps(rows)][:, :, :, x.list_taps(columns)].transpose(
+        # The axes become: row phase, column phase, output channel, height, width, input channel.
+        # The first three are then merged into the output channels.
+        phase_weights = weights[:, y.list_taps(rows)][:, :, :, x.list_taps(columns)].transpose(
             1, 3, 0, 2, 4, 5
         )
-        own = own.reshape(-1, *own.shape[3:])
-        shape = images, y.steps, x.steps, len(own)
+        phase_weights = phase_weights.reshape(-1, *phase_weights.shape[3:])
+        shape = images, y.steps, x.steps, len(phase_weights)
         (top, bottom) = y.padding(rows)
         (left, right) = x.padding(columns)
         biases = np.tile(bias, len(rows) * len(columns))
         pads = (top, left, bottom, right)
         parts.append(context.new_tensor("phases", shape, DType.FLOAT32))
-        layer = ConvF32Layer(source, shape, own, biases, context.bounds(), padding=pads)
+        layer = ConvF32Layer(source, shape, phase_weights, biases, context.bounds(), padding=pads)
         context.add(layer, outputs=parts[-1:])
         counts = images, y.steps, x.steps, len(rows), len(columns) * channels
         reads = tuple(prod(counts[at + 1 :]) for at in range(len(counts)))
-        writes = image, y.stride * row, x.stride * channels, row, 1
-        place = rows.start * row + columns.start * channels
+        writes = image_elements, y.stride * row_elements, x.stride * channels, row_elements, 1
+        place = rows.start * row_elements + columns.start * channels
         regions.append(Region(len(regions), counts, reads, writes, 0, place))
     whole = context.output() if full == target else context.new_tensor("full", full, DType.FLOAT32)
     context.add(MoveLayer(prod(full), 4, tuple(regions)), parts, [whole])
     if full != target:
-        offset = (y.cut - y.first * y.stride) * row + (x.cut - x.first * x.stride) * channels
+        offset = (y.cut - y.first * y.stride) * row_elements + (
+            x.cut - x.first * x.stride
+        ) * channels
         dense = prod(target[1:]), prod(target[2:]), channels, 1
-        crop = Region(0, target, (image, row, channels, 1), dense, offset)
+        crop = Region(0, target, (image_elements, row_elements, channels, 1), dense, offset)
         context.add(MoveLayer(prod(target), 4, (crop,)), [whole])

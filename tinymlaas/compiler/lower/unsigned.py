@@ -52,9 +52,9 @@ _OF_INT8 = {
     "DEPTHWISE_CONV_2D": convolution_and_dense.conv,
     "FULLY_CONNECTED": convolution_and_dense.dense,
 }
-_SHIFT = 128
+_UINT8_OFFSET = 128
 _MAX_INT8_WEIGHT = 127
-_MOSTLY = 0.6  # of the channels; then the slower kernel alone is faster than both
+_MAX_REDONE_SHARE = 0.6  # of the channels; then the slower kernel alone is faster than both
 
 
 def convert_uint8_to_int8(graph: Graph) -> Graph:
@@ -126,11 +126,13 @@ class _Int8GraphBuilder:
             new = replace(new, name=AVERAGE)
         elif operator.name in _FUNCTIONS:
             (scale, zero) = _scale_and_zero(inputs[0])
-            (to, base) = _scale_and_zero(outputs[0])
+            (output_scale, output_zero) = _scale_and_zero(outputs[0])
             real = _FUNCTIONS[operator.name](
                 scale * np.arange(-128.0 - zero, 128 - zero, dtype="f")
             )
-            new = _lut_operator(new, inputs[0], outputs[0], round_half_away(real * (1 / to)) + base)
+            new = _lut_operator(
+                new, inputs[0], outputs[0], round_half_away(real * (1 / output_scale)) + output_zero
+            )
         elif operator.name == "RESHAPE":  # TFLite keeps the bytes, even where the scales differ
             copy = ReshapeLayer(inputs[0].nbytes)
             new = Operator(LAYER, inputs[:1], outputs, {"layer": copy}, operator.origin)
@@ -149,8 +151,9 @@ class _Int8GraphBuilder:
 
     def _create_int8_twin(self, x: Tensor) -> Tensor:
         scale, zero = _scale_and_zero(x)
-        data = None if x.data is None else np.asarray(x.data ^ _SHIFT).view(np.int8)
-        self._twins[x] = self._int8_like(x, data, Affine.of(scale, zero - _SHIFT))
+        # Flipping the top bit and reading the byte as int8 subtracts 128.
+        data = None if x.data is None else np.asarray(x.data ^ _UINT8_OFFSET).view(np.int8)
+        self._twins[x] = self._int8_like(x, data, Affine.of(scale, zero - _UINT8_OFFSET))
         return self._twins[x]
 
     def _int8_input(self, operator: Operator, x: Tensor) -> Tensor:
@@ -169,13 +172,13 @@ class _Int8GraphBuilder:
         """
         result = operator.outputs[0]
         (scale, zero) = _scale_and_zero(x)
-        (to, base) = _scale_and_zero(result)
-        if (scale, zero) == (to, base):
+        (output_scale, output_zero) = _scale_and_zero(result)
+        if (scale, zero) == (output_scale, output_zero):
             return x
-        factor = scale * (1 / to)
-        real = np.arange(256, dtype=np.float32) * factor - np.float32(zero + _SHIFT) * factor
+        factor = scale * (1 / output_scale)
+        real = np.arange(256, dtype=np.float32) * factor - np.float32(zero + _UINT8_OFFSET) * factor
         part = self._int8_like(x, None, result.affine)
-        self.operators.append(_lut_operator(operator, x, part, round_half_away(real) + base))
+        self.operators.append(_lut_operator(operator, x, part, round_half_away(real) + output_zero))
         return part
 
     def _with_int8_weights(self, new: Operator, old: Operator) -> Operator:
@@ -213,31 +216,32 @@ def lower_nine_bit_weights(context: Context) -> None:
     clipped channels.
     """
     operator = context.operator
-    true = context.input(len(context.operator.inputs) - 1)
+    true_weights = context.input(len(context.operator.inputs) - 1)
     layer = _lower_as_int8(context, operator.option("operator"), operator.inputs[:-1])
     assert isinstance(layer, Convolution | DenseLayer)  # noqa: S101 - for the type checker
-    assert true.data is not None  # noqa: S101
-    offset = -context.quantisation(true).zero_point
+    assert true_weights.data is not None  # noqa: S101
+    offset = -context.quantisation(true_weights).zero_point
     depthwise = isinstance(layer, DepthwiseLayer)
     if isinstance(layer, DenseLayer):
-        weights = true.data[:, None, None]
-        (channels, depth) = true.data.shape
+        weights = true_weights.data[:, None, None]
+        (channels, depth) = true_weights.data.shape
         source = (1, layer.batch, 1, depth)
         target = (1, layer.batch, 1, channels)
         window: dict[str, Any] = {}
     else:
-        weights = true.data.swapaxes(0, 3) if depthwise else true.data
+        weights = true_weights.data.swapaxes(0, 3) if depthwise else true_weights.data
         source = layer.input_shape
         target = layer.output_shape
         window = {name: getattr(layer, name) for name in ("stride", "dilation", "padding")}
         context.check_shapes(depthwise or weights.shape[3] == layer.input_shape[3])
-    wide = (abs(weights.astype(np.int32) + offset) > _MAX_INT8_WEIGHT).any(axis=(1, 2, 3))
-    some = bool(wide.mean() < _MOSTLY)
+    is_wide = (abs(weights.astype(np.int32) + offset) > _MAX_INT8_WEIGHT).any(axis=(1, 2, 3))
+    redo_only_wide = bool(is_wide.mean() < _MAX_REDONE_SHARE)
     inputs = [operator.inputs[0]]
-    if some:
+    if redo_only_wide:
         inputs.append(context.new_tensor(context.output().name, context.output().shape, DType.INT8))
         context.add(layer, inputs[:1], inputs[1:])
-    chosen = np.flatnonzero(wide | (not some)).astype(np.int32)
+    # Without the int8 layer, the slower kernel computes every channel.
+    chosen = np.flatnonzero(is_wide | (not redo_only_wide)).astype(np.int32)
     nine_bits = NineBitWeightsLayer(
         source,
         target,
@@ -247,6 +251,6 @@ def lower_nine_bit_weights(context: Context) -> None:
         bias=layer.bias[chosen],
         quant=layer.quant,
         depthwise=depthwise,
-        residual=some,
+        residual=redo_only_wide,
     )
     context.add(replace(nine_bits, **window), inputs)

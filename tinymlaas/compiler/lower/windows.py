@@ -15,7 +15,7 @@ def stride_dilation_padding(
     """Return stride, dilation and padding (top, left, bottom, right) between two NHWC shapes.
 
     Raises:
-        Refusal: this `window` gives another size than that of the target.
+        CannotLower: this `window` gives another size than that of the target.
     """
     if source[0] != target[0]:
         raise CannotLower(f"the input has a batch of {source[0]}, the output one of {target[0]}")

@@ -86,6 +86,8 @@ class _BufferGroups:
         self.program = program
         self.inputs = frozenset(() if overlap else program.inputs)  # these always stay roots
         self.outputs = frozenset(() if overlap else program.outputs)
+        # By tensor: the first and last step at which it is live, and its alignment in bytes. Step
+        # -1 is before the inference. `parent` has the tensor that it lies in, and its offset there.
         self.first: dict[int, int] = {}
         self.last: dict[int, int] = {}
         self.align: dict[int, int] = {}
@@ -103,6 +105,7 @@ class _BufferGroups:
                     self.align[number] = max(self.align[number], code.alignment)
         for number in program.outputs:
             self._extend_lifetime(number, end)
+        # Each entry is (tensor, bytes, first step, last step), as they are before any merging.
         self._needed = [(n, self.size(n), self.first[n], self.last[n]) for n in self.first]
         self.overrun = set[int]()  # the steps of these values write beyond their ends
         for index, step in enumerate(program.steps):
@@ -163,6 +166,7 @@ class _BufferGroups:
         root tensor.
         """
         parts: dict[int, list[Part]] = {n: [] for n in self.first if n not in self.parent}
+        # For each buffer, how many of its first bytes the caller uses for inputs and outputs.
         callers = dict.fromkeys(parts, 0)
         for number, size, first, last in self._needed:
             root, offset = self.find_root(number)
@@ -186,9 +190,11 @@ def _usage_over_time(parts: list[Part]) -> tuple[Part, ...]:
     """Return how many bytes of a shared buffer are in use over time: the largest live part."""
     if len(parts) == 1:
         return (parts[0],)
+    # Sweep over time. The part that starts next is at the end of `waiting`, and `live` is a heap of
+    # (-bytes, last step) with the largest part on top.
     waiting = sorted(parts, key=lambda part: -part[1])
     live = list[tuple[int, int]]()
-    found: list[Part] = []
+    usage: list[Part] = []
     for first, end in pairwise(sorted({at for _, a, b in parts for at in (a, b + 1)})):
         while waiting and waiting[-1][1] <= first:
             size, _, last = waiting.pop()
@@ -196,8 +202,10 @@ def _usage_over_time(parts: list[Part]) -> tuple[Part, ...]:
         while live and live[0][1] < first:
             heappop(live)
         size = -live[0][0] if live else 0
-        found.append((size, found.pop()[1] if found and found[-1][0] == size else first, end - 1))
-    return tuple(found)
+        # An interval of the same size as the previous one is merged with it.
+        since = usage.pop()[1] if usage and usage[-1][0] == size else first
+        usage.append((size, since, end - 1))
+    return tuple(usage)
 
 
 def plan_arena(program: Program, codes: Sequence[KernelCode], switches: Switches) -> Layout:
@@ -242,6 +250,7 @@ def carried_bytes(program: Program, codes: Sequence[KernelCode], switches: Switc
     for buffer in groups.buffers().values():
         before = 0
         for size, first, last in buffer.parts:
+            # At a part's first step, only the bytes that the previous part used too are carried.
             for kept, since, until in ((min(size, before), first, first), (size, first + 1, last)):
                 changes[max(since, 0)] += kept
                 changes[until + 1] -= kept
@@ -252,6 +261,7 @@ def carried_bytes(program: Program, codes: Sequence[KernelCode], switches: Switc
 def _group_shared_buffers(
     program: Program, codes: Sequence[KernelCode], switches: Switches
 ) -> tuple[_BufferGroups, frozenset[int]]:
+    """Return the tensors grouped by shared buffer, and the steps that then need no code."""
     groups = _BufferGroups(program, codes, overlap=switches.overlap)
     elided: set[int] = set()
     results = set(groups.outputs)  # and the same bytes under other shapes
@@ -268,8 +278,10 @@ def _group_shared_buffers(
             if wanted and groups.try_alias(target, step.inputs[0]):
                 elided.add(index)
         elif isinstance(layer, MoveLayer):
-            ways = (_alias_slice, _alias_concat_inputs) if switches.is_on("placement") else ()
-            if any(share(groups, step, layer) for share in ways):
+            alias_rules = (
+                (_alias_slice, _alias_concat_inputs) if switches.is_on("placement") else ()
+            )
+            if any(rule(groups, step, layer) for rule in alias_rules):
                 elided.add(index)
         elif switches.is_on("in-place") and code.in_place:
             # A result on an input would have to be copied afterwards.
@@ -285,9 +297,11 @@ def _compute_in_place(
     not `barred`.
     """
     target = step.outputs[0]
-    least = 0 if may_grow(step) and target not in groups.joinable else groups.size(target)
+    min_source_bytes = (
+        0 if may_grow(step) and target not in groups.joinable else groups.size(target)
+    )
     for source in step.inputs:
-        if not groups.is_planned(source) or groups.size(source) < least:
+        if not groups.is_planned(source) or groups.size(source) < min_source_bytes:
             continue
         root, _ = groups.find_root(source)
         free = groups.last[root] == index and root != target and root not in barred

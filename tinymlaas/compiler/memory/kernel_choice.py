@@ -36,11 +36,11 @@ from tinymlaas.compiler.memory.arena import live_bytes, plan_arena
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import MemoryKind
 
-_BUDGETS = (64, 128, 256, 512, 1024, 2048, 4096)
+_SCRATCH_BUDGETS = (64, 128, 256, 512, 1024, 2048, 4096)
 _GROWTH = 0.1  # of the arena, for scratch and the deeper stack together
-_FAST_STACK = 128
-_STEPS = (256, 512, 1024, 2048)  # bytes by which it grows if that is too little
-_ALIGNING = 64  # bytes that a layout may lose between buffers
+_FAST_STACK_BYTES = 128
+_GROWTH_STEPS = (256, 512, 1024, 2048)  # extra arena bytes to try if `_GROWTH` is too little
+_ALIGNMENT_SLACK = 64  # bytes that a layout may lose between buffers
 _BESIDE_ARENA = 1024  # bytes of a board's RAM that are left for stack and data
 _FREE_SHARES = (4, 8, 16)  # long tiles take a quarter of the free RAM, or less if that does not fit
 _MAX_LONG_TILE_GROWTH = 64 << 10
@@ -79,19 +79,26 @@ class KernelChooser:
         return self._lengthen_tiles(self._choose_fast_kernels(codes))
 
     def _choose_fast_kernels(self, codes: list[KernelCode]) -> list[KernelCode]:
+        """Return `codes` with fast kernels for the large layers, as far as the arena may grow.
+
+        All are tried at once with the most scratch, and then all with less. If neither fits, only
+        those that fit are added.
+        """
         steps = self.program.steps
-        times = small_layer_factor(
+        small_factor = small_layer_factor(
             [step.layer for step in steps], self.context, self.switches.turns
         )
         large = [
-            i for i, s in enumerate(steps) if is_worth_fast_kernel(s.layer, self.context, times)
+            i
+            for i, s in enumerate(steps)
+            if is_worth_fast_kernel(s.layer, self.context, small_factor)
         ]
         if not large:
             return codes
         size = plan_arena(self.program, codes, self.switches).size
         live = live_bytes(self.program, codes, self.switches)
-        limit = self._enlarged_arena_limit(size, _GROWTH * size - _FAST_STACK)
-        utmost = self._enlarged_arena_limit(size, _STEPS[-1])
+        limit = self._enlarged_arena_limit(size, _GROWTH * size - _FAST_STACK_BYTES)
+        hard_limit = self._enlarged_arena_limit(size, _GROWTH_STEPS[-1])
 
         def first_fitting(i: int, rooms: Sequence[int]) -> KernelCode:
             name = codes[i].function
@@ -110,11 +117,15 @@ class KernelChooser:
             return next(filter(None, kernels), codes[i])
 
         # A tenth of a small arena may not hold the least scratch of a layer's fast kernel.
-        beyond = [min(size + more, utmost) for more in _STEPS if size + more > limit < utmost]
-        fast = {i: first_fitting(i, (limit, *beyond)) for i in large}
-        needed = (live[i] + code.scratch_bytes + _ALIGNING for i, code in fast.items())
-        if (peak := max(needed)) > limit + _ALIGNING:
-            limit = min(peak, utmost)
+        larger_limits = [
+            min(size + more, hard_limit)
+            for more in _GROWTH_STEPS
+            if size + more > limit < hard_limit
+        ]
+        fast = {i: first_fitting(i, (limit, *larger_limits)) for i in large}
+        needed = (live[i] + code.scratch_bytes + _ALIGNMENT_SLACK for i, code in fast.items())
+        if (peak := max(needed)) > limit + _ALIGNMENT_SLACK:
+            limit = min(peak, hard_limit)
         if self._fits_arena(tried := _replace(codes, fast.items()), limit):
             return tried
         fast = {i: first_fitting(i, (size, limit)) for i in large}  # free bytes may lie apart
@@ -159,7 +170,7 @@ class KernelChooser:
         free = self._count_free_ram(size)
 
         def lengthen(i: int, old: KernelCode, limit: int) -> KernelCode:
-            room = limit - live[i] - _ALIGNING
+            room = limit - live[i] - _ALIGNMENT_SLACK
             budget = ScratchBudget(free_bytes=room, max_bytes=room, long_tiles=True)
             new = fast_kernel(heavy[i], old.function, self.context.with_budget(budget))
             fair = old.scratch_bytes >= _FAIR_TILE_BYTES_PER_TAP * heavy[i].weights[0].size
@@ -205,15 +216,18 @@ class KernelChooser:
         return max(size, room - _BESIDE_ARENA)
 
     def _choose_low_ram_kernels(self) -> list[KernelCode]:
-        free = [next(self._special_kernels(index), code) for index, code in enumerate(self.plain)]
+        """Return specialised kernels, with less scratch if the arena would exceed CMSIS-NN's."""
+        unconstrained = [
+            next(self._special_kernels(index), code) for index, code in enumerate(self.plain)
+        ]
         bound = self._cmsis_nn_arena_bytes()
-        if plan_arena(self.program, free, self.switches).size <= bound:
-            return free
-        live = live_bytes(self.program, free, self.switches)
+        if plan_arena(self.program, unconstrained, self.switches).size <= bound:
+            return unconstrained
+        live = live_bytes(self.program, unconstrained, self.switches)
         spare = [max(0, bound - used) for used in live]
         return [
             self._fastest_within(index, spare[index]) if code.scratch_bytes > spare[index] else code
-            for index, code in enumerate(free)
+            for index, code in enumerate(unconstrained)
         ]
 
     def _fastest_within(self, index: int, spare: int) -> KernelCode:
@@ -221,7 +235,9 @@ class KernelChooser:
         smallest budget.
         """
         codes = list(self._special_kernels(index))
-        fitting = (c for limit in (spare, *_BUDGETS) for c in codes if c.scratch_bytes <= limit)
+        fitting = (
+            c for limit in (spare, *_SCRATCH_BUDGETS) for c in codes if c.scratch_bytes <= limit
+        )
         return next(fitting, self.plain[index])
 
     def _special_kernels(self, index: int) -> Iterator[KernelCode]:
@@ -263,6 +279,7 @@ def with_overriding_kernels(
 def _replace(
     codes: Sequence[KernelCode], new: Iterable[tuple[int, KernelCode]]
 ) -> list[KernelCode]:
+    """Return `codes` with the kernels of `new`, which are pairs of step index and kernel."""
     return list((dict(enumerate(codes)) | dict(new)).values())
 
 

@@ -15,7 +15,8 @@ from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.layers.strips import StripsLayer
 from tinymlaas.compiler.memory.arena import Layout, may_grow
 
-# in place of a value's number
+# These stand in for a value's number: a kernel's scratch, and all the bytes that a layer in strips
+# may write from the start of its output.
 _SCRATCH = -1
 _ROOM = -2
 _SCRATCH_ALIGNMENT = 16
@@ -67,9 +68,12 @@ class _SimulatedArena:
             number: (offset, offset + program.values[number].nbytes)
             for number, offset in {**layout.values, **layout.persistent}.items()
         }
+        # The arena is cut into ranges that begin at the sorted `_starts`. `_writes` has the number
+        # of the last write to each range. Writes are numbered in order, and `_writers` names who
+        # made each.
         self._starts = [0]
         self._writes = [0]
-        self._writers = ["nothing"]  # of each write
+        self._writers = ["nothing"]
         self._complete: dict[int, int] = {}  # for each value, the last write that belongs to it
 
     def _label(self, number: int) -> str:
@@ -87,10 +91,11 @@ class _SimulatedArena:
     def record_writes(self, numbers: Iterable[int], writer: str) -> None:
         for number in numbers:
             start, end = self._byte_range(number)
-            now = self._complete[number] = len(self._writers)
+            write_number = self._complete[number] = len(self._writers)
             self._writers.append(writer)
+            # Replace the ranges in between by one. What follows `end` keeps its earlier write.
             low, high = bisect_left(self._starts, start), bisect_right(self._starts, end)
-            self._writes[low:high] = now, self._writes[high - 1]
+            self._writes[low:high] = write_number, self._writes[high - 1]
             self._starts[low:high] = start, end
 
     def check_reads(self, numbers: Iterable[int], reader: str) -> None:

@@ -41,7 +41,7 @@ from tinymlaas.models.weight_entropy import PACKABLE_BITS, entropy
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 
-_CALL = 48  # bytes of code for each layer
+_CALL_BYTES = 48  # bytes of code for each layer
 
 
 @dataclass(frozen=True)
@@ -92,7 +92,7 @@ class _LayerPacking:
     def saved_flash_bytes(self) -> int:
         """The bytes of flash that Huffman-packing the layer's constants saves."""
         data = self.unpacked.data
-        return len(data) - self.code.packed_bytes(data) - _CALL if len(data) else 0
+        return len(data) - self.code.packed_bytes(data) - _CALL_BYTES if len(data) else 0
 
     @cached_property
     def arena_needs(self) -> dict[int, int]:
@@ -105,7 +105,7 @@ class _LayerPacking:
         if isinstance(layer, Divisible) and self.saved_flash_bytes > self.core.loop:
             live = self._live_bytes(
                 KernelCode(kernel.function, kernel.body)
-            )  # which is not in place
+            )  # a kernel that runs in parts does not work in place
             for count in self._candidate_slice_sizes(layer):
                 part = self._slice_kernel(slice_output_channels(layer, 0, count), kernel.function)
                 more = count_output_pixels(layer) * count
@@ -178,9 +178,11 @@ def with_packed_weights(
     program: Program, codes: Sequence[KernelCode], target: CapabilityClass, switches: Switches
 ) -> Sequence[KernelCode]:
     """Return `codes` with kernels that unpack their weights, where that saves flash."""
-    few = (at for at, step in enumerate(program.steps) if _has_low_entropy_weights(step.layer))
-    packings = (_LayerPacking(program, codes, at, target, switches) for at in few)
-    least = {
+    candidates = (
+        at for at, step in enumerate(program.steps) if _has_low_entropy_weights(step.layer)
+    )
+    packings = (_LayerPacking(program, codes, at, target, switches) for at in candidates)
+    min_arena = {
         layer: min(layer.arena_needs.values()) for layer in packings if layer.saved_flash_bytes > 0
     }
     size = plan_arena(program, codes, switches).size
@@ -189,14 +191,19 @@ def with_packed_weights(
     room = size if switches.least_ram else max(size, min(limit, max(regions, default=limit)))
 
     def gain(bound: int) -> int:
-        within = [layer for layer, need in least.items() if need <= bound]
+        # The flash that packing saves in an arena of `bound` bytes, less the growth of the arena.
+        within = [layer for layer, need in min_arena.items() if need <= bound]
         loops = sum(layer.core.loop for layer in within if layer.arena_needs[0] > bound)
         return sum(layer.saved_flash_bytes for layer in within) - loops - (bound - size)
 
-    needs = (need for layer in least for need in (least[layer], layer.arena_needs[0]))
+    needs = (need for layer in min_arena for need in (min_arena[layer], layer.arena_needs[0]))
     bound = max(sorted({size, *(need for need in needs if size < need <= room)}), key=gain)
     while gain(bound) > _params(target).reader:
-        packed = {layer.index: layer.best_within(bound) for layer in least if least[layer] <= bound}
+        packed = {
+            layer.index: layer.best_within(bound)
+            for layer in min_arena
+            if min_arena[layer] <= bound
+        }
         # Before all others in the library, since a kernel for AVR asks whether it is there.
         chosen = [
             replace(code, library=(unpacking.LIBRARY, *code.library))
@@ -204,8 +211,10 @@ def with_packed_weights(
         ]
         if plan_arena(program, chosen, switches).size <= room:
             return chosen
-        # Free bytes do not always lie side by side.
-        del least[max((layer for layer in least if layer.index in packed), key=least.__getitem__)]
+        # Free bytes do not always lie side by side. Try again without the neediest layer.
+        del min_arena[
+            max((layer for layer in min_arena if layer.index in packed), key=min_arena.__getitem__)
+        ]
     return codes
 
 

@@ -18,7 +18,7 @@ from itertools import groupby
 from random import Random
 
 _SHUFFLES = 200
-_WORK = 1_000_000  # the most comparisons of two buffers, which limits the time for large models
+_MAX_COMPARISONS = 1_000_000  # of two buffers; this limits the time for large models
 Part = tuple[int, int, int]  # bytes, and the first and last step at which they are needed
 _Neighbour = tuple[int, int, int]  # a buffer, and from where to where it is in the way
 
@@ -66,6 +66,7 @@ def arena_size_lower_bound(buffers: Sequence[Buffer]) -> int:
     its size rounded up to that.
     """
     unit = min((buffer.alignment for buffer in buffers), default=1)
+    # Each change is (step, 1 if a buffer becomes live or -1 if it ends, bytes).
     changes: list[tuple[int, int, int]] = []
     for first, last, size, _ in _live_ranges(buffers):
         changes += (first, 1, size), (last + 1, -1, size)
@@ -81,6 +82,11 @@ def arena_size_lower_bound(buffers: Sequence[Buffer]) -> int:
 
 
 def _placement_orders(buffers: Sequence[Buffer]) -> Iterable[list[int]]:
+    """Yield orders in which to place the buffers: four heuristics, then random variations.
+
+    The heuristics put first the largest buffer, that with the most bytes times steps, the longest-
+    lived and the earliest. Each variation swaps a few pairs of the first order.
+    """
     numbers = range(len(buffers))
     keys: tuple[Callable[[int], tuple[int, ...]], ...] = (
         lambda n: (-buffers[n].size, buffers[n].first, n),
@@ -92,7 +98,7 @@ def _placement_orders(buffers: Sequence[Buffer]) -> Iterable[list[int]]:
         yield sorted(numbers, key=key)
     random = Random(0)  # noqa: S311 - the same orders every time, nothing secret
     start = sorted(numbers, key=keys[0])
-    for _ in range(min(_SHUFFLES, _WORK // max(1, len(buffers) ** 2))):
+    for _ in range(min(_SHUFFLES, _MAX_COMPARISONS // max(1, len(buffers) ** 2))):
         order = list(start)
         for _ in range(max(1, len(order) // 6)):
             i = random.randrange(len(order))
@@ -103,15 +109,15 @@ def _placement_orders(buffers: Sequence[Buffer]) -> Iterable[list[int]]:
 
 def _live_ranges(buffers: Sequence[Buffer]) -> list[tuple[int, int, int, int]]:
     """Return each live range of the buffers as (first step, last step, bytes, buffer), by time."""
-    between = max((b.last for b in buffers), default=0) + 1
-    found = []
+    between_inferences = max((b.last for b in buffers), default=0) + 1
+    ranges = []
     for number, b in enumerate(buffers):
         own = [
             *(b.parts or [(b.size, b.first, b.last)]),
-            *([(b.caller, between, between)] if b.caller > 0 else []),
+            *([(b.caller, between_inferences, between_inferences)] if b.caller > 0 else []),
         ]
-        found += [(first, last, size, number) for size, first, last in own]
-    return sorted(found)
+        ranges += [(first, last, size, number) for size, first, last in own]
+    return sorted(ranges)
 
 
 def _concurrently_live_buffers(buffers: Sequence[Buffer]) -> list[list[_Neighbour]]:
@@ -120,6 +126,7 @@ def _concurrently_live_buffers(buffers: Sequence[Buffer]) -> list[list[_Neighbou
     The end of a buffer may reach into a neighbour by as much as it does not need then.
     """
     needs: list[dict[int, int]] = [{} for _ in buffers]  # its bytes while the other is needed
+    # Each live range is (last step, bytes, buffer).
     live: list[tuple[int, int, int]] = []
     for first, last, size, number in _live_ranges(buffers):
         live = [each for each in live if each[0] >= first]
@@ -156,17 +163,21 @@ def _place_best_fit(
 
 
 def _find_best_fit_gap(placed: Iterable[tuple[int, int]], new: Buffer) -> int:
+    """Return the offset for `new` in the smallest gap that holds it, or else above all others.
+
+    `placed` are the occupied byte ranges, sorted by their start.
+    """
     wanted = new.size
     alignment = new.alignment
-    least = -1
-    best = -1
+    smallest_gap = -1
+    best_offset = -1
     end = 0
     for low, high in placed:
-        if low - end >= wanted and (least < 0 or low - end < least):
+        if low - end >= wanted and (smallest_gap < 0 or low - end < smallest_gap):
             start = -(-end // alignment) * alignment
             if start + wanted <= low:
-                least = low - end
-                best = start
+                smallest_gap = low - end
+                best_offset = start
         if high > end:  # noqa: PLR1730 - a call of max() is slow, in the hottest loop
             end = high
-    return best if best >= 0 else -(-end // alignment) * alignment
+    return best_offset if best_offset >= 0 else -(-end // alignment) * alignment

@@ -1,8 +1,8 @@
 """Schedules a program for the minimum time within a RAM limit, or for the minimum RAM.
 
-The steps are cut into runs. A run is one whole step with one of its kernels, or a chain of steps
-that take turns in strips of rows. Each needs some bytes and takes some cycles, whatever the other
-runs are. So the best cuts before each step follow from those before earlier steps.
+The steps are cut into runs (`_ScheduledUnit`). A run is one whole step with one of its kernels, or
+a chain of steps that take turns in strips of rows. The bytes and cycles of a run do not depend on
+the other runs. So dynamic programming finds the best cuts, step by step.
 """
 
 from __future__ import annotations
@@ -35,11 +35,12 @@ from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 
+# A schedule: the program with its chains fused, and the kernel of each step.
 Form = tuple[Program, Sequence[KernelCode]]
-_ROWS = (1, 2, 4, 8, 16, 32)
+_ROWS = (1, 2, 4, 8, 16, 32)  # the strip heights that are tried
 _MAX_CHAIN_STEPS = 40  # steps in a chain
-_COPY = 0.7  # cycles for each byte that slides
-_TRIES = 4  # free bytes may not lie side by side
+_COPY_CYCLES_PER_BYTE = 0.7  # cycles for each byte that slides
+_MAX_FIT_ATTEMPTS = 4  # free bytes may not lie side by side
 
 
 @dataclass(frozen=True, eq=False)
@@ -117,13 +118,14 @@ class MemoryScheduler:
             None if switches.stepwise else row_windows(program, s, updatable=switches.updatable)
             for s in steps
         ]
+        # For each value, the last step that reads it. Outputs are read after all steps.
         self._last = {n: index for index, step in enumerate(steps) for n in step.inputs}
         self._last |= dict.fromkeys(program.outputs, len(steps))
         self._same: dict[int, int] = {}  # for a reshaped value, the first with its bytes
         for step in steps:
             if isinstance(step.layer, ReshapeLayer):
                 self._same[step.outputs[0]] = self._root(step.inputs[0])
-        self._needed: dict[int, int] = {}  # until which step these bytes are
+        self._needed: dict[int, int] = {}  # the last step that reads a value or a reshape of it
         for number, last in self._last.items():
             self._needed[self._root(number)] = max(last, self._needed.get(self._root(number), 0))
         self._strips: dict[tuple[int, int], tuple[Layer, list[KernelTier], float]] = {}
@@ -132,7 +134,7 @@ class MemoryScheduler:
         """Return the fastest schedule whose arena has at most `room` bytes, or None."""
         budget = room - sum(v.nbytes for v in self._program.values.values() if v.has_own_memory)
         runs = self._candidate_units(budget, budget)
-        for _ in range(_TRIES):
+        for _ in range(_MAX_FIT_ATTEMPTS):
             if (chosen := _fastest(runs, budget)) is None:
                 break
             size, form = self._fit_arena(chosen, budget, room)
@@ -154,6 +156,7 @@ class MemoryScheduler:
         ]
         floor = max(io_bytes) if self._switches.overlap else sum(io_bytes)
         runs = self._candidate_units(floor, max(run.least for run in self._whole))
+        # `peaks[n]` is the least RAM in which the first n steps can run.
         peaks = [floor]
         for ending in runs:
             peaks.append(min(max(peaks[run.start], run.least) for run in ending))
@@ -191,6 +194,7 @@ class MemoryScheduler:
         kernels = {}
         for call in run.calls:
             tier = call.fastest(budget)
+            # The scratch that the budget leaves, rounded down to 16 bytes, less 16 for alignment.
             spare = (budget - call.bytes_needed(tier) + tier.code.scratch_bytes) // 16 * 16 - 16
             kernels[call.index] = self._kernel_tiers.with_larger_tiles(
                 call.layer, tier, spare if widen else 0
@@ -301,9 +305,14 @@ class MemoryScheduler:
             if least > most:
                 continue
             calls = []
-            moving = _COPY * program.values[source].nbytes * (1 + (table.lead > 0))
+            moving = _COPY_CYCLES_PER_BYTE * program.values[source].nbytes * (1 + (table.lead > 0))
             for stage in table.stages:
-                moving += _COPY * table.count_strips(stage) * max(0, stage.held - rows) * stage.line
+                moving += (
+                    _COPY_CYCLES_PER_BYTE
+                    * table.count_strips(stage)
+                    * max(0, stage.held - rows)
+                    * stage.line
+                )
                 if stage.index is None:
                     continue
                 if table.total and stage.index == end:
@@ -346,6 +355,7 @@ def _fastest(runs: Sequence[Sequence[_ScheduledUnit]], budget: int) -> list[_Sch
     """Choose the sequence of scheduled units with the fewest cycles within `budget` bytes,
     or None.
     """
+    # `cycles[n]` is the least time for the first n steps, and `last[n - 1]` the run that ends them.
     cycles = [0.0]
     last = []
     for ending in runs:

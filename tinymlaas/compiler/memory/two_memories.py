@@ -34,20 +34,20 @@ def plan_arena_and_fast_ram(
     arena is no larger than `single`, the layout for one memory.
     """
     room = switches.fast_ram
-    best, least = _split_layout(collect_buffers(program, codes, switches), codes, room)
+    best, least_traffic = _split_layout(collect_buffers(program, codes, switches), codes, room)
     if switches.least_ram or switches.ram is not None:
         return best
-    for most in (room // 2, room):
+    for max_result_bytes in (room // 2, room):
         apart = [
             replace(code, in_place=False)
-            if program.values[step.outputs[0]].nbytes <= most
+            if program.values[step.outputs[0]].nbytes <= max_result_bytes
             else code
             for step, code in zip(program.steps, codes, strict=True)
         ]
         layout, traffic = _split_layout(collect_buffers(program, apart, switches), codes, room)
-        if traffic < least and layout.arena_bytes <= single.size:
+        if traffic < least_traffic and layout.arena_bytes <= single.size:
             best = layout
-            least = traffic
+            least_traffic = traffic
     return best
 
 
@@ -60,6 +60,7 @@ def _split_layout(needed: Buffers, codes: Sequence[KernelCode], room: int) -> tu
         needed.values[n][0] for n in (*program.inputs, *program.outputs) if n in needed.values
     }
     free = [n for n, buffer in enumerate(buffers) if n not in pinned and 0 < buffer.size <= room]
+    # Two greedy orders: by traffic for each byte and step that a buffer occupies, and by traffic.
     orders: tuple[Callable[[int], float], ...] = (
         lambda n: -traffic[n] / (buffers[n].size * (buffers[n].last - buffers[n].first + 1)),
         lambda n: -traffic[n],

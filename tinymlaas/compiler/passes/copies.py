@@ -43,6 +43,7 @@ def find_source(program: Program, step: Step, positions: Array) -> tuple[int, Ar
         layer = MoveLayer(layer.size, layer.itemsize, (whole, layer.region))
     if not isinstance(layer, MoveLayer):
         return step.inputs[0], positions
+    # Number the elements of all inputs consecutively, and run the copy on these numbers.
     starts = np.cumsum([0, *(prod(program.values[n].shape) for n in step.inputs)])
     numbered = np.split(np.arange(starts[-1], dtype=np.int32), starts[1:-1])
     origins = np.asarray(evaluate(replace(layer, itemsize=4), numbered))[positions]
@@ -76,6 +77,7 @@ def make_selection(source: Value, positions: Array) -> Layer | None:
     counts: tuple[int, ...] = ()
     strides: tuple[int, ...] = ()
     starts = positions
+    # Recover the nested loops, innermost first. Each is a run of equal differences.
     while len(starts) > 1:
         steps = np.diff(starts)
         count = int(np.argmax(np.append(steps != steps[0], True))) + 1

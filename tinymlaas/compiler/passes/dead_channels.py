@@ -70,7 +70,7 @@ def _round_channels_up_to_four(program: Program, need: dict[int, Mask]) -> bool:
     That pays if hardly any were dropped, and beside a convolution with a window, which copies
     words and may use Winograd's method.
     """
-    beside = {
+    beside_window = {
         number
         for step in program.steps
         if isinstance(step.layer, ConvLayer) and step.layer.weights.shape[1:3] != (1, 1)
@@ -81,17 +81,21 @@ def _round_channels_up_to_four(program: Program, need: dict[int, Mask]) -> bool:
         depth = len(mask)
         count = int(mask.sum())
         lacking = -count % _WORD
-        few = count + lacking == depth and lacking <= max(1, depth // 8)
-        if lacking and depth % _WORD == 0 and (few or (number in beside and count > 2 * _WORD)):
+        hardly_any_dropped = count + lacking == depth and lacking <= max(1, depth // 8)
+        if (
+            lacking
+            and depth % _WORD == 0
+            and (hardly_any_dropped or (number in beside_window and count > 2 * _WORD))
+        ):
             mask[np.flatnonzero(~mask)[:lacking]] = filled = True
     return filled
 
 
 def _propagate_needed(program: Program, known: dict[int, Channels], need: dict[int, Mask]) -> None:
     """Mark as needed every channel that an already needed channel is computed from."""
-    before = -1
-    while (now := sum(int(mask.sum()) for mask in need.values())) != before:
-        before = now
+    previous_count = -1
+    while (needed_count := sum(int(mask.sum()) for mask in need.values())) != previous_count:
+        previous_count = needed_count
         for step in reversed(program.steps):
             for number in step.outputs:
                 if not need[number].any():

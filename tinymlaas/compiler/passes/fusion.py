@@ -121,6 +121,7 @@ def _fuse_float_pair(first: Layer, second: Layer) -> Layer | None:
 
 
 def _fuse_lookup_table(first: Layer, second: Layer) -> Layer | None:
+    """Return one layer that computes `first` and then the table `second`, or None."""
     if not isinstance(second, LutLayer):
         return None
     if isinstance(first, LutLayer):

@@ -73,6 +73,7 @@ def _find_parts(program: Program, store: Step) -> list[_Part] | None:
     parts: list[_Part] = []
     owners = np.full(prod(whole.shape), -1)  # for each element of the state: its part
     places = np.zeros_like(owners)  # and its position in that part
+    # Largest first: a view of unclaimed elements becomes a part, and any other must lie within one.
     for number, positions in sorted(views.items(), key=lambda each: (-len(each[1]), each[0])):
         if (owners[positions] < 0).all():
             source, taken = _trace_next_content(program, tracer, store, positions)
@@ -153,6 +154,8 @@ def _replace_state(program: Program, store: Step, parts: list[_Part]) -> Program
         steps.append(replace(store, layer=part.update, inputs=(part.source,), outputs=(following,)))
         steps.append(replace(store, layer=copy, inputs=(following,), outputs=(state,)))
     needed = drop_unread(replace(program, values=values, steps=tuple(steps))).steps
+    # The last steps are the updates, two for each part. Move each pair to just after the last step
+    # that computes its source or uses one of its views.
     steps = list(needed[: -2 * len(parts)])
     updates = needed[len(steps) :]
     for number, part in enumerate(parts):

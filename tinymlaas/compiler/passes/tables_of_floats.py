@@ -43,6 +43,7 @@ def _as_lookup_table(program: Program, step: Step) -> Step | None:
     values = EVERY_INT8.astype(np.int8)
     for each in (first, *between):
         values = np.asarray(evaluate(each.layer, [values]))
+    # Anything beyond 512 quantisation steps saturates anyway. Clipping keeps the division finite.
     limit = 512 * np.float32(last.scale)
     table = np.asarray(evaluate(last, [np.nan_to_num(values).clip(-limit, limit)]))
     layer = LutLayer(last.size, table)

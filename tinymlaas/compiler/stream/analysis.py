@@ -70,39 +70,42 @@ def analyse_streaming(
         return Window(inputs=tuple(same), axis=along, length=shape[along], hop=step * stride)
 
     def slid_along(along: int) -> bool:
+        # Whether some layer's own window, such as a convolution's, moves along this axis.
         plan = Plan(program, window(along, 1), inputs)
         return plan.windowed or any(b.obstacle.is_window_mismatch for b in plan.blocked.values())
 
-    doubt = ""
+    axis_hint = ""
     possible = _frame_axes(main, asked, about, stride) if asked.frame else range(len(shape))
     if axis is None:
         axes = [along for along in possible if shape[along] > 1] or [possible[-1]]
         axes = [along for along in axes if slid_along(along)] or axes
-        doubt = "; --time-axis names another" if len(axes) > 1 else ""
+        axis_hint = "; --time-axis names another" if len(axes) > 1 else ""
         axis = _guess_time_axis(program, shape, axes)
     steps = shape[axis] // stride
     if hop > steps:
         raise UsageError(
             f"--stream {hop}: the window has only {steps:,} steps of time (axis {axis} of "
             f"{about}); the hop is counted in these steps, which are frames if the model takes "
-            f"features{doubt}"
+            f"features{axis_hint}"
         )
-    found = window(axis, hop)
-    plan = Plan(program, found, inputs)
-    whole = [macs_of(step.layer) for step in program.steps]
-    part = [macs_of(plan.cuts[n][0]) if n in plan.cuts else macs for n, macs in enumerate(whole)]
-    share = sum(part) / sum(whole) if any(whole) else 1.0
+    chosen_window = window(axis, hop)
+    plan = Plan(program, chosen_window, inputs)
+    window_macs = [macs_of(step.layer) for step in program.steps]
+    hop_macs = [
+        macs_of(plan.cuts[n][0]) if n in plan.cuts else macs for n, macs in enumerate(window_macs)
+    ]
+    share = sum(hop_macs) / sum(window_macs) if any(window_macs) else 1.0
     notes = [
         f"the module takes {hop:,} of the window's {steps:,} steps of time (axis {axis} of "
-        f"{about}{doubt})"
+        f"{about}{axis_hint})"
     ]
     if hop < steps:
         along = axis
-        in_steps = found.model_copy(update={"length": steps, "hop": hop})
+        in_steps = chosen_window.model_copy(update={"length": steps, "hop": hop})
         notes += _streaming_obstacle_notes(
             program, plan, in_steps, lambda step: Plan(program, window(along, step), inputs)
         )
-    return Analysis(found, share, tuple(notes))
+    return Analysis(chosen_window, share, tuple(notes))
 
 
 def macs_per_hop_note(summary: ModelSummary) -> tuple[str, ...]:

@@ -14,7 +14,9 @@ from tinymlaas.compiler.stream.timeline import (
 )
 from tinymlaas.compiler.strides import Shape, merge
 
-_Dimension = tuple[int, ...]  # a count, and the stride of each operand
+# One loop: its count at index 0, the operands' strides from index 1 on, and the target's at -1.
+# That is why operands are numbered from 1 in this module, and the target is operand -1.
+_Dimension = tuple[int, ...]
 
 
 @dataclass(frozen=True)
@@ -54,7 +56,7 @@ class LoopNest:
         """Find where time lies in the tensor that the loops write.
 
         Raises:
-            Blocked: the result does not slide with the input, so the layer cannot stream.
+            CannotStream: the result does not slide with the input, so the layer cannot stream.
         """
         self._operands = operands
         self._target = target
@@ -66,16 +68,20 @@ class LoopNest:
         for n, line in lines.items():
             dims = [part for dim in dims for part in _split_loop_at_rows(dim, n, line.span)]
         first = next(iter(lines))
+        # Time is the loop with the largest stride among those that move within a row of the first
+        # streamed operand and are no reductions.
         inside = [at for at, d in enumerate(dims) if 0 < d[first] < lines[first].span and d[-1]]
         if not inside:  # one step of time is picked, or all are summed
             inside = [len(dims)]
             dims.append((1, *(each.line.shift if each.line else 0 for each in operands), 1))
         self._dims = dims
         self._time = max(inside, key=lambda at: dims[at][first])
+        # The elements of the result for each step of time.
         self.unit = dims[self._time][-1]
         self.line = self._result_timeline(shape)
 
     def _result_timeline(self, shape: Shape) -> Timeline:
+        """Return the result's time layout. All streamed operands must slide at the same rate."""
         time = self._dims[self._time]
         rates = set[int]()
         stale = 0

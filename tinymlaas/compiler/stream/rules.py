@@ -32,7 +32,7 @@ def streaming_rule(layer: Layer, lines: Lines, result: Value) -> StreamRule:
     """Return how to compute only the newest time steps of `layer` when its input window slides.
 
     Raises:
-        Blocked: the layer needs the whole window, or there is no rule for its kind.
+        CannotStream: the layer needs the whole window, or there is no rule for its kind.
     """
     if (rule := STREAM_RULES.get(type(layer))) is None:
         raise CannotStream(Obstacle.NO_RULE)
@@ -50,17 +50,18 @@ def _common_timeline(lines: Lines) -> Timeline:
 def _block_rule(lines: Lines, read: int, written: int, sized: Callable[[int], Layer]) -> StreamRule:
     """Return the streaming rule of a layer that maps each `read` elements to `written` elements.
 
-    `sized` gives the layer for a number of pieces.
+    `sized` gives the layer for a number of such blocks.
     """
     line = _common_timeline(lines)
     if line.span % read or (line.span == read and line.shift % read):
         raise CannotStream
-    pieces = (line.span // read, groups_shifted_per_hop(line, read), ceil_div(line.stale, read))
+    # The timeline's span, shift and stale part, counted in blocks.
+    in_blocks = (line.span // read, groups_shifted_per_hop(line, read), ceil_div(line.stale, read))
 
     def cut(fresh: int) -> tuple[Layer, Needs]:
         return sized(line.rows * fresh // written), [fresh // written * read] * len(lines)
 
-    return StreamRule(Timeline(line.rows, *(count * written for count in pieces)), written, cut)
+    return StreamRule(Timeline(line.rows, *(count * written for count in in_blocks)), written, cut)
 
 
 def _elementwise_rule(layer: Any, lines: Lines, _: Value) -> StreamRule:
@@ -116,6 +117,10 @@ def _conv_or_pool_rule(layer: Any, lines: Lines, _: Value) -> StreamRule:
 
 
 def _window_rule_along_axis(layer: Any, line: Timeline, axis: int, window: Shape) -> StreamRule:
+    """Return the streaming rule of a convolution or pool whose time is the NHWC `axis`.
+
+    The batch (axis 0) is treated as having a window, stride and dilation of 1, and no padding.
+    """
     source = layer.input_shape
     target = layer.output_shape
     stride = (1, *layer.stride)[axis]
@@ -129,6 +134,7 @@ def _window_rule_along_axis(layer: Any, line: Timeline, axis: int, window: Shape
         raise CannotStream
     steps = (target[axis], groups_shifted_per_hop(line, read * stride))
     stale = ceil_div(ceil_div(line.stale, read) + before, stride)
+    # The newest part needs no padding in time. The order is top, left, bottom, right.
     padding = tuple(0 if axis and at % 2 == axis - 1 else n for at, n in enumerate(layer.padding))
 
     def cut(fresh: int) -> tuple[Layer, Needs]:

@@ -49,8 +49,9 @@ class Plan:
         padded: set[int] = set()
         self._propagate_time_axis(padded)
         self.windowed = any(each.windowed for each in self._slides.values())
-        while found := self._propagate_needed_lengths():
-            padded |= found
+        # Blocking one step changes what the others need, so repeat until no more are blocked.
+        while newly_padded := self._propagate_needed_lengths():
+            padded |= newly_padded
             self._propagate_time_axis(padded)
 
     def _propagate_time_axis(self, padded: set[int]) -> None:
@@ -136,6 +137,7 @@ class _StreamingProgramBuilder:
         self._whole = program.values
         self._lines = lines
         self._fresh = fresh
+        # Maps (tensor, count) to the value that holds the last `count` elements of its rows.
         self._ends = {(number, count): number for number, count in fresh.items()}
         self._last = max(program.values)
         self.values = {

@@ -76,7 +76,7 @@ def groups_shifted_per_hop(line: Timeline, size: int) -> int:
     """Return how many groups of `size` elements a streamed tensor's rows shift by in each hop.
 
     Raises:
-        Blocked: the shift is not a multiple of `size`.
+        CannotStream: the shift is not a multiple of `size`.
     """
     if line.shift % size:
         raise CannotStream(Obstacle.STRIDE, size // gcd(size, line.shift))

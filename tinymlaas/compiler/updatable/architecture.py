@@ -52,11 +52,11 @@ def list_steps(program: Program, prefix: str = "") -> Iterator[tuple[str, Progra
 
 def find_places(program: Program) -> dict[str, object]:
     """Map names such as ``l3`` and ``t5`` to the layers and tensors of a renumbered program."""
-    found: dict[str, object] = {f"t{n}": value for n, value in program.values.items()}
+    places: dict[str, object] = {f"t{n}": value for n, value in program.values.items()}
     for place, owner, step in list_steps(program):
-        found[place], prefix = step.layer, place[: place.rindex("l")]
-        found |= {f"{prefix}t{n}": owner.values[n] for n in (*step.inputs, *step.outputs)}
-    return found
+        places[place], prefix = step.layer, place[: place.rindex("l")]
+        places |= {f"{prefix}t{n}": owner.values[n] for n in (*step.inputs, *step.outputs)}
+    return places
 
 
 def describe_interface(program: Program) -> dict[str, str]:
@@ -86,34 +86,39 @@ def describe_layer(
 def _describe_tensors(
     program: Program, inputs: tuple[int, ...], outputs: tuple[int, ...]
 ) -> dict[str, str]:
-    found = {}
+    texts = {}
     for side, numbers in (("input", inputs), ("output", outputs)):
         for position, number in enumerate(numbers):
             value = program.values[number]
             role = "constant " if value.data is not None else "state " if value.persistent else ""
-            found[f"{side} {position}"] = f"{role}{value.dtype}{list(value.shape)}"
-    return found | {"connections": f"{list(inputs)} to {list(outputs)}"}
+            texts[f"{side} {position}"] = f"{role}{value.dtype}{list(value.shape)}"
+    return texts | {"connections": f"{list(inputs)} to {list(outputs)}"}
 
 
 def _describe(value: Any, path: str, trained: tuple[str, ...]) -> Iterator[tuple[str, str]]:
-    changes = is_within(path, trained)
+    """Yield (path, text) for each part of `value` that belongs to the architecture.
+
+    `value` is a layer, or its field at `path`. A trained array gives only its type and shape, and
+    any other array a hash of its content too. Trained scalars are left out.
+    """
+    is_trained = is_within(path, trained)
     if path + ANY_SHAPE in trained and value is not None:
         yield path, "any"
     elif isinstance(value, Program):
         interface = describe_interface(renumber(value))
         yield from ((f"{path} {name}", text) for name, text in interface.items())
     elif isinstance(value, np.ndarray):
-        content = "" if changes else f" {hashlib.sha256(value.tobytes()).hexdigest()[:16]}"
+        content = "" if is_trained else f" {hashlib.sha256(value.tobytes()).hexdigest()[:16]}"
         yield path, f"{value.dtype}{list(value.shape)}{content}"
     elif (text := _plain_text(value)) is not None and not any(
         is_within(path, (each,)) or is_within(each, (path,)) for each in trained
     ):
         yield path, text
     elif parts := list(parts_of(value)):
-        for name, part, default in parts:
-            if not default:
+        for name, part, is_default in parts:
+            if not is_default:
                 yield from _describe(part, f"{path}.{name}".lstrip("."), trained)
-    elif changes:
+    elif is_trained:
         if value is None:
             yield path, "None"
     elif isinstance(value, Model):

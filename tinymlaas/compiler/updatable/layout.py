@@ -52,24 +52,30 @@ def lay_out_block(
     """
     offsets = dict[str, int]()
     content = bytearray()
+    # The arrays of each packer's call, by (place, packer, parameters as JSON).
     packed: dict[tuple[str, str, str], dict[str, StoredArray]] = {}
     for constant in constants:
         if constant.fixed:
             continue
         data = constant.data
-        how = constant.packing
-        found = _PLACE.match(constant.name, len(entry))
-        if how is None or found is None:
+        packing = constant.packing
+        match = _PLACE.match(constant.name, len(entry))
+        if packing is None or match is None:
             raise Failure(f"the constant {constant.name} of an updatable module has no packer")
-        place = (found[1] + (f"_t{found[2]}" if found[2] else "")).lstrip("_")
-        arrays = packed.setdefault((place, how.packer, how.parameters), {})
-        if how.key not in arrays:
-            wanted = (constant.alignment, data.itemsize, 8 * constant.paired, 16 * constant.lined)
-            start = round_up(len(content), min(max(wanted), CONSTANTS_ALIGNMENT))
+        place = (match[1] + (f"_t{match[2]}" if match[2] else "")).lstrip("_")
+        arrays = packed.setdefault((place, packing.packer, packing.parameters), {})
+        if packing.key not in arrays:
+            alignments = (
+                constant.alignment,
+                data.itemsize,
+                8 * constant.paired,
+                16 * constant.lined,
+            )
+            start = round_up(len(content), min(max(alignments), CONSTANTS_ALIGNMENT))
             content += bytes(start - len(content))
             content += data.astype(data.dtype.newbyteorder("<")).tobytes()
-            arrays[how.key] = StoredArray(offset=start, dtype=str(data.dtype), count=data.size)
-        offsets[constant.name] = arrays[how.key].offset
+            arrays[packing.key] = StoredArray(offset=start, dtype=str(data.dtype), count=data.size)
+        offsets[constant.name] = arrays[packing.key].offset
     content += bytes(round_up(len(content) or 1, CONSTANTS_ALIGNMENT) - len(content))
     layout = WeightsLayout(
         options=dict(options),
