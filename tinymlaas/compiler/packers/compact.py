@@ -16,7 +16,9 @@ ROW_END = 255
 """Ends the gaps of an output channel. Every smaller byte is a distance."""
 _CODE_BYTES = 256  # about what one more variant of the product takes
 _ROUNDING = 2.0**-22  # of a weight and of its scale, when both were rounded to float32
+# A step is a weight's int8 value. These are the candidates for a row's largest weight, its peak.
 _PEAK_STEPS = np.arange(-128.0, 0.0)[:, None]  # only negative steps reach 128
+# How many nonzero weights of a row are checked before the whole row is.
 _FIRST_TRIED = 16
 
 
@@ -25,6 +27,7 @@ def factor_int8(rows: Array) -> tuple[Array, Array] | None:
 
     Returns None if there are none, or if this form is not smaller.
     """
+    # Each weight shrinks from four bytes to one, and each row gains a four-byte scale.
     if 3 * rows.size - 4 * len(rows) <= _CODE_BYTES or not np.isfinite(rows).all():
         return None
     steps = np.zeros(rows.shape, np.int8)

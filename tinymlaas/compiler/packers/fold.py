@@ -115,6 +115,7 @@ def fold_bias(weights: NDArray[np.int8], bias: Int32, quant: Requantisation) -> 
     # A channel that does not depend on its input gets numbers with which the layer can be narrow.
     live = weights.astype(np.int8)
     live[constant] = 0
+    # The multiplier and the shift below each halve the bias, hence the factor of four.
     folded = np.where(constant, (value - quant.output_zero_point) * 4, folded)
     multipliers = np.where(constant, _HALF, quant.multipliers)
     shifts = np.where(constant, -1, quant.shifts)

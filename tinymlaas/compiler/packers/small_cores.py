@@ -18,6 +18,7 @@ def encode_filters(layer: Weighted) -> Array:
     rows = rows_of(layer)
     bias = layer.bias - quant.input_zero_point * rows.sum(axis=1, dtype=np.int64)
     numbers = np.stack(np.broadcast_arrays(bias, quant.multipliers, quant.shifts), axis=1)
+    # Nine bytes: four of the bias, four of the multiplier, and the low byte of the shift.
     return np.hstack([rows, numbers.astype("<i4", order="C").view(np.int8)[:, :9]])
 
 

@@ -120,6 +120,7 @@ def _assign_stage_timing(
     stages: Sequence[Stage], inputs: Mapping[Stage, Sequence[tuple[Stage, Window]]], rows: int
 ) -> bool:
     """Set each stage's start, period and buffered rows, last to first; False if impossible."""
+    # The product of all strides divides evenly at every stage. Periods are reduced at the end.
     stages[-1].period = prod(each[0][1].stride for each in inputs.values())
     for stage in reversed(stages[1:]):
         if not stage.period:  # nothing reads it
@@ -128,6 +129,7 @@ def _assign_stage_timing(
             period = stage.period // w.stride
             if read.period not in (0, period) or len({read.fill, w.fill} - {None}) > 1:
                 return False
+            # How many strips the input must be ahead, so that the window finds its lowest row.
             ahead = max(0, (rows - 1) * w.stride + w.span - 1 - w.top) // rows
             read.period = period
             read.start = min(read.start, stage.start - ahead * period)
@@ -159,6 +161,7 @@ def _assign_scratch_offsets(stages: Sequence[Stage], rows: int, end: int) -> Non
         live = sorted(each for each in live if each[2] >= at)
         if stage.held == rows:
             stage.offset, size = end, round_up(rows * stage.line, 4)
+            # First fit: move past each live buffer that is in the way, in order of address.
             for low, high, _ in live:
                 stage.offset = high if low < stage.offset + size else stage.offset
             live.append((stage.offset, stage.offset + size, last[stage]))
@@ -167,6 +170,8 @@ def _assign_scratch_offsets(stages: Sequence[Stage], rows: int, end: int) -> Non
 
 def _output_lead_bytes(source: Stage, result: Stage, rows: int) -> int:
     """Return how many bytes a chain's output can get ahead of the input that it overwrites."""
+    # `copied` input strips have been read when the result's first strip is written, and `each`
+    # more for every further one. `early` result strips are written while input is still unread.
     copied = result.start // source.period + 1
     each = result.period // source.period
     early = min(-(-(source.height - copied * rows) // (each * rows)), -(-result.height // rows))
