@@ -20,10 +20,13 @@ from tinymlaas.models.arrays import Array
 MAX_BIAS = 2**29
 """A bias of this size leaves room for the products, also in kernels that double their sums."""
 _MAX_SUM = 2**31 - 1
-_MIN_FACTOR = 2.0**-32  # a smaller one gets the multiplier 0, so its sum does not matter
-_CONSTANT_FACTOR = 2.0**-8  # of a folded channel: it is exact, and suits all fast kernels
+# A channel with a smaller factor gets the multiplier 0, so an overflow of its sum does not matter.
+_MIN_FACTOR = 2.0**-32
+# The factor of a channel whose result is constant. It is exact, and suits all fast kernels.
+_CONSTANT_FACTOR = 2.0**-8
 _LSTM_GATE_SCALE = 2.0**-12
-_DYNAMIC_SPAN = (0, 255)  # of an input without negative values; its mirror image is as bad
+# The worst case for an input that is quantised at run time: all its values have the same sign.
+_DYNAMIC_SPAN = (0, 255)
 
 Span = tuple[int, int]
 
@@ -123,13 +126,13 @@ def fit_layer(layer: Operator) -> Operator:
 
 def find_overflows(graph: Graph) -> list[Origin]:
     """Return the operators, also within loops, for which some input overflows a 32-bit sum."""
-    found = []
+    origins = []
     for operator in (each for part in graph.iter_with_subgraphs() for each in part.operators):
         # This skips float operators, and malformed ones, which the compilers explain.
         with suppress(ValueError, LookupError, ArithmeticError), np.errstate(all="ignore"):
             if any((x.overflows() & (x.factors >= _MIN_FACTOR)).any() for x in _read(operator)):
-                found.append(operator.origin)
-    return list(dict.fromkeys(found))
+                origins.append(operator.origin)
+    return list(dict.fromkeys(origins))
 
 
 def find_dynamic_overflows(graph: Graph) -> list[Origin]:
@@ -137,7 +140,7 @@ def find_dynamic_overflows(graph: Graph) -> list[Origin]:
 
     Such a layer rounds its float input to 8 bits in each inference, and adds its bias in float.
     """
-    found = []
+    origins = []
     for layer in (each for part in graph.iter_with_subgraphs() for each in part.operators):
         with suppress(ValueError, LookupError):  # as in `find_overflows`
             weights = layer.inputs[1]
@@ -149,8 +152,8 @@ def find_dynamic_overflows(graph: Graph) -> list[Origin]:
             # The symmetric range of -127 to 127 gives no larger sums.
             sums = Sums(rows - zeros, np.zeros(1), np.ones(1), _DYNAMIC_SPAN)
             if np.abs(sums.bounds()).max() > _MAX_SUM:
-                found.append(layer.origin)
-    return list(dict.fromkeys(found))
+                origins.append(layer.origin)
+    return list(dict.fromkeys(origins))
 
 
 def _read(operator: Operator) -> Iterator[Sums]:
@@ -177,6 +180,8 @@ def _read(operator: Operator) -> Iterator[Sums]:
         count = prod(map(min, window, x.shape[1:3]))
         yield Sums(np.array([[count]]), np.zeros(1), np.array([1 / count]), _span(x))
     elif name == "UNIDIRECTIONAL_SEQUENCE_LSTM" and is_8_bit:
+        # TFLite's LSTM has the gates' input weights at the positions 1 to 4, their recurrent
+        # weights at 5 to 8, their biases at 12 to 15, and the hidden state at 18.
         for gate in range(4):
             yield _read_product(x, inputs[1 + gate], _LSTM_GATE_SCALE, inputs[12 + gate].data)
             yield _read_product(inputs[18], inputs[5 + gate], _LSTM_GATE_SCALE)
@@ -211,6 +216,7 @@ def _read_product(
     span = _span(x)
     factors = _affine(weights).scales.astype(np.float64) * _affine(x).scale / result_scale
     if weights.data is None:
+        # Both operands are computed, so take the sum of `count` extreme products.
         corners = np.outer(span, _span(weights))
         rows = np.array([[count]])
         span = corners.min(), corners.max()

@@ -67,6 +67,7 @@ def _if(graph: Graph, operator: Operator) -> list[Tensor]:
 
 def _check_branches(operator: Operator) -> None:
     called = [operator]
+    # The list grows during the loop, so nested subgraphs are visited too.
     for each in called:
         if each.name in STATEFUL_OPERATORS or each.name == "READ_VARIABLE":
             raise NotExpandable("its branches must not use variables, since both are computed")
@@ -85,10 +86,10 @@ def _inline_branch(graph: Graph, branch: Graph, operands: list[Tensor]) -> list[
 
 def _cumulative_sum(graph: Graph, operator: Operator) -> list[Tensor]:
     """Add row after row in a loop, which is the order of TFLite's kernel."""
-    x, given = operator.inputs
-    if given.data is None:
+    x, axis_operand = operator.inputs
+    if axis_operand.data is None:
         raise NotExpandable("its axis must be constant")
-    axis = range(len(x.shape))[given.data.item()]
+    axis = range(len(x.shape))[axis_operand.data.item()]
     split = (prod(x.shape[:axis]), x.shape[axis], prod(x.shape[axis + 1 :]))
     rows = graph.transpose(graph.reshape(x, split), (1, 0, 2))
     order = [range(size) for size in rows.shape]
@@ -98,8 +99,8 @@ def _cumulative_sum(graph: Graph, operator: Operator) -> list[Tensor]:
     before = Tensor(rows.shape[1:], x.dtype)
     body = Graph([before, replace(before)])
     after = body.add("ADD", *body.inputs)
-    shown = before if operator.option("exclusive") else after
-    body.outputs = [after, body.reshape(shown, (1, *shown.shape))]
+    result_row = before if operator.option("exclusive") else after
+    body.outputs = [after, body.reshape(result_row, (1, *result_row.shape))]
 
     sums = Tensor(rows.shape, x.dtype)
     inputs = [constant(np.zeros(before.shape), x.dtype), graph.slice(rows, order)]

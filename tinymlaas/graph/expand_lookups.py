@@ -67,6 +67,7 @@ def expand_relabel(graph: Graph, operator: Operator) -> Tensor | None:
     if target is None:
         return None
     pending = [x]
+    # The list grows during the loop, which walks back towards the graph's inputs.
     for each in pending:
         if each.affine is None and each.dtype == x.dtype:
             each.affine, writer = target, graph.writers.get(each)
@@ -113,10 +114,11 @@ def _add_clamped(
     step = float(target.scale)
     if source is None or not np.isfinite(reals).all():
         return None
+    # Draw a line through the steepest step, and check that clamping it gives the function.
     rises = np.diff(reals)
-    at = int(np.abs(rises).argmax())
-    slope = float(rises[at])  # per quantisation step of x
-    line = reals[at] + slope * (np.arange(256) - at)
+    steepest = int(np.abs(rises).argmax())
+    slope = float(rises[steepest])  # per quantisation step of x
+    line = reals[steepest] + slope * (np.arange(256) - steepest)
     if not slope or np.abs(line.clip(reals.min(), reals.max()) - reals).max() > _NEGLIGIBLE * step:
         return None
     offset = float(line[source.zero_point + 128])

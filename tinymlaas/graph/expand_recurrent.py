@@ -64,6 +64,8 @@ def fused_lstm_to_loop(graph: Graph, operator: Operator) -> Tensor | None:
     inputs = operator.inputs
     if any(x is not ABSENT for at, x in enumerate(inputs) if at in _UNSUPPORTED_INPUTS):
         return None
+    # The four gates' input weights begin at input 1, their recurrent weights at 5, and their biases
+    # at 12. Input 18 is the hidden state.
     weights, recurrent, bias = (
         np.concatenate([np.asarray(inputs[first + n].data) for n in _ONNX_ORDER])
         for first in (1, 5, 12)

@@ -81,6 +81,7 @@ def _unroll_loop(
         for x in operands[:state_count]
     ]
 
+    # `places` is assigned in the loop below. It numbers the operators of each iteration.
     def add(
         name: str, inputs: list[Tensor], outputs: list[Tensor], turn: int, **options: object
     ) -> None:

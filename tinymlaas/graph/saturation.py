@@ -70,6 +70,7 @@ def _find_sources(operators: list[Operator], *, by_value: bool) -> set[Tensor]:
     for x in {x for each in operators for x in each.inputs if by_value}:
         if x.data is not None and x.dtype.kind == "f":
             least = float(x.data.min(initial=1))
+            # Each condition that holds moves one step from ANY towards POSITIVE.
             signs[x] = _Sign((least >= 0) + (least >= _MIN_GUARD))
             if has_huge_values(np.asarray(x.data, np.float32)):
                 sources.add(x)
@@ -82,6 +83,7 @@ def _find_sources(operators: list[Operator], *, by_value: bool) -> set[Tensor]:
 
 
 def _can_overflow(operator: Operator, signs: dict[Tensor, _Sign], *, by_value: bool) -> bool:
+    """Return whether `operator` can give an infinity although its operands are ordinary."""
     if not operator.inputs or _is_bounded(operator):
         return False
     if operator.name == "POW":
@@ -98,18 +100,19 @@ def _can_overflow(operator: Operator, signs: dict[Tensor, _Sign], *, by_value: b
 
 
 def _find_sign(operator: Operator, signs: dict[Tensor, _Sign]) -> _Sign:
+    """Return what is known about the sign of the results, given the `signs` of the operands."""
     name = operator.name
     operands = [x for x in operator.inputs if _is_float(x) or x.affine]
-    known = [signs.get(x, _Sign.ANY) for x in operands] or [_Sign.ANY]
+    operand_signs = [signs.get(x, _Sign.ANY) for x in operands] or [_Sign.ANY]
     sign = _Sign.ANY
-    if name == "MAXIMUM" or (name == "ADD" and min(known) > _Sign.ANY):
-        sign = max(known)
-    elif name in WEIGHTED and len(known) == 3 and min(known) > _Sign.ANY:
-        sign = known[-1]  # converters fold the guard of a filter bank into its bias
+    if name == "MAXIMUM" or (name == "ADD" and min(operand_signs) > _Sign.ANY):
+        sign = max(operand_signs)
+    elif name in WEIGHTED and len(operand_signs) == 3 and min(operand_signs) > _Sign.ANY:
+        sign = operand_signs[-1]  # converters fold the guard of a filter bank into its bias
     elif name in _PRODUCTS or name == "PAD":
-        sign = min(*known, _Sign.NOT_NEGATIVE)
+        sign = min(*operand_signs, _Sign.NOT_NEGATIVE)
     elif name in _KEEPING_SIGN or traits(name).moves:
-        sign = min(known)
+        sign = min(operand_signs)
     is_square = name == "MUL" and len(set(operands)) == 1
     if is_square or name in _NEVER_NEGATIVE or operator.option(FUSED) == ACTIVATION["RELU"]:
         return max(sign, _Sign.NOT_NEGATIVE)

@@ -25,6 +25,7 @@ def replace_complex_operators(graph: Graph) -> Graph:
         return graph
     new = Graph(graph.inputs)
     new.outputs = graph.outputs
+    # Maps each complex tensor to the float32 tensor of its (real, imaginary) pairs.
     pairs: dict[Tensor, Tensor] = {}
     for operator in graph.operators:
         new.origin = operator.origin
@@ -46,21 +47,22 @@ def find_spectrum_operators(graph: Graph) -> set[Operator]:
     They begin at the model's inputs or after a layer with weights. They end with the last complex
     tensor, or with a logarithm that follows it, since 8 bits would lose the quiet frequencies.
     """
-    found: set[Operator] = set()
+    in_float: set[Operator] = set()
     spectra: set[Tensor] = set()
     for each in graph.operators:
         is_complex = any(x.dtype.kind == "c" for x in (*each.inputs, *each.outputs))
         reads_spectrum = not spectra.isdisjoint(each.inputs)
         if is_complex or (reads_spectrum and each.name == "LOG"):
-            found.add(each)
+            in_float.add(each)
         if is_complex or (reads_spectrum and not _is_trained_layer(each)):
             spectra.update(each.outputs)
+    # Walk backwards, and add the operators that lead to these, as far as a trained layer.
     read: set[Tensor] = set()
     for each in reversed(graph.operators):
-        if each in found or not (read.isdisjoint(each.outputs) or _is_trained_layer(each)):
-            found.add(each)
+        if each in in_float or not (read.isdisjoint(each.outputs) or _is_trained_layer(each)):
+            in_float.add(each)
             read.update(each.inputs)
-    return found
+    return in_float
 
 
 def _is_trained_layer(operator: Operator) -> bool:
@@ -103,6 +105,7 @@ def _add_transform(graph: Graph, x: Tensor, height: int, width: int) -> Tensor:
 
 
 def _transform_rows(graph: Graph, x: Tensor, points: int) -> Tensor:
+    """Add a FOURIER for the rows of `x`, which absorbs any framing, window and padding."""
     frames, window = _skip_window(graph, _skip_padding(graph, x))
     taken = min(frames.shape[-1], points)
     count = prod(frames.shape[:-1])

@@ -103,6 +103,10 @@ def _gelu(graph: Graph, operator: Operator) -> Tensor:
 
 
 def _divide(graph: Graph, operator: Operator) -> Tensor | None:
+    """Replace a float division by a product with the reciprocal of the divisor.
+
+    A computed divisor must be positive, because its reciprocal is built from RSQRT.
+    """
     x, divisor = operator.inputs
     if x.dtype != FLOAT:
         return None
@@ -113,8 +117,8 @@ def _divide(graph: Graph, operator: Operator) -> Tensor | None:
     elif root := graph.find_producer(reshape.inputs[0] if reshape else divisor, "SQRT"):
         inverse = graph.reshape(graph.add("RSQRT", *root.inputs), divisor.shape)
     else:
-        half = graph.add("RSQRT", divisor)
-        inverse = graph.add("MUL", half, half)
+        inverse_root = graph.add("RSQRT", divisor)
+        inverse = graph.add("MUL", inverse_root, inverse_root)
     return graph.add("MUL", x, inverse, **{FUSED: operator.options.get(FUSED, 0)})
 
 
@@ -215,10 +219,10 @@ def _l2_normalization(graph: Graph, x: Tensor) -> Tensor:
 
 def _reduce_max_as_pool(graph: Graph, operator: Operator) -> Tensor | None:
     x = operator.inputs[0]
-    given = operator.inputs[1].data
-    if given is None or x.dtype != FLOAT:
+    axes = operator.inputs[1].data
+    if axes is None or x.dtype != FLOAT:
         return None
-    pooled = add_max_as_pool(graph, x, (given.ravel() % len(x.shape)).tolist())
+    pooled = add_max_as_pool(graph, x, (axes.ravel() % len(x.shape)).tolist())
     return pooled and graph.reshape(pooled, operator.outputs[0].shape)
 
 
@@ -239,10 +243,10 @@ def add_max_as_pool(graph: Graph, x: Tensor, axes: Sequence[int]) -> Tensor | No
 def _reduce_prod(graph: Graph, operator: Operator) -> Tensor | None:
     """Replace REDUCE_PROD, which TFLM lacks, by repeatedly multiplying the tensor's halves."""
     x = operator.inputs[0]
-    given = operator.inputs[1].data
-    if given is None or x.dtype != FLOAT:
+    axes = operator.inputs[1].data
+    if axes is None or x.dtype != FLOAT:
         return None
-    for axis in sorted(set((given.ravel() % len(x.shape)).tolist())):
+    for axis in sorted(set((axes.ravel() % len(x.shape)).tolist())):
 
         def part(whole: Tensor, taken: range, axis: int = axis) -> Tensor:
             sizes = enumerate(whole.shape)

@@ -25,6 +25,7 @@ from tinymlaas.models.model_limits import MAX_LOOP_STEPS
 
 _CONVERSIONS = ("QUANTIZE", "DEQUANTIZE")
 _COUNTING = (DType.INT32, DType.INT64, DType.BOOL)
+_MAX_INDEX_ELEMENTS = 16
 # The values of integer and boolean tensors, each of shape (iterations, elements). A value that is
 # the same in all iterations may have a single row.
 _Known = dict[Tensor, Array]
@@ -73,6 +74,8 @@ def while_to_loop(operator: Operator) -> tuple[Operator, dict[Tensor, Tensor]]:
     counters = _counter_values(initial, body)
     turns = _count_iterations(condition, counters)
     known = _fold_indices(body, {body.inputs[at]: each[:turns] for at, each in counters.items()})
+    # Sort the loop variables that are no counters, by their position: `fixed` ones never change,
+    # `written` ones collect a row in each iteration, and the rest are `states`.
     others = [at for at in range(len(initial)) if at not in counters]
     fixed = [at for at in others if body.inputs[at] == body.outputs[at]]
     body = _convert_after_gathers(body, known)
@@ -81,6 +84,8 @@ def while_to_loop(operator: Operator) -> tuple[Operator, dict[Tensor, Tensor]]:
         if (row := _find_written_row(body, at, known, turns)) is not None:
             written[at] = _convert_like(body, row, body.outputs[at])
     states = [at for at in others if at not in fixed and at not in written]
+    # `outer` maps each unchanging body input to its tensor outside the loop. `read` maps each row
+    # that the body reads to its sequence.
     outer = {body.inputs[at]: initial[at] for at in fixed}
     read = {op.outputs[0]: outer[op.inputs[0]] for op in _row_gathers(body, outer, known, turns)}
     wanted = (*(body.outputs[at] for at in states), *written.values())
@@ -192,7 +197,7 @@ def _fold_indices(graph: Graph, counters: _Known) -> _Known:
     known |= counters
     for op in graph.operators:
         operands = [known[x] for x in op.inputs if x in known]
-        small = sum(each.shape[1] for each in operands) <= 16
+        small = sum(each.shape[1] for each in operands) <= _MAX_INDEX_ELEMENTS
         if op.name in _ARITHMETIC and len(operands) == len(op.inputs) and small:
             known[op.outputs[0]] = _ARITHMETIC[op.name](*operands)
     return known
@@ -269,21 +274,33 @@ def _row_gathers(
 def _slice_to_gather(
     op: Operator, known: _Known, turns: int
 ) -> tuple[Operator, dict[Tensor, Tensor]] | None:
-    """Return a GATHER for ``x[t]`` or ``x[:, t]``, and its index with that index's sequence."""
+    """Return a GATHER for the STRIDED_SLICE ``x[t]`` or ``x[:, t]``; None for anything else.
+
+    The second result maps the GATHER's index tensor to a constant with its value in each iteration.
+    """
     if op.name != "STRIDED_SLICE" or len(op.inputs) != 4:
         return None
     x, begin, _, strides = op.inputs
     is_counted = begin.data is None and begin in known
     if not is_counted or not _always_equals(known, strides, turns, 1, 1):
         return None
-    taken = op.option("shrink_axis_mask")
+    # The masks have a bit for each axis. One axis must be indexed, and all others kept whole.
+    indexed_mask = op.option("shrink_axis_mask")
     count = known[begin].shape[1]
-    whole = op.option("begin_mask") & op.option("end_mask")
-    if taken.bit_count() != 1 or whole | taken != (1 << count) - 1 or count > len(x.shape):
+    whole_mask = op.option("begin_mask") & op.option("end_mask")
+    if (
+        indexed_mask.bit_count() != 1
+        or whole_mask | indexed_mask != (1 << count) - 1
+        or count > len(x.shape)
+    ):
         return None
-    if op.option("ellipsis_mask") or op.option("new_axis_mask") or op.option("begin_mask") & taken:
+    if (
+        op.option("ellipsis_mask")
+        or op.option("new_axis_mask")
+        or op.option("begin_mask") & indexed_mask
+    ):
         return None
-    axis = taken.bit_length() - 1
+    axis = indexed_mask.bit_length() - 1
     positions = np.broadcast_to(known[begin][:, axis], turns)
     length = x.shape[axis]
     if positions.min() < -length or positions.max() >= length:

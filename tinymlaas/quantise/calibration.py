@@ -59,13 +59,13 @@ class CalibrationSet:
         `names` are the outputs' names. See `find_outlier_samples` for what counts as an outlier.
         """
         classes = _predicted_classes(outputs, names) if self.labels is None else self.labels
-        if not (found := find_outlier_samples(self.samples.samples, classes)):
+        if not (outliers := find_outlier_samples(self.samples.samples, classes)):
             return self, outputs
-        kept = [at for at in range(len(outputs)) if at not in found]
+        kept = [at for at in range(len(outputs)) if at not in outliers]
         labels = None if self.labels is None else self.labels[kept]
         samples = [self.samples.samples[at] for at in kept]
-        numbers = ", ".join(str(self.places[at]) for at in found)
-        which = f"sample {numbers} has" if len(found) == 1 else f"samples {numbers} have"
+        numbers = ", ".join(str(self.places[at]) for at in outliers)
+        which = f"sample {numbers} has" if len(outliers) == 1 else f"samples {numbers} have"
         warning = (
             f"calibration {which} values far beyond those of all others. These were taken for "
             "glitches and left out; the module will clip such values. If they are real, give more "
@@ -126,8 +126,8 @@ def load_calibration(
 def has_state_arrays(file: Excerpt, name: str, stream: Stream) -> bool:
     """Return whether a file has an array for each state, so that it is no plain recording."""
     names = open_arrays(ExcerptReader(file), name, 1).names
-    found = [has_array(names, stream.inputs[given]) for given, _ in stream.state]
-    return bool(found) and all(found)
+    is_present = [has_array(names, stream.inputs[given]) for given, _ in stream.state]
+    return bool(is_present) and all(is_present)
 
 
 def from_recording(playback: Playback, name: str, run: Run) -> CalibrationSet:
@@ -144,9 +144,9 @@ def from_recording(playback: Playback, name: str, run: Run) -> CalibrationSet:
     return CalibrationSet(samples, warnings, tuple(playback.calls[rows].tolist()))
 
 
-def _to_calibration(found: LoadResult, inputs: Sequence[TensorSpec]) -> CalibrationSet:
-    samples = found.to_samples()
-    places = range(len(samples.samples)) if found.places is None else found.places.tolist()
+def _to_calibration(loaded: LoadResult, inputs: Sequence[TensorSpec]) -> CalibrationSet:
+    samples = loaded.to_samples()
+    places = range(len(samples.samples)) if loaded.places is None else loaded.places.tolist()
     return CalibrationSet(samples, (*samples.remarks, *_warnings(samples, inputs)), tuple(places))
 
 

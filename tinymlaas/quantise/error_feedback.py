@@ -14,6 +14,9 @@ def error_feedback_factors(moments: Array) -> tuple[Array, Array]:
     """Return the order in which to round weights, and the share of each error passed to later ones.
 
     In that order `moments` = U D Uᵀ, where U is upper triangular with a diagonal of ones.
+
+    `moments` are the second moments of the inputs, as [group, input, input]. The inputs with the
+    most power come first. The second result is U.
     """
     backwards = np.argsort(np.einsum("gii->i", moments), kind="stable")
     lower = np.linalg.cholesky(moments[:, backwards][:, :, backwards])
@@ -27,11 +30,11 @@ def round_by_columns(weights: Array, along: Array, fixed: Array | None = None) -
     Those that are marked as `fixed` take no errors of others.
     """
     errors = np.zeros_like(weights)
-    found = np.empty_like(weights)
+    rounded = np.empty_like(weights)
     for at in range(weights.shape[2]):
-        moved = (errors[:, :, :at] @ along[:, :at, at, None])[:, :, 0]
+        correction = (errors[:, :, :at] @ along[:, :at, at, None])[:, :, 0]
         if fixed is not None:
-            moved[fixed[:, :, at]] = 0
-        found[:, :, at] = np.rint(weights[:, :, at] + moved).clip(-_MAX_STEP, _MAX_STEP)
-        errors[:, :, at] = weights[:, :, at] - found[:, :, at]
-    return found
+            correction[fixed[:, :, at]] = 0
+        rounded[:, :, at] = np.rint(weights[:, :, at] + correction).clip(-_MAX_STEP, _MAX_STEP)
+        errors[:, :, at] = weights[:, :, at] - rounded[:, :, at]
+    return rounded

@@ -45,7 +45,8 @@ MAX_SAMPLES = 100_000
 _MAX_OUTPUT_VALUES = 1 << 23  # of all samples' outputs; the metrics make several copies in float64
 _MAX_PLAYED_WORK = 1e10  # see `Playback.work`
 _MIN_SAMPLES = 16
-_MIN_LIKELY_LOST = 2  # samples
+# A likely loss of accuracy is reported only if it amounts to at least this many samples.
+_MIN_LIKELY_LOST = 2
 
 Outputs = Sequence[Sequence[Array]]
 """A sequence for each sample, with an array for each output."""
@@ -141,13 +142,17 @@ class Evaluator:
             np.array(output, want.dtype)
             for output, want in zip(zip(*outputs, strict=True), self.original, strict=True)
         ]
-        found = evaluate(self.original, arrays, self.context, self.criteria.limits, self.meanings)
-        return found.model_copy(update={"with_state": self.playback is not None})
+        evaluation = evaluate(
+            self.original, arrays, self.context, self.criteria.limits, self.meanings
+        )
+        return evaluation.model_copy(update={"with_state": self.playback is not None})
 
     def with_threshold_of(self, calibration: Evaluator) -> Evaluator:
         """Return this evaluator with the anomaly threshold that the `calibration` samples set."""
-        found = find_original_threshold(calibration.original, calibration.context, self.meanings)
-        return replace(self, context=replace(self.context, original_threshold=found))
+        threshold = find_original_threshold(
+            calibration.original, calibration.context, self.meanings
+        )
+        return replace(self, context=replace(self.context, original_threshold=threshold))
 
     def find_likely_loss(self, outputs: Outputs) -> float | None:
         """Return the accuracy that a classifier probably loses, if that much would be damage.
@@ -186,9 +191,9 @@ def load_data(
         UsageError: see `samples.readers.load`.
     """
     size = max(sum(spec.nbytes for spec in boundary.inputs), 1)
-    most = max(min(MAX_SAMPLES, MAX_OUT_BYTES // size), 1)
+    max_samples = max(min(MAX_SAMPLES, MAX_OUT_BYTES // size), 1)
     tensors = _model_tensors(boundary, sensor)
-    return load_as_features(ExcerptReader(file), name, tensors, features, most).to_samples()
+    return load_as_features(ExcerptReader(file), name, tensors, features, max_samples).to_samples()
 
 
 def _model_tensors(boundary: ModelInterface, sensor: Sensor | None = None) -> ModelTensors:
@@ -225,6 +230,8 @@ def damage_warnings(
     playback = evaluator.playback
 
     def harms(change: Callable[[Array, TensorSpec], Array]) -> bool:
+        """Return whether applying `change` to the inputs is enough to damage the float model."""
+
         def run(sample: Sequence[Array]) -> list[Array]:
             changed = list(sample)
             for at in playback.stream.given if playback else range(len(inputs)):
@@ -233,28 +240,28 @@ def damage_warnings(
 
         return bool(limits.check_default_limits(evaluator(evaluator.play(run))).broken)
 
-    step = "Calibrate with more typical samples and no outliers"
+    advice = "Calibrate with more typical samples and no outliers"
     if other_scale:
-        step = "The cause is that the calibration samples have another scale: correct that"
+        advice = "The cause is that the calibration samples have another scale: correct that"
     elif only_on_data and harms(_clip_to_quantised_range):
-        step = (
+        advice = (
             "The cause is that inputs beyond the range of the calibration are clipped: calibrate "
             "with samples that cover the whole range"
         )
     elif harms(lambda x, spec: to_real_values(quantised(x, spec), spec)):
-        step = (
+        advice = (
             "The cause is the rounding of the inputs, as all values of an input share one scale: "
             "standardise them before they reach the model"
         )
     elif playback is not None:
-        step = "The cause is that rounding errors add up in its state: keep the model in float"
+        advice = "The cause is that rounding errors add up in its state: keep the model in float"
     elif only_on_data:
-        step = (
+        advice = (
             "The calibration lacks kinds of samples that --data has: add some, including rare "
             "classes and anomalies"
         )
     wider = ", or try --activations int16x8" if activations is Activations.INT8 else ""
-    yield f"quantising to {activations} damages the model: {text.headline(broken)}. {step}{wider}"
+    yield f"quantising to {activations} damages the model: {text.headline(broken)}. {advice}{wider}"
 
 
 def _clip_to_quantised_range(values: Array, spec: TensorSpec) -> Array:

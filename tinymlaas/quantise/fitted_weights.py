@@ -51,17 +51,31 @@ from tinymlaas.quantise.input_units import (
 
 Samples = Sequence[Sequence[Array]]
 
-_MAX_VECTORS = 2000  # that are kept of a layer's inputs, unless there are more samples
+# The most input vectors, and values, that are recorded for a layer. At least one vector of each
+# sample is always kept.
+_MAX_VECTORS = 2000
 _MAX_VALUES = 1 << 21
-_MAX_ERROR_RATIO = 0.8  # a smaller gain is not worth four bytes and a product for each input
-_MIN_INFLUENCE = 1 / 4  # of the mean: an input that the samples leave quiet keeps usable weights
+# Factors that are fitted to samples must reduce the error to this share. A smaller gain is not
+# worth four bytes and a product for each input.
+_MAX_ERROR_RATIO = 0.8
+# The least influence that an input is taken to have, as a share of the mean influence. So an input
+# that is quiet in the samples keeps usable weights.
+_MIN_INFLUENCE = 1 / 4
+# Factors that are inferred without samples must reduce the expected error to this share.
 _MAX_INFERRED_ERROR_RATIO = 0.5
+# Fitted factors may multiply the expected error on the inferred inputs by at most this.
 _MAX_HARM_RATIO = 1.1
-_MAX_LEVEL = 600  # deviations from zero; 16-bit inputs then err as much as 8-bit weights
-_TRUSTS = (1.0, 0.5, 0.25, 0.0)  # in the samples, as an exponent
-_MIN_VARIATION = 0.1  # of the samples' power; with less they show little but an offset
+# The largest offset of an input, in standard deviations, that is left undamped. At that offset,
+# 16-bit inputs cause as much error as 8-bit weights.
+_MAX_OFFSET_DEVIATIONS = 600
+# The degrees of trust in the samples that are tried. At 0 the factors ignore the samples.
+_TRUST_EXPONENTS = (1.0, 0.5, 0.25, 0.0)
+# Samples whose variance is a smaller share of their power show little more than an offset.
+_MIN_VARIATION = 0.1
 _MIN_VECTORS_PER_INPUT = 2  # fewer do not show how the inputs are correlated
-_DAMPING = 0.1  # of the inputs' mean power, for directions that the samples lack
+# This share of the inputs' mean power is added to the diagonal of their moments, to cover
+# directions that the samples lack.
+_DAMPING = 0.1
 
 
 @dataclass
@@ -92,19 +106,19 @@ class FittedWeights:
         inferred: Array = np.ones(rows.shape[1], np.float32)
         if shows_units(rows, layer):
             inferred = _infer_factors(rows, deviations)
-        is_loud = False
+        has_large_offset = False
         if offsets is not None:
             self.offsets[name] = offsets.likeliest
             x -= offsets.likeliest
             # An input far from zero would leave the others few of their 16 bits.
             levels = np.abs(offsets.likeliest) / np.where(deviations > 0, deviations, np.inf)
-            damping = np.sqrt(levels / _MAX_LEVEL).clip(1).astype(np.float32)
+            damping = np.sqrt(levels / _MAX_OFFSET_DEVIATIONS).clip(1).astype(np.float32)
             inferred = inferred / damping
-            is_loud = bool(damping.max() > 1)
+            has_large_offset = bool(damping.max() > 1)
         factors = inferred
         rounded = None
         if _vary_enough(x * measure_columns(rows)):
-            factors = inferred if is_loud else _fit_factors(rows, x, inferred, deviations)
+            factors = inferred if has_large_offset else _fit_factors(rows, x, inferred, deviations)
             rounded = _round_with_feedback(rows / factors, x * factors)
         if (factors != 1).any():
             self.factors[name] = factors
@@ -112,6 +126,7 @@ class FittedWeights:
             self.rounded.update(
                 zip((row.tobytes() for row in rows / factors), rounded, strict=True)
             )
+        # Count the matrix if samples decided its factors, its rounding or its offsets.
         self.count += factors is not inferred or rounded is not None or bool(offsets and len(x))
 
     def correct_bias(self, layer: InputLayer) -> Array | None:
@@ -138,9 +153,9 @@ def fit_weights(
             flat = _unroll_to_tflite(data, format)
             inputs = _record_inputs(flat, ModelFormat.TFLITE, samples, keeps_state)[1] | inputs
     fitted = FittedWeights()
-    first = {name_factors(layer.rows): layer for layer in list_input_layers(data, format)}
+    input_layers = {name_factors(layer.rows): layer for layer in list_input_layers(data, format)}
     for name, rows in matrices.items():
-        fitted.add(rows, inputs.get(name, rows[:0]), first.get(name))
+        fitted.add(rows, inputs.get(name, rows[:0]), input_layers.get(name))
     return fitted
 
 
@@ -164,7 +179,7 @@ def _fit_factors(rows: Array, x: Array, inferred: Array, deviations: Array) -> A
     max_harm = _MAX_HARM_RATIO * _expect_error(rows, inferred, deviations)
     best = inferred
     least_error = _MAX_ERROR_RATIO * _measure_error(rows / inferred, x * inferred)
-    for trust in _TRUSTS:
+    for trust in _TRUST_EXPONENTS:
         # With full trust, an input and its weights each become the square root of their product.
         factors = sizes / influence ** (trust / 2)
         factors = (factors / factors.max()).clip(MIN_FACTOR).astype(np.float32)
@@ -214,6 +229,7 @@ def _record_inputs(
         matrices[name_factors(rows)] = rows
         return np.ones(rows.shape[1], np.float32)
 
+    # Factors of 1 put a multiplication before each layer. Its result is the layer's input.
     probe = change_matrices(data, format, lambda rows: rows, factors=add_ones) or data
     products = [each for each in _list_products(probe, format) if each[1] in matrices]
     if not products or not samples:
@@ -224,13 +240,17 @@ def _record_inputs(
     for sample in samples:
         if not keeps_state:
             runtime.reset()
-        found = defaultdict(list)
+        sample_vectors = defaultdict(list)
         for (_, name, axis), x in zip(products, runtime.run(sample)[-len(products) :], strict=True):
-            found[name].append(np.moveaxis(x, axis, -1).reshape(-1, matrices[name].shape[1]))
-        for name, parts in found.items():
-            room = min(_MAX_VECTORS, _MAX_VALUES // max(matrices[name].shape)) // len(samples)
+            sample_vectors[name].append(
+                np.moveaxis(x, axis, -1).reshape(-1, matrices[name].shape[1])
+            )
+        for name, parts in sample_vectors.items():
+            max_per_sample = min(_MAX_VECTORS, _MAX_VALUES // max(matrices[name].shape)) // len(
+                samples
+            )
             vectors = np.concatenate(parts)
-            kept[name].append(vectors[random.permutation(len(vectors))[: max(room, 1)]])
+            kept[name].append(vectors[random.permutation(len(vectors))[: max(max_per_sample, 1)]])
     return matrices, {name: np.concatenate(parts) for name, parts in kept.items()}
 
 

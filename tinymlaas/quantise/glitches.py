@@ -22,10 +22,12 @@ from tinymlaas.models.arrays import Array
 
 _MIN_SAMPLES = 30
 _SAMPLES_PER_GLITCH = 200  # what is more frequent is part of the data
-_FAR = 4.0  # times the range of the other samples, beyond that range
+# An outlier lies beyond the range of the other samples by more than this many times that range.
+_MARGIN_IN_RANGES = 4.0
 _MAX_CHANNELS = 64
-_OF_ITS_CLASS = 0.25  # if such a share of a class is far out, the class really is large
-_BROAD = 0.25  # of a sample's elements
+_MIN_SHARE_OF_CLASS = 0.25  # if such a share of a class is far out, the class really is large
+# A real signal has at least this many distinct values out of range, as a share of its elements.
+_MIN_SHARE_OF_ELEMENTS = 0.25
 _MIN_ELEMENTS = 8
 
 
@@ -38,21 +40,21 @@ def find_outlier_samples(samples: Sequence[Sequence[Array]], classes: Array | No
     """
     if len(samples) < _MIN_SAMPLES:
         return []
-    most = max(1, len(samples) // _SAMPLES_PER_GLITCH)
-    found = np.zeros(len(samples), bool)
+    max_glitches = max(1, len(samples) // _SAMPLES_PER_GLITCH)
+    is_glitch = np.zeros(len(samples), bool)
     for values in zip(*samples, strict=True):
         if values[0].dtype.kind != "f" or not values[0].size:
             continue
         extremes = list(_sample_extremes(values))
-        far = _outlier_mask(extremes, most, np.zeros_like(found))
+        far = _outlier_mask(extremes, max_glitches, np.zeros_like(is_glitch))
         if far.any():
             real = (
                 _strong_signal_mask(values, far)
                 if classes is None
                 else _typical_for_class_mask(classes, far)
             )
-            found |= _outlier_mask(extremes, most, real)
-    return np.flatnonzero(found).tolist() if found.sum() <= 2 * most else []
+            is_glitch |= _outlier_mask(extremes, max_glitches, real)
+    return np.flatnonzero(is_glitch).tolist() if is_glitch.sum() <= 2 * max_glitches else []
 
 
 def _sample_extremes(values: Sequence[Array]) -> Iterator[tuple[Array, Array]]:
@@ -69,15 +71,17 @@ def _sample_extremes(values: Sequence[Array]) -> Iterator[tuple[Array, Array]]:
         )
 
 
-def _outlier_mask(extremes: Sequence[tuple[Array, Array]], most: int, trusted: Array) -> Array:
+def _outlier_mask(
+    extremes: Sequence[tuple[Array, Array]], max_glitches: int, trusted: Array
+) -> Array:
     """Return a mask of the samples far outside the range of the other and the `trusted` samples."""
     far = np.zeros(len(trusted), bool)
     for lows, highs in extremes:
         rising = np.sort(lows, axis=0)
         falling = np.sort(highs, axis=0)[::-1]
-        low = np.minimum(rising[most], lows[trusted].min(axis=0, initial=np.inf))
-        high = np.maximum(falling[most], highs[trusted].max(axis=0, initial=-np.inf))
-        margin = _FAR * (high - low)
+        low = np.minimum(rising[max_glitches], lows[trusted].min(axis=0, initial=np.inf))
+        high = np.maximum(falling[max_glitches], highs[trusted].max(axis=0, initial=-np.inf))
+        margin = _MARGIN_IN_RANGES * (high - low)
         # A channel that mostly rests, such as a picture's corner, has no typical range.
         varies = falling[len(far) // 4] > rising[len(far) // 4]
         far |= (varies & ((lows < low - margin) | (highs > high + margin))).any(axis=1)
@@ -89,7 +93,7 @@ def _typical_for_class_mask(classes: Array, far: Array) -> Array:
     real.
     """
     _, numbers = np.unique(classes, return_inverse=True)
-    large = np.bincount(numbers, far) >= _OF_ITS_CLASS * np.bincount(numbers)
+    large = np.bincount(numbers, far) >= _MIN_SHARE_OF_CLASS * np.bincount(numbers)
     return np.asarray(far & large[numbers])
 
 
@@ -104,5 +108,7 @@ def _strong_signal_mask(values: Sequence[Array], far: Array) -> Array:
     broad = np.zeros_like(far)
     for at in np.flatnonzero(far):
         outside = values[at][(values[at] < low) | (values[at] > high)]
-        broad[at] = len(np.unique(outside)) >= _BROAD * max(values[at].size, _MIN_ELEMENTS)
+        broad[at] = len(np.unique(outside)) >= _MIN_SHARE_OF_ELEMENTS * max(
+            values[at].size, _MIN_ELEMENTS
+        )
     return broad if broad.sum() > 1 else np.zeros_like(far)

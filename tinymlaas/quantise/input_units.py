@@ -16,12 +16,19 @@ from tinymlaas.models.input_layers import InputLayer
 
 MIN_FACTOR = 2.0**-40
 _BALANCING_ROUNDS = 4
-_MAX_ORDINARY_BIAS = 2.0  # RMS; training leaves less before an activation
+# Training leaves a bias before an activation with a smaller RMS than this. A larger bias probably
+# cancels offsets of the inputs.
+_MAX_ORDINARY_BIAS = 2.0
+# The most offsets that `_guess_spreads` lets stand out from the others.
 _MAX_LONE_OFFSETS = 16
 _MAX_SOLVED_ROWS = 1024
-_CHANCE = 0.01
-_PEAK_DEVIATIONS = 3  # of the largest among normal weights
-_MAX_UNEXPLAINED = 0.05  # of a bias that may also be a regression's intercept
+# The accepted probability that `shows_units` mistakes randomly small weights for a large unit.
+_FALSE_ALARM_PROBABILITY = 0.01
+# The size of the largest among normally distributed weights, in standard deviations.
+_PEAK_DEVIATIONS = 3
+# Without an activation, the bias may be a regression's intercept. Offsets are then inferred only if
+# they leave less than this share of it unexplained.
+_MAX_UNEXPLAINED = 0.05
 
 
 @dataclass(frozen=True)
@@ -33,13 +40,17 @@ class Offsets:
 
 
 def measure_columns(rows: Array) -> Array:
-    """Return the size of each input's weights, as a share of the largest; in any row's scale."""
+    """Return the size of each input's weights, as a share of the largest size.
+
+    `rows` are the weights as [output, input]. They are balanced first, so that the scale of a row
+    does not matter.
+    """
     squares = np.square(rows, dtype=np.float64)
-    of_rows = np.ones((len(rows), 1))
+    row_powers = np.ones((len(rows), 1))
     for _ in range(_BALANCING_ROUNDS):
-        of_columns = _replace_zeros((squares / of_rows).mean(axis=0))
-        of_rows = _replace_zeros((squares / of_columns).mean(axis=1, keepdims=True))
-    sizes = np.sqrt((squares / of_rows).max(axis=0))
+        column_powers = _replace_zeros((squares / row_powers).mean(axis=0))
+        row_powers = _replace_zeros((squares / column_powers).mean(axis=1, keepdims=True))
+    sizes = np.sqrt((squares / row_powers).max(axis=0))
     return np.asarray((sizes / sizes.max()).clip(MIN_FACTOR), np.float32)
 
 
@@ -48,7 +59,7 @@ def shows_units(rows: Array, layer: InputLayer | None = None) -> bool:
     if layer and _rms(layer.bias) >= _MAX_ORDINARY_BIAS:
         return True
     sizes = measure_columns(rows)[rows.any(axis=0)]
-    by_chance = (_CHANCE / len(sizes)) ** (1 / len(rows)) / _PEAK_DEVIATIONS
+    by_chance = (_FALSE_ALARM_PROBABILITY / len(sizes)) ** (1 / len(rows)) / _PEAK_DEVIATIONS
     return bool(sizes.min() < by_chance)
 
 
@@ -88,6 +99,7 @@ def infer_offsets(layer: InputLayer, seen: Array | None = None) -> Offsets | Non
         offsets = solution * spreads
         return np.asarray(start + offsets[:-1] * deviations + offsets[-1])
 
+    # The first is the mean of the posterior distribution, and the second a draw from it.
     return Offsets(to_means(solve @ wanted), to_means(drawn + solve @ (wanted - effects @ drawn)))
 
 

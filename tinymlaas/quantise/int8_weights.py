@@ -64,7 +64,7 @@ def round_weights(
 ) -> RoundedModel:
     """Round the large weight matrices of a static float ONNX or TFLite file to int8 precision.
 
-    They are still stored as floats. The result warns if less than half of the weights were rounded.
+    They are still stored as floats. The result warns if less than 90% of the weights were rounded.
     `boundary` supplies the metadata that a TFLite file would otherwise lose.
 
     Layers get factors for their inputs where the weights or the `samples` show a gain. All layers

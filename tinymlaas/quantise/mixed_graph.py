@@ -108,6 +108,7 @@ def _sort_in_file_order(operators: Iterable[Operator], outputs: Sequence[Tensor]
     writers = {x: each for each in operators for x in each.outputs}
     known = sorted((each for each in operators if each.origin.label), key=lambda x: x.origin.place)
     pending = [*known, *(writers[x] for x in outputs)][::-1]
+    # A depth-first search: `pending` is its stack, and `done` serves as an ordered set.
     done: dict[Operator, None] = {}
     while pending:
         sources = (writers[x] for x in pending[-1].inputs if x in writers)

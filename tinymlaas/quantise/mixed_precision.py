@@ -50,12 +50,17 @@ INT16_RUNS = 16
 """The most runs over the samples that finding the operators of each type may take."""
 _MACS_PER_RUN = 1e9
 _MIN_SAMPLES = 100
-_CLEAR = 0.5  # of each threshold of damage
-_CLEAR_OF_BOXES = 0.8  # harmless rounding already misses the original's boxes at IoUs of 0.9 and up
-_CHEAP = 0.02  # of the model's work
-_CHEAP_GROWTH = 1.25
+# A block does harm if a loss exceeds this share of its threshold for damage.
+_MAX_DAMAGE_SHARE = 0.5
+# The same for mAP without truth. Harmless rounding already misses the original's boxes at IoUs of
+# 0.9 and up.
+_MAX_BOX_DAMAGE_SHARE = 0.8
+# A block with less than this share of the model's work is cheap. It may multiply the noise by at
+# most `_MAX_CHEAP_NOISE_GROWTH`, unless the noise stays within `_NEGLIGIBLE_NOISE`.
+_CHEAP_WORK_SHARE = 0.02
+_MAX_CHEAP_NOISE_GROWTH = 1.25
 _NEGLIGIBLE_NOISE = 0.025
-_OF_SPECTRUM = "it is part of a spectrum, whose FFT has no integer form"
+_SPECTRUM_REASON = "it is part of a spectrum, whose FFT has no integer form"
 
 Block = Sequence[Operator]
 
@@ -109,7 +114,7 @@ def quantise_around_spectra(
     narrow = _narrowest_type(activations)
     types = dict.fromkeys(graph.operators, narrow)
     types |= dict.fromkeys(find_spectrum_operators(graph), DType.FLOAT32)
-    return _build_and_describe(graph, ranges, types, narrow, lambda *_: _OF_SPECTRUM)
+    return _build_and_describe(graph, ranges, types, narrow, lambda *_: _SPECTRUM_REASON)
 
 
 def _narrowest_type(activations: Activations) -> DType:
@@ -165,7 +170,7 @@ class _Search:
     def __init__(
         self, graph: Graph, ranges: Ranges, evaluator: Evaluator, margin: float = 1.0
     ) -> None:
-        self._clear = _CLEAR / margin
+        self._max_damage = _MAX_DAMAGE_SHARE / margin
         self._graph = graph
         self._ranges = ranges
         self._evaluator = evaluator
@@ -201,7 +206,7 @@ class _Search:
     def explain_skipped(self, operator: Operator, dtype: DType) -> str:
         """Explain to the user why `operator` was not quantised to `dtype`."""
         if operator in self._spectra:
-            return _OF_SPECTRUM
+            return _SPECTRUM_REASON
         untried = (
             f"it is in a block of layers that {dtype} harms, and the search ended before testing "
             "it alone"
@@ -222,13 +227,17 @@ class _Search:
         except UnsupportedModel:
             return "the model cannot be run"
         worst = max(evaluation.all_metrics, key=_weigh_damage, default=None)
-        if worst is not None and _weigh_damage(worst) > self._clear:
+        if worst is not None and _weigh_damage(worst) > self._max_damage:
             return text.format_change(worst, evaluation)
         noisiest = max(evaluation.metrics, key=_noise_of, default=None)
         if noisiest is not None:
             # What saves next to nothing must not use up the margin.
-            cheap = self._block_macs(block) < _CHEAP * self._block_macs(self._graph.operators)
-            if cheap and _noise_of(noisiest) > max(_CHEAP_GROWTH * self._noise, _NEGLIGIBLE_NOISE):
+            cheap = self._block_macs(block) < _CHEAP_WORK_SHARE * self._block_macs(
+                self._graph.operators
+            )
+            if cheap and _noise_of(noisiest) > max(
+                _MAX_CHEAP_NOISE_GROWTH * self._noise, _NEGLIGIBLE_NOISE
+            ):
                 return text.format_change(noisiest, evaluation)
             self._noise = _noise_of(noisiest)
         self.types = types
@@ -245,10 +254,10 @@ def _weigh_damage(metric: Metric) -> float:
     if metric.noise is not None or metric.loss is None:
         return share
     if metric.name is MetricName.MAP and metric.original is None:
-        return share * _CLEAR / _CLEAR_OF_BOXES
+        return share * _MAX_DAMAGE_SHARE / _MAX_BOX_DAMAGE_SHARE
     # One of many small classes always loses a sample or two by chance.
     by_chance = metric.part is not None and metric.loss.low <= 0
-    return share * _CLEAR if by_chance else share
+    return share * _MAX_DAMAGE_SHARE if by_chance else share
 
 
 def _evaluate(graph: Graph, evaluator: Evaluator) -> Evaluation:
@@ -273,9 +282,9 @@ def _subsample_if_slow(evaluator: Evaluator, work: int) -> Evaluator:
     run.
     """
     context = evaluator.context
-    most = max(int(_MACS_PER_RUN / max(work, 1)), _MIN_SAMPLES)
+    max_samples = max(int(_MACS_PER_RUN / max(work, 1)), _MIN_SAMPLES)
     if (playback := evaluator.playback) is None:
-        rows = stratified_rows(len(evaluator.samples), most, context.labels)
+        rows = stratified_rows(len(evaluator.samples), max_samples, context.labels)
     else:
         playback, rows = playback.shorten(_MACS_PER_RUN)
     return replace(
@@ -312,9 +321,13 @@ def _int16_blocks(graph: Graph, types: Types) -> Iterator[Block]:
     """Yield the runs of float operators that all compilers and references take in int16."""
     block: list[Operator] = []
     for operator in graph.operators:
-        known = traits(operator.name)
-        usual = known.fuses or known.moves
-        if types[operator] is DType.FLOAT32 and usual and DType.INT16 in known.types:
+        properties = traits(operator.name)
+        is_widely_supported = properties.fuses or properties.moves
+        if (
+            types[operator] is DType.FLOAT32
+            and is_widely_supported
+            and DType.INT16 in properties.types
+        ):
             block.append(operator)
         else:
             yield block

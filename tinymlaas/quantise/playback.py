@@ -29,8 +29,11 @@ from tinymlaas.samples.user_files.excerpts import Excerpt
 
 MIN_CALLS = 2_000
 """So many calls of a recording are played, however slow the model is."""
-_MACS_PER_OPERATOR = 5_000  # an interpreter needs about that time to start one
-_FORGOTTEN = 0.02  # of an output's standard deviation
+# An interpreter needs about as long to start an operator as for this many multiply-accumulates.
+_MACS_PER_OPERATOR = 5_000
+# A model has forgotten its beginning if that changes an output by at most this share of the
+# output's standard deviation.
+_MAX_FORGOTTEN_CHANGE = 0.02
 _CHECKED_ROWS = 16
 _GOLDEN_RATIO = (5**0.5 - 1) / 2  # the fractions of its multiples are spread evenly
 
@@ -93,21 +96,23 @@ class Playback:
         """
         lengths = np.array([*map(len, self.files)])
         starts = np.cumsum(lengths) - lengths
+        # The index of the file that each judged call is in.
         judged_files = np.searchsorted(starts, self.calls, side="right") - 1
         first = int(lengths[judged_files].argmax())
         longest = judged_files[first]
         budget = max(int(max_work / self.work), MIN_CALLS)
         other_calls = self.length - lengths[longest]
         until_judged = self.calls[first] - starts[longest] + 1
+        # The number of calls that are played from the start of each file.
         counts = np.zeros_like(lengths)
         counts[longest] = min(
             lengths[longest], max(budget // 2, budget - other_calls, MIN_CALLS, until_judged)
         )
-        left = max(budget - counts[longest], 0)
+        remaining = max(budget - counts[longest], 0)
         for at in np.argsort(np.arange(len(lengths)) * _GOLDEN_RATIO % 1):
             if at != longest:
-                counts[at] = min(lengths[at], left)
-                left -= counts[at]
+                counts[at] = min(lengths[at], remaining)
+                remaining -= counts[at]
         files = [file[:count] for file, count in zip(self.files, counts, strict=True) if count]
         played = np.concatenate(
             [start + np.arange(count) for start, count in zip(starts, counts, strict=True)]
@@ -198,7 +203,7 @@ def _remembers_beginning(playback: Playback, file: Sequence[Sequence[Array]], ru
     twice = replace(playback, files=[[*file, *file]], calls=np.concatenate([late, late + count]))
     for values in stack_outputs(twice.play(run)):
         first, second = np.split(values.astype(np.float64), 2)
-        if not np.mean((first - second) ** 2) <= _FORGOTTEN**2 * first.var():
+        if not np.mean((first - second) ** 2) <= _MAX_FORGOTTEN_CHANGE**2 * first.var():
             return True
     return False
 

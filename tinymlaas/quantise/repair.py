@@ -36,7 +36,8 @@ from tinymlaas.quantise.source_model import FloatModel
 # understate the loss: a fifth of the allowed changed answers can use up the allowed loss of
 # accuracy.
 _MARGINS = (1.0, 5.0)
-_CLEARLY_LESS = 0.5  # of a doubtful loss; mixed precision that keeps more is not worth its time
+# Mixed precision that keeps more than this share of a doubtful loss is not worth its time.
+_MAX_KEPT_LOSS_SHARE = 0.5
 
 
 class Judges(NamedTuple):
@@ -91,7 +92,7 @@ class EvaluatedModel:
             max(map(limits.relative_damage, each.evaluation.all_metrics), default=0.0)
             for each in (self, other)
         )
-        return self.is_healthy or other.damaged or ours < _CLEARLY_LESS * theirs
+        return self.is_healthy or other.damaged or ours < _MAX_KEPT_LOSS_SHARE * theirs
 
 
 def quantise_and_repair(
@@ -153,25 +154,30 @@ def evaluate_model(
     The evaluation on the test samples is normally reported. The one on the calibration samples is
     reported instead if only they show the loss and they are more numerous.
     """
-    play, evaluator, on_data = judges
+    play, evaluator, data_evaluator = judges
     got, reference, remarks = run(play)
     evaluation = evaluator(got[evaluator.taken])
     suspicion = _describe_suspicion(evaluator, got[evaluator.taken], evaluation)
     damaged = bool(limits.check_default_limits(evaluation).broken)
     only_on_data = False
-    if on_data is not None:
-        results = run(on_data.play)[0]
-        other = on_data(results)
-        shows_damage = bool(limits.check_default_limits(other).broken)
-        if limits.rules_out_damage(other):
+    if data_evaluator is not None:
+        results = run(data_evaluator.play)[0]
+        data_evaluation = data_evaluator(results)
+        shows_damage = bool(limits.check_default_limits(data_evaluation).broken)
+        if limits.rules_out_damage(data_evaluation):
             suspicion = None
-            damaged &= not on_data.context.truth or evaluation.labelled
-        elif other.labelled and not evaluation.labelled and other.samples >= evaluation.samples:
+            # Test samples with a ground truth overrule damage on unlabelled calibration samples.
+            damaged &= not data_evaluator.context.truth or evaluation.labelled
+        elif (
+            data_evaluation.labelled
+            and not evaluation.labelled
+            and data_evaluation.samples >= evaluation.samples
+        ):
             suspicion = None
-        if shows_damage or not damaged or other.samples >= evaluation.samples:
-            evaluation = other
-            evaluator = on_data
-        suspicion = _describe_suspicion(on_data, results, other) or suspicion
+        if shows_damage or not damaged or data_evaluation.samples >= evaluation.samples:
+            evaluation = data_evaluation
+            evaluator = data_evaluator
+        suspicion = _describe_suspicion(data_evaluator, results, data_evaluation) or suspicion
         damaged, only_on_data = damaged or shows_damage, shows_damage and not damaged
     return EvaluatedModel(
         model=model,

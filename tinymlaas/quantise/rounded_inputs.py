@@ -17,6 +17,7 @@ from tinymlaas.models.onnx.nodes import Builder, iter_graphs, rewrite_nodes
 from tinymlaas.models.tflite.appending import Appender
 from tinymlaas.models.tflite.editing import pack, unpack
 
+# This is added to each peak, so that a vector of zeros is not divided by zero.
 _MIN_PEAK = 2.0**-100
 _OPSET_WITH_AXES_INPUT = 18
 
@@ -61,6 +62,7 @@ def _round_in_onnx(layer: Any, opset: int) -> Iterator[Any]:
     from onnx.helper import make_node
 
     def make(operator: str, inputs: str, output: str, **attributes: Any) -> Any:
+        """Make a node. `inputs` are short names separated by spaces; x is the layer's input."""
         prefix = f"tinymlaas_rounding_{'_'.join(layer.output)}_"
         names = [layer.input[0] if each == "x" else prefix + each for each in inputs.split()]
         return make_node(operator, names, [prefix + output], **attributes)

@@ -23,7 +23,10 @@ from tinymlaas.models.arrays import Array
 
 _MAX_WEIGHT = 127
 _MAX_BIAS = {Activations.INT8: MAX_BIAS, Activations.INT16X8: 2**31}
-"""Room for the products stays in the sum, and the kernel's multiplier does not vanish."""
+"""The largest quantised bias. A channel gets a coarser scale if its bias would be larger.
+
+That leaves room for the products in the sum, and keeps the kernel's multiplier above zero.
+"""
 _MIN_SCALE = 1e-12
 _always_shares = ContextVar("always_shares", default=False)
 
@@ -106,8 +109,8 @@ class _GraphQuantiser:
         self.result = Graph([self._at_own_scale(x) for x in graph.inputs])
         for operator in graph.operators:
             self.result.origin = operator.origin
-            known = traits(operator.name)
-            no_kernel = known.function and DType(self._dtype.name) not in known.types
+            properties = traits(operator.name)
+            no_kernel = properties.function and DType(self._dtype.name) not in properties.types
             if no_kernel or operator.name in IN_FLOATS:
                 self._add_float_fallback(operator)
             elif operator.name == LOOP:
@@ -117,6 +120,10 @@ class _GraphQuantiser:
         self.result.outputs = [self._at_own_scale(x) for x in graph.outputs]
 
     def _constrain_scales(self, operator: Operator, read_elsewhere: list[Tensor]) -> None:
+        """Record which tensors of `operator` need a fixed, a symmetric or a shared scale.
+
+        `read_elsewhere` are those of its inputs that have other readers too.
+        """
         groups = self._groups
         result = operator.outputs[0]
         if operator.name in WEIGHTED and operator.inputs[1] in groups:
@@ -168,6 +175,7 @@ class _GraphQuantiser:
         outside = self.result
 
         def like(tensors: list[Tensor], others: list[Tensor]) -> list[Tensor]:
+            """Return `tensors` quantised at the scales of the corresponding `others`."""
             pairs = zip(tensors, others, strict=True)
             return [
                 self._at_scale(x, self._choose_scale(y)) if x.dtype == FLOAT else x
@@ -218,6 +226,7 @@ class _GraphQuantiser:
         self._groups |= dict.fromkeys(second.members, first)
 
     def _choose_scale(self, x: Tensor, *, symmetric: bool = False) -> Affine:
+        """Return the scale and zero point for the range of a constant, or of a tensor's group."""
         group = self._groups[x] if x.data is None else _SharedScaleGroup(*min_max(x.data))
         if group.fixed is not None:
             return group.fixed
@@ -290,12 +299,12 @@ class _GraphQuantiser:
         """Return a layer's quantised inputs: activation, per-channel int8 weights, and int32/64
         bias.
         """
-        place = WEIGHTED[operator.name]
+        layout = WEIGHTED[operator.name]
         weights = operator.inputs[1]
-        given = operator.inputs[: place.bias]
+        given = operator.inputs[: layout.bias]
         inputs = [x if at == 1 else self._at_own_scale(x) for at, x in enumerate(given)]
-        step = float(self._choose_scale(operator.inputs[place.source]).scale)
-        bias = operator.inputs[place.bias].data if place.bias < len(operator.inputs) else None
+        input_scale = float(self._choose_scale(operator.inputs[layout.source]).scale)
+        bias = operator.inputs[layout.bias].data if layout.bias < len(operator.inputs) else None
         if weights.data is None:
             scale = self._choose_scale(weights, symmetric=True)
             inputs[1] = self._at_scale(weights, scale)
@@ -306,18 +315,18 @@ class _GraphQuantiser:
                 inputs[1] = self.result.add("QUANTIZE", inputs[1], dtype=np.int8)
                 inputs[1].affine = scale
         else:
-            others = tuple(axis for axis in range(weights.data.ndim) if axis != place.axis)
-            steps = np.abs(weights.data).max(axis=others).astype(np.float64) / _MAX_WEIGHT
+            tap_axes = tuple(axis for axis in range(weights.data.ndim) if axis != layout.axis)
+            steps = np.abs(weights.data).max(axis=tap_axes).astype(np.float64) / _MAX_WEIGHT
             if weights.affine is not None:  # they have been rounded to these steps already
                 steps = weights.affine.scales.astype(np.float64)
             if bias is not None:
-                steps = np.maximum(steps, np.abs(bias) / step / _MAX_BIAS[self._activations])
-            scale = Affine.symmetric([_round_scale(each) for each in steps], place.axis)
+                steps = np.maximum(steps, np.abs(bias) / input_scale / _MAX_BIAS[self._activations])
+            scale = Affine.symmetric([_round_scale(each) for each in steps], layout.axis)
             inputs[1] = _quantise_constant(weights.data, scale, np.dtype(np.int8))
         if bias is not None:
-            wide = np.dtype("int32" if self._dtype == np.int8 else "int64")
-            products = step * scale.scales.astype(np.float64)
-            inputs.append(_quantise_constant(bias, Affine.symmetric(products), wide))
+            bias_dtype = np.dtype("int32" if self._dtype == np.int8 else "int64")
+            products = input_scale * scale.scales.astype(np.float64)
+            inputs.append(_quantise_constant(bias, Affine.symmetric(products), bias_dtype))
         return inputs
 
 

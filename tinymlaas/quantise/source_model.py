@@ -98,17 +98,17 @@ def read_float_model(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Mod
         Rejection: see `models.summary.inspect`.
         UsageError: it is quantised already.
     """
-    found = inspect(data, name, shapes)
-    summary = found.summary
+    inspected = inspect(data, name, shapes)
+    summary = inspected.summary
     if is_quantised(summary):
         raise UsageError(f"{name}: is already quantised; give the float model it was made from")
-    classes = class_names.read_embedded(found.model)
+    classes = class_names.read_embedded(inspected.model)
     mark = find_mark(data)
-    names = user_names.read_embedded(data) or dict(found.signature_names)
-    return found.model, ModelInterface(
+    names = user_names.read_embedded(data) or dict(inspected.signature_names)
+    return inspected.model, ModelInterface(
         summary.inputs,
         summary.outputs,
-        found.notes,
+        inspected.notes,
         classes,
         mark,
         find_head(summary),

@@ -55,13 +55,13 @@ def _weight_scales(values: Values, scale: str) -> dict[str, Array]:
     """Return the constant weight scales that multiply the run-time input `scale`, by
     result name.
     """
-    found = {}
+    scales = {}
     for node in values.readers[scale]:
         others = [name for name in node.input if name != scale]
         if operator_name(node) != "Mul" or len(others) != 1:
             raise Refusal(_ONLY_PRODUCTS)
-        found[node.output[0]] = values.require_constant(others[0], "weight scale")
-    return found
+        scales[node.output[0]] = values.require_constant(others[0], "weight scale")
+    return scales
 
 
 def _find_rescaling_mul(values: Values, product: Node, steps: str, zero: str) -> Node:
@@ -90,16 +90,17 @@ def _read_int_product(values: Values, product: Node, x: str, scales: Array, resu
     if kind == "Conv" and attributes(product).get("group", 1) > 1 and stored.shape[1] > 1:
         raise Refusal("groups are not supported in a dynamically quantised convolution")
     along = (1, -1) if kind == "MatMul" else (-1, *[1] * (stored.ndim - 1))
-    each = weighted.per_channel_values(scales, values.shape(result), -1 if kind == "MatMul" else 1)
-    if each is None:
+    channel_scales = weighted.per_channel_values(
+        scales, values.shape(result), -1 if kind == "MatMul" else 1
+    )
+    if channel_scales is None:
         raise Refusal("its weights must have one scale, or one for each output channel")
     steps = stored.astype(np.int16)
     if zero := input_at(product, 3):
         steps = steps - values.require_constant(zero, "zero point").reshape(along)
-    weights = values.rewriter.const(
-        stored
-    )  # a new name: products may share weights, but not scales
-    values.weights[weights] = steps, each.reshape(along)
+    # The weights get a new name, because products may share weights but not scales.
+    weights = values.rewriter.const(stored)
+    values.weights[weights] = steps, channel_scales.reshape(along)
     plain = values.rewriter.make_node(kind, x, weights, outputs=[result], **attributes(product))
     first = len(values.graph.operators)
     if kind == "Conv":

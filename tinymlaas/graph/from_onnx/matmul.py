@@ -17,7 +17,7 @@ from tinymlaas.graph.from_onnx.values import Values, identity_order, move_axis_l
 from tinymlaas.graph.from_onnx.weighted import dense
 from tinymlaas.models.onnx.node_fields import Node
 
-_SPARSE = 0.25  # the largest share of a matrix that its bands may cover
+_MAX_BAND_SHARE = 0.25  # the largest share of a matrix that its bands may cover
 
 
 def matmul(values: Values, node: Node) -> None:
@@ -25,12 +25,13 @@ def matmul(values: Values, node: Node) -> None:
     for side in (1, 0):
         name = node.input[side]
         other = node.input[1 - side]
-        fixed = name in values.weights or values.rewriter.constant(name) is not None
-        if not fixed or len(values.shape(name)) != 2 or len(values.shape(other)) < 2 - side:
+        is_constant = name in values.weights or values.rewriter.constant(name) is not None
+        if not is_constant or len(values.shape(name)) != 2 or len(values.shape(other)) < 2 - side:
             continue
         if values.has_spectrum and _try_add_banded_matmul(values, node, side):
             return
-        # Weights on the left may cost two transpositions, which only their scales are worth.
+        # Weights on the left (side 0) may cost two transpositions. Our compiler accepts that only
+        # for quantised weights, to keep their scales.
         if side or values.for_tflite or name in values.weights:
             dense(values, node, side)
             return
@@ -45,7 +46,7 @@ def _add_batch_matmul(values: Values, node: Node) -> None:
     if not can_sum(values, depth, node.input):
         target = None
     operands = []
-    turned = []
+    transposed = []
     shapes = []
     for side, name in enumerate(node.input):
         stored = values.axis_order(name)
@@ -53,17 +54,17 @@ def _add_batch_matmul(values: Values, node: Node) -> None:
         if len(shape) == 1:
             shape = (*shape, 1) if side else (1, *shape)
             operands.append(values.graph.reshape(values.get_operand(name, stored, target), shape))
-            turned.append(False)
+            transposed.append(False)
         else:
             *outer, rows, columns = identity_order(len(shape))
-            turned.append(stored.index(columns) < stored.index(rows))
-            order = (*outer, columns, rows) if turned[-1] else (*outer, rows, columns)
+            transposed.append(stored.index(columns) < stored.index(rows))
+            order = (*outer, columns, rows) if transposed[-1] else (*outer, rows, columns)
             operands.append(values.get_operand(name, order, target))
         shapes.append(shape)
     left, right = shapes
     shape = (*np.broadcast_shapes(left[:-2], right[:-2]), left[-2], right[-1])
-    how = {"adj_x": turned[0], "adj_y": turned[1]}
-    product = values.add("BATCH_MATMUL", *operands, shape=shape, affine=target, **how)
+    options = {"adj_x": transposed[0], "adj_y": transposed[1]}
+    product = values.add("BATCH_MATMUL", *operands, shape=shape, affine=target, **options)
     values.put(node.output[0], product)
 
 
@@ -80,7 +81,7 @@ def _try_add_banded_matmul(values: Values, node: Node, side: int) -> bool:
     if matrix is None or matrix.dtype != FLOAT or rank < 2:
         return False
     bands = SparseFilterBank.from_dense(matrix.T if side else matrix)
-    if not 0 < bands.weights.size <= _SPARSE * matrix.size:
+    if not 0 < bands.weights.size <= _MAX_BAND_SHARE * matrix.size:
         return False
     order = move_axis_last(identity_order(rank), side - 2)
     x = values.get_operand(name, order, None)

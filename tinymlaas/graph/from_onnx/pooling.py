@@ -17,7 +17,9 @@ from tinymlaas.models.onnx.node_fields import Node, attributes, count_used_outpu
 # kernel rounds to the input scale, and the result is rounded again to the output scale. Up to this
 # ratio, that stays within one step of rounding only once.
 _MAX_SCALE_RATIO = 1.9
-_FINE_WEIGHT = 64  # its extra bits keep a convolution's two roundings as accurate as a pool's one
+# The weight of a convolution that stands for an average pool in an updatable module. Its extra bits
+# keep the convolution's two roundings as accurate as the pool's one.
+_FINE_WEIGHT = 64
 
 
 def pool(values: Values, node: Node) -> None:
@@ -39,12 +41,18 @@ def pool(values: Values, node: Node) -> None:
     windows = read_windows(node, shape, values.shape(result), attrs.get("kernel_shape", shape[2:]))
     padded = any(windows.padding)
     counted = padded and attrs.get("count_include_pad")
-    outside = any(pad >= windows.size[side % 2] for side, pad in enumerate(windows.padding))
-    unusual = outside or (counted and windows.overhangs_padding) or max(windows.dilation) > 1
+    has_window_in_padding = any(
+        pad >= windows.size[side % 2] for side, pad in enumerate(windows.padding)
+    )
+    needs_general_pool = (
+        has_window_in_padding
+        or (counted and windows.overhangs_padding)
+        or max(windows.dilation) > 1
+    )
     source = values.affine(name)
     target = affine_for(values, [name], result)
     rescales = average and target is not None and (values.updatable or not target.equals(source))
-    if unusual or (counted and not target):
+    if needs_general_pool or (counted and not target):
         counts = windows.declared if counted else NO_PADDING
         options = windows.dilation_options() | {"average": average, "counted": counts}
         _add_pool(values, node, "GENERAL_POOL_2D", windows, on_int8=False, **options)

@@ -34,8 +34,9 @@ def _read_affine(values: Values, node: Node, integers: str) -> Affine:
 
 def affine_of_readers(values: Values, name: str) -> Affine | None:
     """Return the quantisation to which all readers of the float `name` round it, if any."""
-    found = list[Affine]()
+    affines = list[Affine]()
     names = [name]
+    # The list grows during the loop, which follows the value through commuting operators.
     for each in names:
         if each in values.outputs:
             return None
@@ -46,10 +47,10 @@ def affine_of_readers(values: Values, name: str) -> Affine | None:
                 names.append(node.output[0])
                 continue
             try:
-                found.append(_read_affine(values, node, node.output[0]))
+                affines.append(_read_affine(values, node, node.output[0]))
             except Refusal:
                 return None
-    return found[0] if found and all(map(found[0].equals, found)) else None
+    return affines[0] if affines and all(map(affines[0].equals, affines)) else None
 
 
 def affine_for(values: Values, operands: Sequence[str], result: str) -> Affine | None:

@@ -18,7 +18,7 @@ _PEEPHOLES = 7
 def recurrent(values: Values, node: Node) -> None:
     """Read LSTM or GRU."""
     given = attributes(node)
-    count = 2 if node.op_type == "LSTM" else 1
+    state_count = 2 if node.op_type == "LSTM" else 1
     weights = [values.require_constant(name, "weights") for name in node.input[1:3]]
     (directions, rows, size) = weights[1].shape
     (steps, batch, _) = values.shape(node.input[0])
@@ -31,29 +31,30 @@ def recurrent(values: Values, node: Node) -> None:
         peepholes = values.require_constant(node.input[_PEEPHOLES], "peepholes")
         if peepholes.shape != (directions, 3 * size):
             raise Refusal(f"peepholes of shape {peepholes.shape} do not match {size} units")
-    wanted = list(map(values.is_read, node.output))
+    is_output_read = list(map(values.is_read, node.output))
     x = values.get_operand(node.input[0], identity_order(3), None)
     state = (1, batch, size)
     results = []
-    for way in range(directions):
-        arrays = (weights[0][way], weights[1][way], *np.split(biases[way], 2))
+    for direction in range(directions):
+        arrays = (weights[0][direction], weights[1][direction], *np.split(biases[direction], 2))
         states = [
-            _initial_state(values, input_at(node, _STATES + n), way, state) for n in range(count)
+            _initial_state(values, input_at(node, _STATES + n), direction, state)
+            for n in range(state_count)
         ]
-        shapes = [(steps, *state) if wanted[0] else (1,), *[state] * count]
+        shapes = [(steps, *state) if is_output_read[0] else (1,), *[state] * state_count]
         results.append([Tensor(shape) for shape in shapes])
         values.append_operator(
             "RECURRENT",
             [x, *map(constant, arrays), *states],
             results[-1],
             kind=node.op_type.lower(),
-            backwards=way == 1 or given.get("direction") == "reverse",
+            backwards=direction == 1 or given.get("direction") == "reverse",
             reset_after=bool(given.get("linear_before_reset")),
-            sequence=wanted[0],
+            sequence=is_output_read[0],
             gate_clip=given.get("clip", 0.0),
-            peepholes=tuple(peepholes[way].tolist()),
+            peepholes=tuple(peepholes[direction].tolist()),
         )
-    for position in np.flatnonzero(wanted):
+    for position in np.flatnonzero(is_output_read):
         name = node.output[position]
         parts = [each[position] for each in results]
         shape = values.shape(name)
@@ -64,11 +65,17 @@ def recurrent(values: Values, node: Node) -> None:
 
 def _check_supported(values: Values, node: Node, directions: int, steps: int) -> None:
     given = attributes(node)
-    usual = ["Sigmoid", "Tanh", "Tanh"][: 3 if node.op_type == "LSTM" else 2] * directions
+    default_activations = ["Sigmoid", "Tanh", "Tanh"][
+        : 3 if node.op_type == "LSTM" else 2
+    ] * directions
     special = any(given.get(name) for name in ("input_forget", "layout"))
     if values.for_tflite:  # the LOOP that it is expanded to supports neither clip nor peepholes
         special = special or bool(given.get("clip") or input_at(node, _PEEPHOLES))
-    if special or given.get("clip", 0) < 0 or given.get("activations", usual) != usual:
+    if (
+        special
+        or given.get("clip", 0) < 0
+        or given.get("activations", default_activations) != default_activations
+    ):
         raise Refusal(
             "only the usual gates are supported, with the time axis first: use the default "
             "activations and layout, without input_forget"

@@ -52,14 +52,14 @@ def add_reduction(values: Values, node: Node, operator: str, axes: Collection[in
     shape = values.shape(result)
     places = sorted(map(order.index, axes))
     keep = len(shape) == len(order)
-    after = order if keep else _order_without_axes(order, axes)
-    stored = permute(shape, after)
+    result_order = order if keep else _order_without_axes(order, axes)
+    stored = permute(shape, result_order)
     if x.affine and traits(operator).shares_scale:  # the extreme of the integers is the real one's
         pooled = add_max_as_pool(values.graph, x, places) if operator == "REDUCE_MAX" else None
-        found = pooled or values.graph.add_move(
+        extreme = pooled or values.graph.add_move(
             operator, x, indices(places), shape=stored, keep_dims=keep
         )
-        values.put(result, found, after)
+        values.put(result, extreme, result_order)
         return
     target = affine_for(values, [name], result) if operator in ("MEAN", "SUM") else None
     if target is not None:
@@ -70,7 +70,7 @@ def add_reduction(values: Values, node: Node, operator: str, axes: Collection[in
     x = x if target else values.raw(name, order)
     made = values.graph.add(operator, x, indices(places), shape=stored, keep_dims=keep)
     made.affine = target
-    values.put(result, made, after)
+    values.put(result, made, result_order)
 
 
 def _order_without_axes(order: Shape, axes: Collection[int]) -> Shape:
@@ -91,11 +91,13 @@ def make_arg_min_max_reader(operator: str) -> Reader:
             ranges = [range(size) for size in x.shape]
             x = graph.slice(x, [*ranges[:at], ranges[at][::-1], *ranges[at + 1 :]])
         shape = x.shape[:at] + x.shape[at + 1 :]
-        found = graph.add(operator, x, indices(at), shape=shape, dtype=np.int64, output_type=_INT64)
+        position = graph.add(
+            operator, x, indices(at), shape=shape, dtype=np.int64, output_type=_INT64
+        )
         if last:
-            found = graph.add("SUB", constant(x.shape[at] - 1, np.int64), found)
+            position = graph.add("SUB", constant(x.shape[at] - 1, np.int64), position)
         kept = order if given.get("keepdims", 1) else _order_without_axes(order, [axis])
-        values.put(node.output[0], found, kept)
+        values.put(node.output[0], position, kept)
 
     return read
 
@@ -112,19 +114,21 @@ def softmax(values: Values, node: Node) -> None:
 
 def log_softmax(values: Values, node: Node) -> None:
     """Read LogSoftmax; on int8 only if its output has the kernel's fixed range, down to −16."""
-    own = traits("LOG_SOFTMAX").fixed_scale[DType.INT8]
+    kernel_affine = traits("LOG_SOFTMAX").fixed_scale[DType.INT8]
     wanted = affine_for(values, node.input, node.output[0])
-    _add_along_axis(values, node, "LOG_SOFTMAX", own if own.equals(wanted) else None)
+    _add_along_axis(
+        values, node, "LOG_SOFTMAX", kernel_affine if kernel_affine.equals(wanted) else None
+    )
 
 
 def lp_normalization(values: Values, node: Node) -> None:
     """Read LpNormalization. It is on int8 if the result's steps are no finer than 1/128."""
     if attributes(node).get("p", 2) != 2:
         raise Refusal("only the norm with p = 2 is supported")
-    own = traits("L2_NORMALIZATION").fixed_scale[DType.INT8]
+    kernel_affine = traits("L2_NORMALIZATION").fixed_scale[DType.INT8]
     wanted = affine_for(values, node.input, node.output[0])
-    coarse = wanted and wanted.scale >= own.scale
-    _add_along_axis(values, node, "L2_NORMALIZATION", own if coarse else None)
+    coarse = wanted and wanted.scale >= kernel_affine.scale
+    _add_along_axis(values, node, "L2_NORMALIZATION", kernel_affine if coarse else None)
 
 
 def _add_along_axis(

@@ -205,16 +205,18 @@ def _fold_weights(values: Values, node: Node, weights: Array, factors: Array, ax
         raise Refusal("its weights times alpha are beyond float32")
     integers = weights.dtype.kind == "i"
     unfolded = factors
-    while (after := values.only_reader(result)) and (
-        line := _match_scale_offset(values, after, result, axis)
+    while (reader := values.only_reader(result)) and (
+        scale_offset := _match_scale_offset(values, reader, result, axis)
     ):
-        if not integers and after.op_type in ("Div", "Neg", "Sub"):
+        if not integers and reader.op_type in ("Div", "Neg", "Sub"):
             break  # a float layer stays the same kind of layer, and keeps the model's rounding
-        if _overflows_float32(weights, factors, line[0]) or _overflows_float32(bias, line[0]):
+        if _overflows_float32(weights, factors, scale_offset[0]) or _overflows_float32(
+            bias, scale_offset[0]
+        ):
             break  # infinite terms of both signs add up to NaN
-        factors = factors * line[0]
-        bias = bias * line[0] + line[1]
-        result = after.output[0]
+        factors = factors * scale_offset[0]
+        bias = bias * scale_offset[0] + scale_offset[1]
+        result = reader.output[0]
     if integers and (factors <= 0).any():  # scales are positive, so the weights take the signs
         weights = (weights.T * np.sign(factors).astype(np.int64)).T
         factors = np.abs(np.where(factors == 0, unfolded, factors))
@@ -275,9 +277,9 @@ def conv(values: Values, node: Node, *, dynamic: bool = False) -> None:
     order = channels_last(len(shape))
     image = (shape[0], *windows.size, shape[1])
     if values.constant_value(kernel) is not None:
-        found = _fold_weights(values, node, *_weights(values, kernel, order), 1)
-        found = replace(found, weights=found.weights.reshape(image), dynamic=dynamic)
-        add_conv(values, name, windows, found, "" if kernel in values.weights else kernel)
+        layer = _fold_weights(values, node, *_weights(values, kernel, order), 1)
+        layer = replace(layer, weights=layer.weights.reshape(image), dynamic=dynamic)
+        add_conv(values, name, windows, layer, "" if kernel in values.weights else kernel)
         return
     x = values.graph.reshape(values.get_operand(name, order, None), windows.source)
     weights = values.graph.reshape(values.get_operand(kernel, order, None), image)
@@ -343,25 +345,25 @@ def conv_transpose(values: Values, node: Node) -> None:
     for group in range(groups):
         kernel[group, :, ::rows, ::columns, group] = grouped[:, :, :, group]
     whole = kernel.reshape(-1, *spans, shape[0])
-    found = _fold_weights(values, node, whole, np.tile(factors, groups), 1).fit_to_int8(
+    layer = _fold_weights(values, node, whole, np.tile(factors, groups), 1).fit_to_int8(
         values, name
     )
-    target = found.int8_output_affine(values, name)
+    target = layer.int8_output_affine(values, name)
     order = channels_last(len(shape))
     x = values.graph.reshape(values.get_operand(name, order, target), windows.target)
-    filters, bias = found.weight_and_bias_tensors(values, x)
+    filters, bias = layer.weight_and_bias_tensors(values, x)
     inputs = (indices(windows.source), filters, x, bias)
     options = windows.options()
     made = values.add("TRANSPOSE_CONV", *inputs, shape=windows.source, affine=target, **options)
-    values.put(found.result, made, order)
+    values.put(layer.result, made, order)
 
 
 def gemm(values: Values, node: Node) -> None:
     """Read Gemm with constant weights."""
     given = attributes(node)
     weights = _weights(values, node.input[1], (0, 1) if given.get("transB") else (1, 0))
-    found = _fold_weights(values, node, *weights, 1)
-    _add_dense(values, node.input[0], (1, 0) if given.get("transA") else (0, 1), found, (0, 1))
+    layer = _fold_weights(values, node, *weights, 1)
+    _add_dense(values, node.input[0], (1, 0) if given.get("transA") else (0, 1), layer, (0, 1))
 
 
 def dense(values: Values, node: Node, side: int, *, dynamic: bool = False) -> None:
@@ -370,8 +372,8 @@ def dense(values: Values, node: Node, side: int, *, dynamic: bool = False) -> No
     axis = len(values.shape(name)) - 2 + side
     weights = _weights(values, node.input[side], (1, 0) if side else (0, 1))
     order = move_axis_last(values.axis_order(name), axis)
-    found = replace(_fold_weights(values, node, *weights, axis), dynamic=dynamic)
-    _add_dense(values, name, order, found, order)
+    layer = replace(_fold_weights(values, node, *weights, axis), dynamic=dynamic)
+    _add_dense(values, name, order, layer, order)
 
 
 def _add_dense(values: Values, name: str, order: Shape, found: Weights, after: Shape) -> None:
@@ -402,26 +404,30 @@ def _batch_norm_scale_offset(values: Values, node: Node) -> tuple[Array, Array] 
 def batch_normalization(values: Values, node: Node) -> None:
     """Read a BatchNormalization that could not be folded into a preceding layer's weights."""
     name = node.input[0]
-    line = _batch_norm_scale_offset(values, node)
-    if line is None:
+    scale_offset = _batch_norm_scale_offset(values, node)
+    if scale_offset is None:
         raise Refusal("its statistics must be constant")
-    taps = np.where(line[0] < 0, -127, 127)  # the largest, for the finest steps of the bias
-    found = Weights(taps.reshape(-1, 1, 1, 1), line[0] / taps, line[1], node.output[0])
+    taps = np.where(scale_offset[0] < 0, -127, 127)  # the largest, for the finest steps of the bias
+    layer = Weights(
+        taps.reshape(-1, 1, 1, 1), scale_offset[0] / taps, scale_offset[1], node.output[0]
+    )
     if values.updatable and (source := values.affine(name)):
         # Training may switch a channel off. Its tap is then smaller, so that its bias still fits.
-        least = np.maximum(np.abs(line[1]) / float(source.scale) / MAX_BIAS, _MIN_FACTOR)
-        factors = np.maximum(found.factors, least)
-        taps = np.rint(line[0] / factors).astype(np.int64)
-        found = replace(found, weights=taps.reshape(-1, 1, 1, 1), factors=factors)
-    found = found.fit_to_int8(values, name)
-    if found.int8_output_affine(values, name):  # a depthwise filter of one tap
+        min_factors = np.maximum(
+            np.abs(scale_offset[1]) / float(source.scale) / MAX_BIAS, _MIN_FACTOR
+        )
+        factors = np.maximum(layer.factors, min_factors)
+        taps = np.rint(scale_offset[0] / factors).astype(np.int64)
+        layer = replace(layer, weights=taps.reshape(-1, 1, 1, 1), factors=factors)
+    layer = layer.fit_to_int8(values, name)
+    if layer.int8_output_affine(values, name):  # a depthwise filter of one tap
         batch, channels, *sizes = values.shape(name)
         image = (batch, 1, prod(sizes), channels)
-        add_conv(values, name, Windows(image, image, (1, 1)), found)
+        add_conv(values, name, Windows(image, image, (1, 1)), layer)
         return
     order = values.axis_order(name)
     x = values.get_operand(name, order, None)
-    for operator, data in zip(("MUL", "ADD"), line, strict=True):
+    for operator, data in zip(("MUL", "ADD"), scale_offset, strict=True):
         each = constant(data.reshape([-1 if axis == 1 else 1 for axis in order]), FLOAT)
         x = values.graph.add(operator, x, each)
     values.put(node.output[0], x, order)

@@ -33,11 +33,11 @@ def loop(node: Node, rewriter: Rewriter) -> None:
     """Unroll a Loop whose trip count and condition are constants."""
     body = attributes(node)["body"]
     count = rewriter.constant(node.input[0]) if node.input[0] else None
-    going = input_at(node, 1)
+    initial_condition = input_at(node, 1)
     if node.input[0] and count is None:
         raise UnsupportedModel("Loop: its trip count depends on input values")
     states = list(node.input[2:])
-    condition = going or rewriter.const(np.array(True))
+    condition = initial_condition or rewriter.const(np.array(True))
     rows: list[list[str]] = []  # the scan outputs of each step
     while (count is None or len(rows) < count.item()) and _constant_condition(rewriter, condition):
         if len(rows) == MAX_LOOP_STEPS:

@@ -33,14 +33,16 @@ def roll_loop(node: Node, rewriter: Rewriter, rewrites: Mapping[str, Rewrite]) -
     from onnx import helper, numpy_helper
 
     body = attributes(node)["body"]
+    # A body's inputs are the iteration number, the condition and the carried values. Its outputs
+    # are the condition, the next carried values and the rows of the scan outputs.
     carried = [each.name for each in body.input[2:]]
     results = [each.name for each in body.output[1:]]
     copies = {each.output[0]: each.input[0] for each in body.node if each.op_type == "Identity"}
-    following = dict(zip(carried, results, strict=False))
+    next_value_names = dict(zip(carried, results, strict=False))
     initial = dict(zip(carried, node.input[2:], strict=True))
     # The loop-invariant values: maps each name inside the body to its name outside.
     fixed = {name: name for name in sorted(names_read_by(node)) if name in rewriter.types}
-    fixed |= {x: initial[x] for x, y in following.items() if x in (y, copies.get(y))}
+    fixed |= {x: initial[x] for x, y in next_value_names.items() if x in (y, copies.get(y))}
     constants = {x: data for x, y in fixed.items() if (data := rewriter.constant(y)) is not None}
     constants |= {each.name: numpy_helper.to_array(each) for each in body.initializer}
     changing = [x for x in carried if x not in fixed]
@@ -56,7 +58,8 @@ def roll_loop(node: Node, rewriter: Rewriter, rewrites: Mapping[str, Rewrite]) -
         and each.input[0] in fixed
         and rewriter.shape(fixed[each.input[0]])[0] == len(turns)
     }
-    wanted = [*(following[x] for x in states), *results[len(carried) :]]
+    # Build the new body, without the counters and the Gathers of rows.
+    wanted = [*(next_value_names[x] for x in states), *results[len(carried) :]]
     graph = helper.make_graph(
         [each for each in body.node if each.output[0] not in rows],
         "body",
@@ -76,22 +79,27 @@ def roll_loop(node: Node, rewriter: Rewriter, rewrites: Mapping[str, Rewrite]) -
         if inner in rows:
             shape = (*turns[0][rows[inner].input[1]].shape, *shape[1:])
         graph.input.append(helper.make_value_info(inner, _type_like(rewriter, outer, shape)))
-    inside = Rewriter(serialise_body(graph, rewriter), rewrites)
-    if any(inside.shape(x) != inside.shape(following[x]) for x in states):
+    body_rewriter = Rewriter(serialise_body(graph, rewriter), rewrites)
+    if any(body_rewriter.shape(x) != body_rewriter.shape(next_value_names[x]) for x in states):
         return
     names = [name or rewriter.fresh_name() for name in node.output]
     finals = dict(zip(carried, names, strict=False))
     outputs = [*(finals[x] for x in states), *names[len(carried) :]]
     for at, (inner, outer) in enumerate(zip(wanted, outputs, strict=True)):
-        shape = inside.shape(inner) if at < len(states) else (len(turns), *inside.shape(inner))
-        rewriter.types[outer] = _type_like(inside, inner, shape)
+        shape = (
+            body_rewriter.shape(inner)
+            if at < len(states)
+            else (len(turns), *body_rewriter.shape(inner))
+        )
+        rewriter.types[outer] = _type_like(body_rewriter, inner, shape)
     options = {ROLLED_BODY: graph, "turns": len(turns), "states": len(states), "rows": len(rows)}
     rewriter.nodes.append(
         rewriter.make_node("Loop", *operands.values(), outputs=outputs, **options)
     )
+    # The rolled loop outputs only states and sequences, so supply its other outputs here.
     for x in carried:
         if x in counters:
-            rewriter.const(turns[-1][following[x]], finals[x])
+            rewriter.const(turns[-1][next_value_names[x]], finals[x])
         elif x in fixed:
             rewriter.add_op("Identity", initial[x], outputs=[finals[x]])
 
@@ -117,20 +125,21 @@ def _evaluate_counters(
     The list is empty if the counters depend on the data, or if there are too many iterations.
     """
     body = attributes(node)["body"]
-    number, going = (each.name for each in body.input[:2])
+    number, condition = (each.name for each in body.input[:2])
     limit = rewriter.constant(node.input[0]) if node.input[0] else np.array(MAX_LOOP_STEPS + 1)
     first = (input_at(node, 1) or rewriter.const(np.array(True)), *node.input[2:])
     ends = zip(body.input[1:], first, body.output, strict=False)
-    links = [(x.name, start, y.name) for x, start, y in ends if x.name in (going, *counters)]
-    present = {x: data for x, start, _ in links if (data := rewriter.constant(start)) is not None}
+    # Each link is the name of a body input, of its initial value, and of its next value.
+    links = [(x.name, start, y.name) for x, start, y in ends if x.name in (condition, *counters)]
+    current = {x: data for x, start, _ in links if (data := rewriter.constant(start)) is not None}
     unchanging = _fold_known_nodes(body, dict(constants), rewriter)
     turns: list[_Known] = []
-    while limit is not None and len(present) == len(links) and len(turns) <= MAX_LOOP_STEPS:
-        if len(turns) >= limit.item() or not present[going].item():
+    while limit is not None and len(current) == len(links) and len(turns) <= MAX_LOOP_STEPS:
+        if len(turns) >= limit.item() or not current[condition].item():
             return turns
-        known = unchanging | present | {number: np.array(len(turns), np.int64)}
+        known = unchanging | current | {number: np.array(len(turns), np.int64)}
         turns.append(_fold_known_nodes(body, known, rewriter))
-        present = {x: turns[-1][y] for x, _, y in links if y in turns[-1]}
+        current = {x: turns[-1][y] for x, _, y in links if y in turns[-1]}
     return []
 
 

@@ -83,9 +83,8 @@ def group_normalization(node: Node, rewriter: Rewriter) -> None:
     (batch, channels, *rest) = shape
     groups = attributes(node).get("num_groups", shape[1])
     affine = list(zip(("Mul", "Add"), node.input[1:], strict=True))
-    if (
-        rewriter.for_tflite
-    ):  # accelerators take means over one axis, and one factor for each channel
+    if rewriter.for_tflite:
+        # Accelerators take means over one axis, and one factor for each channel.
         rows = reshape(rewriter, x, [batch, groups, prod(shape[1:]) // groups])
         result = reshape(rewriter, _standardise(node, rewriter, rows, [2])[0], shape)
         for operation, name in affine:

@@ -139,6 +139,8 @@ def _scatter(rewriter: Rewriter, x: str, at: str, updates: str, axis: int) -> st
     shape = rewriter.shape(x)
     at = op("Unsqueeze", _wrap_indices(rewriter, at, shape[axis]), add_ints(rewriter, axis))
     ones = [1] * (len(shape) - axis - 1)
+    # Number the old elements and then the updates. Each position takes the highest number that is
+    # written to it, which is its index in `x` joined with `updates`.
     old = rewriter.const(np.arange(shape[axis]).reshape(-1, 1, *ones))
     new = rewriter.const(np.arange(rewriter.shape(updates)[axis]).reshape(-1, *ones) + shape[axis])
     last = reduce(rewriter, "ReduceMax", op("Where", op("Equal", at, old), new, old), [axis + 1])

@@ -59,53 +59,76 @@ def einsum(node: Node, rewriter: Rewriter) -> None:
 
     Raises UnsupportedModel if an operand repeats an index, as in ``ii->i``.
     """
-    given, arrow, wanted = attributes(node)["equation"].replace(" ", "").partition("->")
+    inputs_text, arrow, output_indices = (
+        attributes(node)["equation"].replace(" ", "").partition("->")
+    )
     ranks = [len(rewriter.shape(name)) for name in node.input]
-    dots = [rank - len(term) + 3 for term, rank in zip(given.split(","), ranks, strict=True)]
-    digits = "0123456789"[: max(dots)] if "..." in given else ""
-    terms = [t.replace("...", digits[len(digits) - n :]) for t, n in zip(given.split(","), dots)]  # noqa: B905
+    # Each axis that "..." stands for gets a digit as its index. The 3 is the length of "...".
+    ellipsis_ranks = [
+        rank - len(term) + 3 for term, rank in zip(inputs_text.split(","), ranks, strict=True)
+    ]
+    digits = "0123456789"[: max(ellipsis_ranks)] if "..." in inputs_text else ""
+    terms = [
+        t.replace("...", digits[len(digits) - n :])
+        for t, n in zip(inputs_text.split(","), ellipsis_ranks)  # noqa: B905
+    ]
     if not arrow:
-        wanted = "..." + "".join(sorted(c for c in given if c.isalpha() and given.count(c) == 1))
-    wanted = wanted.replace("...", digits)
+        output_indices = "..." + "".join(
+            sorted(c for c in inputs_text if c.isalpha() and inputs_text.count(c) == 1)
+        )
+    output_indices = output_indices.replace("...", digits)
     if any(len(set(term)) < len(term) for term in terms):
         why = "cannot be quantised" if rewriter.for_tflite else "are not supported"
         raise UnsupportedModel(f"Einsum: diagonals {why}")
-    x, has = _sum_out_indices(rewriter, node.input[0], terms[0], "".join(terms[1:]) + wanted)
+    x, x_indices = _sum_out_indices(
+        rewriter, node.input[0], terms[0], "".join(terms[1:]) + output_indices
+    )
     for number in range(1, len(terms)):
-        later = "".join(terms[number + 1 :]) + wanted
-        y, other = _sum_out_indices(rewriter, node.input[number], terms[number], has + later)
-        sizes = dict(zip(has + other, rewriter.shape(x) + rewriter.shape(y), strict=True))
-        batch, inner = (
-            [c for c in has if c in other and (c in later) is kept] for kept in (True, False)
+        needed_later = "".join(terms[number + 1 :]) + output_indices
+        y, y_indices = _sum_out_indices(
+            rewriter, node.input[number], terms[number], x_indices + needed_later
         )
-        rows, columns = [c for c in has if c not in other], [c for c in other if c not in has]
-        left = _reshape_to_matrices(rewriter, x, has, batch, rows, inner)
-        right = _reshape_to_matrices(rewriter, y, other, batch, inner, columns)
-        has = "".join(batch + rows + columns)
+        sizes = dict(zip(x_indices + y_indices, rewriter.shape(x) + rewriter.shape(y), strict=True))
+        # An index of both operands is a batch axis if it is needed later, and else is summed out.
+        batch, inner = (
+            [c for c in x_indices if c in y_indices and (c in needed_later) is kept]
+            for kept in (True, False)
+        )
+        rows, columns = (
+            [c for c in x_indices if c not in y_indices],
+            [c for c in y_indices if c not in x_indices],
+        )
+        left = _reshape_to_matrices(rewriter, x, x_indices, batch, rows, inner)
+        right = _reshape_to_matrices(rewriter, y, y_indices, batch, inner, columns)
+        x_indices = "".join(batch + rows + columns)
         product = rewriter.add_op("MatMul", left, right)
         x = reshape(
             rewriter, product, [*rewriter.shape(product)[:-2], *(sizes[c] for c in rows + columns)]
         )
-    set_output(node, rewriter, _transpose_indices(rewriter, x, has, wanted))
+    set_output(node, rewriter, _transpose_indices(rewriter, x, x_indices, output_indices))
 
 
-def _sum_out_indices(rewriter: Rewriter, x: str, has: str, needed: str) -> tuple[str, str]:
-    if axes := [axis for axis, letter in enumerate(has) if letter not in needed]:
+def _sum_out_indices(rewriter: Rewriter, x: str, x_indices: str, needed: str) -> tuple[str, str]:
+    """Sum `x` over the indices that are not `needed`; return the result and its indices."""
+    if axes := [axis for axis, letter in enumerate(x_indices) if letter not in needed]:
         x = rewriter.add_op("ReduceSum", x, add_ints(rewriter, *axes), keepdims=0)
-    return x, "".join(letter for letter in has if letter in needed)
+    return x, "".join(letter for letter in x_indices if letter in needed)
 
 
-def _transpose_indices(rewriter: Rewriter, x: str, has: str, wanted: Sequence[str]) -> str:
+def _transpose_indices(rewriter: Rewriter, x: str, x_indices: str, wanted: Sequence[str]) -> str:
     return (
-        rewriter.add_op("Transpose", x, perm=[has.index(letter) for letter in wanted]) if has else x
+        rewriter.add_op("Transpose", x, perm=[x_indices.index(letter) for letter in wanted])
+        if x_indices
+        else x
     )
 
 
 def _reshape_to_matrices(
-    rewriter: Rewriter, x: str, has: str, batch: list[str], *sides: list[str]
+    rewriter: Rewriter, x: str, x_indices: str, batch: list[str], *sides: list[str]
 ) -> str:
-    sizes = dict(zip(has, rewriter.shape(x), strict=True))
+    """Arrange `x` as a batch of matrices. `sides` are the indices of the rows and columns."""
+    sizes = dict(zip(x_indices, rewriter.shape(x), strict=True))
     shape = [*(sizes[c] for c in batch), *(prod(sizes[c] for c in side) for side in sides)]
     return reshape(
-        rewriter, _transpose_indices(rewriter, x, has, batch + sides[0] + sides[1]), shape
+        rewriter, _transpose_indices(rewriter, x, x_indices, batch + sides[0] + sides[1]), shape
     )

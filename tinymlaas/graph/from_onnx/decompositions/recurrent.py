@@ -25,7 +25,11 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
-_USUAL = {"RNN": ["Tanh"], "GRU": ["Sigmoid", "Tanh"], "LSTM": ["Sigmoid", "Tanh", "Tanh"]}
+_DEFAULT_ACTIVATIONS = {
+    "RNN": ["Tanh"],
+    "GRU": ["Sigmoid", "Tanh"],
+    "LSTM": ["Sigmoid", "Tanh", "Tanh"],
+}
 # The activations, with the parameters that each takes.
 _PARAMETERS = {
     **dict.fromkeys(("Tanh", "Sigmoid", "Relu", "Softsign", "Softplus"), ()),
@@ -49,15 +53,16 @@ def unroll(node: Node, rewriter: Rewriter) -> None:
     )
     if lengths is None:
         raise UnsupportedModel(f"{node.op_type}: sequence_lens must be a constant")
-    ways = range(rewriter.shape(node.input[1])[0])
-    rows, *lasts = zip(
-        *(_Direction(node, rewriter, way).run(x, lengths) for way in ways), strict=True
+    directions = range(rewriter.shape(node.input[1])[0])
+    rows, *final_states = zip(
+        *(_Direction(node, rewriter, direction).run(x, lengths) for direction in directions),
+        strict=True,
     )
     if node.output[0]:
         y = stack(rewriter, [stack(rewriter, step, 0) for step in zip(*rows, strict=True)], 0)
         order = [2, 0, 1, 3] if batch_first else [0, 1, 2, 3]
         rewriter.add_op("Transpose", y, outputs=node.output[:1], perm=order)
-    for name, states in zip(node.output[1:], lasts, strict=False):
+    for name, states in zip(node.output[1:], final_states, strict=False):
         if name:
             order = [1, 0, 2] if batch_first else [0, 1, 2]
             rewriter.add_op("Transpose", stack(rewriter, states, 0), outputs=[name], perm=order)
@@ -69,20 +74,22 @@ class _Direction:
     def __init__(self, node: Node, rewriter: Rewriter, way: int) -> None:
         self.node = node
         self.rewriter = rewriter
+        # `way` is the index of the direction: 1 for the backward half of a bidirectional layer.
         self.way = way
         self.attrs = attributes(node)
         _, width, self.hidden = rewriter.shape(node.input[2])
+        # ONNX's inputs are X, W, R, B, sequence_lens, initial_h, initial_c and P (the peepholes).
         self.weights = rewriter.add_op("Transpose", self.input(1), perm=[1, 0])
         self.recurrent = rewriter.add_op("Transpose", self.input(2), perm=[1, 0])
         self.bias, self.recurrent_bias = self.split_last_axis(self.input(3), [width] * 2)
         self.peepholes = self.split_last_axis(self.input(7), [self.hidden] * 3)
-        usual = _USUAL[node.op_type]
+        defaults = _DEFAULT_ACTIVATIONS[node.op_type]
         # The lists hold values only for functions that take them.
-        left = {key: list(self.attrs.get(f"activation_{key}", ())) for key in ("alpha", "beta")}
+        unused = {key: list(self.attrs.get(f"activation_{key}", ())) for key in ("alpha", "beta")}
         self.activations = [
-            (name, {key: left[key].pop(0) for key in _PARAMETERS.get(name, ()) if left[key]})
-            for name in self.attrs.get("activations") or usual * 2
-        ][way * len(usual) :]
+            (name, {key: unused[key].pop(0) for key in _PARAMETERS.get(name, ()) if unused[key]})
+            for name in self.attrs.get("activations") or defaults * 2
+        ][way * len(defaults) :]
 
     def input(self, index: int, axis: int = 0) -> str:
         """Return the RNN input `index` for this direction (forward or reverse); "" if omitted."""
@@ -137,15 +144,17 @@ class _Direction:
         op = self.rewriter.add_op
         width = self.hidden
         xz, xr, xh = self.split_last_axis(x, [width] * 3)
-        both, last = self.split_last_axis(self.recurrent, [2 * width, width])
-        bias, last_bias = self.split_last_axis(self.recurrent_bias, [2 * width, width])
-        hz, hr = self.split_last_axis(self.add(op("MatMul", h, both), bias), [width, width])
+        gate_weights, candidate_weights = self.split_last_axis(self.recurrent, [2 * width, width])
+        gate_bias, candidate_bias = self.split_last_axis(self.recurrent_bias, [2 * width, width])
+        hz, hr = self.split_last_axis(
+            self.add(op("MatMul", h, gate_weights), gate_bias), [width, width]
+        )
         z = self.gate(0, xz, hz)
         r = self.gate(0, xr, hr)
         if self.attrs.get("linear_before_reset", 0):
-            inner = op("Mul", r, self.add(op("MatMul", h, last), last_bias))
+            inner = op("Mul", r, self.add(op("MatMul", h, candidate_weights), candidate_bias))
         else:
-            inner = self.add(op("MatMul", op("Mul", r, h), last), last_bias)
+            inner = self.add(op("MatMul", op("Mul", r, h), candidate_weights), candidate_bias)
         candidate = self.gate(1, xh, inner)
         rest = op("Sub", add_float(self.rewriter, 1.0), z)
         return [self.add(op("Mul", rest, candidate), op("Mul", z, h))]
@@ -157,8 +166,9 @@ class _Direction:
         sums = self.split_last_axis(total, [self.hidden] * 4)
 
         def peeping(gate: int, state: str) -> str:
-            hole = self.peepholes[gate]
-            return self.gate(0, sums[gate], hole and op("Mul", hole, state))
+            """Compute a gate, which also reads the cell `state` if the layer has peepholes."""
+            peephole = self.peepholes[gate]
+            return self.gate(0, sums[gate], peephole and op("Mul", peephole, state))
 
         i = peeping(0, c)
         coupled = self.attrs.get("input_forget", 0)

@@ -67,7 +67,7 @@ def changed_axes(node: Node, rewriter: Rewriter) -> dict[int, resampling.ResizeA
             common = scales.min() if policy == "not_larger" else scales.max()
             scales = np.full(len(numbers), common)
     crops = attrs.get("coordinate_transformation_mode") == "tf_crop_and_resize"
-    found = {}
+    changed = {}
     for i, n in enumerate(numbers):
         region = (0.0, 1.0)
         if crops and roi is not None:
@@ -81,8 +81,8 @@ def changed_axes(node: Node, rewriter: Rewriter) -> dict[int, resampling.ResizeA
             )
         axis = resampling.ResizeAxis(before[n], after[n], float(scales[i]), region)
         if axis != resampling.ResizeAxis(before[n], before[n], 1.0):
-            found[n] = axis
-    return found
+            changed[n] = axis
+    return changed
 
 
 def _optional_constant(rewriter: Rewriter, name: str) -> Array | None:

@@ -90,15 +90,15 @@ def _computed_taps(node: Node, rewriter: Rewriter, size: int, along: str) -> tup
     `along` names the grid coordinates on an axis of length `size`. Both results have the shape
     [point, 1, neighbour].
     """
-    given = attributes(node)
+    attrs = attributes(node)
 
     def op(name: str, *operands: str | float) -> str:
         return rewriter.add_op(
             name, *(x if isinstance(x, str) else add_float(rewriter, x) for x in operands)
         )
 
-    aligned = given.get("align_corners", 0)
-    mode = given.get("mode", "linear")
+    aligned = attrs.get("align_corners", 0)
+    mode = attrs.get("mode", "linear")
     if aligned:
         x = op("Mul", op("Add", along, 1), (size - 1) / 2)
     else:
@@ -118,11 +118,12 @@ def _computed_taps(node: Node, rewriter: Rewriter, size: int, along: str) -> tup
         weights, *others = (rewriter.const(np.ascontiguousarray(row)) for row in rows)
         for coefficients in others:
             weights = op("Add", op("Mul", distance, weights), coefficients)
-    padding = given.get("padding_mode", "zeros")
+    padding = attrs.get("padding_mode", "zeros")
     if padding == "reflection" and size > 1:
         period = 2 * (size - aligned)
-        turned = op("Sub", taps, op("Mul", op("Floor", op("Div", taps, period)), period))
-        taps = op("Min", turned, op("Sub", period - 1 + aligned, turned))
+        # Take the index modulo the period, and mirror the second half of the period.
+        wrapped = op("Sub", taps, op("Mul", op("Floor", op("Div", taps, period)), period))
+        taps = op("Min", wrapped, op("Sub", period - 1 + aligned, wrapped))
     inside = op("Clip", taps, 0, size - 1)
     if padding == "zeros":
         weights = op("Where", op("Equal", inside, taps), weights, 0)

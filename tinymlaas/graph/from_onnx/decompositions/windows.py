@@ -214,7 +214,7 @@ def _window_taps(node: Node, rewriter: Rewriter, kernel: Sequence[int]) -> list[
     transposed = node.op_type == "ConvTranspose"
     sizes = rewriter.shape(node.input[0])[2:]
     counts = rewriter.infer_shape(node)[2:]
-    found = []
+    taps_by_axis = []
     for axis, (size, count, length) in enumerate(zip(sizes, counts, kernel, strict=True)):
         stride, dilation = (given.get(key, [1] * rank)[axis] for key in ("strides", "dilations"))
         offsets = np.arange(length)[:, None] * dilation
@@ -226,10 +226,10 @@ def _window_taps(node: Node, rewriter: Rewriter, kernel: Sequence[int]) -> list[
             before = (needed + (scheme == "SAME_LOWER")) // 2
         if transposed:
             places, between = np.divmod(np.arange(count) + before - offsets, stride)
-            found.append(np.where(between, -1, places))
+            taps_by_axis.append(np.where(between, -1, places))
         else:
-            found.append(np.arange(count) * stride + offsets - before)
-    return found
+            taps_by_axis.append(np.arange(count) * stride + offsets - before)
+    return taps_by_axis
 
 
 def _gather_or_zero(rewriter: Rewriter, x: str, axis: int, places: Array) -> str:
