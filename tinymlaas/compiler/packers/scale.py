@@ -37,6 +37,7 @@ def scale_numbers(folded: FoldedLayer, bits: int, *, signed: bool) -> Int64 | No
     monotonic = np.abs(bias) + spread << (-folded.right.astype(np.int64)).clip(0) < 1 << 30
     if not np.all(fits | ((least == most) & monotonic)):
         return None
+    # The multiplier, offset and shift with which a channel always gives `least`.
     constant = np.broadcast_arrays(0, 2 * least + 1 << bits, bits + 1)
     return np.where(fits[:, None], numbers, np.stack(constant, axis=1))
 
@@ -68,6 +69,7 @@ def _derive_numbers(
     reach = np.abs(folded.bias.astype(np.int64)) + folded.spread
     right = folded.right.astype("i8")
     shift = right + bits - 1
+    # The two addends of the formula in the module's docstring.
     offset = (right > 0) * (1 << bits - 2) + ((2 * folded.output_zero + 1) << shift.clip(1) - 1)
     fits = (reach < 1 << 31 - bits) & (shift > 0) & (shift < 32) & ((right > 0) | (not signed))
     fits &= (reach + 1 << bits - 1) + np.abs(offset) < 1 << 31
@@ -101,6 +103,8 @@ def _search_numbers(
     def high(products: Int64) -> Int64:
         return (products + biases << bits) * multiplier >> 32
 
+    # For each bias, the smallest offset with which each sum in `first` reaches its level.
+    # It is exact if no sum in `below` does so, both extremes agree, and nothing overflows.
     offsets = ((levels << shift) - high(first)).max(axis=1, keepdims=True)
     totals = high(extremes) + offsets
     is_exact = (high(below) + offsets >> shift < levels).all(axis=1)

@@ -52,6 +52,8 @@ class _Stage:
 def fuse_into_row_chains(program: Program, pairs: Pairs, *, far: bool) -> Pairs:
     """Fuse consecutive steps into row-by-row chains, chosen to minimise the peak RAM."""
     stages = [_make_chain_stage(program, step) for step, _ in pairs]
+    # Dynamic programming: for each `end`, `needs` maps the start of a possible last chain
+    # to the bytes of RAM that this chain takes. A single step counts as a chain here.
     private = program.read_once()
     # For the first n steps: the bytes of the largest, and the chains or steps as (start, end).
     best: list[tuple[int, list[tuple[int, int]]]] = [(0, [])]
@@ -69,6 +71,7 @@ def fuse_into_row_chains(program: Program, pairs: Pairs, *, far: bool) -> Pairs:
                 continue  # a state that is updated in place must be read whole before it is written
             scratch = _scratch_offsets([*filter(None, stages[start:end])])[-1]
             needs[start] = program.values[step.inputs[0]].nbytes + scratch + sizes[-1]
+        # Of chains that give the same peak, the shortest wins.
         peak, length = min((max(best[at][0], need), end - at) for at, need in needs.items())
         best.append((peak, [*best[end - length][1], (end - length, end)]))
     return [
