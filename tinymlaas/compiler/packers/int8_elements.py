@@ -22,6 +22,7 @@ PRODUCT = (
     *("multiplier0", "shift0", "unit0", "multiplier1", "shift1", "unit1"),
 )
 """The numbers of `pack_product`. The last six scale the inputs of a squared difference."""
+# What the search adds to each rounded factor, in the order in which it tries them.
 _NEAR = (0, -1, 1, -2, 2)
 _INT8 = np.arange(-128, 128, dtype=np.int64)
 _INT32 = 1 << 31
@@ -33,6 +34,7 @@ def pack_weighted_sum(layer: AddLayer | ElementwiseLayer) -> dict[str, Array]:
 
     If no such sum is exact and fits 32 bits, a flag selects the general kernel.
     """
+    # Without exact factors, placeholders that are too large select the general kernel.
     found = weighted_sum_factors(layer) or dict.fromkeys(WEIGHTED_SUM[3:], _INT32)
     reach = 128 * (abs(found["first"]) + abs(found["second"])) + abs(found["offset"])
     general = found["shift"] > 30 or reach + (1 << found["shift"] - 1) >= _INT32
@@ -107,6 +109,8 @@ def _search_exact_factors(layer: ElementwiseLayer) -> dict[str, int] | None:
         return None
     for steps in product(_NEAR, repeat=2):
         first, second = (round(a * 2**shift) + b for a, b in zip(slopes, steps, strict=True))
+        # For each pair of inputs, the smallest offset that gives the wanted output. An output that
+        # is clamped to the minimum sets no lower bound, and one at the maximum no upper bound.
         least = (wanted << shift) - (first * _INT8[:, None] + second * _INT8)
         offset = int(least[above].max())
         fits = 128 * (abs(first) + abs(second)) + abs(offset) < _INT32

@@ -191,6 +191,7 @@ def _list_tests(tree: Tree, ensemble: Ensemble) -> list[_Test]:
     root = convert(tree)
     if isinstance(root, Leaf):
         return [_Test(0, 0, usual, root, root)]
+    # The dict serves as a set that keeps its order.
     found = dict[_Test, None]()
     pending = list[_Test | Leaf]([root])
     while pending:
@@ -206,12 +207,14 @@ def _convert_branch(branch: Branch, left: _Test | Leaf, right: _Test | Leaf) -> 
         return _Test(branch.feature, key, branch.missing_left, left, right, branch.size)
     # The edges divide the keys into ranges that are alternately inside and outside the set.
     keys = order_keys(sorted(member + 0.0 for member in branch.members))
+    # A member 0 also covers -0, whose key is -1.
     edges = [edge for key in keys for edge in (key - 1 - (key == 0), key)]
     if not edges or edges[0] < _LEAST_KEY:
         edges = edges[1:] or [_LEAST_KEY - 1]
         sides = (left, right)
     else:
         sides = right, left
+    # The index of the range that NaN is sent to.
     of_nan = sides.index(left) if branch.missing_left else len(edges)
 
     def search(low: int, high: int) -> _Test | Leaf:
@@ -276,6 +279,7 @@ class _TreeWriter:
             votes = np.array(entries[::-1], self.coding.dtype).view(np.uint32).ravel().tolist()
             words += [0] * ((len(words) + len(votes)) % 2) + votes  # branches lie at even words
             origins.append(len(words))
+            # The tree's origin. Its first word, the distance to the next tree, is set below.
             words += [0, column, *[0] * self.wide]
             for test in tree:
                 words += self._write_branch(test, places[test.left], places[test.right])
