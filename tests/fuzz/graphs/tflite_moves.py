@@ -142,6 +142,7 @@ def transposed_and_back(n: G, x: str) -> str:
             lambda y=y: n(n.pick("RELU", "TANH"), y),
             lambda y=y: n("MUL", y, n.weights(*(n.pick(1, side) for side in shape)), table="Mul"),
             lambda y=y: n("ADD", n("TRANSPOSE", n.twin(x), order), y, table="Add", **fused(n)),
+            lambda y=y: n("ADD", y, n.weights(*shape), table="Add"),
             lambda y=y, axes=axes: n(
                 "SUB", y, n("MEAN", y, axes, table="Reducer", keepDims=True), table="Sub"
             ),

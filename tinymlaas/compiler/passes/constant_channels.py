@@ -83,7 +83,9 @@ def can_trace_channels(program: Program, step: Step) -> bool:
             return layer.kept[-1:] == ((target.depth, 1),) and source.depth == target.depth
         case ReshapeLayer():  # its last dimension repeats the input's channels
             return target.depth % source.depth == 0
-    return isinstance(layer, DepthwiseLayer | AddLayer | PoolLayer | LutLayer)
+        case AddLayer() | LutLayer():  # operands that were transposed may have other shapes
+            return all(program.values[number].depth == target.depth for number in step.inputs)
+    return isinstance(layer, DepthwiseLayer | PoolLayer)
 
 
 def _propagate(layer: Layer, depth: int, source: Channels, *others: Channels) -> Channels:

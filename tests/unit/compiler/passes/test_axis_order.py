@@ -43,6 +43,15 @@ def test_a_block_of_bc_resnet_needs_no_transposition(quantised: bool) -> None:
     assert verdict(Case(n.graph)).kind == RIGHT
 
 
+def test_the_other_operand_of_a_sum_is_transposed_instead() -> None:
+    n = _start()
+    first = n("TRANSPOSE", n.input([1, 4, 6, 8]), [0, 2, 3, 1])
+    total = n("ADD", first, n.input([1, 6, 8, 4]), table="Add")
+    n.graph.outputs = [n("TRANSPOSE", total, [0, 3, 1, 2])]
+    assert _count_moved(n.graph.file(), Switches()) == 192
+    assert verdict(Case(n.graph)).kind == RIGHT
+
+
 def test_a_transposition_is_not_moved_behind_two_readers() -> None:
     n = _start()
     y = n("TRANSPOSE", n.input([1, 9, 10]), [0, 2, 1])
