@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tinymlaas.compiler.kernels.common.any_weights import finish, store
-from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
+from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet, body_of
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
@@ -115,6 +115,7 @@ def kernel(layer: DepthwiseLayer, function: str, context: KernelContext) -> Kern
     assert isinstance(folded, FoldedLayer)  # noqa: S101 - for the type checker
     name = f"tk_three_taps_{sweep.name}"
     walks = _plan_walks(sweep.g, early=not helium)
+    snippets: tuple[Snippet, ...]
     if helium:
         constants = store(function, pack_depthwise_vectors, folded, places=[0, 1, 2], turned=0)
         operands = [f"(const int32_t *){function}_weights"]
