@@ -24,6 +24,7 @@ def pack_conversion(layer: FrontEndLayer, *, units: Sequence[float]) -> dict[str
     end = layer.front_end
     count = len(units)
     each = for_frames(end.features.definition, tuple(units), end.feeds)
+    # `types` has the dtypes of the factors, the addends and the limits.
     if each.shift is None:
         each = replace(each, shift=0)
         types = ("float32", "float32", "float32")

@@ -45,6 +45,10 @@ def _vector_params(scaling: ScalingS16) -> Array:
 
 
 def _lay_out_gemm(layer: ConvolutionS16) -> Arrays:
+    """Lay out a convolution for ``nn_gemm_s16``, in blocks of two channels.
+
+    A last channel without a partner has every four taps in the order 0, 2, 1, 3.
+    """
     padded = pad_taps(rows_of(layer), 4).copy()
     if len(padded) % 2:
         padded[-1] = padded[-1].reshape(-1, 4)[:, [0, 2, 1, 3]].reshape(-1)
@@ -52,10 +56,15 @@ def _lay_out_gemm(layer: ConvolutionS16) -> Arrays:
 
 
 def _lay_out_taps(layer: ConvolutionS16) -> Arrays:
+    """Lay out a depthwise layer for ``nn_taps_s16``, in blocks of two channels."""
     return {"w": pack_blocks(rows_of(layer), 2), "p": _narrow_params(layer.scaling)}
 
 
 def _lay_out_vectors(layer: ConvolutionS16, *, wide: bool) -> Arrays:
+    """Lay out a convolution for Helium: blocks of four channels, eight weights at a time.
+
+    Each block begins with its biases and scales. If `wide`, a bias takes two words.
+    """
     s = layer.scaling
     rows = rows_of(layer)
     long = np.column_stack((s.bias, s.bias >> 32, s.multipliers, s.shifts))
@@ -70,10 +79,12 @@ def _depthwise_rows(layer: ConvolutionS16, turned: bool) -> Int8:
 
 
 def _lay_out_tiles(layer: ConvolutionS16, *, turned: bool) -> Arrays:
+    """Lay out a depthwise layer for `depthwise.tiles`; if `turned`, column by column."""
     return {"weights": _depthwise_rows(layer, turned), "params": _narrow_params(layer.scaling)}
 
 
 def _lay_out_runs(layer: ConvolutionS16, *, turned: bool, places: Sequence[int]) -> Arrays:
+    """Lay out a depthwise layer for `depthwise.helium`; `places` has each weight's offset."""
     rows = _depthwise_rows(layer, turned)
     return {"weights": lay_out_depthwise_vectors(rows, _vector_params(layer.scaling), places)}
 

@@ -69,6 +69,7 @@ def blank_layer(channels: int, taps: int) -> FoldedLayer:
     """Return a dummy int8 layer that every fast kernel accepts: zero weights and typical scales."""
     weights = np.zeros((channels, taps), np.int8)
     ones = np.ones(channels, np.int32)
+    # Biases of 0, multipliers of one half, right shifts of 8, zero points of 0, and no activation.
     return FoldedLayer(weights, 0 * ones, ones << 30, 8 * ones, True, 0, 0, -128, 127)
 
 

@@ -17,7 +17,10 @@ from tinymlaas.compiler.packers.scale import fit_scale
 from tinymlaas.models.arrays import Array
 
 DENSE_BLOCK = 8
+# Twice the matrix G of Winograd's F(2×2, 3×3), so that all its elements are integers.
 _TWICE_G = np.array([[2, 0, 0], [1, 1, 1], [1, -1, 1], [0, 0, 2]])
+# The order of a 3×3 filter's taps, two to a register: the first two of each row, and then the last
+# column. The last tap is repeated to fill its register.
 _IN_REGISTERS = [0, 1, 3, 4, 6, 7, 2, 5, 8, 8]
 
 
@@ -95,8 +98,10 @@ def pack_conv_in_parts(folded: FoldedLayer, *, run: int, corrections: int) -> Ar
 
 
 def _with_corrections(words: Words, numbers: Array, weights: Int8, room: int) -> Arrays | None:
+    """Lay out a convolution with space for `room` corrections; None if it needs more."""
     bare = lay_out_conv(words, numbers, None)
     stream = lay_out_conv(words, numbers, pairs.find_wrapped_weights(weights))
+    # Each block has one more word, which counts its corrections.
     filled = fill_up(stream, bare.size + len(bare) + room)
     return None if filled is None else {"weights": filled}
 

@@ -31,7 +31,11 @@ NUMBERS = (
     ),
     *("output_multiplier", "output_right", "output_offset"),
 )
-"""The first of the ``numbers``. Three for each gate's factor follow, for both sides."""
+"""The names of the first elements of the array ``numbers``.
+
+Three numbers for each gate's rescaling follow: first for the input, then for the hidden state.
+These two are the LSTM's "sides".
+"""
 GENERAL_FORM = tuple(
     f"gates.{gate}.{name}"
     for names in (("bias", "recurrent_bias"), ("input_weights", "recurrent_weights"))
@@ -118,6 +122,7 @@ def _lay_out_pairs(side: GateWeights, corrected: bool) -> Array:
 
 
 def _by_lanes(array: Array) -> Array:
+    """Reorder [unit, gate, tap] into a row [gate, unit, tap] for each block of four units."""
     whole = np.pad(array, ((0, -len(array) % LANES), (0, 0), (0, 0)))
     lanes = whole.reshape(-1, LANES, *array.shape[1:]).swapaxes(1, 2)
     return lanes.reshape(len(lanes), -1)
@@ -153,14 +158,15 @@ def _list_numbers(layer: LstmLayer, sides: list[GateWeights], form: Form) -> lis
     """
     excess = 12 + layer.cell_power
     bounds = (-layer.clip, layer.clip) if layer.clip > 0 else (-32768, 32767)
+    # The numbers ``tanh_factor``, ``tanh_half`` and ``tanh_shift``. Below, ~shift is −shift − 1.
     tanh = (3 << excess, 0, 0) if excess >= 0 else (3, 1 << -excess - 1, -excess)
     numbers = [0, 30 + layer.cell_power, 1 + (1 << 29 + layer.cell_power), *bounds, *tanh]
     numbers += layer.output_factor[0], ~layer.output_factor[1], 2 * layer.output_zero_point + 1
     for multiplier, shift in (factor for side in sides for factor in side.factors):
         left, right = max(shift, 0), max(-shift, 0)
-        if (
-            form == "pairs"
-        ):  # as `packers.scale` explains; the second byte is taken off negative sums
+        if form == "pairs":
+            # `packers.scale` explains these numbers. `away` is taken off negative sums, so that
+            # halves round away from zero. It is stored in the second byte of the shift.
             offset = (1 << 6 - shift) + 64 * (shift < 0)
             away = 128 * (shift < 0)
             numbers += multiplier, offset, away << 8 | 7 - shift

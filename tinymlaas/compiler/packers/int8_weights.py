@@ -78,6 +78,10 @@ def is_rounded(layer: RecurrentF32Layer, matrix: str) -> bool:
 
 
 def _pack_matrix(rows: Array, tile: Tile) -> tuple[Array, Array]:
+    """Return the int8 weights of `rows`, tile by tile, and each row's scale.
+
+    The scales make up for the bits that the kernel drops from long sums.
+    """
     if (found := split_rounded_rows(rows)) is None:
         raise DoesNotFit("its weights are not multiples of a scale, as the module's int8 are")
     steps, scales = found
@@ -85,6 +89,7 @@ def _pack_matrix(rows: Array, tile: Tile) -> tuple[Array, Array]:
     tiles = steps.reshape(len(steps) // tile.rows, tile.rows, -1, tile.taps)
     stream = tiles.swapaxes(1, 2).flatten()
     if tile.paired:
+        # In the int16 256 a + b, a negative low byte b borrows 1 from the high byte.
         stream[1::2] -= stream[::2] < 0
         stream = np.pad(stream, (0, tile.rows * tile.taps))  # that kernel loads one tile ahead
     stream = np.pad(stream, (0, tile.spare_bytes))

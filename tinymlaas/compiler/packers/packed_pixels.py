@@ -56,6 +56,8 @@ def pack_weights(folded: FoldedLayer, *, corrections: int | None) -> Arrays | No
         first = min(4 * number, len(weights) - 4)  # the last block overlaps the one before
         own = (channel >= first) & (channel < first + 4)
         back = tap[own] - weights.shape[1]
+        # A correction holds, from the top: the tap, counted back from the row's end (13 bits); the
+        # channel in the block (2 bits); and the weight's sign.
         own_list = back << 3 | (channel[own] - first) << 1 | negative[own]
         head[2] |= len(own_list) << 16
         parts += head, row, as_words(np.pad(own_list, (0, len(own_list) % 2)), "<u2")

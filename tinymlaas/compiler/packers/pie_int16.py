@@ -16,6 +16,8 @@ from tinymlaas.compiler.packers.pie import HALF_DIGIT, LANES, MAX_SUM, interleav
 from tinymlaas.compiler.packers.registry import packer
 from tinymlaas.models.arrays import Array
 
+# The range of right shifts that the vector unit applies. It shifts all lanes by `_WHOLE_SHIFT`, and
+# each multiplier is shifted left to make up the difference.
 _MIN_SHIFT = 16
 _WHOLE_SHIFT = 48
 

@@ -11,7 +11,7 @@ from tinymlaas.compiler.packers.registry import packer
 from tinymlaas.models.arrays import Array
 
 QUAD_BLOCK = 16  # channels
-_MAX_ACCUMULATOR_BITS = 29  # of a sum, which x86 scales as four times itself
+_MAX_ACCUMULATOR_BITS = 29  # x86 multiplies a sum by four before it rescales it
 
 
 @packer("conv-simd-f32/1")

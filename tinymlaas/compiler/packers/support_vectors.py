@@ -42,6 +42,7 @@ def pack_fixed_point(layer: DistanceLayer | SvmLayer) -> dict[str, Array]:
     )
     if not isfinite(gamma):
         raise DoesNotFit("its gamma is not finite")
+    # The largest exponent field, which is bits 23 to 30 of a float32.
     top = (points.view(np.uint32) >> 23 & 255).max(initial=_MIN_FIELD)
     fraction, exponent = frexp(np.float32(gamma))
     return {"fixed": np.array([top, int(fraction * 2**31), exponent], np.int32)}

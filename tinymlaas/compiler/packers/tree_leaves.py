@@ -22,10 +22,12 @@ from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.trees import Ensemble, Leaf
 
-MAX_ROW = 16  # scores whose sums are variables of the C
+MAX_ROW = 16  # the most scores in a row, since the C keeps each sum in a variable
 _VOTE_COST = 4  # adding a vote of a list takes as long as adding this many weights of a row
-_MAX_ERROR = 2.5e-5  # of a score; for thousands of trees no exact enough `Rounding` exists
-_MIN_SPREAD = 0.15  # of the probabilities in a typical leaf
+# The most that rounding may move a score. Forests of thousands of trees exceed it, and stay exact.
+_MAX_ERROR = 2.5e-5
+# Votes are rounded only if the median leaf's largest and smallest probability differ by this much.
+_MIN_SPREAD = 0.15
 _SAME_TOTAL = 1e-6  # float32 rounding makes the probabilities of leaves add up to within this
 # What a leaf's integer votes may add up to. Halves, thirds, quarters and sixths stay exact.
 _TOTALS = np.arange(65_532, 49_152, -12)
@@ -116,6 +118,7 @@ def _round_votes(
 ) -> LeafCoding:
     """Round the votes so that those of each leaf have the same sum, of at most 16 bits."""
     trees = len(ensemble.trees)
+    # Choose the total whose integer factor brings the sum of all trees' votes closest to 2^31.
     factors = np.floor(2.0**31 / trees / _TOTALS + 0.5)
     best = np.abs(factors * _TOTALS * trees - 2.0**31).argmin()
     rounding = Rounding(int(_TOTALS[best]), int(factors[best]))

@@ -19,7 +19,9 @@ from tinymlaas.compiler.kernels.common.templates import render_shared
 from tinymlaas.compiler.layers import LutLayer
 from tinymlaas.compiler.packers.int8_elements import pack_table_by_byte
 
+# A tensor with fewer elements is left to another kernel.
 _MIN_SIZE = 256
+# The table is spread out in scratch, with a 32-bit word for each of its 256 entries.
 _SCRATCH_BYTES = 4 * 256
 # Espressif's QEMU is reported to load the word before the one that the manual names. So the kernel
 # looks up a word that holds 0, behind one that holds 4, and adds what it gets to the base.
@@ -53,6 +55,7 @@ def look_up(layer: LutLayer, function: str, context: KernelContext) -> KernelCod
 
 @cache
 def _look_up_snippet() -> Snippet:
+    """Return the C function that spreads the table into words, and then looks up the inputs."""
     # Only the low byte of a word counts, so the others may hold anything.
     spread = ["ee.vld.128.ip q0, a5, 16", "ee.vzip.8 q0, q2", "ee.vzip.16 q0, q1"]
     spread += ["ee.vzip.16 q2, q3", *(f"ee.vst.128.ip q{n}, a6, 16" for n in range(4))]

@@ -1,4 +1,4 @@
-"""Gives writers of other forms the table's signature, and joins those of several folders."""
+"""Adapts functions that write kernels to the `Writer` signature, which `table` expects."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def specialised_convolution(
 ) -> Iterator[KernelCode]:
     """Return a convolution's specialised kernels for one image, in a loop if it has a batch."""
     g = geometry_of(layer)
-    if isinstance(layer, layers.ConvLayer) and g.pointwise:  # its batch is as one tall image
+    if isinstance(layer, layers.ConvLayer) and g.pointwise:  # treat the batch as one tall image
         g = replace(g, batch=1, height=g.batch * g.height, out_height=g.batch * g.height)
     draft = KernelBuilder.from_layer(
         layer, prefix if g.batch == 1 else f"{prefix}_image", context, g

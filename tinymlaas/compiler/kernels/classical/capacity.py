@@ -12,7 +12,7 @@ from tinymlaas.compiler.packers.registry import DoesNotFit, Packer
 from tinymlaas.contract.errors import UnsupportedModel
 
 _KIB = 1024
-_MAX_CAPACITY = 16 << 20
+_MAX_CAPACITY = 16 << 20  # bytes
 
 
 class Stored(NamedTuple):

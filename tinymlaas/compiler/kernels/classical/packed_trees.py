@@ -40,6 +40,7 @@ MAX_SMALL_ARRAY = 32_767  # the largest array in bytes on a core with 16-bit poi
 _PADDING = 4  # bytes that ``nn_take`` may read beyond the last field
 # Ranges in which a leaf's number of training samples is searched for. Most leaves have few.
 _SAMPLE_COUNTS = ((1, 64), (64, 2048), (2048, 65_536))
+# Estimates of the decoder's code size: on most cores, and on those with 16-bit pointers.
 _CODE_BYTES = 550
 _SMALL_CODE_BYTES = 1500
 _DIVISION_BYTES = 600  # code size of the software float division on a core without an FPU
@@ -99,10 +100,11 @@ class WordDictionary:
 
     @staticmethod
     def from_words(words: Array) -> WordDictionary:
-        """Return the pool that minimises the size of the encoded int32 `words` and its entries."""
+        """Return the dictionary that stores the int32 `words` in the fewest bits, with entries."""
         signed = np.unique(words) if words.size else np.zeros(1, words.dtype)
         distinct = signed.view(np.uint32)
         varying = int(np.bitwise_or.reduce(distinct ^ distinct[0]))
+        # The position of the lowest bit in which any two words differ.
         shift = _index_bits(varying & -varying)
 
         def entries(low: int) -> Array:
@@ -126,7 +128,7 @@ class WordDictionary:
 def _make_encoder(
     values: Sequence[float], words: Array
 ) -> tuple[WordDictionary, Callable[[float], Bits]]:
-    """Return the pool for `words`, and a function that encodes one of the floats `values`.
+    """Return the dictionary for `words`, and a function that encodes one of the floats `values`.
 
     `words` holds the int32 form of each of `values`, in the same order.
     """
@@ -225,6 +227,7 @@ def _leaf_counts(leaf: Leaf, ensemble: Ensemble) -> list[int] | None:
             total = int(totals[0])
             for column, weight in leaf.votes:
                 counts[column] = round(weight * total * trees)
+            # A float32 holds every integer below 2^24 exactly.
             exact = total * trees < 1 << 24
             return [*counts, total - sum(counts)] if exact and sum(counts) <= total else None
     return None
@@ -251,6 +254,7 @@ def build_packed_ensemble(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
     def subtree(node: Tree) -> Bits:
         if isinstance(node, Leaf):
             return leaves.codes[node]
+        # Bit 0 says that the left child is a leaf, and bit 1 that the right one is.
         shape = isinstance(node.left, Leaf) | isinstance(node.right, Leaf) << 1
         parts = [Bits(shape, 2), Bits(node.feature, feature_width)]
         if len(sides) > 1:
@@ -266,6 +270,7 @@ def build_packed_ensemble(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
         return concat(*parts, *((right, left) if shape == 2 else (left, right)))
 
     def whole(at: int, tree: Tree) -> Bits:
+        """Encode tree number `at` with its header: its length, its column, and if it is a leaf."""
         column = Bits(own_columns[at], _index_bits(ensemble.columns)) if own_columns else Bits(0, 0)
         bits = concat(column, Bits(isinstance(tree, Leaf), 1), subtree(tree))
         return concat(exp_golomb_code(bits.length, LENGTH_ORDER), bits)

@@ -13,9 +13,11 @@ from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.compiler.packers import trees
 from tinymlaas.compiler.packers.tree_leaves import MAX_ROW
 
-_BYTES_PER_KEY = 48  # trees of so many bytes visit at most the two branches that repay a key
+# A key is a feature converted to an integer in advance, and kept in scratch. That pays only if at
+# least two branches read it, so there is room for at most one key per this many bytes of trees.
+_BYTES_PER_KEY = 48
 _TOGETHER = 32  # trees whose leaves are found before their votes are added; each takes a pointer
-# for one score, and for several
+# Estimates of the code size: for one score, and what several scores add to that.
 _CODE_BYTES = 900
 _MORE_BYTES = 900
 _ROUNDED = (

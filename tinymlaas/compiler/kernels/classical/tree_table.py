@@ -29,6 +29,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.trees import Branch, Ensemble, Leaf, Tree
 
 _LINK_BITS = (16, 32, 64)
+# Estimates of the code size: on most cores, and on those with 16-bit pointers.
 _CODE_BYTES = 450
 _SMALL_CODE_BYTES = 1300
 # Converting a feature to its key beforehand costs as much as converting it at this many branches.
@@ -57,9 +58,12 @@ def _build_table(
     numbered, votes, counts = _number_leaves(trees, coding, shared=shared)
     has_sets = any(branch.members is not None for tree in trees for branch in tree)
     feature_bits = (layer.features * len(sides) - 1 + has_sets).bit_length()
+    # A child's field must hold the index of any branch or leaf, and a sign bit.
     most = max(*map(len, trees), *(1 + max(each.values()) for each in numbered[: len(counts)]))
     child_bits = 1 + (most - 1).bit_length()
     bits = next(each for each in _LINK_BITS if feature_bits + 2 * child_bits <= each)
+    # With sets or negative thresholds, each key is moved by an offset that depends on the side to
+    # which its branch sends NaN.
     moved = has_sets or any(branch.threshold < 0 for tree in trees for branch in tree)
     keys = list[int]()
     links = list[int]()
@@ -82,12 +86,15 @@ def _build_table(
             )
             links.append((right << child_bits | left) << (bits - 2 * child_bits) | feature)
     columns = ensemble.tree_columns if coding.kind == "weight" and ensemble.columns > 1 else None
+    # For each tree: its number of branches; its number of leaf entries, unless leaves are shared;
+    # and its output column, if that is needed.
     facts = np.array([[*map(len, trees)], *([] if shared else [counts]), *filter(None, [columns])])
     arrays = _branch_arrays(keys, links, bits) | {
         "trees": facts.T.astype(np.min_scalar_type(facts.max())),
         "votes": votes,
         **({"sets": np.array(sets, np.int32)} if sets else {}),
     }
+    # An estimate of the branches that one inference visits, as if the trees were balanced.
     visits = sum(len(tree).bit_length() for tree in trees)
     key_count = layer.features * len(sides)
     key_count = 0 if traits.small or key_count * _VISITS_PER_KEY > visits else key_count

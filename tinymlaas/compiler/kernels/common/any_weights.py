@@ -106,6 +106,7 @@ def fold_layer(
     if isinstance(layer, DenseLayer):
         g = Geometry.for_dense_layer(layer.batch, rows.shape[1], len(rows))
     family = Family.PLAIN if clamps else context.isa.family
+    # The zero points are read at run time. So are the bounds, if the kernel itself clamps.
     names = NUMBERS[: 4 if family is Family.PLAIN else 2]
     fields: dict[str, Any] = vars(blank_layer(*rows.shape)) | {n: RuntimeNumber(n) for n in names}
     return StandIn(**fields, layer=layer, g=g or geometry_of(layer), family=family)  # type: ignore[arg-type]
@@ -152,6 +153,8 @@ def finish(code: KernelCode, folded: FoldedLayer) -> KernelCode:
     g = folded.g
     numbers = f"{code.function}_numbers"
     call, scratch = _call_general_routine(code, folded)
+    # The C struct has the geometry's fields without the batch. Element 4 of the numbers is the flag
+    # that selects the general routine, and elements 2 and 3 are the bounds.
     window = f"static const nn_window window = {braces(*astuple(g)[1:])};"
     code = replace(
         _return_early(declare_numbers(code, NUMBERS[:4]), f"{numbers}[4]", window, call),
@@ -266,6 +269,7 @@ def _call_general_routine(code: KernelCode, folded: StandIn) -> tuple[str, int]:
     params = f"{name}_params"
     weights = f"(const int8_t *){name}_weights"
     if all(each.name != params for each in code.constants):
+        # The parameters precede the weights: an int32 bias, multiplier and shift for each channel.
         params = f"{name}_weights"
         weights = f"{weights} + {12 * channels}"
     shared = f"&window, {name}_numbers, (const int32_t *)(const void *){params}, {weights}, in, out"

@@ -13,7 +13,7 @@ from tinymlaas.models.arrays import Array
 _INTEGERS = [f"{sign}int{bits}" for sign in ("", "u") for bits in (8, 16, 32, 64)]
 C_TYPES = {"bool": "uint8_t", "float32": "float", "float64": "double"}
 C_TYPES |= {name: f"{name}_t" for name in _INTEGERS}
-_PER_LINE = 20
+_PER_LINE = 20  # values in a line of a C array; a third as many if they have 32 bits or more
 BLOCK_PARAMETER = ", const uint8_t *restrict constants"
 
 
@@ -34,9 +34,10 @@ class Packing:
 class Constant:
     """A read-only C array: ``static const <ctype> <name>[<data.size>]``, with this `alignment`.
 
-    A `far` one stays in an AVR's flash, and is read through pointers to ``NN_FLASH``. A `lined`
-    one begins at a cache line where the kernel's header asks for that with ``NN_LINED``. A `paired`
-    one is read two words at a time, which then never lie in two lines of the flash.
+    - A `far` array stays in an AVR's flash, and is read through pointers to ``NN_FLASH``.
+    - A `lined` array begins at a cache line, where the kernel's header asks for it (``NN_LINED``).
+    - A `paired` array is read two words at a time. It is aligned to 8 bytes, so that no pair
+      straddles two lines of the flash.
 
     In an updatable module it either has a `packing` and lies in the block of constants, or is
     `fixed`: the architecture alone decides it, and it is a part of the code.
@@ -103,7 +104,8 @@ class KernelCode:
     alignment: int = 4
     in_place: bool = False
     preserved: tuple[int, ...] = ()
-    fetched: tuple[int, ...] = ()  # constant inputs that it has itself, and is given as null
+    # The positions of constant inputs that the kernel holds itself. It is passed null for them.
+    fetched: tuple[int, ...] = ()
     library: tuple[str, ...] = ()
     external: tuple[str, ...] = ()  # functions that it calls in other files
     ticks: int = 0
@@ -157,6 +159,7 @@ def _literals(data: Array) -> list[str]:
     if data.itemsize < 4:
         return list(map(str, (data.view("u1") if data.dtype == bool else data).tolist()))
     kind = str(data.dtype).upper()
+    # C has no literal for a signed type's minimum, so that is written as a macro.
     least = -(1 << 8 * data.itemsize - 1)
     form = "{}" if data.itemsize == 4 else f"{kind}_C({{}})"
     return [f"{kind}_MIN" if value == least else form.format(value) for value in data.tolist()]

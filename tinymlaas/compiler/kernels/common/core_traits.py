@@ -22,7 +22,7 @@ class CoreTraits:
     vfp: bool  # has Arm's FPU, which loads many registers at once
     dsp: bool  # has Arm's DSP extension
     tiled: bool  # loops may be tiled and unrolled, which takes flash
-    flash: str  # what qualifies a pointer to weights
+    flash: str  # the C qualifier of a pointer to weights: "NN_FLASH " on AVR, otherwise empty
     helium: bool = False  # vectors of floats
     scalar_arm: bool = False  # a Cortex-M with an FPU but without Helium float vectors
     dual_issue: bool = False
@@ -33,7 +33,7 @@ class CoreTraits:
     memory: Sequence[MemoryRegion] = ()
     rounds_votes: bool = False  # a forest's probabilities may be added as integers
     for_speed: bool = False  # a kernel may take more flash and stack to save time
-    integer_helium: bool = False
+    integer_helium: bool = False  # has Helium, with or without vectors of floats
     xtensa_fpu: bool = False  # set only if this machine can verify its assembly
     hosted: bool = False
     pie: bool = False  # may use the ESP32-S3's vector unit

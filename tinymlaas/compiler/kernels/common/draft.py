@@ -38,7 +38,7 @@ class KernelBuilder:
         context: KernelContext,
         g: Geometry | None = None,
     ) -> KernelBuilder:
-        """Start the kernel of `layer`, or of its image `g`, with a row of weights a channel."""
+        """Return a builder for `layer`. `g` is the geometry to compute, if not the layer's own."""
         return KernelBuilder(function, context.isa, fold_layer(layer, context, g))
 
     @property

@@ -37,7 +37,9 @@ from tinymlaas.compiler.packers import int16 as packers
 from tinymlaas.compiler.strides import Shape
 
 INT16_IN_AND_OUT = "(const int16_t *)in, (int16_t *)out"
-_MAX_NARROW_TAPS = 1024  # the sizes of trained weights average less than 64
+# In an updatable module. So many int16 inputs sum to less than 2^31 if the weights' magnitudes
+# average less than 64, as trained ones do.
+_MAX_NARROW_TAPS = 1024
 
 
 def is_narrow(layer: ConvolutionS16, context: KernelContext) -> bool:
@@ -51,7 +53,8 @@ def is_narrow(layer: ConvolutionS16, context: KernelContext) -> bool:
 def usual_scaling(layer: ConvolutionS16, context: KernelContext) -> ScalingS16:
     """Return a layer's scaling with the bounds that its kernel has as constants.
 
-    Calibration makes a ReLU6 end with int16 itself, and a ReLU begins at 0 for any scale.
+    An updatable module's kernel assumes the usual bounds. The upper one is 32767, since calibration
+    maps the top of a ReLU6 to that. The lower one is 0 after a ReLU, and otherwise -32768.
     """
     scaling = unmasked(layer).scaling
     if not context.updatable:
@@ -74,7 +77,11 @@ def store_s16(
 
 
 def finish_s16(code: KernelCode, layer: ConvolutionS16, context: KernelContext) -> KernelCode:
-    """Return a kernel that reads `store_s16`; if updatable, with the wide one beside it."""
+    """Complete a kernel whose constants come from `store_s16`.
+
+    In an updatable module, this adds a fallback to the kernel with 64-bit accumulators. It runs if
+    the packer has set the flag ``general``. Other kernels are returned unchanged.
+    """
     if not context.updatable:
         return code
     masked, numbers = mask_fields(layer, code.function, context)
@@ -100,7 +107,11 @@ def acc32_call(
     context: KernelContext,
     more: str = "",
 ) -> KernelCode:
-    """Return the call of ``nn_<layout>_s16``, which has 32-bit accumulators."""
+    """Return the call of ``nn_<layout>_s16``, which has 32-bit accumulators.
+
+    `shape` has the first fields of its shape struct. `more` is C text with further arguments, each
+    followed by a comma, which are passed after that struct.
+    """
     scaling = usual_scaling(layer, context)
     call = f"nn_{layout}_s16"
     numbers = braces(*shape, scaling.activation_min, scaling.activation_max)

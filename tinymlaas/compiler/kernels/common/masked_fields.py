@@ -176,6 +176,11 @@ def mask_fields(
     scalars: dict[str, list[str]] = {dtype: [] for dtype in _SUFFIXES}
 
     def mask(value: Any, path: str) -> Any:
+        """Return a copy of `value`, the part of the layer at `path`, with placeholders in it.
+
+        The path of each trained scalar is appended to `scalars`, where its position is its index in
+        the C array.
+        """
         parts = {
             name: mask(part, f"{path}.{name}".lstrip(".")) for name, part, _ in parts_of(value)
         }

@@ -13,9 +13,15 @@ from tinymlaas.targets.cores import record_of
 class Tier:
     """One level of SIMD support within an architecture, such as AVX2 or AVX-512 VNNI.
 
-    Its C operations `name`_… multiply, and `base`_… do all the rest. `sums` accumulators of `lanes`
-    fit the registers beside `weights` vectors, which take `load` instructions each. The inputs are
-    int16, unless `bytes` is set. If `unrolled`, whole tiles are requantised without a loop.
+    Attributes:
+        name: The prefix of the C operations that multiply.
+        base: The prefix of all other C operations.
+        lanes: The 32-bit lanes of a vector.
+        sums: How many vectors of accumulators fit the registers beside the weights.
+        weights: How many vectors of weights are in registers at a time.
+        load: The instructions that it takes to load a vector of weights.
+        bytes: Whether the inputs stay bytes. Otherwise they are widened to int16.
+        unrolled: Whether whole tiles are requantised without a loop.
     """
 
     name: str
@@ -81,6 +87,8 @@ class SimdSet:
         def cost(tile: tuple[int, int]) -> float:
             rows = tile[0]
             vectors = tile[1] / self.lanes
+            # Each division rounds up by negation, and the two minus signs cancel. So this is the
+            # number of tiles, times a tile's multiplications and loads.
             return -pixels // rows * (-channels // tile[1]) * (rows * vectors + rows + vectors)
 
         return min(self.tiles, key=cost)

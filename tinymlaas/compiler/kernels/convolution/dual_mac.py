@@ -30,7 +30,8 @@ from tinymlaas.compiler.packers.int8_dual_mac import (
 Product = tuple[tuple[Constant, ...], tuple[Snippet, ...], tuple[str, ...]]
 """A product's constants, its C function after those that it calls, and its further arguments."""
 
-_MAX_NEAR_CHANNELS = 1023  # an instruction's offset reaches four pixels
+# With more channels, an instruction's offset does not reach the results of all four pixels.
+_MAX_NEAR_CHANNELS = 1023
 _MAX_CHANNELS = 0xFFFF  # one instruction loads their number
 
 
@@ -69,6 +70,7 @@ def write_product(
 def _write_for_any_weights(
     folded: FoldedLayer, run: int, isa: Isa, function: str, brief: bool
 ) -> Product:
+    """Return the product for an updatable module, whose form depends only on the layer's sizes."""
     (channels, taps) = folded.weights.shape
     room = pairs.room_for_corrections(folded.weights)
     if channels <= _MAX_CHANNELS and taps <= pairs.MAX_WHOLE_TAPS:
@@ -83,6 +85,11 @@ def _write_for_any_weights(
 def _write_in_assembly(
     folded: FoldedLayer, scale: Scale | None, isa: Isa, *, corrected: bool, brief: bool
 ) -> tuple[Snippet, ...]:
+    """Return the product that sums and rescales in assembly, after the snippets that it needs.
+
+    Without a `scale`, the bias is added after the sums. With `corrected`, the code corrects the
+    weights of −128 that wrap when they are packed in pairs.
+    """
     channels = len(folded.weights)
     groups = round_up(folded.weights.shape[1], 4) // 4
     kind = scale.name if scale else f"_late_bias{name_outputs(folded)}"
@@ -90,6 +97,7 @@ def _write_in_assembly(
     # too. Dual-issue cores have larger caches.
     brief &= not isa.dual_issue
     plain = scale and folded.saturates and not scale.signed
+    # The largest unroll factor, in groups of four taps. Longer rescaling code leaves less room.
     most = 4 if brief else (8 if plain else 6) - (corrected and not isa.dual_issue)
     kind += "_brief" * brief + "_corrected" * corrected
     code = render_shared(
@@ -108,6 +116,7 @@ def _write_in_assembly(
 
 
 def _write_in_parts(folded: FoldedLayer, parts: pairs.Parts, isa: Isa) -> tuple[Snippet, ...]:
+    """Return the product that sums each of the `parts` of a row in assembly, and rescales in C."""
     channels = len(folded.weights)
     taps = round_up(folded.weights.shape[1], 4)
     sums = render_shared(

@@ -18,7 +18,7 @@ from tinymlaas.contract.module.stand_in import ESP_NN_MACRO
 
 _ALIGNMENT = 16  # of the S3's vector loads
 _MAX_DIMENSION = 0xFFFF  # esp-nn keeps sizes in 16 bits
-# beyond these it works row by row
+# If its padded or widened copy of the data would be larger than this, esp-nn works row by row.
 _MAX_PADDED_BYTES = 40 << 10
 _MAX_WIDENED_BYTES = 48 << 10
 

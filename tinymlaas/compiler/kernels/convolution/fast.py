@@ -36,15 +36,20 @@ _PRODUCT_TEMPLATES = {
     "4x4": "convolution/fast_product_4x4_s8.c.j2",
     "vectors": "convolution/fast_product_vectors_s8.c.j2",
 }
-_MAX_QUADS = 8
-# In a long tile: with so many, reading serial flash takes about a tenth of the products' time.
+_MAX_QUADS = 8  # in an ordinary tile, which is the pixels that are computed at a time
+# The most quads in a long tile (see `ScratchBudget.long_tiles`), for each layout of the columns.
+# With so many, reading serial flash takes about a tenth of the products' time.
 _MAX_LONG_QUADS = {"halves": 8, "bytes": 12, "packed": 16, "pairs": 20, "vectors": 64}
-_WORTH_RAM = 1856  # bytes of columns; longer rows of weights outgrow a small cache anyway
-_WORTH_RAM_IF_CACHED = 320
-_BRIEF = 4096  # weights
+# The bytes of columns for which this kernel may enlarge the arena. Rows of weights that would need
+# more outgrow a small cache anyway.
+_WORTH_RAM = 1856
+_WORTH_RAM_IF_CACHED = 320  # the same, if all weights stay in the flash's cache
+_BRIEF = 4096  # a layer with fewer weights may get a product with a shorter loop
+# A last, partial quad writes its results to spare scratch. With more output channels than this,
+# `_overlaps_last_quad` tries to save that scratch.
 _MAX_SPARE_CHANNELS = 512
 _MAX_TAPS = 1 << 16
-_MANY_REGISTERS = 24
+_MANY_REGISTERS = 24  # what the product of four channels by four pixels needs
 # Cycles on RV32 for one MAC in each layout, and for fetching one weight from serial flash. Each
 # tile fetches the weights again, unless they fit a cache of 16 KiB like that of the ESP32-C3.
 _RV32_PRODUCT = {"packed": 2.2, "bytes": 2.7}
@@ -92,6 +97,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     folded = fold_layer(layer, context)
     # With few weights and at most two quads in a tile, the calling loop runs often. So it should
     # share the instruction cache with a shorter product.
+    # A quad takes 8 bytes for each tap, so the second test is that three quads do not fit.
     brief = rows.size < _BRIEF and context.budget.bytes_to_use(_WORTH_RAM) < 3 * 8 * rows.shape[1]
     if context.isa.family is Family.MVE and not folded.narrow:
         return context.decline(EXTREME_SCALE)
@@ -153,6 +159,7 @@ def conv_s16(layer: ConvS16Layer, function: str, context: KernelContext) -> Kern
     constants = store_s16(function, layer, "vectors", context, wide=not narrow)
     matmul = _Matmul("vectors", 2 * vectors[0].size, constants[:1], (types_snippet(), code))
     matmul = _lengthen_tiles(matmul) if context.budget.long_tiles else matmul
+    # The code that copies windows counts bytes, so each int16 channel counts as two.
     as_bytes = replace(g, channels=2 * g.channels, out_channels=2 * g.out_channels)
     kernel = _quad_kernel(matmul, as_bytes, 0, function, context)
     library = () if narrow else ("nn_scaling_s16.h",)
@@ -198,7 +205,11 @@ def _overlaps_last_quad(g: Geometry) -> bool:
 def _packed_tile(
     matmul: _Matmul, g: Geometry, room: int, free: int, window: int
 ) -> tuple[int, int]:
-    """Return the pixels in a tile and the bytes of scratch for the ``packed`` layout."""
+    """Return the pixels in a tile and the bytes of scratch for the ``packed`` layout.
+
+    `room` is the scratch that the kernel may use, and `free` the scratch that does not enlarge the
+    arena. `window` is the bytes that it needs besides the columns.
+    """
     pair = 4 * matmul.quad_words
     beyond = window
     most_pairs = 2 * matmul.max_quads
@@ -228,6 +239,10 @@ def _estimate_rv32_cycles(matmul: _Matmul, g: Geometry, context: KernelContext) 
 def _quad_kernel(
     matmul: _Matmul, g: Geometry, zero: int, function: str, context: KernelContext
 ) -> KernelCode | None:
+    """Return the kernel that copies windows into columns and calls `matmul`; None if over budget.
+
+    `zero` is the input's zero point, which fills the padding.
+    """
     tile, scratch = _choose_tile(matmul, g, context)
     if scratch > context.budget.max_bytes:
         return None
@@ -306,6 +321,7 @@ def _conv_1d_kernel(
 def _choose_matmul(
     folded: FoldedLayer, g: Geometry, function: str, context: KernelContext, *, brief: bool
 ) -> _Matmul | None:
+    """Return the matrix product for the core's instructions, or None if there is none."""
     if context.isa.family is Family.DSP:
         return _dsp_matmul_2x4(folded, g, function, context, brief=brief)
     if context.isa.family is Family.MVE:
@@ -364,6 +380,7 @@ def _matmul_1x4(folded: FoldedLayer, function: str, quads: int, context: KernelC
         "convolution/fast_sums_1x4_s8.c.j2", f"tk_sums_1x4_{taps}", taps=taps, unroll=unroll
     )
     tile = "1x4" if quads == 1 else "1x4_tiles"
+    # The words of a channel: its bias, multiplier and shift, and then its weights.
     row = 3 + round_up(taps, 4) // 4
     code = _matmul_snippet(tile, folded, context, unroll=unroll, row=row, quads=quads)
     snippets = (*requant.snippets(folded.narrow, context.isa), sums, code)
@@ -385,6 +402,7 @@ def _matmul_4x4(folded: FoldedLayer, function: str, context: KernelContext) -> _
 def _packed_pixels_matmul(
     folded: FoldedLayer, function: str, context: KernelContext
 ) -> _Matmul | None:
+    """Return the RV32 product with two pixels in a word; None if the layer does not suit it."""
     channels, taps = pad_taps(folded.weights, packed_pixels.GROUP).shape
     if taps > packed_pixels.MAX_TAPS:
         return None

@@ -28,10 +28,11 @@ from tinymlaas.compiler.layers.float32 import ConvF32Layer, GroupedConvF32Layer
 from tinymlaas.compiler.packers import compact
 from tinymlaas.compiler.packers.float32 import pack_conv
 
-# Of an indirect product: shallower pixels are faster to copy, and its pointers lie on the stack.
+# An indirect product reads each pixel of a window through a pointer. Pixels with few channels are
+# faster to copy, and the number of pointers is limited because they lie on the stack.
 _MIN_DEPTH = 8
 _MAX_POINTERS = 9
-# all groups share the work of finding the pointers
+# The limits are looser for a grouped convolution, whose groups share the work of finding pointers.
 _MIN_GROUP_DEPTH = 2
 _MAX_GROUP_POINTERS = 25
 _MAX_PAIRWISE_CHANNELS = 4  # channels at a time, each with its partial sums on the stack
@@ -54,7 +55,8 @@ def _split_into_assembly_tiles(
     """
     if pixels == 1 and taps % 4 == 0 and channels % tile.channels != 1:
         return [(0, 1, replace(tile, unroll=4))]
-    fives = pixels - 4 * (-pixels % 5)  # tiles of four take the rest
+    # The pixels that go into tiles of five, chosen so that the rest is a multiple of four.
+    fives = pixels - 4 * (-pixels % 5)
     if tile.pixels != 4 or fives <= 0:
         return _split_into_tiles(tile, pixels)
     return [(0, fives, replace(tile, pixels=5)), (fives, pixels, tile)]
@@ -105,6 +107,7 @@ def conv_f32(
     groups = layer.input_shape[3] // layer.weights.shape[3]
     channels = len(layer.weights) // groups
     taps = layer.weights[0].size
+    # A layer with scales is a dynamic-range layer, which sums integers.
     integer = layer.scales is not None
     direct = groups == 1 and _has_adjacent_windows(layer)
     if direct and layer.int16_inputs:
@@ -116,6 +119,7 @@ def conv_f32(
     depth = layer.weights.shape[3]
     rows = layer.weights.reshape(-1, taps)
     pairwise = sums_pairwise(layer, context)
+    # For the objective flash, try smaller forms of the weights: int8, float16 and sparse.
     compacts = not (context.traits.tiled or integer or context.updatable)
     # Scaling the sum instead of each weight may change the last bit.
     may_scale = (compacts or layer.int8_weights) and not (pairwise or layer.in_order)

@@ -1,6 +1,6 @@
 """CONV_2D in groups as plain convolutions, which take whatever kernel is fastest on the core.
 
-Tile by tile, a group's channels are copied into a padded patch, convolved, and dealt out. The
+Tile by tile, a group's channels are copied into a padded patch, convolved, and copied out. The
 groups share one C function, which gets their constants as arguments.
 """
 
@@ -33,9 +33,10 @@ from tinymlaas.compiler.packers.int8_composed import (
 )
 
 Grouped = ConvLayer | ConvS16Layer
-_WORTH_RAM = 2048  # bytes of scratch
-_MIN_FAST_CHANNELS = 4  # of a fast kernel
-_MAX_SIDE = 32  # of a tile
+# The bytes of scratch for which this kernel may enlarge the arena.
+_WORTH_RAM = 2048
+_MIN_FAST_CHANNELS = 4  # the fewest output channels that a fast kernel takes
+_MAX_SIDE = 32  # the largest height or width of a tile, in output pixels
 
 
 @dataclass(frozen=True, eq=False)
@@ -72,19 +73,23 @@ def kernel(
     channels = g.out_channels // count_groups(layer)
 
     def sizes(tile: Pair) -> tuple[int, int]:
+        """Return the scratch bytes for a tile's input patch and for its results."""
         patch = prod(_patch_sides(g, tile)) * depth
         results = prod(tile) * channels
         return round_up(itemsize * patch, 16), round_up(itemsize * results, 16)
 
     def cost(tile: Pair) -> float:
+        """Estimate a group's work with tiles of this size: multiplications and copying."""
         count = -(-g.out_height // tile[0]) * -(-g.out_width // tile[1])
         products = (round_up(prod(tile), 4) + 1) * channels * prod(layer.weights.shape[1:])
         return float(count * (products + 2 * sizes(tile)[0]))
 
     rows, columns = (range(1, min(side, _MAX_SIDE) + 1) for side in (g.out_height, g.out_width))
     tiles = sorted((t for t in product(rows, columns) if prod(t) >= min(g.pixels, 4)), key=cost)
+    # Try the preferred amount of scratch, and then all that the budget allows. In each, try the
+    # cheapest tiles that take a half, a third and a fifth of it, and last the smallest tile.
     for room in dict.fromkeys((context.budget.bytes_to_use(_WORTH_RAM), context.budget.max_bytes)):
-        # The tile takes a half of the room or less; the rest is left to the inner kernel.
+        # What the tile does not take is left to the inner kernel.
         fitting = (next((t for t in tiles if sum(sizes(t)) <= room // n), None) for n in (2, 3, 5))
         for tile in dict.fromkeys(
             (*filter(None, fitting), min(tiles, key=lambda t: sum(sizes(t))))
@@ -135,7 +140,10 @@ def _split_into_groups(layer: Grouped, tile: Pair) -> Iterator[Grouped]:
 def _write_groups(
     parts: list[Grouped], function: str, inner: Inner, most: int
 ) -> list[GroupRun] | None:
-    """Return the kernels of the groups in runs; None if one has none in `most` bytes of scratch."""
+    """Return the groups' kernels, joining neighbours that have the same code into a `GroupRun`.
+
+    The result is None if any group has no kernel that fits `most` bytes of scratch.
+    """
     codes = list(takewhile(bool, (inner(part, function, most) for part in parts)))
     if len(codes) < len(parts):
         return None
@@ -172,6 +180,10 @@ def _join_groups(
     sizes: Pair,
     zero: object,
 ) -> KernelCode:
+    """Return the layer's kernel, which calls the kernel of each group for each tile.
+
+    `sizes` has the bytes of a tile's input patch and of its results. `zero` fills the padding.
+    """
     g = geometry_of(layer)
     codes = [run.code for run in runs]
     helium = isa.family is Family.MVE

@@ -44,6 +44,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     if isinstance(product := _product_snippet(folded, taps, context), str):
         return context.decline(product)
     # A row of weights follows the columns, and the unit reads one word beyond it.
+    # `room` is the number of pixels whose columns fit the scratch.
     room = min((context.budget.max_bytes - 4) // (2 * taps) - 1, _MAX_TILE_PIXELS)
     if room < 1:
         return None

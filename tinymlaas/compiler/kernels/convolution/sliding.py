@@ -112,8 +112,10 @@ def _cycles_per_mac(layer: ConvF32Layer, tile: Matmul) -> float:
     span = tile.pixels + tile.columns - 1
     weights = tile.columns * tile.channels
     products = weights * tile.pixels
+    # The cycles of one iteration: its MACs, its loads of weights and inputs, and the loop itself.
     turn = 2 * products + 3.5 * weights + 2 * span + 5
     pointers = (span + 6) / depth
+    # Tiles that overlap compute some results twice.
     computed = round_up(width, tile.pixels) * round_up(channels, tile.channels)
     return (turn + pointers) / products * computed / (width * channels)
 

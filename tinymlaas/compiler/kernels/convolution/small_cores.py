@@ -14,7 +14,7 @@ from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer, Lut
 from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer
 from tinymlaas.compiler.packers.small_cores import pack_filters
 
-MAX_OBJECT_BYTES = 32_767  # bytes, in 16-bit C; no AVR has more internal RAM
+MAX_OBJECT_BYTES = 32_767  # the largest array in 16-bit C; no AVR has more internal RAM
 _NUMBER_BYTES = 9  # a filter's bias, multiplier and shift
 
 
@@ -50,6 +50,7 @@ def weighted_kernel(
     if not depthwise and layer.weights.shape[-1] != g.channels:
         return None  # grouped
     direct = g.whole and not depthwise
+    # The number of filters in one C array, which must not exceed `MAX_OBJECT_BYTES`.
     each = g.out_channels if depthwise else max(1, MAX_OBJECT_BYTES // (taps + _NUMBER_BYTES))
     parts = packed_constants(prefix, pack_filters, layer, context, each=each)
     facts = {"depthwise": depthwise, "direct": direct, "counts": [len(p.data) for p in parts]}

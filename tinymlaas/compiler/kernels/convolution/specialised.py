@@ -73,6 +73,7 @@ def _helium_matmul(draft: KernelBuilder, pixels: int, step: int, to: str) -> tup
     Four pixels share each load of sixteen weights.
     """
     (channels, taps) = draft.folded.weights.shape
+    # This variant takes the number of pixels as an argument, for a tile that is not full.
     some = pixels < _LANES
     name = f"tk_mve_conv_s8{partial_vector_suffix(taps)}{'_some' if some else ''}"
     kernel = draft.kernel("convolution/mve_conv_s8.c.j2", name, taps=taps, some=some)

@@ -2,7 +2,8 @@
 
 With stride s, output row s × i + p meets only the taps p, p + s, … of the window. So the phases
 p of both axes are further channels of a convolution with a smaller window, whose outputs are then
-dealt out. Phases with one tap fewer have a convolution of their own. It all works on small tiles.
+copied to their places. Phases with one tap fewer have a convolution of their own. It all works on
+small tiles. A step is one value of i: it gives an output for each phase.
 """
 
 from __future__ import annotations
@@ -34,11 +35,14 @@ Transposed = TransposeConvLayer | TransposeConvS16Layer
 Inner = Callable[[ConvLayer | ConvS16Layer, str, int], KernelCode | None]
 """Gives the kernel of a convolution, with this name and at most so many bytes of scratch."""
 
-_WORTH_RAM = 3200  # bytes of scratch
-_WORTH_CODE = 4096  # weights; with fewer, the zeros of shorter phases take less flash than kernels
-_MIN_FAST_CHANNELS = 4  # of a fast kernel
+# The bytes of scratch for which this kernel may enlarge the arena.
+_WORTH_RAM = 3200
+# In a layer with fewer weights, padding the shorter phases with zeros takes less flash than giving
+# them a kernel of their own.
+_WORTH_CODE = 4096
+_MIN_FAST_CHANNELS = 4  # the fewest output channels that a fast kernel takes
 _MAX_STEPS_PER_PIXEL = 2.5  # without SIMD, a fast kernel multiplies this much faster
-_TILES = tuple(product(range(1, 9), range(1, 33)))
+_TILES = tuple(product(range(1, 9), range(1, 33)))  # the sizes to try: (rows, columns) of steps
 
 
 @dataclass(frozen=True)
@@ -57,7 +61,7 @@ class Phases:
 
     @property
     def of_window(self) -> tuple[int, int, int]:
-        """What says which weights these phases have."""
+        """The numbers with which `phase_weights` selects the weights of these phases."""
         return self.first, self.count, self.taps
 
 
@@ -65,7 +69,8 @@ class Phases:
 class SubConvolution:
     """One of the plain convolutions into which a transposed convolution is decomposed.
 
-    It computes `tile` steps of its phases from an input patch of `patch` bytes.
+    It computes `tile` steps of its phases from an input patch of `patch` bytes. Their outputs take
+    `results` bytes of scratch.
     """
 
     rows: Phases
@@ -128,8 +133,10 @@ def is_mostly_border(layer: Transposed) -> bool:
 
 
 def _stride_phases(layer: Transposed, axis: int, *, apart: bool) -> list[Phases]:
-    """Return a transposed convolution's stride offsets along `axis`, if `apart` split by
-    tap count.
+    """Return a transposed convolution's phases along `axis`, as one or two ranges.
+
+    If the window is no multiple of the stride, the first phases have one tap more than the others.
+    With `apart`, they form a range of their own.
     """
     window = layer.weights.shape[1 + axis]
     stride = layer.stride[axis]
@@ -178,6 +185,7 @@ def _phase_conv(
     (patch, results) = sizes(tile)
 
     def each(values: Array) -> Array:
+        """Repeat the values of the layer's channels for each phase."""
         return np.tile(np.broadcast_to(values, len(layer.weights)), rows.count * columns.count)
 
     conv: ConvLayer | ConvS16Layer

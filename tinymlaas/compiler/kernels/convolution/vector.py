@@ -27,8 +27,8 @@ from tinymlaas.compiler.packers.simd import pack_floats, pack_int8, simd_requant
 Weighted = Convolution | ConvolutionF32 | DenseLayer
 Numbers = Literal["s8", "f32", "scaled"]  # the last is dynamic range: integer sums, float results
 
-ALIGNING = 48  # bytes from scratch to a cache line, at most
-_PARAMS = {"f32": 1, "scaled": 2, "s8": 3}  # of each channel
+ALIGNING = 48  # the most bytes that are skipped to align the scratch to a cache line
+_PARAMS = {"f32": 1, "scaled": 2, "s8": 3}  # how many biases and scaling numbers a channel has
 _SHARE_MACS = 250_000  # a thread's part of a layer: several times what it costs to wake one
 
 
@@ -94,6 +94,8 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
     ] != g.channels:
         return None
     pixels, width = vectors.tile(g.pixels, g.out_channels)
+    # Whether sums and scales are small enough for `simd_requantisation`. In an updatable module the
+    # packer checks that, and otherwise selects the general routine.
     modest = folded is not None and (context.updatable or simd_requantisation(folded) is not None)
     dots = vectors.dots is not None and depthwise and modest
     wide = dots and vectors.wide and width % 16 == 0
@@ -109,6 +111,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
     ]
     depth = layer.weights.size // g.out_channels // len(offsets)
     integer = scaling.numbers != "f32"
+    # Integer weights are multiplied in pairs, so a run of odd length gets one more tap.
     odd = depth % 2 if integer and not depthwise else 0
     beyond = -g.channels % width if depthwise else odd  # read, but unused
     plane = padded_input_layout(g, beyond, copied=scaling.numbers == "s8")

@@ -29,7 +29,8 @@ from tinymlaas.compiler.layers import ConvLayer, DenseLayer
 from tinymlaas.compiler.packers.simd import QUAD_BLOCK, pack_quads
 
 _MAX_TILE_PIXELS = 8  # each takes a register for its address
-_WHOLE_TILES = 24  # pixels, in every tier
+# A thread's share is a multiple of this many pixels, which make whole tiles in every tier.
+_WHOLE_TILES = 24
 
 
 @dataclass(frozen=True)
@@ -61,6 +62,8 @@ def _choose_dot_product_tile(tier: Tier, pixels: int, channels: int) -> DotProdu
 
     def cost(tile: tuple[int, int]) -> int:
         rows, n = tile
+        # Each division rounds up by negation, and the two minus signs cancel. So this is the number
+        # of tiles, times a tile's multiplications and loads.
         return -pixels // rows * (-channels // (n * tier.lanes)) * (rows * n + rows + tier.load * n)
 
     return DotProductKernel(tier, *min(tiles, key=cost))

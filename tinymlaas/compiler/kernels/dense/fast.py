@@ -25,9 +25,8 @@ def dense(layer: DenseLayer, function: str, context: KernelContext) -> KernelCod
         return context.decline(
             f"its {taps:,} inputs are fewer than {_MIN_TAPS}, or no multiple of 4"
         )
-    if (
-        DENSE_BLOCK * (-channels % DENSE_BLOCK) > channels
-    ):  # those of the last block are computed again
+    # A short last block overlaps the one before, so some channels are computed twice.
+    if DENSE_BLOCK * (-channels % DENSE_BLOCK) > channels:
         return context.decline(f"its {channels} outputs are few, and no multiple of {DENSE_BLOCK}")
     folded = fold_layer(layer, context)
     wrapped = pairs.find_wrapped_weights(folded.weights)
@@ -43,6 +42,7 @@ def dense(layer: DenseLayer, function: str, context: KernelContext) -> KernelCod
         room = pairs.room_for_corrections(folded.weights)
         constants = store(function, pack_dense, folded, in_parts=not scale, corrections=room)
     else:
+        # If all channels share one scale, it is written into the code, and its array is left out.
         constants = _lay_out(folded, scale, parts, function)[: 1 if uniform else 2]
     unroll = next(n for n in (4, 3, 2, 1) if (parts.taps if parts else taps) // 4 % n == 0)
     name = f"tk_sums_8x1_by_{4 * unroll}"

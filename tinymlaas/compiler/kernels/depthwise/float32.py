@@ -14,7 +14,7 @@ from tinymlaas.compiler.layers.float32 import DepthwiseF32Layer
 from tinymlaas.compiler.packers.float32 import pack_depthwise
 
 _REGISTERS = 28  # for the weights, biases, inputs and sums; products and bounds take the others
-# of Helium; the sums leave half of its registers for operands
+# Helium's vectors hold four floats. Sums take four of its registers, and leave four for operands.
 _LANES = 4
 _MAX_VECTORS = 4
 _MIN_OUTPUT_PIXELS = 9  # with fewer output pixels, keeping the weights in registers does not pay

@@ -27,12 +27,13 @@ from tinymlaas.compiler.packers.fold import FoldedLayer
 from tinymlaas.compiler.packers.int8_plain import pack_depthwise_vectors
 
 _VECTOR = 16  # bytes
-_HELD = 7  # runs; the eighth register takes the inputs
+_HELD = 7  # the runs of weights that stay in registers; the eighth register takes the inputs
 _MAX_WEIGHT_VECTORS = 35
-_REACH = 127  # elements, of an instruction's offset
-_GATHERED = 1 << 13  # bytes between pixels: the offsets of eight have 16 bits
-_WORTH_RAM = 1600  # bytes of scratch
-_MAX_SUMS_PER_CHANNEL = 256  # of a channel; longer bands gain nothing
+_REACH = 127  # the largest offset in a load instruction, in elements
+_GATHERED = 1 << 13  # limits the bytes between pixels, so that eight offsets fit 16 bits
+# The bytes of scratch for which this kernel may enlarge the arena.
+_WORTH_RAM = 1600
+_MAX_SUMS_PER_CHANNEL = 256  # the output pixels of a band; larger bands gain nothing
 
 
 @dataclass(frozen=True)
@@ -97,6 +98,7 @@ class RowBand:
         runs = list[WeightVector]()
         lanes = _VECTOR // self.sweep.itemsize
         for tap in self.plane.taps:
+            # The placeholder is a whole vector away, so the first tap starts a new run.
             last = runs[-1] if runs else WeightVector(-lanes, 0, 0)
             if tap - last.offset < lanes:
                 runs[-1] = WeightVector(last.offset, tap - last.offset + 1, last.first)
@@ -166,6 +168,7 @@ def kernel(
     n = sweep.numbers
     g = sweep.g
     span = band.runs[-1].first + band.runs[-1].length
+    # Find the run that holds each tap, and from that the tap's place among the packed weights.
     starts = np.searchsorted([run.offset for run in band.runs], band.plane.taps, "right") - 1
     places = np.array([run.first - run.offset for run in band.runs])[starts] + band.plane.taps
     if isinstance(n, FoldedLayer):

@@ -28,7 +28,7 @@ from tinymlaas.compiler.kernels.depthwise.plane import PaddedChannel, shape_suff
 
 _MAX_TAPS = 25
 _LANES = 4
-_MAX_CHANNELS = 1 << 16  # channels; gathers have 16-bit offsets
+_MAX_CHANNELS = 1 << 16  # eight times the channels must be less: gathers have 16-bit offsets
 
 
 def kernels(draft: KernelBuilder, g: Geometry) -> Iterator[KernelCode]:

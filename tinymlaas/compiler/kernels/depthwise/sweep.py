@@ -19,7 +19,10 @@ from tinymlaas.compiler.packers.layouts import Int8
 
 @dataclass(frozen=True, eq=False)
 class DepthwiseView:
-    """A depthwise layer with `weights` [output channel, y, x]; `turned` swaps height and width."""
+    """A depthwise layer with `weights` [output channel, y, x]; `turned` swaps height and width.
+
+    `numbers` has the biases and scales: a `FoldedLayer` for int8, and a `ScalingS16` for int16.
+    """
 
     g: Geometry
     weights: Int8

@@ -30,11 +30,13 @@ from tinymlaas.compiler.packers.int8_plain import pack_compact
 _POINTERS = 3  # registers: inputs, weights, and the end of the loop
 _DSP_REGISTERS = 12  # that a compiler can give to inline assembly
 _MAX_UNROLLED = 140  # instructions; a tile has to stay in a cache of 1 KiB, as STM32's is
-_MAX_ROW_LENGTH = 600  # instructions
+_MAX_ROW_LENGTH = 600  # the most instructions in one iteration of a tile's loop
 _MIN_TAPS = 12  # with no more, ARMv6-M spends its time on scaling, and a tile gains nothing
-_FARTHEST = 1024  # operands: an instruction's offset has 12 bits
+_FARTHEST = 1024  # how many operands the 12-bit offset of a load can reach
 
+# An input ("x") or a weight ("w"), and its index.
 Operand = tuple[Literal["x", "w"], int]
+# The output pixel that a product is added to, and its two operands.
 Product = tuple[int, Operand, Operand]
 
 
@@ -89,8 +91,10 @@ class Tile:
         for output in range(self.outputs):
             taps = {output * g.step_x + tap * g.dilation_x: tap for tap in range(g.window_width)}
             for turn, at in enumerate(dict.fromkeys(place // parts for place in taps)):
+                # The weight position that meets each part of input operand `at`, or None.
                 met = tuple(taps.get(at * parts + part) for part in range(parts))
                 multiplications.append((turn, output, at, met))
+        # The outputs take turns: first each one's first multiplication, then each one's second.
         return [each[1:] for each in sorted(multiplications, key=lambda each: each[:2])]
 
     @cached_property
@@ -146,6 +150,8 @@ def _order_instructions(products: Sequence[Product], registers: int) -> Iterator
     held: dict[Operand, int] = {}
     for at, (output, x, w) in enumerate(products):
         if x not in held or w not in held:
+            # Look ahead for as many distinct operands as there are registers. Keep those that are
+            # loaded already, and load the others into the remaining registers.
             ahead = products[at : at + 8 * registers]
             coming = dict.fromkeys(each for product in ahead for each in product[1:])
             wanted = list(islice(coming, registers))

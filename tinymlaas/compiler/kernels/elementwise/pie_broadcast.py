@@ -11,7 +11,7 @@ from tinymlaas.compiler.packers.pie import VECTOR_BYTES
 
 MIN_RUN = 4 * VECTOR_BYTES  # up to 30 elements at the ends are computed in plain C
 _MIN_LAST_RUN = 2 * VECTOR_BYTES  # it holds a whole vector at any address
-_LONG_RUN = 256  # its call takes a twentieth of the time
+_LONG_RUN = 256  # elements; for a run this long, the call takes only a twentieth of the time
 _MAX_COPY_BYTES = 1024
 # The cycles of a call, of its ends in plain C, and of copying a byte.
 _CALL_CYCLES = 70
@@ -52,6 +52,8 @@ def find_broadcast_runs(layer: ElementwiseLayer) -> BroadcastRuns | None:
     runs = BroadcastRuns(counts[:-1], tuple(each[:-1] for each in steps), width)
     if 0 in last:
         runs = replace(runs, kind="scalar", operand=last.index(0))
+    # Short rows are joined if one operand is contiguous in the last two axes. The other must repeat
+    # a row, with the strides (0, 1), or a column, with (1, 0).
     planes = [each[-2:] for each in steps]
     if width < _LONG_RUN and (width, 1) in planes:
         operand = 1 - planes.index((width, 1))

@@ -108,7 +108,7 @@ def interleave_rows(matrix: Array) -> Array:
 
 
 def _lengthen_filters(bands: SparseFilterBank, counts: Array, bins: int) -> SparseFilterBank:
-    """Return the same filters with zeros added, so that they have `counts` of the first `bins`."""
+    """Pad each filter with zeros to its length in `counts`, so that it ends within `bins` bins."""
     starts = np.minimum(bands.starts, bins - counts)
     before = bands.starts - starts
     zeros = np.column_stack([before, counts - bands.counts - before])

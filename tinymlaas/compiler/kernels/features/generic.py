@@ -70,11 +70,13 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
     packed = list[Constant]()
 
     def stored(name: str, units: Array, column: object) -> _StoredConversion:
+        """Pack a conversion for an updatable module, and add its arrays to `packed`."""
         arrays = packed_constants(name, pack_conversion, layer, context, units=units.tolist())
         packed.extend(arrays)
         return _StoredConversion(name, end.feeds.dtype, arrays[0].data.dtype.kind == "i", column)
 
     def conversions(axis: int) -> Sequence[Conversion | _StoredConversion]:
+        """Return the conversions of an axis's first three motion features; else an empty list."""
         if not isinstance(plan, MotionPlan):
             return []
         units = plan.units.reshape(definition.axes, -1)[axis, :3]

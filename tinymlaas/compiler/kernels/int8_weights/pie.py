@@ -18,6 +18,7 @@ def write_sums(*, has_pairs: bool, has_odd_tile: bool, shift: int) -> str:
     and `has_odd_tile` a last single tile. Each sum is shifted right by `shift`.
     """
     row = []
+    # The first pass sums the inputs' high bytes into a12, and the second their low bytes into a13.
     for offset, result in ((0, "a12"), (16, "a13")):
         # A load must be two instructions ahead of its use, so two sets of registers take turns.
         row += ["mov a9, a3", f"addi a10, a2, {offset}"]

@@ -26,10 +26,10 @@ from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.compiler.packers.pie import LANES, pack_scale, requantisation_of
 
 _MAX_DEPTH = 1 << 15  # its sums fit 32 bits
-# with eight columns; fewer do not repay the calls
+# The fewest MACs that repay the calls: of one row with up to eight columns, and of all rows.
 _MIN_ROW_MACS = 16
 _MIN_BAND_MACS = 128
-_WORTH_RAM_ROWS = 16
+_WORTH_RAM_ROWS = 16  # the rows of a tile for which this kernel may enlarge the arena
 
 
 def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelCode | None:
@@ -39,6 +39,8 @@ def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelC
         return context.decline("its matrices are too small")
     if layer.depth > _MAX_DEPTH:
         return context.decline(f"a result has over {_MAX_DEPTH:,} inputs")
+    # In bytes: `line` is a row or column as int16, `band` is eight columns, and `each` is a row
+    # with its sums.
     line = pad_column(2 * layer.depth)
     band = LANES * line
     each = line + SUM_BYTES
@@ -82,6 +84,7 @@ def _dot_snippet(line: int) -> Snippet:
 
 @cache
 def _centre_snippet() -> Snippet:
+    """Return the C function that widens rows of int8 to int16, and subtracts their zero point."""
     widen = ["ee.vcmp.lt.s8 q1, q0, q2", "ee.vzip.8 q0, q1", "ee.vadds.s16 q0, q0, q3"]
     sixteen = [*load_unaligned("a2", "a8", "a9"), *widen, "ee.vadds.s16 q1, q1, q3"]
     sixteen += ["ee.vst.128.ip q0, a3, 16", "ee.vst.128.ip q1, a3, 16"]

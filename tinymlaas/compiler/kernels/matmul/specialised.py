@@ -24,7 +24,7 @@ from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.contract.tensors import DType
 
 _MAX_INNER_DIM = (1 << 30) // 255**2  # so that twice a sum fits
-_BANDS = (2048, 512)  # bytes
+_BANDS = (2048, 512)  # the bytes of scratch for a band of columns, in the two variants
 _MIN_REGISTERS = 8
 _MANY_REGISTERS = 24
 _TAPS = {Family.PLAIN: 1, Family.DSP: 2, Family.MVE: 8}  # of one instruction
@@ -36,6 +36,7 @@ def kernels(layer: MatMulLayer, function: str, context: KernelContext) -> Iterat
         return
     width = round_up(layer.depth, _TAPS[context.isa.family])
     includes = requant.HELIUM if context.isa.family is Family.MVE else ("<stdint.h>",)
+    # The int8 kernel needs a shift to the right. An updatable module checks that at run time.
     usual = context.updatable or layer.factor[1] < 0
     if layer.dtype is DType.INT8 and usual and layer.depth <= _MAX_INNER_DIM:
         yield from (replace(k, includes=includes) for k in _int8(layer, function, width, context))

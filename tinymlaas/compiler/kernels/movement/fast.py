@@ -16,7 +16,7 @@ from tinymlaas.compiler.strides import merge
 _LANES = 8
 _MIN_ROW_BYTES = 8  # gcc copies shorter ones without a call
 _MAX_SHORT_ROW = 16  # elements; up to here, a call costs more than copying them one by one
-_MAX_GATHERED_STEP = 1 << 13  # bytes: the offsets of eight have 16 bits
+_MAX_GATHERED_STEP = 1 << 13  # bytes; so that the offsets of eight lanes fit 16 bits
 
 
 def is_strided(layer: MoveLayer) -> bool:

@@ -16,9 +16,9 @@ Bytes = NDArray[np.uint8]
 Counts = NDArray[np.int64]
 
 READ_AHEAD = 3  # bytes that the reader may load beyond the last that it needs
-_MAX_RUN_PAIRS = 255  # pairs
+_MAX_RUN_PAIRS = 255  # a run is counted in pairs of bytes, and each count is one byte
 _MIN_RUN_PAIRS = 3  # coded pairs that are worth the two counts before them
-_NARROWEST = 4
+_NARROWEST = 4  # bits: the smallest limit on the length of code words that is tried
 
 
 @dataclass(frozen=True, eq=False)
@@ -54,12 +54,14 @@ class PrefixCode:
         bits = 8 * len(self.to_bytes())
         ends = np.concatenate([[0], np.cumsum(self.lengths[data])])
         for start, coded, plain in _split_into_runs(self.lengths > 0, data):
+            # Each run begins with two counts of 8 bits.
             bits += 16 + int(ends[start + coded] - ends[start]) + 8 * plain
         return -(-bits // 8)
 
     def pack(self, data: Bytes) -> Bytes:
         """Huffman-encode `data`, which must have an even number of bytes."""
-        # from the highest bit
+        # Each code word is kept in the highest bits of a byte. Its unused low bits are dropped at
+        # the end.
         values = self._sorted_symbols()
         words = np.zeros(256, np.uint8)
         spans = 256 >> self.lengths[values]

@@ -147,6 +147,8 @@ def unpack_in_slices_kernel(
     channels = output_channels_per_group(layer)
     pixels = count_output_pixels(layer)
     kinds: dict[str, UnpackingKernel] = {}  # by their C: parts seldom differ in more than constants
+    # Consecutive slices that share a kernel, each with its packed constants. A group becomes one C
+    # array, whose size is limited if it is `far`.
     groups: list[tuple[UnpackingKernel, list[Bytes]]] = []
     for first in range(0, channels, count):
         part = slice_output_channels(layer, first, count)

@@ -25,9 +25,10 @@ from tinymlaas.compiler.kernels.pooling.specialised import has_empty_windows, wi
 from tinymlaas.compiler.layers import PoolLayer, PoolS16Layer
 
 _MAX_UNROLLED_TAPS = 9
+# From this many reads of inputs on, a pool is worth the fast kernel; with Helium, from an eighth.
 _MIN_READS = 1024
 _MIN_VECTOR_CHANNELS = 4
-# n of a product in 32 bits, and of a high multiplication
+# The n of that factor: if the product must fit 32 bits, and if a high multiplication is used.
 _SHORT_BITS = 23
 _LONG_BITS = 31
 
@@ -63,6 +64,7 @@ def pool(
 
 
 def _write(given: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> KernelCode | None:
+    """Return the fast kernel with the pool's bounds as constants; None if a window is empty."""
     layer, itemsize = (given.pool, 2) if isinstance(given, PoolS16Layer) else (given, 1)
     if has_empty_windows(layer):
         return None
@@ -72,6 +74,8 @@ def _write(given: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> KernelCo
     unit, lanes = _choose_unit(layer, isa, itemsize)
     choices = (_LONG_BITS,) if unit == "vector" else (_SHORT_BITS, _LONG_BITS)
     bits = next((n for n in choices if _is_exact(taps, itemsize, n)), 0)
+    # Padding cuts windows short. These are the numbers of inputs that a window can have, indexed by
+    # its rows and columns.
     counts = np.outer(range(fewest[0], layer.window[0] + 1), range(fewest[1], layer.window[1] + 1))
     code = render_kernel(
         "pooling/fast_pool.c.j2",
@@ -124,7 +128,7 @@ def _fewest_taps(layer: PoolLayer, axis: int) -> int:
 
 
 def _with_whole_rows_joined(layer: PoolLayer) -> PoolLayer:
-    """Return a pool whose windows consist of whole rows as one along a sequence."""
+    """Reshape a pool whose windows span the image's width into a 1-D pool; leave others alone."""
     images, height, width, channels = layer.input_shape
     if layer.output_shape[2] > 1 or layer.padding[1] or layer.window[1] != width:
         return layer

@@ -28,6 +28,8 @@ MAX_XTENSA_SUMS = 8
 class Matmul:
     """The parameters of a float matrix product function in ``product_f32.c.j2``, shared by layers.
 
+    It computes a tile of `pixels` by `channels` results. `ending` is the activation, as
+    `activation_for_bounds` names it. `scaling` is set if integer sums are scaled to floats.
     `unroll` taps are one turn of its loop; `odd` taps are left after the last turn. An `indirect`
     product reads its windows where they lie, through a pointer to each of their pixels.
     For `int8`, `half` and `sparse` weights see `compact`; a sparse product has a tile of one

@@ -94,6 +94,8 @@ def lstm(layer: LstmLayer, function: str, context: KernelContext) -> KernelCode 
 
 
 def _choose_form(sides: list[GateWeights], context: KernelContext) -> Form:
+    """Return the layout of the weights that suits the core and, unless updatable, the weights."""
+
     def suits_pairs(side: GateWeights) -> bool:
         wrapped = weight_pairs.is_mostly_wrapped(int8_lstm.find_wrapped(side))
         return side.has_spare_bits(8) and not wrapped

@@ -21,10 +21,11 @@ from tinymlaas.compiler.kernels.common.templates import render_kernel, render_sh
 from tinymlaas.compiler.layers import BilinearLayer
 from tinymlaas.compiler.packers.pie import LANES, VECTOR_BYTES
 
-_WHOLE_WEIGHT = 1024
+_WHOLE_WEIGHT = 1024  # the interpolation weight that stands for 1
 _WEIGHT_BYTES = 4 * VECTOR_BYTES
 _ELEMENT_BYTES = 9  # a word in each of two lines, and a result
-# elements
+# In elements: the shortest line that suits this kernel, and the longest for which it may enlarge
+# the arena.
 _MIN_LINE = 24
 _WORTH_RAM_LINE = 128
 
@@ -81,6 +82,7 @@ def _normalise(places: NDArray[np.int16]) -> NDArray[np.int16] | None:
 
 @cache
 def _blend_snippet() -> Snippet:
+    """Return the C function that interpolates between two lines, eight elements at a time."""
     mac = "ee.vmulas.s16.qacc"
     load = "ee.vmulas.s16.qacc.ld.ip"
     eight = [

@@ -21,6 +21,7 @@ def nine_bit_weights_kernel(
 ) -> KernelCode:
     """Return the kernel for uint8 channels with 9-bit weights, computed in blocks of channels."""
     count = len(layer.channels)
+    # Blocks are as even as possible. The last is filled up by repeating the last channel.
     lanes = 1 if layer.depthwise else -(-count // -(-count // _LANES))
     blocks = np.arange(count + -count % lanes).clip(max=count - 1).reshape(-1, lanes)
     arrays = {

@@ -6,9 +6,10 @@ from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.pie.assembly import repeat, write_statement
 from tinymlaas.compiler.packers.pie import LANES, VECTOR_BYTES
 
-_MAX_UNROLLED_CHANNELS = 2  # vectors in a column, up to which eight channels need no loop
-_MAX_UNROLLED_TAPS = 32  # vectors in a column, up to which a channel fits a hardware loop
-_REGISTERS = 8
+# A column holds the inputs of one output pixel. Both limits are column lengths, in vectors.
+_MAX_UNROLLED_CHANNELS = 2  # up to this length, the code for all eight channels is unrolled
+_MAX_UNROLLED_TAPS = 32  # up to this length, one channel's unrolled code fits a hardware loop
+_REGISTERS = 8  # the vector registers q0 to q7
 # The pointer a4 is incremented first, to hide the accumulator's latency. So it starts a word early.
 _STORE_SUM = ("addi a4, a4, 4", "ee.srs.accx a10, a8, 0", "s32i a10, a4, 0")
 
@@ -56,6 +57,7 @@ def _load_first_weights(vectors: int) -> list[str]:
 
 
 def _unrolled_channels(vectors: int, mac: str) -> list[str]:
+    """Return one pixel's assembly for a short column, with all eight channels unrolled."""
     lines = _load_first_weights(vectors)
     lines += (f"ee.vld.128.ip q{2 + n}, a2, 16" for n in range(vectors))
     for channel in range(LANES):
@@ -73,6 +75,8 @@ def _unrolled_taps(vectors: int, mac: str) -> tuple[list[str], int]:
     so that every channel starts with the same one.
     """
     weights = [n % 2 for n in range(vectors - vectors % 2)] + [2] * (vectors % 2)
+    # Inputs stay in the registers from `first` on. If not all fit, the others are loaded again for
+    # each channel, through q6 and q7.
     first = max(weights) + 1
     held = vectors if first + vectors <= _REGISTERS else _REGISTERS - first - 2
     streamed = vectors - held
@@ -94,6 +98,7 @@ def _unrolled_taps(vectors: int, mac: str) -> tuple[list[str], int]:
 
 
 def _looped_taps(mac: str) -> list[str]:
+    """Return one pixel's assembly for a long column: a loop that takes two vectors at a time."""
     pair = ["ee.vld.128.ip q3, a2, 16", f"{mac} q0, a9, 16, q0, q2"]
     pair += ["ee.vld.128.ip q2, a2, 16", f"{mac} q1, a9, 16, q1, q3"]
     channel = ["ee.vld.128.ip q2, a2, 16", "ee.zero.accx", *repeat("a14", pair)]

@@ -19,8 +19,10 @@ UNSUITED_SCALE = "a channel's scale is 0.5 or more, or below 2^-23, or its bias 
 class Scale:
     """Requantisation by one multiplication and shift, for accumulators scaled by 2^`bits`.
 
-    `numbers` holds the multiplier, offset and shift of each channel. If `signed` is None, a
-    negative shift, less 256, says so at run time.
+    `numbers` holds the multiplier, offset and shift of each channel. `signed` says whether results
+    may lie below the output's zero point, so that the rounding of negative sums must be corrected.
+    If it is None, that is decided at run time: the packer marks it by subtracting 256 from the
+    shift, which makes that negative. `low` and `high` are the activation's bounds.
     """
 
     numbers: NDArray[np.int64]
@@ -38,6 +40,8 @@ class Scale:
     def int8(self, total: str, numbers: str) -> str:
         """Return the C expression that requantises the accumulator `total` to int8."""
         if self.signed is None:
+            # `numbers` ends with the shift. Its low five bits are the shift itself, and its sign
+            # bit switches the correction on.
             numbers += f" & 31, {numbers.rpartition(' ')[2]} >> 31 << {self.bits - 1}"
         else:
             numbers += f", {self.signed << self.bits - 1}"
