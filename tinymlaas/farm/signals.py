@@ -39,10 +39,13 @@ class Stop:
         # Pipes, since a handler must not take a lock that the interrupted thread may hold.
         self._first_signal = os.pipe()
         self._second_signal = os.pipe()
-        self._signals = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+        stop_signals = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+        # What is ignored, as SIGHUP under nohup, must stay so during the stop too.
+        self._signals = [
+            each for each in stop_signals if signal.getsignal(each) is not signal.SIG_IGN
+        ]
         for number in self._signals:
-            if signal.getsignal(number) is not signal.SIG_IGN:
-                signal.signal(number, self._on_signal)
+            signal.signal(number, self._on_signal)
         if hurry is not None:
             threading.Thread(target=self._await_second_signal, name="hurry", daemon=True).start()
 

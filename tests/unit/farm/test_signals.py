@@ -22,8 +22,8 @@ time.sleep(60)
 """
 
 
-def started(kind: str) -> subprocess.Popen[str]:
-    command = [sys.executable, "-c", CODE, kind]
+def started(kind: str, *launcher: str) -> subprocess.Popen[str]:
+    command = [*launcher, sys.executable, "-c", CODE, kind]
     process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     assert process.stdout is not None
     assert process.stdout.readline() == "up\n"
@@ -41,6 +41,15 @@ def test_repeated_signals_escalate_from_graceful_stop_to_kill() -> None:
         assert said(process) == "asked\n"
         process.send_signal(signal.SIGINT)
         assert said(process) == "hurried\n"
+        process.send_signal(signal.SIGTERM)
+        assert process.wait(30) == -signal.SIGTERM
+
+
+def test_hangup_stays_ignored_during_a_stop_under_nohup() -> None:
+    with started("plain", "nohup") as process:
+        process.send_signal(signal.SIGTERM)
+        assert said(process) == "asked\n"
+        process.send_signal(signal.SIGHUP)
         process.send_signal(signal.SIGTERM)
         assert process.wait(30) == -signal.SIGTERM
 
