@@ -48,9 +48,7 @@ def check_steps(program: Program) -> None:
         for number in step.outputs[skips_first_output:]:
             if number in written and number not in persistent:
                 name = tensor_label(program, number)
-                raise internal_error(
-                    f"{step.origin} overwrites the tensor {name}, which has a value already"
-                )
+                raise internal_error(f"{step.origin} overwrites {name}, which has a value already")
             written.add(number)
     for number in program.outputs:
         if number not in written:
