@@ -154,8 +154,11 @@ class Properties:
         for worker in busy:
             action = worker.building.action
             model = worker.building.work.job.task.name
-            if sum(each.building.action == action for each in busy) > 1:
-                yield f"{model} is built twice at once", _MAX_DOUBLED_SECONDS
+            # Copies that have piled up in a queue begin in turn, so each pair has its own time.
+            for other in busy:
+                if other is not worker and other.building.action == action:
+                    tasks = sorted(each.building.task_id[:4] for each in (worker, other))
+                    yield f"{model} is built twice at once, by {tasks}", _MAX_DOUBLED_SECONDS
             if not any(each.is_waiting and each.job.model == model for each in world.clients):
                 yield f"{worker.name} builds {model} for nobody", _MAX_UNWANTED_SECONDS
 
