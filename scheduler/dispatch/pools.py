@@ -17,6 +17,7 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.module.board_times import BoardOffer
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.scheduler.dispatch.lanes import Lane, moving_average
+from tinymlaas.scheduler.dispatch.messages import WAKE_ACTION
 from tinymlaas.scheduler.dispatch.pool_versions import PoolVersions
 from tinymlaas.scheduler.dispatch.sibling_builds import SiblingBuilds
 from tinymlaas.scheduler.dispatch.task_state import Action
@@ -211,7 +212,9 @@ class KnownPools:
     says so.
 
     A stored description is *unconfirmed* unless it is authentic, and a scheduler of our version has
-    heard it from a worker. Jobs wake such a pool and wait, until it is *overdue*.
+    heard it from a worker. Jobs wake such a pool and wait, until it is *overdue*. A busy worker of
+    another version may be finishing its last task before an upgrade. So what it says holds only
+    while the pool has workers.
     """
 
     def __init__(
@@ -232,6 +235,8 @@ class KnownPools:
         # The pools that are known from the store, and have sent no heartbeat yet.
         self._only_stored: set[str] = set()
         self._unconfirmed: set[str] = set()
+        # The pools whose description holds even while they sleep.
+        self._confirmed: set[str] = set()
         self._overdue: set[str] = set()
         self._woken_at: dict[str, float] = {}
         self._heard_at: dict[str, datetime | None] = {}
@@ -322,7 +327,6 @@ class KnownPools:
             service=heartbeat.service,
             description=heartbeat.description,
             signature=heartbeat.description_signature,
-            confirmed_by=self._own,
             missing_extras=heartbeat.missing_extras,
         )
         for names in (self._only_stored, self._unconfirmed, self._overdue):
@@ -333,12 +337,18 @@ class KnownPools:
         versions = self._versions[pool]
         self._heard_at[pool] = utc
         news = versions.on_heartbeat(heard, now)
+        is_busy = heartbeat.action not in (None, WAKE_ACTION)
+        may_be_draining = is_busy and heartbeat.service != self._own
+        if not may_be_draining and pool not in self._confirmed:
+            self._confirmed.add(pool)
+            news = versions.chosen
         if news is None and utc - self._stored_at[pool] >= _RENEWAL_INTERVAL:
             news = versions.chosen
         if news is None:
             return None
         self._stored_at[pool] = utc
-        return news.model_copy(update={"heard_at": utc})
+        confirmed_by = self._own if pool in self._confirmed else None
+        return news.model_copy(update={"heard_at": utc, "confirmed_by": confirmed_by})
 
     def last_heard_at(self, pool: str) -> datetime | None:
         """Return when a worker last described `pool`. Earlier releases did not store that."""
@@ -348,6 +358,10 @@ class KnownPools:
         """Plan for the version that was stored, whichever worker was the last to go."""
         if (versions := self._versions.get(pool)) is not None and versions.chosen is not None:
             self._use(versions.chosen)
+            if pool not in self._confirmed and pool not in self._unconfirmed:
+                self._only_stored.add(pool)
+                self._unconfirmed.add(pool)
+                self._woken_at.pop(pool, None)
 
     def _use(self, new: PoolDescription) -> None:
         old = self._descriptions.get(new.pool)
@@ -361,7 +375,9 @@ class KnownPools:
             self._use(description)
             self._only_stored.add(description.pool)
             self._heard_at[description.pool] = description.heard_at
-            if description.confirmed_by != self._own:
+            if description.confirmed_by == self._own:
+                self._confirmed.add(description.pool)
+            else:
                 self._unconfirmed.add(description.pool)
                 if description.overdue_for == self._own:
                     self._overdue.add(description.pool)

@@ -66,3 +66,13 @@ def test_a_scheduler_without_the_store_hands_over_if_it_cannot_hear_its_peers() 
     world = play([replace(LONG_JOB, at=5, seconds=1)], [no_store, no_peers])
     holders = [line.split()[1] for line in world.trace if "gets the lock" in line]
     assert holders[-1].startswith("scheduler-1")
+
+
+def test_a_draining_worker_does_not_confirm_its_pool_for_the_next_release() -> None:
+    built = replace(LONG_JOB, job_id="built", model="m1", seconds=1)
+    draining = replace(LONG_JOB, at=8, seconds=40)
+    later = replace(built, at=70, job_id="later")
+    sleeps = Fault(at=15, seconds=45, kind=Kind.SLEEP, target="cc")
+    upgrade = Fault(at=20, seconds=1, kind=Kind.UPGRADE, target=EVERYBODY)
+    world = play([built, draining, later], [sleeps, upgrade])
+    assert sum(line.endswith("builds m1") for line in world.trace) == 2
