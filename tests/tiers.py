@@ -129,6 +129,7 @@ AREAS = {
     "cluster": "cluster",
     "storage": "contract observability signing storage system webhooks",
     "codegen": "compiler graph",
+    "operators": "compiler/operators",
     "commands": "checks cli reports tools",
     "clients": "client journeys portable web",
     "modules": "module stored_modules targets toolchain verify workers/boards workers/build",
@@ -149,13 +150,12 @@ def find_short_tests(file: str) -> tuple[str, ...] | None:
 
 
 def find_areas(file: str) -> list[str]:
-    """Return the areas whose folders hold a test file; there should be one."""
+    """Return the areas of the innermost listed folder that holds a file; there should be one."""
     path = re.sub(r"^tests/(unit/|integration/)?", "", file)
-    return [
-        area
-        for area, folders in AREAS.items()
-        if any(path.startswith(f"{folder}/") for folder in folders.split())
-    ]
+    listed = (folder for folders in AREAS.values() for folder in folders.split())
+    holders = [folder for folder in listed if path.startswith(f"{folder}/")]
+    innermost = max(holders, key=len, default=None)
+    return [area for area, folders in AREAS.items() if innermost in folders.split()]
 
 
 def is_in_area(file: str, word: str) -> bool:

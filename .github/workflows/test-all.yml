@@ -27,6 +27,7 @@ jobs:
           - AREA=cluster
           - AREA=storage
           - AREA=codegen
+          - AREA=operators
           - AREA=commands
           - AREA=clients
           - AREA=modules
