@@ -237,7 +237,8 @@ class DeviceProfile(Model):
     def capability_class(self) -> CapabilityClass:
         """Return the part of this board's profile that compilers see: core and memory."""
         chip = self.mcu.upper().replace("-", "")
-        is_p4 = self.core is Core.RV32IMAFC and chip.startswith("ESP32P4")
+        # The chip's low-power core has neither an FPU nor the vector unit.
+        is_p4 = chip.startswith("ESP32P4") and self.fpu is not Fpu.NONE
         return CapabilityClass(
             core=self.core,
             cpu=ESP32_P4 if is_p4 else self.cpu,
