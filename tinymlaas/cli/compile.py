@@ -328,9 +328,8 @@ def print_and_write_result(
 def _point_to_details(result: CompileResult) -> str:
     """Return the last note of a refusal, which also explains any names before its reasons."""
     advice = "--details shows the result of each build that was tried"
-    names = tuple(f"{each.compiler}: " for each in result.candidates)
-    if any(reason.startswith(names) for reason in result.reasons):
-        return f"each reason begins with the name of a compiler (native is our own); {advice}"
+    if len({each.compiler for each in result.candidates}) > 1:
+        return f"a name before a reason is that of a compiler (native is our own); {advice}"
     return advice
 
 
