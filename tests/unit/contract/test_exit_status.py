@@ -39,6 +39,12 @@ def test_a_source_that_quotes_such_a_message_is_only_rejected(tmp_path):
 
 def test_a_terminated_qemu_is_the_machines_fault_although_it_exits_with_zero(tmp_path):
     qemu = "qemu-system-arm -M none -nodefaults -display none -monitor stdio"
-    script = f"{qemu} >monitor & until [ -s monitor ]; do sleep 0.02; done; kill $!; wait $!"
+    # QEMU prints its greeting before it handles signals, and answers commands only after that.
+    script = f"""
+        echo info status | {qemu} >monitor &
+        until grep -qs 'VM status' monitor; do sleep 0.02; done
+        kill $!
+        wait $!
+    """
     with pytest.raises(MachineFault, match="terminating on signal 15"):
         tools.run(["sh", "-c", script], tmp_path, 60)
