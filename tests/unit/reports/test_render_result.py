@@ -121,12 +121,14 @@ def test_warnings_are_printed_before_routine_notes(capsys: pytest.CaptureFixture
 
 def test_a_refusal_begins_with_its_reasons(capsys: pytest.CaptureFixture[str]) -> None:
     reason = "cmsis-nn: too slow"
-    result = CompileResult(status=ResultStatus.REJECTED, reasons=(reason,), candidates=(WON,))
+    # Reasons begin with a name only where several compilers were tried.
+    tried = (WON, WON.model_copy(update={"compiler": "native"}))
+    result = CompileResult(status=ResultStatus.REJECTED, reasons=(reason,), candidates=tried)
     with pytest.raises(typer.Exit):
         print_and_write_result(Output(), result, "b", details=False, hints=["hint"], notes=["more"])
     *lines, last = capsys.readouterr().err.splitlines()
     assert lines == [f"rejected: {reason}", "note: hint", "note: more"]
-    assert "begins with the name of a compiler" in last
+    assert "a name before a reason is that of a compiler" in last
 
 
 @pytest.mark.parametrize(
