@@ -45,7 +45,9 @@ class GroupedSamples(tuple[Any, Any]):
 
 def count_samples(source: Any) -> int | None:
     """Return how many samples `pack_samples` would find in `source`; None for a file."""
-    samples = split_pair(source)[0]
+    samples, truth = split_pair(source)
+    if _are_several_inputs(samples, truth):
+        samples = samples[0]
     if isinstance(samples, Mapping):
         samples = next(iter(samples.values()), None)
     if isinstance(samples, str | bytes | bytearray | memoryview):
@@ -91,8 +93,7 @@ def pack_samples(
     groups = source.groups if isinstance(source, GroupedSamples) else None
     if truth is not None:
         truth = to_array(truth, _TRUTH)
-        # If the truth is as long as each array and not as the list, the arrays are several inputs.
-        if _is_array_list(samples) and (len(samples),) != truth.shape[:1] == samples[0].shape[:1]:
+        if _are_several_inputs(samples, truth):
             samples = name_inputs(samples, len(samples))
         _check_lengths(samples, truth)
     if _is_table(samples, truth):
@@ -120,6 +121,14 @@ def name_inputs(samples: Any, count: int) -> Any:
     if count < 2 or not _is_array_list(samples) or len(samples) != count:
         return samples
     return {naming.name_by_position(at): each for at, each in enumerate(samples)}
+
+
+def _are_several_inputs(samples: Any, truth: Any) -> bool:
+    """Return whether `samples` is a list of arrays, and `truth` is as long as each, not as it."""
+    if truth is None or not _is_array_list(samples):
+        return False
+    length = to_array(truth, _TRUTH).shape[:1]
+    return length != (len(samples),) and length == tuple(samples[0].shape[:1])
 
 
 def _is_array_list(given: Any) -> bool:
