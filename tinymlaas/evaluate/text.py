@@ -46,7 +46,7 @@ class Row(NamedTuple):
 
 def percent(share: float) -> str:
     """Return a share in percent, with three significant digits."""
-    return f"{100 * share:.3g}%" if abs(share) < 10 else f"{100 * share:,.0f}%"
+    return f"{format_number(100 * share)}%"
 
 
 def format_value(name: MetricName, value: float) -> str:

@@ -21,7 +21,7 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     ResultStatus,
 )
-from tinymlaas.evaluate.text import describe_error_change
+from tinymlaas.evaluate.text import describe_error_change, percent
 from tinymlaas.reports import summary as summary_rows
 from tinymlaas.reports.render import result as render_result
 from tinymlaas.targets import catalog
@@ -221,3 +221,8 @@ def test_next_step_for_an_updatable_module_is_the_agent(board: str, words: str) 
     result = CompileResult(status=ResultStatus.DONE, module="m.zip")
     lines = [*render_result.next_steps(result, catalog.get(board), updatable=True)]
     assert lines[1] == f"next        tinymlaas agent {words}"
+
+
+@pytest.mark.parametrize(("share", "text"), [(0.1234, "12.3%"), (9.999, "1,000%"), (25, "2,500%")])
+def test_a_large_percentage_has_no_exponent(share: float, text: str) -> None:
+    assert percent(share) == text
