@@ -74,7 +74,7 @@ def test_the_header_is_enough_to_feed_a_trained_module(cli: Cli) -> None:
     check_firmware(cli.home / "imu-cmake")
 
     line = next(each for each in trained.out.splitlines() if each.startswith("model   "))
-    model = line.replace(" with ", " ").split()[1:]
+    model = line.replace("; to compile it again, add ", " ").split()[1:]
     other = cli("compile", *model, "--board", "host", *QUICK, "--export", "cmake", "-o", "other")
     assert other.status == 0, other.err
     check_firmware(cli.home / "other/imu-cmake")
