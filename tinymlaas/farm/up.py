@@ -138,7 +138,7 @@ def parse_workers(pools: Sequence[str]) -> dict[str, int]:
     own = settings.from_environment()
     pools = pools or registry.list_compiler_names(own.compilers)
     wanted: dict[str, int] = {}
-    for text in (each for listed in pools for each in listed.split(",")):
+    for text in (each for listed in pools for each in listed.split(",") if each.strip()):
         name, equals, number = text.partition("=")
         (pool,) = parse_pools(name) or ("",)
         if equals and not (number.isdecimal() and 1 <= int(number) <= _MAX_WORKERS):

@@ -111,6 +111,7 @@ def test_pool_option_is_parsed_and_validated() -> None:
 
 def test_farm_up_takes_a_list_of_pools() -> None:
     assert up.parse_workers(["native=3,prepare=1"]) == {"native": 3, "prepare": 1}
+    assert up.parse_workers(["native,"]) == {"native": 1, "prepare": 2}
 
 
 def test_farm_up_makes_relative_paths_absolute(tmp_path: Path, monkeypatch) -> None:
