@@ -223,6 +223,17 @@ def test_next_step_for_an_updatable_module_is_the_agent(board: str, words: str) 
     assert lines[1] == f"next        tinymlaas agent {words}"
 
 
+@pytest.mark.parametrize(
+    ("board", "system"),
+    [("ESP32-P4NRW32", "esp-idf"), ("xiao-esp32c3", "esp-idf"), ("nucleo-l4r5zi", "cmake")],
+)
+def test_next_step_is_the_export_for_the_chips_usual_system(board: str, system: str) -> None:
+    won = WON.model_copy(update={"compiler": "native"})
+    result = CompileResult(status=ResultStatus.DONE, module="m.zip", chosen=0, candidates=(won,))
+    lines = [*render_result.next_steps(result, catalog.find(board).profile)]
+    assert lines[1].startswith(f"next        tinymlaas export m.zip --as {system}")
+
+
 @pytest.mark.parametrize(("share", "text"), [(0.1234, "12.3%"), (9.999, "1,000%"), (25, "2,500%")])
 def test_a_large_percentage_has_no_exponent(share: float, text: str) -> None:
     assert percent(share) == text

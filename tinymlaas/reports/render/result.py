@@ -57,9 +57,10 @@ def _suggest_agent(board: DeviceProfile, module: Path) -> Iterator[str]:
 def _suggest_command(result: CompileResult, board: DeviceProfile, module: Path) -> Iterator[str]:
     machines = {report.machine for report in result.candidates}
     export = command_line(["tinymlaas", "export", str(module), "--as"])
-    if machines & {OTHER_CORE, XTENSA_MACHINE}:
+    is_plain_c = _exports_to_cmake(result, board)
+    if machines & {OTHER_CORE, XTENSA_MACHINE} or (board.is_esp32 and is_plain_c):
         yield f"next        {export} esp-idf  # or arduino"
-    elif _exports_to_cmake(result, board):
+    elif is_plain_c:
         yield f"next        {export} cmake"
         yield "            packs it for your firmware; also --as arduino, zephyr or platformio"
     else:
