@@ -150,7 +150,8 @@ def _why_float_loses(plan: Plan, row: CandidateRow, rival: CandidateRow) -> str 
     if first.report is None or first.report.cycles is None or first.work is None:
         return None
     if _MIN_VARIANT_SHARE * min(first.work.cycles, first.report.cycles) > (1 + NEAR) * cycles:
-        return f"{name_of(first.report)} takes {first.report.cycles:,} cycles, against {cycles:,}"
+        built = f"the float build {name_of(first.report)}"
+        return f"{built} takes {first.report.cycles:,} cycles, against {cycles:,}"
     return None
 
 
