@@ -99,7 +99,7 @@ def candidate_markers(result: CompileResult, index: int) -> str:
 
 def describe_coverage(coverage: Coverage) -> str:
     """Say on how many inputs a module was verified, and against which reference runtimes."""
-    own = f" and {coverage.samples:,} of yours" if coverage.samples else ""
+    own = f" and {coverage.samples:,} of your samples" if coverage.samples else ""
     first, *others = (name.split()[0] for name in coverage.references)
     if "float64" in others:  # it decided where the first reference is inexact
         others.remove("float64")

@@ -35,6 +35,7 @@ from tests.unit.project.project import DIGITS
 from tests.unit.samples.readers.logs import noise, to_lines, write
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
+from tinymlaas.reports.training import describe_doubt
 
 pytestmark = pytest.mark.slow
 WIDTH = 360
@@ -162,6 +163,8 @@ def test_a_folder_of_recordings_becomes_an_arduino_library(page, tmp_path):
     accuracy = f"{report.accuracy.value:.1%}"
     assert f"{accuracy}\naccuracy, on data kept out of training" in shown(page, "figures")
     assert "such estimates of time were off by" in shown(page, "figures")
+    assert report.doubt
+    assert describe_doubt(report) in shown(page, "figures")
     titles = [text(page).index(each) for each in ("Your data", "Confusion matrix", "The race")]
     assert titles == sorted(titles)
     listed = (shown(page, "job-title"), accuracy)

@@ -46,6 +46,7 @@ from tinymlaas.contract.requests.options import (
 from tinymlaas.contract.requests.options_model import build_options_model
 from tinymlaas.contract.requests.race import Race
 from tinymlaas.reports.headline import describe_outcome
+from tinymlaas.reports.training import describe_doubt
 from tinymlaas.storage.job_history import CURSOR
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
@@ -161,7 +162,8 @@ class Candidates(Model):
 
     `name` is the module's, `board` the name of the board, and `device` its profile if the order had
     one. They are left out while the order is not known, and so is `is_training`. Once there is a
-    module, `headline` says in words whether it fits and was verified.
+    module, `headline` says in words whether it fits and was verified, and `doubt` why a training's
+    figures may not hold on a device.
     """
 
     candidates: tuple[CandidateStanding, ...]
@@ -170,6 +172,7 @@ class Candidates(Model):
     device: DeviceProfile | None = omittable(None)
     is_training: bool = omittable(False)
     headline: str = omittable("")
+    doubt: str = omittable("")
 
 
 @router.post("/v1/jobs", response_model=JobStatus, responses={202: {"model": JobStatus}})
@@ -356,9 +359,11 @@ def get_candidates(call: Call, id: Id) -> Response:
     """Show the status of each of a job's candidates, with the figures of finished ones."""
     order, found = call.client.order_and_candidates(id)
     may_have_ended = bool(found) and all(each.report for each in found)
-    headline = _describe_job(call.client.status(id)) if may_have_ended else ""
+    job = call.client.status(id) if may_have_ended else None
+    headline = _describe_job(job) if job else ""
+    doubt = describe_doubt(job.training) if job and job.training else ""
     if order is None:
-        return as_json(Candidates(candidates=found, headline=headline))
+        return as_json(Candidates(candidates=found, headline=headline, doubt=doubt))
     answer = Candidates(
         candidates=found,
         name=order.name,
@@ -366,6 +371,7 @@ def get_candidates(call: Call, id: Id) -> Response:
         device=order.device,
         is_training=order.training is not None,
         headline=headline,
+        doubt=doubt,
     )
     return as_json(answer)
 
