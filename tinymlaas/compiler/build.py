@@ -139,7 +139,8 @@ def _assemble_with_bands(
 
     A banded layer runs neither in place nor in strips.
     """
-    banded = with_banded_layers(program, KernelContext(target, switches))
+    context = KernelContext(choose_kernel_target(target, switches), switches)
+    banded = with_banded_layers(program, context)
     built = _assemble(banded, entry, target, switches, tapped=tapped)
     if banded is program:
         return built

@@ -19,11 +19,13 @@ from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import OnnxReference
+from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.native.compile_model import build
 
 TARGETS = {
     **CORES,
     "rv32f": CapabilityClass(core=Core.RV32IMAFC, fpu=Fpu.SINGLE, float_abi=FloatAbi.HARD),
+    "p4": catalog.find("ESP32-P4NRW32").profile.capability_class(),
     "avr": CapabilityClass(core=Core.AVR),
     "msp430": CapabilityClass(core=Core.MSP430),
 }
@@ -135,6 +137,20 @@ def test_wide_bands_stay_with_the_vector_kernels() -> None:
     data = n.model(n("MatMul", "x", matrix))
     assert count_banded(build_for(data, "m55", ModelFormat.ONNX)) == 0
     assert count_banded(build_for(data, "m55", ModelFormat.ONNX, objective="flash")) == 1
+
+
+@pytest.mark.parametrize("core", ["m55", "p4"])
+def test_wide_int8_bands_stay_with_the_vector_kernels(core: str) -> None:
+    data = BandedModel(0, "int8", width=14).model.to_bytes()
+    vectors = build_for(data, core, objective="latency")
+    assert count_banded(vectors) < count_banded(build_for(data, core, objective="flash"))
+
+
+def test_a_p4_without_its_vector_unit_gets_the_bands_of_a_scalar_core() -> None:
+    data = BandedModel(0, "int8", width=14).model.to_bytes()
+    scalar = build_for(data, "p4", **{"vector-unit": "off"})
+    assert count_banded(scalar) == count_banded(build_for(data, "rv32f"))
+    assert count_banded(scalar) > count_banded(build_for(data, "p4"))
 
 
 def test_a_banded_layer_gives_way_to_strips_where_ram_is_short() -> None:

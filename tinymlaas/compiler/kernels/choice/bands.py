@@ -44,6 +44,7 @@ _INT8_FULL = {
 }
 _HELIUM_ONE_ROW = _Cycles(0.23, 15)
 _INT8_VECTORS = _Cycles(0.06, 6)  # of the ESP32-S3, and SIMD units
+_INT8_P4_VECTORS = _Cycles(0.07, 20)  # it rescales with scalar code
 _FLOAT_BANDS = _Cycles(7, 22, 5)
 _FLOAT_FULL = _Cycles(1.8, 3)
 _FLOAT_VECTORS = _Cycles(0.45, 1)
@@ -91,6 +92,8 @@ def _count_saved_cycles(step: Step, layer: BandedProduct, context: KernelContext
     traits = context.traits
     has_simd = KernelFamily.SIMD.runs_on(context)
     int8_full = _INT8_VECTORS if has_simd or traits.pie else _INT8_FULL[context.isa.family]
+    if context.isa.p4_pie:
+        int8_full = _INT8_P4_VECTORS
     if context.isa.family is Family.MVE and not layer.vectors.counts:
         int8_full = _HELIUM_ONE_ROW
     if isinstance(layer, BandedLayer):
