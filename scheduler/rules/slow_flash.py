@@ -68,7 +68,10 @@ def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
 def _find_other_way(plan: Plan, best: CandidateRow, movable: CandidateRow | None) -> str:
     """Return what shortens the waits for weights where ``weights=ram`` alone does not, or ""."""
     order = plan.order
-    if order.build_options().get("updatable") or order.options.get(WEIGHTS_BLOCK) == "on":
+    is_updatable = (
+        order.build_options().get("updatable") or order.options.get(WEIGHTS_BLOCK) == "on"
+    )
+    if is_updatable and best.summary and best.summary.weight_bytes <= _count_free_ram(best, None):
         return "if it need not take new weights, replace --updatable by --option weights=ram"
     if movable and movable.report and (found := _estimate_in_ram(movable, None)):
         cycles, ram_bytes = found
@@ -95,9 +98,7 @@ def _estimate_in_ram(row: CandidateRow, max_ram: int | None) -> tuple[int, int] 
     board = row.board
     if not (report and report.cycles and work and work.cycles and work.flash and weights and board):
         return None
-    memory = board.capability_class().memory
-    largest = max((each.length for each in memory if each.kind is MemoryKind.RAM), default=0)
-    room = min(largest, max_ram or largest) - (report.arena_bytes or 0) - _RESERVED_BYTES
+    room = _count_free_ram(row, max_ram)
     moved = 0
     for size in weights.array_bytes:
         if moved + size <= room:
@@ -106,6 +107,15 @@ def _estimate_in_ram(row: CandidateRow, max_ram: int | None) -> tuple[int, int] 
         return None
     share_in_flash = 1 - moved / max(weights.total_bytes, moved)
     return ceil(report.cycles * _estimate_time_left(row, left_in_flash=share_in_flash)), moved
+
+
+def _count_free_ram(row: CandidateRow, max_ram: int | None) -> int:
+    """Return the bytes beside a candidate's arena, in the board's largest RAM and `max_ram`."""
+    if not (row.board and row.report):
+        return 0
+    memory = row.board.capability_class().memory
+    largest = max((each.length for each in memory if each.kind is MemoryKind.RAM), default=0)
+    return min(largest, max_ram or largest) - (row.report.arena_bytes or 0) - _RESERVED_BYTES
 
 
 def _estimate_time_left(

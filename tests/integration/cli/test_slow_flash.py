@@ -61,6 +61,14 @@ def test_long_waits_of_an_updatable_module_name_the_other_choice(cli):
     assert "replace --updatable by" in compile_policy(cli, "rpi-pico2", "--updatable").out
 
 
+def test_an_updatable_module_whose_weights_exceed_the_ram_is_told_to_quantise(cli):
+    n = Net(1, 512)
+    (cli.home / "wide.onnx").write_bytes(n.model(n.dense("x", 300, 512)))
+    built = cli("compile", "wide.onnx", "--board=rpi-pico2", "--updatable", "--first", "--json")
+    assert "replace --updatable by" not in built.out
+    assert "a quarter as large, add --int8" in built.out
+
+
 def test_the_note_counts_the_weights_of_a_loop(cli):
     (cli.home / "loop.tflite").write_bytes(Recurrence("int8", units=160).file)
     options = ("--board=rpi-pico2", "--compiler=native", "--option=objective=latency", "--json")
