@@ -358,7 +358,11 @@ def _quantise(
     """Quantise each layer to its type in the module; None if the model is quantised already."""
     from tinymlaas.workers.build.models.quantised_model import SECONDS
 
-    settings = {"input_factors": bool(_first_step(record).get("input_factors"))}
+    first_step = _first_step(record)
+    settings = {
+        "input_factors": bool(first_step.get("input_factors")),
+        "keeps_operators": not first_step.get("updatable"),
+    }
     work = make_quantise_task(order).model_copy(update=settings)
     try:
         planned = handlers.plan_quantise_task(work, SECONDS, tools, record.precisions)

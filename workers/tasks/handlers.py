@@ -230,6 +230,7 @@ def plan_quantise_task(
         precisions=precisions,
         options=work.quantiser_options(),
         input_factors=work.input_factors,
+        keeps_operators=work.keeps_operators,
         calibration_is_test_data=work.samples is None,
     )
     return plan_quantisation(request, tools.store, seconds, tools.progress)

@@ -21,6 +21,7 @@ from tests.support import retrained_models as models
 from tests.support.detection import FEATURES
 from tests.support.retrained_models import WIDTH, samples
 from tests.unit.compiler.onnx_networks import Net, quantised
+from tests.unit.graph.from_onnx.test_rewrites import normalised_between_reshapes
 from tinymlaas.client.new_weights import make_weights
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.requests.options import Options
@@ -119,6 +120,19 @@ def test_a_quantised_module_takes_new_weights_scales_and_names(cli: Cli) -> None
     assert wide.status == 2
     assert all(word in wide.err for word in ("layer 0", "[1, 20]", "[1, 16]", "firmware update"))
     assert not (cli.home / "wide.tmi").exists()
+
+
+@pytest.mark.slow
+def test_a_module_made_updatable_by_the_compilers_option_keeps_its_released_layers(cli) -> None:
+    write_trainings(cli, lambda _: normalised_between_reshapes(3, alike=True), 3, 6, 5)
+    options = ("--board=host", "--int8", "--compiler=native", "--option=weights-block=on")
+    built = cli("compile", "1.onnx", "--calibration=1.npz", *options, "--first", "--json")
+    assert built.status == 0, built.err
+    module = cli.home / built.json["module"]
+    with zipfile.ZipFile(module) as archive:
+        layout = archive.read(LAYOUT_PATH)
+    assert b'"kind":"mul"' in layout  # of the normalisation, which an ordinary module folds
+    make_image(cli, "2.onnx", module, "--calibration", "2.npz")
 
 
 @pytest.mark.slow

@@ -171,9 +171,13 @@ class QuantiseTask(QuantiserOptions, _QuantiseInputs):
     With `int8_weights` only the weights are quantised. Only then may the `samples` be left out.
     With `input_factors` too, layers may get a factor for each input, and ``W @ x`` is rounded.
     Earlier releases did neither, so new weights for their modules are made without it.
+
+    With `keeps_operators`, no normalisation is folded that earlier releases kept. That is for a
+    module which takes new weights by the compiler's option, and not by `updatable`.
     """
 
     input_factors: bool = omittable(False)
+    keeps_operators: bool = omittable(False)
 
 
 class BuildTask(Model):
@@ -287,6 +291,7 @@ class TaskSent(ExtendedEvent):
             "facts": {"training": True, "limits": True},
             "compare_features": True,
             "input_factors": True,
+            "keeps_operators": True,
             "job": dict.fromkeys(
                 ("compressed_from", "sensor", "logit", "calibration", "signature_names"), True
             ),

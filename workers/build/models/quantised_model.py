@@ -109,7 +109,7 @@ class Request:
     The result is evaluated on `data` if there is any, and otherwise on the calibration samples.
     `precisions` prescribe the type of each layer. An empty tuple gives all layers the plain type.
     `options` are those of the `QUANTISER_OPTIONS` that are set.
-    For `input_factors`, see `QuantiseTask`.
+    For `input_factors` and `keeps_operators`, see `QuantiseTask`.
     If `calibration_is_test_data`, those samples only measure the loss, and do not shape the model.
     """
 
@@ -130,6 +130,7 @@ class Request:
     precisions: tuple[DType, ...] | None = None
     options: Mapping[str, Any] = field(default_factory=dict)
     input_factors: bool = False
+    keeps_operators: bool = False
     calibration_is_test_data: bool = False
 
     @property
@@ -178,6 +179,7 @@ class Request:
             data=data or (samples if self.calibration_is_test_data else None),
             sensor=self.sensor,
             input_factors=self.input_factors,
+            keeps_operators=self.keeps_operators,
             **self.options,
         )
 
@@ -354,8 +356,9 @@ def _quantise_activations(
     model: FloatModel, request: Request, samples: Samples, judges: Judges
 ) -> tuple[EvaluatedModel, dict[str, str]]:
     """Return the integer or mixed form of `model`, and the `QuantisationReport.origins` of that."""
+    takes_new_weights = request.updatable or request.keeps_operators
     graph, ranges = prepare_and_calibrate(
-        model, samples, request.activations, floats=True, updatable=request.updatable
+        model, samples, request.activations, floats=True, updatable=takes_new_weights
     )
     if request.activations is Activations.INT8:
         graph, ranges = improve_for_int8(graph, ranges, samples) or (graph, ranges)
