@@ -72,7 +72,8 @@ def signals(g: Graph, length: int, width: int) -> Tensor:
     x = g.dense(g.delay(g.reshape(x, 1, -1, 2 * width), 2), width)
     y = g.matmul(g.softmax(g.matmul(x, g.dense(x, width), turned=True)), x)
     x = g.lstm(g.binary("ADD", x, g.dense(g.dense(y, 3 * width, RELU), width)), width)
-    return g.dense(g.mean(g.transpose(x, 0, 2, 1), 2), 5)
+    # Directly before the mean, the transposition would be removed, and so get no price.
+    return g.dense(g.mean(g.dense(g.transpose(x, 0, 2, 1), 8), 2), 5)
 
 
 def decoders(g: Layers, size: int, width: int) -> Tensor:
