@@ -18,7 +18,6 @@ import numpy as np
 from onnx import numpy_helper
 
 from tinymlaas.contract.requests.activations import Activations
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
 
 _CALIBRATION_SAMPLES = 24
 _SUPPORT_VECTORS = 124
@@ -129,6 +128,9 @@ def _upsampler(n: Network) -> str:
 
 def _write_network(layers: Callable[[Network], str], activations: str = "") -> bytes:
     """Return the ONNX file of `layers`; with `activations`, its quantised TFLite file."""
+    # Imported here, since `--against` also loads this file with a commit that has another path.
+    from tinymlaas.workers.build.models.quantised_model import Request, quantise
+
     network = Network(0)
     samples = io.BytesIO()
     with tempfile.TemporaryDirectory() as folder:

@@ -51,7 +51,6 @@ from tinymlaas.targets import catalog, speed
 from tinymlaas.toolchain.board_fit import link
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import run_module
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
 from tinymlaas.workers.compilers.native import plugin
 
 BOARDS = {
@@ -245,6 +244,9 @@ def list_models(paths: Sequence[Path]) -> Iterator[Path]:
 
 def quantise_on_noise(model: Path, folder: Path) -> Path:
     """Return the int8 form of a float `model`, which is written unless `folder` has it already."""
+    # Imported here, since `--against` also loads this file with a commit that has another path.
+    from tinymlaas.workers.build.models.quantised_model import Request, quantise
+
     data = model.read_bytes()
     path = folder / hashlib.sha256(data).hexdigest()[:16] / f"{model.stem}.tflite"
     if path.exists():
