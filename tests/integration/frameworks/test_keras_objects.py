@@ -226,7 +226,9 @@ def test_keras_and_tensorflow_data_sets_give_the_arrays_that_they_hold(keras3):
 
 
 def layer_rows(module) -> list[str]:
-    return [row.split()[0] for row in module.summary().rpartition("\n\n")[2].splitlines()[1:]]
+    table = module.summary().rpartition("\n\n")[2].splitlines()
+    names = [row.split()[0] for row in table if not row.startswith("other work")]
+    return names[names.index("layer") + 1 :]
 
 
 @pytest.mark.parametrize("int8", [False, True])
