@@ -75,6 +75,8 @@ def generate(
                 else:
                     program = _fill_with_tvm(program, parts, tvm)
         except UnsupportedModel as error:
+            if error.__cause__ is None:  # our code has refused it before TVM ran, and says why
+                raise
             own = _list_own_reasons(parts, fmt, str(error))
             raise UnsupportedModel(*own, *error.reasons) from error
     return to_c(
