@@ -17,6 +17,7 @@ from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.layers.banded import BandedProduct
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
+from tinymlaas.contract.errors import TooBigToAddress
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.targets import catalog
@@ -64,7 +65,12 @@ def test_random_banded_products_match_tflm(seed: int, dtype: str, tmp_path: Path
     core, objective = BUILDS[seed % len(BUILDS)]
     drawn = BandedModel(seed, dtype, width=(14, 3, 7)[seed % 3])
     data = drawn.model.to_bytes()
-    built = build_for(data, core, objective=objective)
+    try:
+        built = build_for(data, core, objective=objective)
+    except TooBigToAddress:  # some are too large for an AVR, but not because of their bands
+        with pytest.raises(TooBigToAddress):
+            build_for(data, core, objective=objective, **{"special-cases": "off"})
+        return
     assert count_banded(built) >= 2
     module = Module(built, tmp_path)
     oracle = Oracle(data)
