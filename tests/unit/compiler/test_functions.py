@@ -90,6 +90,21 @@ def test_a_float_function_between_int8_tensors_becomes_a_table(tmp_path: Path) -
     assert_equal(module.run(every), Oracle(model.to_bytes()).run(every, 1))
 
 
+def test_tables_of_inverse_roots_break_ties_as_tflm_does(tmp_path: Path) -> None:
+    """An output's scale that was calibrated on the `least` input puts a result on a tie."""
+    model = Model()
+    real = T((255,), "float32")
+    x = model.op("DEQUANTIZE", [model.input(T((255,), "int8", 0.013, -128))], real)
+    for least in range(20, 60):
+        scale = (0.013 * least) ** -0.5 / 255
+        y = model.op("RSQRT", [x], real)
+        model.outputs.append(model.op("QUANTIZE", [y], T((255,), "int8", scale, -128)))
+    module = compiled(model.to_bytes(), tmp_path)
+    positive = [np.arange(-127, 128, dtype=np.int8)]
+    assert set(layers(module.built)) == {"Lut"}
+    assert_equal(module.run(positive), Oracle(model.to_bytes()).run(positive, 40))
+
+
 def _slice_of(shape: tuple[int, ...], *index: slice) -> np.ndarray:
     """Return the indices with which PyTorch exports ``x[index] = y``."""
     return np.moveaxis(np.indices(shape[: len(index)]), 0, -1)[index]

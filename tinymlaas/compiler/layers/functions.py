@@ -17,6 +17,9 @@ _FUNCTIONS: dict[str, Callable[..., Array]] = {
     "ceil": np.ceil,
     "floor": np.floor,
     "round": np.rint,
+    # The root is rounded first, as in TFLM. The last bit matters: if the least input is calibrated
+    # to 255 steps, four times that input gives 127.5.
+    "rsqrt": lambda x: 1 / np.sqrt(x.astype(np.float32)),
     # Those with parameters.
     "affine": lambda x, slope, offset: x * slope + offset,
     "clamp": lambda x: x,
