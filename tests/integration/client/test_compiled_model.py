@@ -209,7 +209,7 @@ def test_report_is_the_winners_figures_and_writes_the_html_page(network):
 
 def test_the_report_of_objects_has_a_call_that_gives_the_same_module(network, home, monkeypatch):
     page = network.report().read_text()
-    assert f"on {network.report.coverage.inputs} inputs" in page
+    assert f"on {network.report.coverage.inputs} test inputs" in page
     call = html.unescape(re.findall("<pre>(.*)", page.partition('id="reproduce"')[2])[0])
     (again := home.home / "again").mkdir()
     monkeypatch.chdir(again)
