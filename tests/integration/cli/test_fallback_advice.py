@@ -26,9 +26,9 @@ _WITHOUT_TVM = (
 
 
 def compile_without_tvm(cli: Cli, operator: str, dtype: str = "f4") -> tuple[list[str], str]:
-    """Compile a model of ADD_N or of a pool; return the notes and the summary."""
+    """Compile a model of a sum or of a pool; return the notes and the summary."""
     affine = Affine.of(0.1) if dtype == "i1" else None
-    count = 2 if operator == "ADD_N" else 1
+    count = 1 if operator == "L2_POOL_2D" else 2
     graph = Graph([Tensor((1, 2, 2, 2), np.dtype(dtype), affine=affine) for _ in range(count)])
     window = dict.fromkeys(("filter_height", "filter_width", "stride_h", "stride_w"), 1)
     graph.outputs = [graph.add(operator, *graph.inputs, **(window if count == 1 else {}))]
