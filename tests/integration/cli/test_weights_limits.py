@@ -136,8 +136,9 @@ def test_weights_that_need_more_ram_or_time_need_other_limits(cli: Cli) -> None:
     assert "breaks --max-time" in cli(*command, time).err
     refused = cli(*command, "1s")
     assert refused.status == 2
-    assert f"breaks --max-ram {ram}" in refused.err
     assert f"breaks --max-instructions {instructions}" in refused.err
+    assert "--max-ram" not in refused.err  # on Cortex-M, the stack is a bound for any weights
+    assert f"breaks --max-ram {ram - 1}" in cli(*command, "1s", "--max-ram", str(ram - 1)).err
     assert cli(*command, "1s", "--max-ram", "64k", "--max-instructions", "99000000").status == 0
 
 
