@@ -163,8 +163,6 @@ def test_a_folder_of_recordings_becomes_an_arduino_library(page, tmp_path):
     accuracy = f"{report.accuracy.value:.1%}"
     assert f"{accuracy}\naccuracy, on data kept out of training" in shown(page, "figures")
     assert "such estimates of time were off by" in shown(page, "figures")
-    assert report.doubt
-    assert describe_doubt(report) in shown(page, "figures")
     titles = [text(page).index(each) for each in ("Your data", "Confusion matrix", "The race")]
     assert titles == sorted(titles)
     listed = (shown(page, "job-title"), accuracy)
@@ -220,7 +218,10 @@ def test_the_reading_comes_first_and_a_role_can_be_corrected(page, tmp_path):
     assert shown(page, "data-set-facts") == facts
     page.execute_script("document.getElementById('job-title').focus()")
     module = read_archive(downloaded(page, "Download the module", tmp_path).read_bytes())
-    assert read_record(module).training.columns == ("x", "y", "z")
+    report = read_record(module).training
+    assert report.columns == ("x", "y", "z")
+    assert report.doubt  # no people are named
+    assert describe_doubt(report) in shown(page, "figures")
 
 
 def test_one_model_is_compared_on_three_boards_and_repeated(page, tmp_path):
