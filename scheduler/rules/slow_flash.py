@@ -71,7 +71,8 @@ def _find_other_way(plan: Plan, best: CandidateRow, movable: CandidateRow | None
     is_updatable = (
         order.build_options().get("updatable") or order.options.get(WEIGHTS_BLOCK) == "on"
     )
-    if is_updatable and best.summary and best.summary.weight_bytes <= _count_free_ram(best, None):
+    free_bytes = _count_free_ram_bytes(best, max_ram=None)
+    if is_updatable and best.summary and best.summary.weight_bytes <= free_bytes:
         return "if it need not take new weights, replace --updatable by --option weights=ram"
     if movable and movable.report and (found := _estimate_in_ram(movable, None)):
         cycles, ram_bytes = found
@@ -98,7 +99,7 @@ def _estimate_in_ram(row: CandidateRow, max_ram: int | None) -> tuple[int, int] 
     board = row.board
     if not (report and report.cycles and work and work.cycles and work.flash and weights and board):
         return None
-    room = _count_free_ram(row, max_ram)
+    room = _count_free_ram_bytes(row, max_ram)
     moved = 0
     for size in weights.array_bytes:
         if moved + size <= room:
@@ -109,7 +110,7 @@ def _estimate_in_ram(row: CandidateRow, max_ram: int | None) -> tuple[int, int] 
     return ceil(report.cycles * _estimate_time_left(row, left_in_flash=share_in_flash)), moved
 
 
-def _count_free_ram(row: CandidateRow, max_ram: int | None) -> int:
+def _count_free_ram_bytes(row: CandidateRow, max_ram: int | None) -> int:
     """Return the bytes beside a candidate's arena, in the board's largest RAM and `max_ram`."""
     if not (row.board and row.report):
         return 0

@@ -123,7 +123,7 @@ def test_a_quantised_module_takes_new_weights_scales_and_names(cli: Cli) -> None
 
 
 @pytest.mark.slow
-def test_a_module_made_updatable_by_the_compilers_option_keeps_its_released_layers(cli) -> None:
+def test_weights_block_option_prevents_folding_a_batch_normalisation(cli) -> None:
     write_trainings(cli, lambda _: normalised_between_reshapes(3, alike=True), 3, 6, 5)
     options = ("--board=host", "--int8", "--compiler=native", "--option=weights-block=on")
     built = cli("compile", "1.onnx", "--calibration=1.npz", *options, "--first", "--json")

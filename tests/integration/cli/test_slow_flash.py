@@ -61,7 +61,7 @@ def test_long_waits_of_an_updatable_module_name_the_other_choice(cli):
     assert "replace --updatable by" in compile_policy(cli, "rpi-pico2", "--updatable").out
 
 
-def test_an_updatable_module_whose_weights_exceed_the_ram_is_told_to_quantise(cli):
+def test_slow_flash_note_suggests_int8_if_updatable_weights_exceed_the_ram(cli):
     n = Net(1, 512)
     (cli.home / "wide.onnx").write_bytes(n.model(n.dense("x", 300, 512)))
     built = cli("compile", "wide.onnx", "--board=rpi-pico2", "--updatable", "--first", "--json")

@@ -146,13 +146,13 @@ def test_wide_bands_stay_with_the_vector_kernels() -> None:
 
 
 @pytest.mark.parametrize("core", ["m55", "p4"])
-def test_wide_int8_bands_stay_with_the_vector_kernels(core: str) -> None:
+def test_vector_cores_use_fewer_banded_int8_layers_for_latency_than_for_flash(core: str) -> None:
     data = BandedModel(0, "int8", width=14).model.to_bytes()
     vectors = build_for(data, core, objective="latency")
     assert count_banded(vectors) < count_banded(build_for(data, core, objective="flash"))
 
 
-def test_a_p4_without_its_vector_unit_gets_the_bands_of_a_scalar_core() -> None:
+def test_esp32_p4_with_vector_unit_off_uses_banded_layers_like_plain_rv32() -> None:
     data = BandedModel(0, "int8", width=14).model.to_bytes()
     scalar = build_for(data, "p4", **{"vector-unit": "off"})
     assert count_banded(scalar) == count_banded(build_for(data, "rv32f"))

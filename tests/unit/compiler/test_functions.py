@@ -90,7 +90,7 @@ def test_a_float_function_between_int8_tensors_becomes_a_table(tmp_path: Path) -
     assert_equal(module.run(every), Oracle(model.to_bytes()).run(every, 1))
 
 
-def test_tables_of_inverse_roots_break_ties_as_tflm_does(tmp_path: Path) -> None:
+def test_rsqrt_lookup_table_rounds_ties_as_tflm_does(tmp_path: Path) -> None:
     """An output's scale that was calibrated on the `least` input puts a result on a tie."""
     model = Model()
     real = T((255,), "float32")

@@ -227,7 +227,7 @@ def test_next_step_for_an_updatable_module_is_the_agent(board: str, words: str) 
     ("board", "system"),
     [("ESP32-P4NRW32", "esp-idf"), ("xiao-esp32c3", "esp-idf"), ("nucleo-l4r5zi", "cmake")],
 )
-def test_next_step_is_the_export_for_the_chips_usual_system(board: str, system: str) -> None:
+def test_next_step_suggests_esp_idf_for_an_esp32_and_else_cmake(board: str, system: str) -> None:
     won = WON.model_copy(update={"compiler": "native"})
     result = CompileResult(status=ResultStatus.DONE, module="m.zip", chosen=0, candidates=(won,))
     lines = [*render_result.next_steps(result, catalog.find(board).profile)]

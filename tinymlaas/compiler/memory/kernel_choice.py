@@ -167,7 +167,7 @@ class KernelChooser:
             return codes
         size = plan_arena(self.program, codes, self.switches).size
         live = live_bytes(self.program, codes, self.switches)
-        free = self._count_free_ram(size)
+        free = self._count_free_ram_bytes(size)
 
         def lengthen(i: int, old: KernelCode, limit: int) -> KernelCode:
             room = limit - live[i] - _ALIGNMENT_SLACK
@@ -186,7 +186,7 @@ class KernelChooser:
                 return tried
         return self._add_fast_kernels_that_fit(codes, within, size)
 
-    def _count_free_ram(self, size: int) -> int:
+    def _count_free_ram_bytes(self, size: int) -> int:
         """Return the bytes beside an arena of `size`, as far as long tiles could take a share."""
         most = _FREE_SHARES[0] * _MAX_LONG_TILE_GROWTH
         if self.switches.fast_ram:  # scratch that outgrows it would be slow

@@ -70,7 +70,7 @@ def test_groups_in_python_go_with_the_samples_that_are_as_many(data):
     assert (_names(first), second.groups) == (PEOPLE.tolist(), None)
 
 
-def test_groups_in_python_go_with_a_list_of_several_inputs():
+def test_groups_argument_is_accepted_with_a_list_of_input_arrays():
     options, _ = collect_job_samples(Options(data=([X, X + 1], [0, 1] * 6), groups=PEOPLE), ())
     file = open_job_samples(options.data, "data", True, options)
     found = read(file.data, spec(1, 2, name="a"), spec(1, 2, name="b"), output=spec(1, 2))

@@ -46,7 +46,7 @@ class GroupedSamples(tuple[Any, Any]):
 def count_samples(source: Any) -> int | None:
     """Return how many samples `pack_samples` would find in `source`; None for a file."""
     samples, truth = split_pair(source)
-    if _are_several_inputs(samples, truth):
+    if _is_one_array_per_input(samples, truth):
         samples = samples[0]
     if isinstance(samples, Mapping):
         samples = next(iter(samples.values()), None)
@@ -93,7 +93,7 @@ def pack_samples(
     groups = source.groups if isinstance(source, GroupedSamples) else None
     if truth is not None:
         truth = to_array(truth, _TRUTH)
-        if _are_several_inputs(samples, truth):
+        if _is_one_array_per_input(samples, truth):
             samples = name_inputs(samples, len(samples))
         _check_lengths(samples, truth)
     if _is_table(samples, truth):
@@ -123,8 +123,11 @@ def name_inputs(samples: Any, count: int) -> Any:
     return {naming.name_by_position(at): each for at, each in enumerate(samples)}
 
 
-def _are_several_inputs(samples: Any, truth: Any) -> bool:
-    """Return whether `samples` is a list of arrays, and `truth` is as long as each, not as it."""
+def _is_one_array_per_input(samples: Any, truth: Any) -> bool:
+    """Return whether `samples` lists an array for each model input, and not one for each sample.
+
+    The length of `truth` decides: it must equal that of the arrays, and not that of the list.
+    """
     if truth is None or not _is_array_list(samples):
         return False
     length = to_array(truth, _TRUTH).shape[:1]
