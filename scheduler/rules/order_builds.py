@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 
-from tinymlaas.contract.compiler_names import PACKED, RACES, RAM_LIMIT, WEIGHTS_BLOCK
+from tinymlaas.contract.compiler_names import PACKED, RACES, RAM_LIMIT
 from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import HeaderDetector, is_continuous, scores_index
@@ -31,7 +31,7 @@ from tinymlaas.scheduler.rules.compiler_choice import (
     suits_accelerator,
 )
 from tinymlaas.scheduler.rules.former_names import means_native, without_slower
-from tinymlaas.scheduler.rules.updatable import choose_for_updatable
+from tinymlaas.scheduler.rules.updatable import choose_for_updatable, wants_updatable
 from tinymlaas.scheduler.work_items import WorkItem
 
 _CODE_BYTES = 64 << 10  # few modules have more
@@ -53,9 +53,7 @@ def make_build_work_items(
     """
     chosen = chosen_compilers(order.compiler, described)
     compiler_options = order.options
-    is_updatable = (
-        order.build_options().get("updatable") or order.options.get(WEIGHTS_BLOCK) == "on"
-    )
+    is_updatable = wants_updatable(order)
     if is_updatable:
         chosen, compiler_options = choose_for_updatable(order, chosen, device)
     if means_native(order.compiler, described):  # the order has a former name of our own compiler

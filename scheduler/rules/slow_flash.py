@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from math import ceil
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.race_rules import broken_limits
+from tinymlaas.scheduler.rules.updatable import wants_updatable
 from tinymlaas.targets.speed import estimate_cycles
 
 _MIN_SPEEDUP = 4 / 3
@@ -68,11 +68,8 @@ def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
 def _find_other_way(plan: Plan, best: CandidateRow, movable: CandidateRow | None) -> str:
     """Return what shortens the waits for weights where ``weights=ram`` alone does not, or ""."""
     order = plan.order
-    is_updatable = (
-        order.build_options().get("updatable") or order.options.get(WEIGHTS_BLOCK) == "on"
-    )
     free_bytes = _count_free_ram_bytes(best, max_ram=None)
-    if is_updatable and best.summary and best.summary.weight_bytes <= free_bytes:
+    if wants_updatable(order) and best.summary and best.summary.weight_bytes <= free_bytes:
         return "if it need not take new weights, replace --updatable by --option weights=ram"
     if movable and movable.report and (found := _estimate_in_ram(movable, None)):
         cycles, ram_bytes = found

@@ -14,6 +14,11 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 
 
+def wants_updatable(order: CompileOrder) -> bool:
+    """Return whether an order asks for replaceable weights, by its flag or a compiler's option."""
+    return bool(order.build_options().get("updatable")) or order.options.get(WEIGHTS_BLOCK) == "on"
+
+
 def choose_for_updatable(
     order: CompileOrder, chosen: Sequence[CompilerDescription], device: DeviceProfile
 ) -> tuple[list[CompilerDescription], dict[str, str]]:
