@@ -139,7 +139,8 @@ def test_the_page_follows_a_job_after_an_answer_that_was_cut_off(
         sent.json()["job_id"],
     )
     until(lambda: "the proxy in front of the farm answered 504" in text(page))
-    until(lambda: "verified against the model" in text(page), seconds=SECONDS)
+    until(lambda: "Download the module" in text(page), seconds=SECONDS)
+    assert "Its code is not verified, since it was not run" in shown(page, "standing")
 
 
 def test_a_large_model_passes_but_metrics_do_not(ingress: Ingress) -> None:
