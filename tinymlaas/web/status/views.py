@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from tinymlaas.contract.codes import Code, code_of
 from tinymlaas.contract.job.client_messages import JobChanged, JobEnded, JobState
 from tinymlaas.contract.job.job_status import finished_job_status
 from tinymlaas.contract.job.pool_messages import describe_missing_kernels
@@ -78,6 +79,10 @@ def finished_job_values(record: JobEnded, tail: str | None) -> dict[str, Any]:
         quantisation=status.quantisation,
     )
     at = f"at {format_clock_time(record.time)} on {record.time:%Y-%m-%d}" if record.time else ""
+    table = candidate_table_values(result)
+    # Beside a module, the compilers that were left out are a detail of the race, not news.
+    skipped = [note for note in status.notes if code_of(note) == Code.DID_NOT_RACE.code]
+    details = skipped if status.chosen is not None else []
     return _empty_job_values() | {
         "state": end.state,
         "ended": True,
@@ -85,8 +90,9 @@ def finished_job_values(record: JobEnded, tail: str | None) -> dict[str, Any]:
         "order": end.order,
         "board": end.board,
         "reasons": status.reasons,
-        "notes": status.notes,
-        **candidate_table_values(result),
+        "notes": [note for note in status.notes if note not in details],
+        **table,
+        "why": [*table["why"], *details],
         "downloads": end.state is JobState.DONE and status.module is not None,
         "log": _last_log_lines(tail),
         "trace": _trace_id(record.traceparent),

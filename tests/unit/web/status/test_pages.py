@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import html
 import itertools
+import json
 import re
 import threading
 from html.parser import HTMLParser
@@ -166,6 +167,20 @@ def test_a_finished_job_says_what_the_command_line_says() -> None:
         assert line in told
     assert "/jobs/acme/done-1/module.zip" in page
     assert "live.js" not in page, "it will not change any more"
+
+
+@pytest.mark.parametrize("has_module", [True, False])
+def test_skipped_compilers_lead_a_jobs_page_only_if_it_has_no_module(has_module: bool) -> None:
+    notes = ["did not race: emx (too slow)", "the check is weak: all inputs give one output"]
+    refusal = CompileResult(status=ResultStatus.REJECTED, reasons=("it does not fit",))
+    ended = record() if has_module else record(state=JobState.REJECTED, result=refusal)
+    farm = Farm()
+    farm.keep(ended.model_copy(update={"notes": json.dumps(notes)}))
+    page = farm.page("/jobs/acme/done-1")
+    first_box = page.split('id="standing"')[1].split("</div>")[0]
+    assert page.count(notes[0]) == 1
+    assert (notes[0] in first_box) is not has_module
+    assert notes[1] in first_box
 
 
 @pytest.mark.parametrize("state", [state for state in JobState if state.final])
