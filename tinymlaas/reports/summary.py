@@ -321,9 +321,10 @@ def _quantisation_rows(
 
 def _export_row(export: ExportCheck) -> tuple[str, str]:
     """Return a line on whether the graph that was compiled agrees with the model's framework."""
-    if export.checked:
-        return "conversion", export.text
-    return "model file", "used as given, not compared with the framework that trained it"
+    if not export.checked:
+        return "model file", "used as given, not compared with the framework that trained it"
+    own = f" and {export.samples:,} of your samples" if export.samples else ""
+    return "conversion", f"agrees with {export.framework} on {export.inputs:,} test inputs{own}"
 
 
 def _describe_verification(report: CandidateReport) -> str:

@@ -58,6 +58,10 @@ def test_result_and_manifest_say_what_the_export_was_compared_with(tmp_path, mar
     else:
         assert module.report.coverage.export == NOT_CHECKED
         assert "(export: not checked against its framework)" in manifest.verification.reference
-    line = "agrees with Trainer 1.2" if marked else "not compared with the framework"
+    line = (
+        "agrees with Trainer 1.2 on 1,200 test inputs"
+        if marked
+        else "not compared with the framework"
+    )
     assert line in module.summary()
     assert "not checked against" not in module.summary() + module.report().read_text()
