@@ -176,7 +176,8 @@ def _speed_rows(chosen: CandidateReport, board: DeviceProfile | None) -> Iterato
         power = board.timing.milliwatts if board and board.timing else None
         at = f" at {power:g} mW" if power else ""
         how = "estimated" if chosen.cycles is None else "modelled"
-        yield "energy", f"{report_text.format_3_digits(chosen.microjoules)} µJ{at}, {how}"
+        microjoules = report_text.format_3_digits(chosen.microjoules)
+        yield "energy", f"{microjoules} µJ per inference{at}, {how}"
 
 
 def _instruction_count_rows(chosen: CandidateReport) -> Iterator[tuple[str, str]]:

@@ -56,7 +56,7 @@ def test_job_status_change_is_rendered_as_one_line() -> None:
         "compiling: tvm latency int8: compiling 5%: [1/3] cc"
     )
     assert render_jobs.format_status_line(several) == (
-        "compiling, 2 of 5 done: tvm latency int8: compiling 5%: [1/3] cc"
+        "compiling, 2 of 5 builds done: tvm latency int8: compiling 5%: [1/3] cc"
     )
     assert [_progress_bar_amounts(each) for each in (QUEUED, RUNS, several)] == [
         (0, None),
@@ -64,7 +64,7 @@ def test_job_status_change_is_rendered_as_one_line() -> None:
         (2, 5),
     ]
     lines = list(render_jobs.status_lines(several))
-    assert "candidates  2 of 5 done" in lines
+    assert "candidates  2 of 5 builds done" in lines
     assert "stage       tvm latency int8: compiling 5%" in lines
 
 

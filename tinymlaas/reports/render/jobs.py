@@ -53,7 +53,7 @@ def _worker_prefix(status: JobStatus) -> str:
 def _format_finished_count(status: JobStatus) -> str:
     """Say how many of a job's candidates have finished; empty if the job has only one."""
     total = status.candidates_total or 0
-    return f"{status.candidates_done} of {total} done" if total > 1 else ""
+    return f"{status.candidates_done} of {total} builds done" if total > 1 else ""
 
 
 def status_lines(status: JobStatus) -> Iterator[str]:

@@ -42,10 +42,10 @@ def next_steps(
         yield f"            tinymlaas verify {command_line([str(module)])} --gpu cuda  # or webgpu"
     others = len(result.candidates) - 1
     if result.training is not None:
-        yield "            --details shows the model, its input and the results by class"
+        yield "            with --details, train shows the model, its input and results by class"
     elif others > 0:
         rest = "1 build that was" if others == 1 else f"{others} builds that were"
-        yield f"            --details shows the memory map, and {rest} not chosen"
+        yield f"            with --details, compile shows the memory map, and {rest} not chosen"
 
 
 def _suggest_agent(board: DeviceProfile, module: Path) -> Iterator[str]:
