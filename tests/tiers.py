@@ -12,60 +12,63 @@ import re
 
 # The files of each folder of tests/unit, without `test_` and `.py`, that take over three seconds
 # or need the full set-up. Most of those of the farm, signing, the sandbox, the quantiser and
-# the agent stay in the short tier even so: a fault costs most there.
+# the agent stay in the short tier even so: a fault costs most there. So do the seeded searches.
 COSTLY_UNIT_FILES = {
-    "cli": "imports",
+    "cli": "cache_folder imports keys_commands",
     "client": "following orders store_gc timeouts",
     "client/embedded": "race",
     "compiler": (
-        "benchmark_networks compact_weights float_layers fourier large_arrays long_sums slow_layers"
+        "banded benchmark_networks compact_weights float_layers fourier functions large_arrays "
+        "long_sums loop_weights slow_layers"
     ),
     "compiler/kernels": (
         "any_weights any_window fast_kernels fitted_scales groups_pools_and_products "
-        "integer_distances packed_pixels packing random_layers soft_float transposed_f32 trees "
-        "unusual_weights"
+        "integer_distances packed_pixels packing random_layers soft_float taps_and_attention "
+        "templates transposed_f32 trees unusual_weights"
     ),
     "compiler/memory": "in_place resident_constants steps strips two_memories",
     "compiler/operators": (
-        "claims dilation_uint8_and_detection dynamic_range indexing int16 mlperf pools_and_sums "
-        "refusals single_input_operators state weighted_operators"
+        "claims composites converter_forms dilation_uint8_and_detection dynamic_range indexing "
+        "int16 mlperf pools_and_sums refusals single_input_operators state weighted_operators"
     ),
-    "compiler/passes": "dead_channels padded_pools passes",
-    "compiler/stream": "caches sliding stacked_caches state",
+    "compiler/passes": "axis_order dead_channels layer_norm padded_pools passes",
+    "compiler/stream": "bad_readings caches sliding stacked_caches state",
     "compiler/updatable": "encoder floats layers programs trees",
     "compression": "*",
     "contract": "asyncapi costly_texts",
     "deploy": "*",
     "devices": (
-        "agent_weights export firmware_overlap idle_server large_fleet released_agent "
-        "rollout_answers rollout_evaluation"
+        "agent_flash agent_keys agent_weights export firmware_overlap idle_server large_fleet "
+        "released_agent rollout_answers rollout_evaluation"
     ),
     "docs": "*",
     "evaluate": "dependence detection evaluation task_metrics",
-    "graph": "other_format quantised_conversion",
+    "graph": "accumulators other_format quantised_conversion",
     "graph/from_onnx": (
         "classical decompositions dynamic exported_forms int8_operators quantised_onnx selection "
         "trained_quantised"
     ),
     "models": "file_check integer_interpreter mlperf_tiny summary",
     "models/onnx": "ml resampling upgrade",
-    "models/tflite": "checks",
+    "models/tflite": "checks tensor_lists",
+    "module": "archive_layout",
     "observability": "logs tracing",
     "observability/metrics": "*",
     "project": (
-        "browser_lookup docs layers moved_modules packages parallel_runs setup skips test_run "
-        "users_packages"
+        "browser_lookup docs extras former_names layers moved_modules packages parallel_runs setup "
+        "skips test_run users_packages"
     ),
     "reports": "render_catalog",
-    "samples/features": "diagnosis libraries variants",
-    "samples/readers": "array_layout logs tables whole_data_set",
+    "samples/features": "diagnosis libraries motion_axes variants",
+    "samples/readers": "array_layout copies logs role_rules tables whole_data_set",
     "samples/user_files": "excerpts",
+    "scheduler": "backlog",
     "system": "routes tls",
     "targets": "find parts profiles",
-    "toolchain": "anomaly elf_image image_math kernel_objects",
+    "toolchain": "anomaly c_readings elf_image image_math kernel_objects",
     "toolchain/naming": "names",
     "tools": "class_files new_signatures",
-    "training": "capacity packing search",
+    "training": "capacity packing previews search tables time_order verdict whole_takes",
     "verify": "clocks float64 plugins rare_classes search_limits tree_leaves",
     "verify/board": "lines",
     "verify/cycles": "xtensa_instructions",
