@@ -80,7 +80,7 @@ if TYPE_CHECKING:
     from tinymlaas.tools.modules import run_samples
     from tinymlaas.tools.outputs.exporting import Export
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 __all__ = [
     "compile", "train", "load", "run_samples", "evaluate_detector", "Client", "HttpClient",
