@@ -17,7 +17,10 @@ if TYPE_CHECKING:
 def agent(
     folder: Annotated[Path, typer.Argument(metavar="DIR", help="A new folder for the sources.")],
     board: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Fill in this board's core and flash.")
+        str | None,
+        typer.Option(
+            metavar="NAME", help="Fill in this board's core and flash. Default: the module's board."
+        ),
     ] = None,
     key: Annotated[
         list[str] | None,
@@ -83,6 +86,7 @@ def agent(
         export_agent_sources,
         flash_layout_notes,
         warn_of_code_images,
+        warn_of_small_slots,
     )
     from tinymlaas.devices.linked_code import read_updatable_module
     from tinymlaas.devices.management.fleet_keys import keys_for_firmware
@@ -105,9 +109,11 @@ def agent(
     )
     for path in written:
         output.line(f"{folder / path}")
-    output.notices(flash_layout_notes(board, bin_safe=bin_safe))
+    output.notices(flash_layout_notes(board, module=archive, bin_safe=bin_safe))
     if archive is None:
         output.notices(warn_of_code_images(board))
+    else:
+        output.reasons("warning", warn_of_small_slots(board, archive, bin_safe=bin_safe))
     output.line(f"fill in {folder / 'port.c'} for your board")
 
 

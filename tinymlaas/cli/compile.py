@@ -169,7 +169,7 @@ def compile(
         # If there is no module, a compiler that was left out may be the remedy.
         notes = notes_to_show(notes, details=details or as_json or not result.module)
         if result.module:  # otherwise they follow the reasons, which matter more
-            output.notices([*notes, *_ota_warnings(result)])
+            output.notices([*notes, *_ota_warnings(result), *_slot_warnings(result, device)])
         if profile and result.module:
             result = result.model_copy(update={"profile": _profile(output, result.module, device)})
         hints = [*next_steps(result, model, options, board)]
@@ -261,6 +261,16 @@ def _ota_warnings(result: CompileResult) -> list[str]:
 
     reason = find_ota_obstacle(read_archive(Path(result.module).read_bytes()))
     return [f"this module cannot be installed over the air: {reason}"] if reason else []
+
+
+def _slot_warnings(result: CompileResult, board: DeviceProfile) -> list[str]:
+    """Return a warning if an updatable module's weights fit no slot of the board's agent."""
+    if board.flash is None or not result.module or not _is_updatable(result):
+        return []
+    from tinymlaas.devices.export import warn_of_small_slots
+    from tinymlaas.module.archive import read_archive
+
+    return warn_of_small_slots(None, read_archive(Path(result.module).read_bytes()))
 
 
 def _profile(output: Output, module: str, board: DeviceProfile) -> ModuleProfile | None:

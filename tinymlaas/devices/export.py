@@ -7,13 +7,22 @@ from dataclasses import asdict
 from pathlib import Path
 from string import Template
 
-from tinymlaas.contract.device import CapabilityClass, FloatAbi, Fpu, MemoryKind, Mve
+from tinymlaas.contract.device import (
+    CapabilityClass,
+    DeviceProfile,
+    FloatAbi,
+    Fpu,
+    MemoryKind,
+    Mve,
+)
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.devices import flash_layout
 from tinymlaas.devices.linked_code import list_agent_macros, updatable_sources
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
+from tinymlaas.module.record import read_record
+from tinymlaas.module.updatable import count_min_image_bytes
 from tinymlaas.signing.keys import PublicKey
 from tinymlaas.targets import catalog
 from tinymlaas.targets.cores import record_of
@@ -75,13 +84,17 @@ def export_agent_sources(
 
     With a `root` key, devices accept key lists that it has signed and whose version is higher than
     `keys_version`. With an updatable `module`, which is written too, they take only its weights.
-    `bin_safe` puts the journal behind the firmware.
+    Without a `board`, the flash is that of the module's board. `bin_safe` puts the journal behind
+    the firmware.
 
     Raises:
         UsageError: the agent cannot run on the board, the module is not updatable or is for
             another core, or `folder` holds something.
     """
-    facts = _board_template_values(board, module)
+    if board:
+        check_agent_board(board, module)
+    device = _find_board(board, module, bin_safe)
+    facts = _board_template_values(device, module)
     files = agent_sources(list_agent_macros(module) if module else [])
     if module:
         own = updatable_sources(module)
@@ -89,11 +102,11 @@ def export_agent_sources(
     files["object.xml"] = (AGENT / "object.xml").read_bytes()
     for name in ("CMakeLists.txt", "check_flash.cmake"):
         files[name] = (AGENT / "port" / name).read_bytes()
-    files[_REGIONS_FILE] = _write_regions(_find_firmware_room(board, bin_safe)).encode()
+    files[_REGIONS_FILE] = _write_regions(_find_firmware_room(device, bin_safe)).encode()
     files["keys.h"] = trusted_keys_header(trusted, root, keys_version).encode()
     port = Template((AGENT / "port" / "port.c.in").read_text(encoding="utf-8"))
     facts |= _WITH_CODE if module else _WITHOUT_CODE
-    files["port.c"] = port.substitute(facts, **_flash_template_values(board, bin_safe)).encode()
+    files["port.c"] = port.substitute(facts, **_flash_template_values(device, bin_safe)).encode()
     write_to_new_folder(files, folder)
     return sorted(files)
 
@@ -106,15 +119,25 @@ def agent_sources(macros: Sequence[str] = ()) -> dict[str, bytes]:
     return files
 
 
-def flash_layout_notes(board: str | None, *, bin_safe: bool = False) -> list[str]:
+def flash_layout_notes(
+    board: str | None, *, module: Archive | None = None, bin_safe: bool = False
+) -> list[str]:
     """Return notes on a board's flash layout for the developer who completes the agent's port."""
+    device = _find_board(board, module, bin_safe)
+    if device is None:
+        ignored = ", and --bin-safe has no effect" if bin_safe else ""
+        return [
+            f"the flash addresses in port.c and {_REGIONS_FILE} are only examples{ignored}: "
+            "name your board with --board, or set them yourself"
+        ]
+    lines = []
     if not board:
-        return []
-    device = catalog.get(board)
+        lines.append(f"assumed the board {device.name}, which fits the module; --board changes it")
     if device.flash is None:
-        return [f"the profile of {device.name} has no [flash] table: set the sizes in port.c"]
+        lines.append(f"the profile of {device.name} has no [flash] table: set the sizes in port.c")
+        return lines
     layout = flash_layout.layout_for_board(device, bin_safe=bin_safe)
-    lines = [
+    lines += [
         f"slots of {layout.slot_bytes:,} bytes at {layout.slots:#x} and the journal at "
         f"{layout.journal:#x}, written {layout.write_bytes} bytes at a time: keep other code out "
         "of this flash",
@@ -127,7 +150,7 @@ def flash_layout_notes(board: str | None, *, bin_safe: bool = False) -> list[str
             f"the second slot is at {second:#x}, and ends before the board's boot loader at "
             f"{second + layout.slot_bytes:#x}"
         )
-    *vectors, code = _find_firmware_room(board, bin_safe)
+    *vectors, code = _find_firmware_room(device, bin_safe)
     room = f"{_REGIONS_FILE} leaves the firmware {len(code):,} bytes at {code.start:#x}"
     if vectors:
         room += f", and {len(vectors[0]):,} before the journal for its vector table"
@@ -147,13 +170,55 @@ def flash_layout_notes(board: str | None, *, bin_safe: bool = False) -> list[str
     return lines
 
 
-def _find_firmware_room(board: str | None, bin_safe: bool) -> list[range]:
-    device = catalog.get(board) if board else None
+def warn_of_small_slots(board: str | None, module: Archive, *, bin_safe: bool = False) -> list[str]:
+    """Return a warning if no image of the updatable `module`'s weights fits a slot of the port."""
+    layout = _find_layout(_find_board(board, module, bin_safe), bin_safe)
+    image_bytes = count_min_image_bytes(module)
+    if image_bytes <= layout.slot_bytes:
+        return []
+    return [
+        f"no update can be installed: an image of these weights has at least {image_bytes:,} "
+        f"bytes, but a slot holds {layout.slot_bytes:,}. Make the model smaller, or give both "
+        f"slots more flash in port.c and {_REGIONS_FILE}"
+    ]
+
+
+def _find_board(board: str | None, module: Archive | None, bin_safe: bool) -> DeviceProfile | None:
+    """Return the named board, or else the module's own if its flash has room for the agent."""
+    if board:
+        return catalog.get(board)
+    for device in _list_module_boards(module) if module else ():
+        try:
+            _find_layout(device, bin_safe)
+        except UsageError:  # the developer may still have room elsewhere, as in an external flash
+            continue
+        return device
+    return None
+
+
+def _list_module_boards(module: Archive) -> list[DeviceProfile]:
+    """Return the boards that a module may have been built for.
+
+    Its record holds a user's own profile. Of a built-in board it knows only core and memory map.
+    """
+    if own_profile := read_record(module).board:
+        return [own_profile]
+    profiles = (catalog.get(name) for name in catalog.builtin_board_names())
+    target = module.manifest.target
+    return [profile for profile in profiles if profile.capability_class().describes(target)]
+
+
+def _find_layout(device: DeviceProfile | None, bin_safe: bool) -> flash_layout.Layout:
     if device is None or device.flash is None:
-        return flash_layout.find_firmware_room(flash_layout.EXAMPLE, flash_layout.EXAMPLE_ORIGIN)
-    layout = flash_layout.layout_for_board(device, bin_safe=bin_safe)
-    origin = next(each.origin for each in device.memory if each.kind is MemoryKind.FLASH)
-    return flash_layout.find_firmware_room(layout, origin)
+        return flash_layout.EXAMPLE
+    return flash_layout.layout_for_board(device, bin_safe=bin_safe)
+
+
+def _find_firmware_room(device: DeviceProfile | None, bin_safe: bool) -> list[range]:
+    origin = flash_layout.EXAMPLE_ORIGIN
+    if device and device.flash:
+        origin = next(region.origin for region in device.memory if region.kind is MemoryKind.FLASH)
+    return flash_layout.find_firmware_room(_find_layout(device, bin_safe), origin)
 
 
 def _write_regions(room: Sequence[range]) -> str:
@@ -166,14 +231,9 @@ def _write_regions(room: Sequence[range]) -> str:
     return _REGIONS.format(regions=regions) + alias
 
 
-def _flash_template_values(board: str | None, bin_safe: bool) -> dict[str, object]:
-    device = catalog.get(board) if board else None
+def _flash_template_values(device: DeviceProfile | None, bin_safe: bool) -> dict[str, object]:
     geometry = device and device.flash
-    layout = (
-        flash_layout.layout_for_board(device, bin_safe=bin_safe)
-        if device and geometry
-        else flash_layout.EXAMPLE
-    )
+    layout = _find_layout(device, bin_safe)
     numbers = {name: f"{number:#x}u" for name, number in asdict(layout).items()}
     distance = numbers["former_slot_bytes"] if layout.former_slot_bytes else "SLOT_BYTES"
     return {**numbers, "slot_distance": distance, "ecc": int(bool(geometry and geometry.ecc))}
@@ -206,10 +266,10 @@ def warn_of_code_images(board: str | None) -> list[str]:
     ]
 
 
-def _board_template_values(board: str | None, module: Archive | None) -> dict[str, object]:
-    if board:
-        check_agent_board(board, module)
-        device = catalog.get(board)
+def _board_template_values(
+    device: DeviceProfile | None, module: Archive | None
+) -> dict[str, object]:
+    if device:
         return {"board": device.name, **_core_template_values(device.capability_class())}
     if module is None:
         return dict(_NO_BOARD)

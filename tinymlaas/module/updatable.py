@@ -94,6 +94,17 @@ def linked_weights(archive: Archive) -> Image:
     return replace(describe_weights(archive, b""), setup=0, takes_frame=takes_frame)
 
 
+def count_min_image_bytes(archive: Archive) -> int:
+    """Return the size of an image of an updatable module's weights without a test sequence.
+
+    Raises:
+        UsageError: the module is not updatable.
+    """
+    outputs = [bytes(tensor.spec.nbytes) for tensor in archive.manifest.outputs]
+    self_test = image.encode_selftest_table(0, 0.0, outputs)
+    return len(image.encode(describe_weights(archive, read_constants(archive)))) + len(self_test)
+
+
 def describe_weights(archive: Archive, constants: bytes) -> Image:
     """Return a weights image with an updatable module's `constants`, still without a self-test.
 

@@ -214,7 +214,7 @@ def test_next_steps_suggest_no_command_after_an_export() -> None:
     [
         ("xiao-esp32c3", "components/tinymlaas --for m.zip --esp32"),
         ("esp32-devkitc", "components/tinymlaas --for m.zip --esp32"),
-        ("nucleo-l4r5zi", "agent --for m.zip"),
+        ("nucleo-l4r5zi", "agent --for m.zip --board nucleo-l4r5zi"),
     ],
 )
 def test_next_step_for_an_updatable_module_is_the_agent(board: str, words: str) -> None:

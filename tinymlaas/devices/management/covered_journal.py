@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.quoting import command_line
 from tinymlaas.devices import flash_layout
 from tinymlaas.devices.management import firmware_containers
 from tinymlaas.targets import catalog
@@ -22,11 +23,12 @@ def warn_of_covered_journal(firmware: bytes, boards: Iterable[str]) -> list[str]
     covered = [name for name in names if _covers_journal(firmware, name)]
     if not covered:
         return []
+    advice = command_line(["tinymlaas", "agent", "agent", "--board", covered[0], "--bin-safe"])
     return [
         f"on {', '.join(covered[:3])} this file covers the agent's journal, unless your updater "
         "skips it or you have moved it. An earlier agent then runs modules that it has rolled "
         "back, and trusts revoked keys: build the firmware with today's agent and keys, and for "
-        "new devices use 'tinymlaas agent --bin-safe'"
+        f"new devices run: {advice}"
     ]
 
 

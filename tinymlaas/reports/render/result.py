@@ -16,6 +16,7 @@ from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.quoting import command_line
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.reports.summary import brief as brief  # noqa: PLC0414 - its released place
+from tinymlaas.targets import catalog
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families
 
@@ -49,8 +50,13 @@ def next_steps(
 
 
 def _suggest_agent(board: DeviceProfile, module: Path) -> Iterator[str]:
-    folder, more = ("components/tinymlaas", ["--esp32"]) if board.is_esp32 else ("agent", [])
-    yield f"next        {command_line(['tinymlaas', 'agent', folder, '--for', str(module), *more])}"
+    folder = "components/tinymlaas" if board.is_esp32 else "agent"
+    words = ["tinymlaas", "agent", folder, "--for", str(module)]
+    if board.is_esp32:
+        words.append("--esp32")
+    elif board in catalog.all_boards():  # any other profile is in the module's record
+        words += ["--board", board.name]
+    yield f"next        {command_line(words)}"
     yield "            writes it for your firmware, with the agent that updates its weights"
 
 
