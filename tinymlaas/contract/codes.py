@@ -347,6 +347,11 @@ class Code(Enum):
     SAMPLES_CUT = "{source}: only {which} {samples:,} samples were read; an array is read whole"
     COLUMNS_NOT_READ = "these columns were not read: {columns}"
     # Notes on training
+    MODULE_HOLDS_DATA = (
+        "the module's record holds some of its training data, such as rows, curves and the names "
+        "of files: before you pass it on, train it again with tinymlaas 0.6.0 or later, also on "
+        "a farm's scheduler"
+    )
     FEW_RECORDINGS = (
         "few recordings or windows of {classes}: the figures are uncertain with under {wanted} "
         "of each class, so record more"
