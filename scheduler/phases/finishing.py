@@ -178,7 +178,7 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
         board=order.device,
         precisions=tuple(each.dtype for each in mixed_layers or ()),
         origin=None if origin == Origin(model=order.model.digest) else origin,
-        training=plan.model.trained.report if plan.model.trained else None,
+        training=plan.model.trained.report.without_user_data() if plan.model.trained else None,
         time_limit=_find_time_limit(plan, row, winner) if is_updatable else None,
         limits=_collect_limits(plan, row, winner) if keeps_limits else _find_short_hop(row, winner),
     )

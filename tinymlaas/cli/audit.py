@@ -166,7 +166,7 @@ def recheck(
     local: LocalOption = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Verify the stored modules again; list those that fail."""
+    """Verify the stored modules again; list those that fail, or hold training data."""
     from tinymlaas.settings import from_environment
     from tinymlaas.settings.sandbox import configure_sandbox
     from tinymlaas.tools.audit import recheck as audit
@@ -188,6 +188,8 @@ def recheck(
                     output.line(f"  {one_line(reason)}")
         total = ", ".join(f"{counts[finding]:,} {finding}" for finding in audit.Finding)
         output.line(f"{total} of {len(checked):,} modules in {found.store}")
+        if holders := sum(each.holds_data for each in checked):
+            output.line(f"modules that hold some of their training data: {holders:,}")
     output.reasons("error", (f"cannot read module {digest}" for digest in found.unreadable))
     if found.unreadable or counts[audit.Finding.WRONG]:
         raise typer.Exit(1)

@@ -415,7 +415,7 @@ def _hold_module(
     path = Path(result.module)
     winner = result.candidates[result.chosen]
     record = read_record(archive, path)
-    result = result.model_copy(update={"training": record.training})
+    result = result.model_copy(update={"training": result.training or record.training})
     content = _Content(
         archive=archive,
         board=board,
@@ -445,4 +445,5 @@ def to_compile_result(status: JobStatus, module: str | None, model: Path | None)
         candidates=status.candidates,
         quantisation=quantisation,
         notes=status.notes,
+        training=status.training,
     )

@@ -451,9 +451,12 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
     """
     path = Path(done.result.module or "")
     archive = read_archive(path.read_bytes())
-    report = read_record(archive).training
-    if report is None:
+    record = read_record(archive)
+    if record.training is None:
         raise Failure(Code.CANNOT_TRAIN(part="compilers' workers are"))
+    if record.holds_user_data:  # the farm's scheduler is of an earlier version
+        done = replace(done, remarks=(*done.remarks, Code.MODULE_HOLDS_DATA()))
+    report = done.result.training or record.training  # only the result has the preview
     content = archive.members[TRAINED_MODEL_PATH]
     # A TFLite file has its identifier in bytes 4 to 7.
     model = path.with_suffix(".tflite" if content[4:8] == b"TFL3" else ".onnx")

@@ -33,6 +33,7 @@ _WARNINGS = frozenset(
         Code.ROWS_ARE_NO_RECORDING,
         Code.STATE_NOT_FED_BACK,
         # A training
+        Code.MODULE_HOLDS_DATA,
         Code.CLOCK_IS_INPUT,
         Code.LEVEL_TELLS_CLASS,
         Code.CLASS_FROM_ONE_GROUP,

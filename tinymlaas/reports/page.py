@@ -29,7 +29,7 @@ from tinymlaas.reports.reproduction import reproduce_order
 from tinymlaas.reports.result_views import candidate_table_values
 from tinymlaas.reports.templating import FOLDER, Templates
 from tinymlaas.reports.training import (
-    describe_doubt,
+    describe_doubts,
     list_sketch_lines,
     list_training_facts,
     list_training_tables,
@@ -81,16 +81,16 @@ def render_report(
             record = read_record(archive)
             names = class_names_of(record) or names
             if record.training is not None:
-                tables = list_training_tables(record.training, board)
+                training = result.training or record.training  # only a result has the preview
                 facts["training"] = {
-                    "facts": list_training_facts(record.training),
-                    "tables": tables,
+                    "facts": list_training_facts(training),
+                    "tables": list_training_tables(training, board),
                     "list_lines": list_sketch_lines,
-                    "report": record.training,
-                    "doubt": describe_doubt(record.training),
+                    "report": training,
+                    "doubts": describe_doubts(training),
                 }
-                if record.training.confusion:
-                    facts["matrix"] = _training_matrix(record.training)
+                if training.confusion:
+                    facts["matrix"] = _training_matrix(training)
             outputs = [each.spec for each in archive.manifest.outputs]
         envelopes = islice(store.list(keys.envelopes_prefix(digest)), dsse.MAX_ENVELOPES)
         facts["signers"] = [info.key.path.rpartition("/")[2].split(".")[0] for info in envelopes]

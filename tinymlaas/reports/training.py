@@ -46,9 +46,13 @@ _NO_BACKGROUND = (
 )
 
 
-def describe_doubt(report: TrainingReport) -> str:
-    """Return why the figures may not hold on a device; empty if no reason is known."""
-    doubt = report.doubt or _DOUBTS.get(report.held_out, "")
+def describe_doubts(report: TrainingReport) -> tuple[str, ...]:
+    """Return each known reason why the figures may not hold on a device, the gravest first."""
+    doubts = report.doubts or (report.doubt or _DOUBTS.get(report.held_out, ""),)
+    return tuple(_reword_doubt(doubt) for doubt in doubts if doubt)
+
+
+def _reword_doubt(doubt: str) -> str:
     for pattern, clearer in _CLEARER_DOUBTS.items():
         doubt = re.sub(pattern, clearer, doubt)
     return doubt
@@ -62,7 +66,7 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
     is_classifier = has_windows and report.false_alarms is None
     lacks_background = is_classifier and not any(map(is_background_name, report.classes))
     yield "tested on", _describe_test(report)
-    if doubt := describe_doubt(report):
+    for doubt in describe_doubts(report):
         yield "unproven", doubt
     if report.record_next:
         yield "record next", report.record_next

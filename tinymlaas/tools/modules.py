@@ -13,7 +13,7 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
-from tinymlaas.contract.codes import with_default_code
+from tinymlaas.contract.codes import Code, with_default_code
 from tinymlaas.contract.errors import StoreError, UsageError, VerificationError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import Detector
@@ -192,6 +192,7 @@ def verify(
             *verified.remarks,
             *_weak_verification_notes(verified.archive),
             *list_training_shortfalls(verified.archive),
+            *([Code.MODULE_HOLDS_DATA()] if read_record(verified.archive).holds_user_data else []),
         ),
         verified.statement.image_digest,
         verified.statement.image_layers,

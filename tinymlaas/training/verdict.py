@@ -1,15 +1,16 @@
-"""Chooses the doubt that stands beside a training's figure, and the one thing to record next."""
+"""Lists the doubts that stand beside a training's figure, and the one thing to record next."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
 from tinymlaas.contract.codes import Code, Message
-from tinymlaas.contract.module.training_report import TrainingReport
+from tinymlaas.contract.module.training_report import SHARED_GROUPS_DOUBT, TrainingReport
 
 _OTHERS = "other people, machines or days"
 _NAMED_OTHERS = f"{_OTHERS}, and name them, as in --file-pattern '{{label}}/{{group}}_*'"
 # A doubt and its advice for each note, the gravest first. Both may use the note's fields.
+# They go into the module's record, so they may name classes and columns, but no file or group.
 _BY_NOTE = {
     Code.CLASS_FROM_ONE_GROUP: (
         "may be far too good: training and test share the one source of {classes}",
@@ -23,10 +24,7 @@ _BY_NOTE = {
         "may be too good: the model can know '{name}' by its short recordings",
         "'{name}' for at least {length:,} readings at a time",
     ),
-    Code.GROUPS_ACROSS_SPLITS: (
-        "may be too good: {groups} are in both training and test",
-        "a test with " + _OTHERS,
-    ),
+    Code.GROUPS_ACROSS_SPLITS: (SHARED_GROUPS_DOUBT, "a test with " + _OTHERS),
     Code.NO_BACKGROUND: (
         "false alarms were not tested, since there is no background",
         "a few minutes of all else that the sensor will meet, as the class 'background'",
@@ -45,25 +43,24 @@ _GROUP_GAP = 0.05  # between the figures for known and for new groups
 def add_verdict(
     report: TrainingReport, notes: Sequence[str], test_overlap: str | None = None
 ) -> TrainingReport:
-    """Return `report` with its `doubt` and `record_next`, given the training's `notes`.
+    """Return `report` with its `doubts` and `record_next`, given the training's `notes`.
 
     `test_overlap` is that of its `DataSet`.
     """
     fields = {each.code: each.fields for each in notes if isinstance(each, Message)}
     if report.known_groups is not None:  # the test on new groups has shown whether levels hold
         fields.pop(Code.LEVEL_TELLS_CLASS.code, None)
+    advice_by_doubt = dict[str, str]()
     if test_overlap:
-        doubt = _BY_OVERLAP[test_overlap]
-        advice = "a test with " + _OTHERS
-    elif code := next((each for each in _BY_NOTE if each.code in fields), None):
-        doubt, advice = (each.format(**fields[code.code]) for each in _BY_NOTE[code])
-    elif report.held_out == "files":
-        doubt = f"may be lower for {_OTHERS}, since none were named"
-        advice = _NAMED_OTHERS
-    else:
-        doubt = ""
-        advice = _advise_by_figures(report)
-    return report.model_copy(update={"doubt": doubt, "record_next": advice})
+        advice_by_doubt[_BY_OVERLAP[test_overlap]] = "a test with " + _OTHERS
+    for code, (doubt, advice) in _BY_NOTE.items():
+        if (note_fields := fields.get(code.code)) is not None:
+            advice_by_doubt[doubt.format(**note_fields)] = advice.format(**note_fields)
+    if report.held_out == "files":
+        advice_by_doubt[f"may be lower for {_OTHERS}, since none were named"] = _NAMED_OTHERS
+    doubt, advice = next(iter(advice_by_doubt.items()), ("", _advise_by_figures(report)))
+    verdict = {"doubt": doubt, "doubts": tuple(advice_by_doubt), "record_next": advice}
+    return report.model_copy(update=verdict)
 
 
 def _advise_by_figures(report: TrainingReport) -> str:

@@ -35,7 +35,7 @@ from tests.unit.project.project import DIGITS
 from tests.unit.samples.readers.logs import noise, to_lines, write
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.reports.training import describe_doubt
+from tinymlaas.reports.training import describe_doubts
 
 pytestmark = pytest.mark.slow
 WIDTH = 360
@@ -221,7 +221,7 @@ def test_the_reading_comes_first_and_a_role_can_be_corrected(page, tmp_path):
     report = read_record(module).training
     assert report.columns == ("x", "y", "z")
     assert report.doubt  # no people are named
-    assert describe_doubt(report) in shown(page, "figures")
+    assert all(doubt in shown(page, "figures") for doubt in describe_doubts(report))
 
 
 def test_one_model_is_compared_on_three_boards_and_repeated(page, tmp_path):

@@ -30,12 +30,30 @@ def list_facts(notes, **fields):
     return dict(list_training_facts(add_verdict(report, notes)))
 
 
-def test_the_figure_its_test_and_its_gravest_doubt_come_first():
-    facts = list_facts([Code.FEW_RECORDINGS(classes="'a'", wanted=5), LEVEL], by_time=True)
+def test_the_figure_its_test_and_its_doubt_come_first():
+    facts = list_facts([LEVEL], by_time=True)
     assert list(facts)[:4] == ["accuracy", "tested on", "unproven", "record next"]
     assert "the latest of each class" in facts["tested on"]
     assert facts["unproven"].startswith("the result may not hold on another day")
     assert "'heading' at the start and end of a recording" in facts["unproven"]
+
+
+def test_every_doubt_is_shown_and_the_advice_is_for_the_gravest():
+    notes = [Code.FEW_RECORDINGS(classes="'a'", wanted=5), LEVEL]
+    report = add_verdict(make_report(None, accuracy=LOW, held_out="files"), notes, "removed")
+    facts = hide_detail_lines(list_training_facts(report), report)
+    doubts = [text for label, text in facts if label == "unproven"]
+    causes = ("shared readings", "level of 'heading'", "few recordings of 'a'", "other people")
+    assert all(cause in doubt for cause, doubt in zip(causes, doubts, strict=True))
+    assert report.doubt == report.doubts[0]
+    assert report.record_next.startswith("a test with")
+
+
+def test_a_record_loses_the_groups_that_an_earlier_worker_has_named():
+    doubt = "may be too good: 'anna', 'b\nob' and 2 more are in both training and test"
+    assert make_report(None, doubt=doubt).without_user_data().doubt == (
+        "may be too good: some groups are in both training and test"
+    )
 
 
 def test_the_stored_doubt_keeps_its_released_words():

@@ -200,6 +200,11 @@ class ModuleRecord(JobFacts, BuildFacts):
         return self.headings or (self.training.columns if self.training else ())
 
     @property
+    def holds_user_data(self) -> bool:
+        """Whether it has some of the data that it was trained on, as before 0.6.0."""
+        return self.training is not None and self.training != self.training.without_user_data()
+
+    @property
     def job_facts(self) -> JobFacts:
         """The part of the record that was added after the build."""
         return JobFacts(**{name: getattr(self, name) for name in JobFacts.model_fields})

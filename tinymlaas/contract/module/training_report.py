@@ -1,7 +1,8 @@
-"""Defines the report of `tinymlaas train`, which is also in the module's record."""
+"""Defines the report of `tinymlaas train`. A module's record has it without the user's data."""
 
 from __future__ import annotations
 
+import re
 from typing import Annotated, Literal
 
 from pydantic import Field, JsonValue
@@ -11,6 +12,10 @@ from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Interval
 
 _Sketch = Annotated[str, Field(pattern=r"^([0-9a-f]{2} ?)*$")]
+
+SHARED_GROUPS_DOUBT = "may be too good: some groups are in both training and test"
+# The same doubt from workers before 0.6.0, which named the groups.
+_NAMED_GROUPS_DOUBT = re.compile(r"may be too good: .* are in both training and test", re.DOTALL)
 
 
 class TrainingCandidate(Model):
@@ -129,9 +134,11 @@ class TrainingReport(Model):
     - `known_groups`: the accuracy, or the share of events found, on later recordings of the named
       groups that a model has learnt from.
     - `doubt`: the main reason why the figures may not hold on a device.
+    - `doubts`: all such reasons, beginning with `doubt`. Reports before 0.6.0 lack it.
     - `record_next`: the recordings that would help most.
     - `padding`: what fills a window after a short recording: zeros, or the last reading.
     - `whole_takes`: short takes were trained and tested with simulated rest around them.
+    - `preview`: a little of the user's data. Only a job's result has it, and modules before 0.6.0.
     """
 
     candidates: tuple[TrainingCandidate, ...]
@@ -167,8 +174,14 @@ class TrainingReport(Model):
     retrained: bool = omittable(False)
     known_groups: Interval | None = omittable(None)
     doubt: str = omittable("")
+    doubts: tuple[str, ...] = omittable(())
     record_next: str = omittable("")
     preview: DataPreview | None = omittable(None)
+
+    def without_user_data(self) -> TrainingReport:
+        """Return the report for a module's record, with no reading, file name or group's name."""
+        doubt = SHARED_GROUPS_DOUBT if _NAMED_GROUPS_DOUBT.fullmatch(self.doubt) else self.doubt
+        return self.model_copy(update={"preview": None, "doubt": doubt})
 
     @property
     def weakest_class(self) -> tuple[float, str] | None:

@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas import sandbox
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import WITH_OUR_ONNX_READER
 from tinymlaas.contract.digest import sha256
@@ -73,12 +73,14 @@ class Finding(StrEnum):
 class RecheckedModule(Model):
     """A stored module that was verified again, with the `reasons` for its finding.
 
-    For a module that is right, the reasons are only remarks.
+    For a module that is right, the reasons are only remarks. `holds_data` says that its record
+    has some of the data that it was trained on, whatever the finding.
     """
 
     module: Module
     finding: Finding
     reasons: tuple[str, ...] = ()
+    holds_data: bool = omittable(False)
 
 
 class Report(Model):
@@ -100,8 +102,10 @@ def recheck(
             scratch = MemoryStore()
             model = module.model_digest
         progress.stage("modules", f"running {number + 1:,} of {len(modules):,}")
+        holds_data = False
         try:
             archive = read_archive(store.get(keys.Key(module.key)))
+            holds_data = read_record(archive).holds_user_data
             finding, reasons = _recheck_archive(archive, store, scratch, cache)
         except RunTimedOut as error:
             finding = Finding.UNCHECKED
@@ -112,7 +116,11 @@ def recheck(
         except TinymlaasError as error:
             finding = Finding.UNCHECKED
             reasons = error.reasons
-        yield RecheckedModule(module=module, finding=finding, reasons=reasons)
+        if holds_data:
+            reasons = (*reasons, Code.MODULE_HOLDS_DATA())
+        yield RecheckedModule(
+            module=module, finding=finding, reasons=reasons, holds_data=holds_data
+        )
     progress.end("modules", "checked")
 
 

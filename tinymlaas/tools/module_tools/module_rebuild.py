@@ -80,7 +80,8 @@ def rebuild(
         samples = open_given_file("calibration", given, job.calibration, read_record(archive))
         tools = replace(tools, given={job.calibration: samples})
     _, digest = _run_build_job(job, tools)
-    again = read_archive(_with_job_facts(tools.store.get(keys.module_archive(digest)), archive))
+    built = tools.store.get(keys.module_archive(digest))
+    again = read_archive(_with_job_facts(built, read_record(archive).job_facts, archive))
     steps = (model.step,) if model.step else ()
     return RebuildReport(
         identical=again.digest == archive.digest,
@@ -128,13 +129,15 @@ def with_detector(
     tools = _make_scratch_workbench(progress)
     job = make_rebuild_job(archive, asked, model, tools, detector)
     outcome, built = _run_build_job(job, tools)
-    finished = _with_job_facts(tools.store.get(keys.module_archive(built)), archive)
+    facts = read_record(archive).job_facts
+    if facts.training is not None:
+        facts = facts.model_copy(update={"training": facts.training.without_user_data()})
+    finished = _with_job_facts(tools.store.get(keys.module_archive(built)), facts, archive)
     tools.store.put(keys.module_archive(sha256(finished)), finished)
     return load_module(outcome.model_copy(update={"archive_digest": sha256(finished)}), job, tools)
 
 
-def _with_job_facts(built: bytes, source: Archive) -> bytes:
-    facts = read_record(source).job_facts
+def _with_job_facts(built: bytes, facts: JobFacts, source: Archive) -> bytes:
     trained = source.members.get(TRAINED_MODEL_PATH)
     return built if facts == JobFacts() else add_job_facts(read_archive(built), facts, trained)
 

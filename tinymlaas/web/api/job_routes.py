@@ -46,7 +46,7 @@ from tinymlaas.contract.requests.options import (
 from tinymlaas.contract.requests.options_model import build_options_model
 from tinymlaas.contract.requests.race import Race
 from tinymlaas.reports.headline import describe_outcome
-from tinymlaas.reports.training import describe_doubt
+from tinymlaas.reports.training import describe_doubts
 from tinymlaas.storage.job_history import CURSOR
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
@@ -162,8 +162,8 @@ class Candidates(Model):
 
     `name` is the module's, `board` the name of the board, and `device` its profile if the order had
     one. They are left out while the order is not known, and so is `is_training`. Once there is a
-    module, `headline` says in words whether it fits and was verified, and `doubt` why a training's
-    figures may not hold on a device.
+    module, `headline` says in words whether it fits and was verified, and `doubts` why a
+    training's figures may not hold on a device. `doubt` is the first of these.
     """
 
     candidates: tuple[CandidateStanding, ...]
@@ -173,6 +173,7 @@ class Candidates(Model):
     is_training: bool = omittable(False)
     headline: str = omittable("")
     doubt: str = omittable("")
+    doubts: tuple[str, ...] = omittable(())
 
 
 @router.post("/v1/jobs", response_model=JobStatus, responses={202: {"model": JobStatus}})
@@ -361,9 +362,10 @@ def get_candidates(call: Call, id: Id) -> Response:
     may_have_ended = bool(found) and all(each.report for each in found)
     job = call.client.status(id) if may_have_ended else None
     headline = _describe_job(job) if job else ""
-    doubt = describe_doubt(job.training) if job and job.training else ""
+    doubts = describe_doubts(job.training) if job and job.training else ()
+    doubt = doubts[0] if doubts else ""
     if order is None:
-        return as_json(Candidates(candidates=found, headline=headline, doubt=doubt))
+        return as_json(Candidates(candidates=found, headline=headline, doubt=doubt, doubts=doubts))
     answer = Candidates(
         candidates=found,
         name=order.name,
@@ -372,6 +374,7 @@ def get_candidates(call: Call, id: Id) -> Response:
         is_training=order.training is not None,
         headline=headline,
         doubt=doubt,
+        doubts=doubts,
     )
     return as_json(answer)
 

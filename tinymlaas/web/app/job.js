@@ -55,7 +55,7 @@ function timeRemarks({ milliseconds, time_error: error, first_call: first }) {
   return lines.map((line) => element("small", "", line));
 }
 
-function figures(report, board, training, doubt) {
+function figures(report, board, training, doubts) {
   const tile = (figure, what, level, ...more) =>
     element("li", "", element("span", "figure", figure), ` ${what}${level ? `, ${LEVELS[level] ?? level}` : ""}`, ...more);
   const memory = (kind, name) => {
@@ -67,7 +67,7 @@ function figures(report, board, training, doubt) {
   const heldOut = ({ value, low, high }, what) => {
     const made = tile(percent(value), what, "on data kept out of training", element("small", "", `${percent(low)} to ${percent(high)}, with 95% confidence`));
     if (training.known_groups) made.append(element("small", "", `${percent(training.known_groups.value)} for people or groups that were in the training`));
-    if (doubt) made.append(element("small", "doubt", text(doubt)));
+    made.append(...doubts.map((doubt) => element("small", "doubt", text(doubt))));
     return made;
   };
   if (training?.stream) {
@@ -108,7 +108,8 @@ export function draw(job, race) {
   if (job.candidates_total) Object.assign($("progress"), { max: job.candidates_total, value: job.candidates_done });
   else if (percentDone != null) Object.assign($("progress"), { max: 100, value: percentDone });
   else $("progress").removeAttribute("value");
-  fill($("figures"), ...(chosen ? figures(chosen, board, job.training, race.doubt ?? job.training?.doubt) : []));
+  const doubts = race.doubts ?? [race.doubt ?? job.training?.doubt].filter(Boolean); // an older server may answer
+  fill($("figures"), ...(chosen ? figures(chosen, board, job.training, doubts) : []));
   fill($("reasons"), ...job.reasons.map((line) => element("p", "", hint(line))));
   const skipped = job.codes?.find((each) => each.code === "did-not-race")?.text;
   const notes = job.notes.filter((line) => (line !== skipped || !chosen) && !job.data_set?.notes.includes(line));

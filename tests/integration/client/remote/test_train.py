@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import shutil
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -12,6 +14,8 @@ from tests.integration.cli.runner import Cli
 from tests.integration.cli.test_train import BOARD, MODULE, QUICK, write_tones
 from tests.integration.client.remote.conftest import TOKEN
 from tests.portable.tour import digests
+from tests.support.http_api import Http
+from tests.support.marked_data import MARKER, find_leaks, write_takes
 from tinymlaas import HttpClient
 
 
@@ -45,3 +49,22 @@ def test_ctrl_c_cancels_a_training_and_frees_its_worker(user: Cli, url: str) -> 
         assert process.wait() == -signal.SIGINT
     assert farm.result(job.job_id, 90).status == "cancelled"
     assert user("train", "tones.npz", *QUICK, "--farm", url, "--deadline", "5m").status == 0
+
+
+@pytest.mark.slow
+def test_a_module_that_was_trained_over_http_holds_nothing_of_the_data(
+    url: str, tmp_path: Path
+) -> None:
+    folder, signals = write_takes(tmp_path)
+    zipped = Path(shutil.make_archive(str(folder), "zip", folder))
+    fields = {"board": BOARD, "compiler": "native", "name": "net", "rate": "50"}
+    fields |= {"file_pattern": "{label}/{group}_*", "training": '{"effort": 0.1}'}
+    http = Http(url, TOKEN)
+    files = {"model": (zipped.name, zipped.read_bytes())}
+    job_id = http("POST", "/v1/jobs", 202, files=files, data=fields).json()["job_id"]
+    assert MARKER in HttpClient(url, TOKEN).result(job_id, 300).training.model_dump_json()
+    parts = ("module", "provenance", "exports/cmake")
+    downloads = [tmp_path / Path(part).name for part in parts]
+    for part, path in zip(parts, downloads, strict=True):
+        path.write_bytes(http("GET", f"/v1/jobs/{job_id}/{part}", 200).content)
+    assert find_leaks(downloads, signals) == {}
