@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from itertools import groupby
+from itertools import chain, groupby
 from pathlib import Path
 
 import numpy as np
@@ -12,9 +12,11 @@ import numpy as np
 from tests.fuzz.data_sets.layouts import Case, write_files
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.training import Training
+from tinymlaas.samples.readers.folders.index_files import IndexFile
 from tinymlaas.samples.readers.training_sets.given_recordings import read_for_training
-from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions, Recording
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
+from tinymlaas.samples.readers.training_sets.written_index import write_index
 from tinymlaas.targets import catalog
 from tinymlaas.training.request import Request
 
@@ -33,7 +35,33 @@ def check_case(case: Case, folder: Path) -> tuple[str, str]:
         data = read_case(case, folder)
     except UsageError as error:
         return EXPLAINED if case.cause and case.cause in str(error) else "refused", str(error)
-    return next(_list_faults(case, data), (READ, ""))
+    return next(chain(_list_faults(case, data), _list_index_faults(data, folder)), (READ, ""))
+
+
+def _list_index_faults(data: DataSet, folder: Path) -> Iterator[tuple[str, str]]:
+    index = IndexFile("index.csv", write_index(data))
+    try:
+        again = read_for_training(folder, None, ReadOptions(index=index), Training())
+    except UsageError as error:
+        yield "its index is refused", str(error)
+        return
+    if describe_takes(again) != describe_takes(data):
+        yield "its index gives other takes", index.data.decode()
+
+
+def describe_takes(data: DataSet) -> list[object]:
+    """Return all that training knows of a data set's takes, in a form that can be compared."""
+    takes = [
+        (x.file, x.group, x.split, x.is_window, x.readings.tobytes(), _name_labels(x, data))
+        for x in data.recordings
+    ]
+    values = [x.values.tobytes() for x in data.recordings if x.values is not None]
+    return [data.classes, data.axes, data.rate, has_named_groups(data), *takes, *values]
+
+
+def _name_labels(recording: Recording, data: DataSet) -> list[str]:
+    labels = [] if recording.labels is None else recording.labels.tolist()
+    return [data.classes[label] if label >= 0 else "" for label in labels]
 
 
 def _list_faults(case: Case, data: DataSet) -> Iterator[tuple[str, str]]:

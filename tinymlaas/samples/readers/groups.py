@@ -27,6 +27,11 @@ def take_groups(groups: Array | None, rows: Array | slice | list[int]) -> Array 
     return None if groups is None else groups[rows]
 
 
+def is_constant(values: Array | None) -> bool:
+    """Return whether `values` is None, or a single value that NumPy has broadcast to all rows."""
+    return values is None or not values.strides[0]
+
+
 def to_names(values: Array) -> Array:
     """Return labels or groups as text; a whole number has no decimals, whatever its type."""
     kinds, places = np.unique(values.reshape(-1), return_inverse=True)

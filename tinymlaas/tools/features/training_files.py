@@ -105,6 +105,8 @@ class _ClipFeatures:
     def __init__(self, features: Features, folder: Path, options: ReadOptions) -> None:
         from tinymlaas.samples.readers.folder_samples import Folder, LogFolder, open_split
         from tinymlaas.samples.readers.folders.data_sets import choose_split
+        from tinymlaas.samples.readers.training_sets.data_set_files import list_by_paths
+        from tinymlaas.samples.readers.training_sets.path_doubts import find_sensor_doubts
         from tinymlaas.samples.readers.training_sets.recording_reader import RecordingReader
 
         if not folder.is_dir():
@@ -120,7 +122,11 @@ class _ClipFeatures:
             or isinstance(files, Folder) == self._is_motion
         ):
             raise UsageError(f"{split.folder} has no {'CSV' if self._is_motion else 'WAV'} files")
-        self.reader = RecordingReader(split.folder, [(split, files)], options)
+        recordings = list_by_paths(split.folder, [(split, files)])
+        doubts = find_sensor_doubts(recordings, has_pattern=options.file_pattern is not None)
+        if doubts:
+            raise UsageError(*doubts)
+        self.reader = RecordingReader(recordings, options)
         self._is_stated = features.samples is not None
         self.samples = features.samples or self._definition.window
         if isinstance(files, Folder) and not self._is_stated:

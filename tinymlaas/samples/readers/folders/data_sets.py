@@ -21,6 +21,7 @@ _LOGS = file_types.list_suffixes(file_types.TABLE, file_types.CBOR)
 _NO_LOG = re.compile(r"readme|licen[cs]e|notes|classes|(.*\.)?labels", re.IGNORECASE)
 _TRAINING = ("train", "training")
 _TESTING = ("test", "testing", "val", "valid", "validation")
+SPLIT_NAMES = (*_TRAINING, *_TESTING)
 _SPLIT_IN_NAME = re.compile(
     r"[ _.-]*(train(?:ing)?|test(?:ing)?|(?<![a-z])val(?:id|idation)?)\d*$"
     r"|^(train(?:ing)?|test(?:ing)?|val(?:id|idation)?)[ _-]+(?=[a-z])",
@@ -43,11 +44,13 @@ class Split:
         name: The split's name; empty for a data set that is not split.
         folder: The folder with its files.
         only: If set, only these files of the folder belong to it.
+        without: Files of the folder that are no samples, such as lists of labels.
     """
 
     name: str
     folder: Path
     only: frozenset[Path] | None = None
+    without: frozenset[Path] = frozenset()
 
     @property
     def is_training(self) -> bool:
@@ -56,7 +59,18 @@ class Split:
 
     def select(self, files: Sequence[Path]) -> list[Path]:
         """Return those of the folder's `files` that belong to it."""
+        files = [file for file in files if file not in self.without] if self.without else files
         return [file for file in files if self.only is None or file in self.only]
+
+
+def is_for_testing(split: str) -> bool:
+    """Return whether `split` names a test or validation split; False if it is empty."""
+    return bool(split) and split.casefold() not in _TRAINING
+
+
+def name_inside(folder: Path, file: Path) -> str:
+    """Return the path of a `file` inside its `folder`, as messages and the index have it."""
+    return path_text("/".join(file.parts[len(folder.parts) :]))
 
 
 def walk(folder: Path) -> Iterator[Path]:
@@ -125,11 +139,11 @@ def _is_json_log(path: Path) -> bool:
 def find_splits(folder: Path) -> list[Path]:
     """Return the subfolders of a split data set, such as ``training`` and ``testing``."""
     found = sorted(each for each in folder.glob("[!.]*") if each.is_dir())
-    named = [each for each in found if each.name.casefold() in (*_TRAINING, *_TESTING)]
+    named = [each for each in found if each.name.casefold() in SPLIT_NAMES]
     if (folder / edge_impulse.LABEL_FILE).is_file() or len(named) == len(found) > 1:
         return named
     # A lone folder named "train" or "test" may be a class, such as the sound of a train.
-    return named if _has_both_splits([each.name for each in named]) else []
+    return named if has_both_splits([each.name for each in named]) else []
 
 
 def list_splits(folder: Path, notes: list[str]) -> list[Split]:
@@ -148,9 +162,9 @@ def list_splits(folder: Path, notes: list[str]) -> list[Split]:
     tables = [
         x for x in folder.glob("[!.]*") if is_log(x) or is_text(x) or file_types.NPY.has_suffix(x)
     ]
-    names = {file: _find_split_in_name(file.stem) for file in sorted(tables)}
+    names = {file: find_split_in_name(file.stem) for file in sorted(tables)}
     others = [file.name for file, name in names.items() if not name]
-    if not _has_both_splits([*names.values()]) or 2 * len(others) >= len(names):
+    if not has_both_splits([*names.values()]) or 2 * len(others) >= len(names):
         return [Split("", folder)]
     suffixes = _LOGS + file_types.list_suffixes(file_types.WAV, file_types.PICTURE)
     if any(file.parent != folder for file in list_sample_files(folder, suffixes)):
@@ -189,12 +203,14 @@ def describe_left_out(names: Sequence[str], why: str) -> str:
     return path_text(f"left out {names[0]}{more}: {why}")
 
 
-def _find_split_in_name(stem: str) -> str:
+def find_split_in_name(stem: str) -> str:
+    """Return the split in a file's name, such as ``test`` for ``Gun_TEST``; or else ""."""
     found = _SPLIT_IN_NAME.search(stem)
     return (found[1] or found[2]).casefold() if found else ""
 
 
-def _has_both_splits(names: Sequence[str]) -> bool:
+def has_both_splits(names: Sequence[str]) -> bool:
+    """Return whether the `names` have one for training and one for testing."""
     folded = {*map(str.casefold, names)}
     return not folded.isdisjoint(_TRAINING) and not folded.isdisjoint(_TESTING)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import io
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import numpy as np
 
@@ -15,6 +15,7 @@ from tinymlaas.samples.readers.formats.file_formats import (
     Arrays,
     EmptyTable,
     InMemoryArrays,
+    LogSource,
     Original,
     is_table,
     open_arrays,
@@ -48,6 +49,8 @@ class Log:
 
     `labels` has each row's class, `groups` its person or machine, and `takes` its repetition.
     `span` has the earliest and the latest time stamp. `original` is set if it was resampled.
+    `has_row_labels` and `has_row_groups` say that these come from columns, and not from its path.
+    `source` is None unless it is a table.
     """
 
     name: str
@@ -58,13 +61,25 @@ class Log:
     takes: Array | None = None
     span: tuple[float, float] | None = None
     original: Original | None = None
+    has_row_groups: bool = False
+    source: LogSource | None = None
 
     def select(self, samples: Array, rows: Array) -> Log:
         """Return a copy that holds `samples`; sample i gets the label and group of `rows[i]`."""
         labels, groups = (
             None if each is None else each[rows] for each in (self.labels, self.groups)
         )
-        return replace(self, rows=samples, labels=labels, groups=groups, takes=None, original=None)
+        source = self.source and LogSource(self.source.lines[rows], self.source.final_line)
+        return Log(
+            self.name,
+            samples,
+            labels,
+            groups,
+            self.has_row_labels,
+            span=self.span,
+            has_row_groups=self.has_row_groups,
+            source=source,
+        )
 
 
 def peek_table(data: bytes, signal: ColumnSelection, *, gaps: bool) -> Table | None:
@@ -124,6 +139,8 @@ def read_log_file(
         takes=arrays.takes if isinstance(arrays, InMemoryArrays) else None,
         original=arrays.original if isinstance(arrays, InMemoryArrays) else None,
         span=arrays.span if isinstance(arrays, InMemoryArrays) else None,
+        has_row_groups=naming.GROUPS in arrays.names,
+        source=arrays.source if isinstance(arrays, InMemoryArrays) else None,
     )
 
 

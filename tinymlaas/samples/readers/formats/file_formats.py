@@ -111,6 +111,22 @@ class Original(NamedTuple):
     nearest: Array
 
 
+class LogSource(NamedTuple):
+    """Where the readings of a log are in its file.
+
+    Attributes:
+        lines: The line of each reading, from 1; after resampling, the nearest.
+        final_line: The last line that has a reading.
+        stamps: The time stamp of each reading, if there are any.
+        unit: Their unit, if it is stated.
+    """
+
+    lines: Array
+    final_line: int
+    stamps: Array | None = None
+    unit: str | None = None
+
+
 class InMemoryArrays:
     """Sample arrays that are already in memory, such as the columns of a parsed CSV file."""
 
@@ -124,12 +140,14 @@ class InMemoryArrays:
         takes: Array | None = None,
         span: tuple[float, float] | None = None,
         original: Original | None = None,
+        source: LogSource | None = None,
     ) -> None:
         """Wrap `arrays`; `columns` are the headings of the samples' values."""
         self.labelled_lines = labelled_lines  # the label and the line of each row of a table
         self.takes = takes  # of each row of a log
         self.span = span  # a log's earliest and latest time stamp
         self.original = original
+        self.source = source
         self._arrays = arrays
         self.columns = columns
         self.remarks = remarks
@@ -428,12 +446,15 @@ def _split_table(
     inputs |= {} if table.groups is None else {naming.GROUPS: table.groups[rows]}
     takes = take_groups(table.takes, rows)
     span = logs.find_time_span(table, roles)
+    source = LogSource(table.lines[rows], int(table.lines.max(initial=0)))
+    if (stamps := logs.find_stamps(table, roles)) is not None:
+        source = source._replace(stamps=stamps.values[rows], unit=stamps.unit)
     if roles.label is None or table.are_labels_settled:
         words = {} if table.words is None else {LABELS: table.words[rows]}
         lines = None if table.words is None else (table.words, table.lines)
         arrays = {**inputs, **words} | ({} if targets is None else {TARGETS: targets})
         return InMemoryArrays(
-            arrays, tuple(remarks), table.unlabelled, names, lines, takes, span, original
+            arrays, tuple(remarks), table.unlabelled, names, lines, takes, span, original, source
         )
     label = table.columns[roles.label]
     may_be_values = label.casefold() in ("y", "target", TARGETS)
@@ -441,7 +462,7 @@ def _split_table(
         label = LABELS
     arrays = {**inputs, label: table.values[rows, roles.label]}
     lines = (table.values[:, roles.label].copy(), table.lines)
-    return InMemoryArrays(arrays, tuple(remarks), "", names, lines, takes, span, original)
+    return InMemoryArrays(arrays, tuple(remarks), "", names, lines, takes, span, original, source)
 
 
 def _read_each_group(

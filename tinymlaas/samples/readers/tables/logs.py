@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 import numpy as np
 
@@ -50,19 +51,32 @@ class LogClock:
     lags: Array
 
 
+class Stamps(NamedTuple):
+    """A column of time stamps: its `heading`, its `values`, and their `unit` if that is stated."""
+
+    heading: str
+    values: Array
+    unit: str | None
+
+
+def find_stamps(table: Table, found: ColumnRoles) -> Stamps | None:
+    """Return a log's time stamps, preferably those with a unit; None if it has none."""
+    names = table.columns or [f"column {place + 1}" for place in table.places]
+    clocks = [
+        Stamps(names[x], table.values[:, x], headings.time_unit(names[x])) for x in found.times
+    ]
+    if (clock := table.clock) is not None and not clock.unreadable:
+        clocks.append(Stamps(clock.heading, clock.seconds, "s"))
+    return next((each for each in clocks if each.unit), clocks[0] if clocks else None)
+
+
 def find_log_rate(table: Table, found: ColumnRoles) -> tuple[float, str] | None:
     """Return the rate in hertz that a log's time stamps show, and a remark if it is a guess."""
-    names = table.columns or [f"column {place + 1}" for place in table.places]
-    stamps = [(names[at], table.values[:, at], headings.time_unit(names[at])) for at in found.times]
-    if (clock := table.clock) is not None and not clock.unreadable:
-        stamps.append((clock.heading, clock.seconds, "s"))
-    if not stamps:
+    stamps = find_stamps(table, found)
+    if stamps is None or (measured := measure_rate(stamps.values, stamps.unit)) is None:
         return None
-    heading, column, unit = next((each for each in stamps if each[2]), stamps[0])
-    if (measured := measure_rate(column, unit)) is None:
-        return None
-    guess = f"'{heading[:40]}' was taken to be in {measured[1]}; if it is not, give --rate"
-    return measured[0], "" if unit else guess
+    guess = f"'{stamps.heading[:40]}' was taken to be in {measured[1]}; if it is not, give --rate"
+    return measured[0], "" if stamps.unit else guess
 
 
 def find_time_span(table: Table, found: ColumnRoles) -> tuple[float, float] | None:

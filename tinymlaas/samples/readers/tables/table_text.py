@@ -70,7 +70,7 @@ def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> s
         line_ends += max(part.count(b"\n"), part.count(b"\r"))
         at_end = file.tell() >= file.size
     data = b"".join(parts)
-    text = _decode_text(data, whole=at_end)
+    text = decode_text(data, whole=at_end)
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     if log and _CONTROL.search(text):
         text = _replace_noise(text)
@@ -116,7 +116,8 @@ def strip_final_semicolons(lines: list[str]) -> list[str]:
     return [line.rstrip().removesuffix(";") for line in lines] if 2 * ended > len(head) else lines
 
 
-def _decode_text(data: bytes, *, whole: bool) -> str:
+def decode_text(data: bytes, *, whole: bool) -> str:
+    """Decode the `whole` of a file, or its beginning; raise `NotText` if its mark is wrong."""
     known = next((name for mark, name in _MARKS if data.startswith(mark)), None)
     start = data[:1024]
     is_wide = len(start) > 1 and 0 in start[:2] and 4 * start.count(0) > len(start)

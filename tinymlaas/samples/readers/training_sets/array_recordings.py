@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import dataclass
 
 import numpy as np
 
@@ -11,6 +12,7 @@ from tinymlaas.contract.front_ends.sensor import USUAL_LABELS
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
+from tinymlaas.samples.readers.folders.index_files import IndexRow
 from tinymlaas.samples.readers.folders.log_reading import Log
 from tinymlaas.samples.readers.formats.file_formats import Arrays, open_arrays, read_number
 from tinymlaas.samples.readers.labels.answers import read_class_labels, read_groups
@@ -19,7 +21,8 @@ from tinymlaas.samples.readers.tables.column_roles import MIN_ROW_WINDOW
 from tinymlaas.samples.readers.training_sets.recording_reader import (
     ReadOptions,
     Recording,
-    split_log,
+    cut_recordings,
+    make_indexer,
 )
 from tinymlaas.samples.user_files.excerpts import ExcerptReader, UserFile
 
@@ -32,18 +35,22 @@ _ANY_INPUT = TensorSpec(name=naming.ANONYMOUS, shape=(1,), dtype=DType.FLOAT32)
 class ArrayRecordings:
     """The `recordings` of a NumPy file, their `rate` if it is known, and `notes` for the user.
 
-    `resolution` is what the file's integers were multiplied by.
+    `resolution` is what the file's integers were multiplied by, and `index` has its rows.
     """
 
     recordings: list[Recording]
     rate: float | None
     notes: list[str]
-    resolution: float | None = None
+    resolution: float | None
+    index: list[IndexRow]
 
 
-def read_array_recordings(file: UserFile, options: ReadOptions, most: int) -> ArrayRecordings:
+def read_array_recordings(
+    file: UserFile, split: str, rows: Sequence[IndexRow], options: ReadOptions, most: int
+) -> ArrayRecordings:
     """Read the windows or the continuous recording in a NumPy file, with labels, groups and rate.
 
+    `split` is that of its path, and `rows` are its own in the user's index, if there is one.
     A file with more than `most` values is refused.
 
     Raises:
@@ -63,24 +70,41 @@ def read_array_recordings(file: UserFile, options: ReadOptions, most: int) -> Ar
         raise UsageError(f"{name}: has {len(x):,} rows, but {len(labels):,} labels")
     groups = read_groups(arrays, chosen.groups, len(x), len(x)) if chosen.groups else None
     log = Log(
-        name,
+        name_array_file(split, file),
         x,
         labels,
         None if groups is None else np.array(groups.names)[groups.numbers],
-        has_row_labels=True,
+        has_row_labels=labels is not None,
+        has_row_groups=groups is not None,
     )
-    recordings = list(split_log(log, axes, options))
+    rate = _read_rate(arrays, options.rate, name)
+    pieces = make_indexer(log, axes, options, rate, split).list_pieces(rows)
     rest = [each for each in chosen.rest if each not in (naming.CLASS_NAMES, naming.FILES)]
     rest += [naming.GROUPS] if chosen.groups and groups is None else []
     tested = arrays.get(_TEST) if _TEST in arrays.names else None
-    if tested is not None and tested.dtype == bool and tested.shape == (len(recordings),):
-        splits = np.where(tested, "test", "train").tolist()
-        recordings = [replace(x, split=own) for x, own in zip(recordings, splits, strict=True)]
-    elif tested is not None:
-        rest.append(_TEST)
+    has_splits = bool(split) or any(row.split is not None for row in rows)
+    if tested is not None and not has_splits:
+        # The array has a value for each take of the file as it is, whatever the index leaves out.
+        plain = make_indexer(log, axes, options).list_pieces(()) if rows else pieces
+        take_starts = sorted({x.row.take: x.first for x in reversed(plain)}.values())
+        if tested.dtype == bool and tested.shape == (len(take_starts),):
+            takes = np.searchsorted(take_starts, [piece.first for piece in pieces], "right") - 1
+            splits = np.where(tested[takes], "test", "train").tolist()
+            pieces = [
+                piece._replace(row=piece.row._replace(split=own))
+                for piece, own in zip(pieces, splits, strict=True)
+            ]
+        else:
+            rest.append(_TEST)
+    recordings = list(cut_recordings(log, pieces, axes, options))
     notes = [*arrays.remarks, *([f"no labels were read: {why}"] if why else [])]
     notes += [f"left out the arrays {naming.name_list(rest)}"] if rest else []
-    return ArrayRecordings(recordings, _read_rate(arrays, options.rate, name), notes, resolution)
+    return ArrayRecordings(recordings, rate, notes, resolution, [piece.row for piece in pieces])
+
+
+def name_array_file(split: str, file: UserFile) -> str:
+    """Return what the index calls the arrays of a split."""
+    return f"{split}/{file.name}" if split else file.name
 
 
 def _read_truth(

@@ -28,7 +28,8 @@ from tinymlaas.samples.readers.training_sets.recording_reader import (
     PCM_STEP,
     ReadOptions,
     Recording,
-    split_log,
+    cut_recordings,
+    make_indexer,
 )
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
@@ -48,6 +49,8 @@ def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
         UsageError: it cannot be read, is ambiguous, or is too large.
     """
     if not isinstance(source, str | PathLike):
+        if options.index is not None:
+            raise UsageError("an index is for files: give the path of the recordings")
         data = _read_objects(source, groups, options)
         if objects.split_pair(source)[1] is not None and not (data.classes or data.has_values):
             raise UsageError(
@@ -225,9 +228,9 @@ def _read_list(x: Any, y: Any, groups: Array | None, options: ReadOptions) -> Da
             raise UsageError(f"{name} has {len(readings):,} steps, and y[{at}] {len(labels):,}")
         labels = None if labels is None else np.broadcast_to(labels, len(readings))
         group = np.broadcast_to(name if groups is None else groups[at], len(readings))
-        recordings += split_log(
-            Log(name, readings, labels, group, has_row_labels=True), axes, options
-        )
+        log = Log(name, readings, labels, group, has_row_labels=True)
+        pieces = make_indexer(log, axes, options).list_pieces(())
+        recordings += cut_recordings(log, pieces, axes, options)
     data = whole.number_classes_and_groups(recordings)
     return replace(data, rate=options.rate, has_stated_groups=groups is not None)
 

@@ -62,21 +62,22 @@ class Survey:
 
 def survey_logs(
     open_log: Callable[[int], LogFile],
-    count: int,
+    classes_of_logs: Sequence[str],
     signal: ColumnSelection,
     *,
     has_samples: bool = False,
     kept: Sequence[str] = (),
 ) -> Survey:
-    """Work out which columns and rate to read from `count` logs, by their commonest layout.
+    """Work out which columns and rate to read from some logs, by their commonest layout.
 
+    `classes_of_logs` has the likely class of each.
     `signal` has what the user has specified. With `has_samples` each row is a sample of its own,
     and not a reading. If the logs have all the columns `kept`, these are the inputs.
 
     Raises:
         UsageError: a column may hold labels or not.
     """
-    logs = _peek_usual_logs(open_log, count, signal, has_samples=has_samples)
+    logs = _peek_usual_logs(open_log, classes_of_logs, signal, has_samples=has_samples)
     if not logs:  # reading them says why
         return Survey(replace(signal, width=signal.width or 1))
     first = logs[0].table
@@ -132,11 +133,16 @@ class _PeekedLog:
 
 
 def _peek_usual_logs(
-    open_log: Callable[[int], LogFile], count: int, signal: ColumnSelection, *, has_samples: bool
+    open_log: Callable[[int], LogFile],
+    classes: Sequence[str],
+    signal: ColumnSelection,
+    *,
+    has_samples: bool,
 ) -> list[_PeekedLog]:
     """Parse all logs; return those with the commonest layout, the longest first."""
     layouts = defaultdict[object, list[_PeekedLog]](list)
     guessing = replace(signal, guesses_labels=True)
+    count = len(classes)
     for number in range(count):
         file = open_log(number)
         if (table := peek_table(file.data, guessing, gaps=has_samples)) is None:
@@ -144,7 +150,7 @@ def _peek_usual_logs(
         rows, width = table.values.shape
         table = table.keep_rows(np.arange(min(rows, max(_MAX_VALUES // count // width, _MIN_ROWS))))
         layouts[table.columns, table.places].append(
-            _PeekedLog(number, file.name, str(file.label), table)
+            _PeekedLog(number, file.name, classes[number], table)
         )
     usual = max(layouts.values(), key=_rank_layout, default=[])
     usual.sort(key=lambda each: -len(each.table.values))

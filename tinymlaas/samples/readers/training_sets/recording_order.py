@@ -17,7 +17,7 @@ def sort_by_time(recordings: Sequence[Recording]) -> list[Recording]:
     Stamps count only if the files share a clock. One that starts anew in each file gives spans
     that overlap. The recordings of one file keep their order.
     """
-    by_name = sorted(recordings, key=lambda each: _split_numbers(each.file))
+    by_name = sorted(recordings, key=lambda each: split_numbers(each.file))
     files = {each.file: each.span for each in recordings}
     spans = sorted(filter(None, files.values()))
     overlaps = sum(later[0] < earlier[1] for earlier, later in pairwise(spans))
@@ -26,5 +26,6 @@ def sort_by_time(recordings: Sequence[Recording]) -> list[Recording]:
     return sorted(by_name, key=lambda each: each.span or (0.0, 0.0))
 
 
-def _split_numbers(name: str) -> list[str | int]:
+def split_numbers(name: str) -> list[str | int]:
+    """Return the key by which 9.csv is sorted before 10.csv."""
     return [int(part) if at % 2 else part for at, part in enumerate(re.split("([0-9]+)", name))]

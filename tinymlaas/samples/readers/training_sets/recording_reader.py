@@ -5,37 +5,27 @@ Files are found, labelled and parsed by the same code as for a model's ``--data`
 
 from __future__ import annotations
 
-import re
 import statistics
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
-from functools import partial
-from pathlib import Path
+from dataclasses import dataclass, field, replace
+from itertools import groupby
 
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import USUAL_LABELS
 from tinymlaas.contract.results.data_set_summary import ColumnUse
-from tinymlaas.contract.text import path_text
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.folder_samples import Folder, FolderChoice, LogFolder, read_log_bytes
-from tinymlaas.samples.readers.folders.data_sets import (
-    BadFiles,
-    FileNotes,
-    Split,
-)
-from tinymlaas.samples.readers.folders.file_labels import to_labels
+from tinymlaas.samples.readers.folder_samples import FolderChoice, read_log_bytes
+from tinymlaas.samples.readers.folders.data_sets import BadFiles, FileNotes
+from tinymlaas.samples.readers.folders.index_files import IndexFile, IndexRow
 from tinymlaas.samples.readers.folders.log_reading import Log, LogFile, peek_table, read_log_file
 from tinymlaas.samples.readers.formats.file_formats import Original
 from tinymlaas.samples.readers.formats.wav import open_wav, resampled_note
-from tinymlaas.samples.readers.groups import (
-    find_stretches,
-    number_groups,
-    number_recordings,
-    to_names,
-)
+from tinymlaas.samples.readers.groups import is_constant, to_names
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, UnfitLog
+from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
+from tinymlaas.samples.readers.training_sets.indexed_takes import NOT_LISTED, LogIndexer, Piece
 from tinymlaas.samples.readers.training_sets.log_survey import survey_logs
 
 # The limit of a value, chosen so that its square still fits into float32.
@@ -44,7 +34,6 @@ MAX_TABLE_ROWS = 200_000
 MAX_TABLE_FILES = 3  # for training, validation and testing; more files are probably logs
 _MAX_ORIGINAL_SAMPLES = 1 << 26  # of resampled audio, which is kept only to find copies
 PCM_STEP = 2.0**-15
-_SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))", re.IGNORECASE)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -59,6 +48,11 @@ class ReadOptions:
         finds_takes: Whether logs are divided into takes.
         kept_columns: The inputs of a module that is trained again.
         are_roles_shown: See `ColumnSelection`.
+        index: The user's table of the takes, which then decides what is read.
+        drafts_index: Whether the reading is for an index that the user will correct. A doubt
+            that would stop it then becomes a note.
+        as_in_0_5: Whether to read as version 0.5 did, mistakes included. Audits find the modules
+            of that version by the digest of their data as it was read.
     """
 
     columns: tuple[str, ...] | None = None
@@ -72,6 +66,9 @@ class ReadOptions:
     finds_takes: bool = True
     kept_columns: tuple[str, ...] = ()
     are_roles_shown: bool = False
+    index: IndexFile | None = None
+    drafts_index: bool = False
+    as_in_0_5: bool = False
 
     @property
     def truth_column(self) -> str | None:
@@ -97,6 +94,7 @@ class Recording:
         values: For a regression, each step's target, or NaN if that is unknown.
         span: The earliest and the latest time stamp of its file, if that has any.
         original: The readings as the file has them, if they were resampled.
+        index_rows: Its rows in the index.
     """
 
     file: str
@@ -110,37 +108,36 @@ class Recording:
     values: Array | None = None
     span: tuple[float, float] | None = None
     original: Array | None = None
+    index_rows: tuple[IndexRow, ...] = field(default=(), compare=False, repr=False)
 
 
 class RecordingReader:
-    """Reads the WAV files or logs of the `splits` of a data set, all at one `rate`.
+    """Reads the WAV files or logs of a data set, all at one `rate`.
 
-    `axes` are the names of a reading's values, if they have any. `notes` grow as files are read.
+    `axes` are the names of a reading's values, if they have any. The `notes` and the rows of the
+    `index` grow as files are read.
     """
 
-    def __init__(
-        self, root: Path, splits: Sequence[tuple[Split, Folder | LogFolder]], options: ReadOptions
-    ) -> None:
+    def __init__(self, files: FileList, options: ReadOptions) -> None:
         """Survey the files, to find the axes and the rate; raise `UsageError` if in doubt."""
-        self._root = root
-        self._splits = splits
+        self._list = files
         self._file_notes = FileNotes()
         self._options = options
         self._original_room = _MAX_ORIGINAL_SAMPLES
-        self._notes = [note for _, folder in splits for note in folder.notes]
+        self._notes = list(files.notes)
         # Notes on labels in file names are hidden until a log turns out to have no labels in its
         # rows.
-        self._void_notes = {
-            note for _, x in splits if isinstance(x, LogFolder) for note in x.name_notes
-        }
+        self._void_notes = set(files.name_notes)
         self.rate = options.rate
         self.axes = tuple[str, ...]()
-        self.files = [path for _, folder in splits for path in folder.paths]
+        self.files = files.files
+        self.index = list(files.unused)
         self.columns = tuple[ColumnUse, ...]()
         self.group_column = ""
-        first = splits[0][1]
-        self.is_audio = isinstance(first, Folder)
-        self.has_stated_groups = first.groups is not None or options.group_column is not None
+        self.is_audio = files.is_audio
+        training_files = files.list_training_files()
+        has_path_groups = any(x.group is not None and _leaves_group_open(x) for x in training_files)
+        self.has_stated_groups = has_path_groups or options.group_column is not None
         self._signal = ColumnSelection(
             options.axes,
             options.rate,
@@ -149,11 +146,14 @@ class RecordingReader:
             finds_takes=options.finds_takes,
         )
         if self.is_audio and options.table:
-            raise UsageError(f"{root} has audio files, not a table: leave out --table")
-        if isinstance(first, Folder):
-            self.rate = self.rate or max(statistics.multimode(file.rate for file in first.files))
+            raise UsageError(f"{files.root} has audio files, not a table: leave out --table")
+        if files.doubts and not options.drafts_index:
+            raise UsageError(*files.doubts)
+        self._notes += files.doubts
+        if self.is_audio:
+            self.rate = self.rate or max(statistics.multimode(map(_get_wav_rate, training_files)))
         else:
-            self._survey(first, options)
+            self._survey(training_files, options)
 
     @property
     def notes(self) -> tuple[str, ...]:
@@ -169,45 +169,68 @@ class RecordingReader:
         """Yield all recordings in the order of their files; of a WAV file, up to `most` samples.
 
         Raises:
-            UsageError: many files are damaged, or half of them have other columns than the rest.
+            UsageError: many files are damaged, half of them have other columns than the rest, or
+                a row of the index does not fit its file.
         """
+        is_draft = self._options.drafts_index
         unfit = list[UnfitLog]()
-        for split, folder in self._splits:
-            labels = [None] * len(folder.paths) if folder.labels is None else list(folder.labels)
-            bad_files = BadFiles(labels)
-            for at, path in enumerate(folder.paths):
+        for _, group in groupby(self.files, key=lambda file: file.split):
+            files = list(group)
+            bad_files = BadFiles(file.likely_class for file in files)
+            for file in files:
                 try:
-                    if isinstance(folder, Folder):
-                        log: Log | None = self._read_wav(folder, at, path, most)
-                    else:
-                        log = self._read_log(folder, at)
+                    log = (
+                        self._read_wav(file, most) if self._list.is_audio else self._read_log(file)
+                    )
                 except UnfitLog as error:
                     unfit.append(error)
-                    if 2 * len(unfit) >= len(self.files):
+                    if 2 * len(unfit) >= len(self.files) and not is_draft:
                         raise unfit[0] from None
-                    self.add_note(
-                        self._name(path), "was left out: it has other columns or another rate"
-                    )
+                    self._leave_out(file, "was left out: it has other columns or another rate")
                     continue
                 except UsageError as error:
-                    self.add_note(self._name(path), bad_files.leave_out(error, labels[at]))
+                    if is_draft:
+                        self._leave_out(file, f"{error.reasons[0]}, so the file was left out")
+                    else:
+                        self._leave_out(file, bad_files.leave_out(error, file.likely_class))
                     continue
-                if log is not None and not log.has_row_labels:
+                if log is None:
+                    self.index.append(IndexRow(file.name, is_used=False, note="has no readings"))
+                    continue
+                if not log.has_row_labels:
                     self._void_notes.clear()
-                for each in (
-                    () if log is None else split_log(log, self._signal.width or 1, self._options)
-                ):
-                    yield replace(each, split=split.name)
+                yield from self._cut(file, log)
 
-    def _survey(self, folder: LogFolder, options: ReadOptions) -> None:
-        if options.file_pattern is None:
-            _check_one_sensor(folder)
+    def _leave_out(self, file: DataFile, remark: str) -> None:
+        self.add_note(file.name, remark)
+        note = str(remark).removeprefix(f"{file.name}: ")
+        self.index.append(IndexRow(file.name, is_used=False, note=note))
+
+    def _cut(self, file: DataFile, log: Log) -> Iterator[Recording]:
+        """Complete a file's rows of the index, and yield the recordings that they describe."""
+        axes = self._signal.width or 1
+        rows = _to_times(file) if self._list.is_audio else file.rows
+        indexer = make_indexer(
+            log, axes, self._options, self.rate, file.split, is_exact=self._list.is_exact
+        )
+        pieces = indexer.list_pieces(rows)
+        self.index += (piece.row for piece in pieces)
+        for remark in dict.fromkeys(indexer.remarks):
+            self.add_note(file.name, remark)
+        if any(piece.row.note == NOT_LISTED for piece in pieces):
+            self.add_note(file.name, "has readings that no row or label covers; they were not used")
+        if any(row.group for row in rows) and _has_other_groups(log, pieces):
+            self.has_stated_groups = True
+            self.group_column = ""
+        return cut_recordings(log, pieces, axes, self._options)
+
+    def _survey(self, files: Sequence[DataFile], options: ReadOptions) -> None:
         signal = replace(self._signal, label=options.truth_column, group=options.group_column)
-        signal = replace(signal, guesses_labels=folder.labels is None)
+        signal = replace(signal, guesses_labels=all(file.label is None for file in files))
         signal = replace(signal, label_is_value=options.regression is not None)
         survey = survey_logs(
-            partial(self._open_log, folder),
-            len(folder.paths),
+            lambda number: _open_log(files[number]),
+            [file.likely_class for file in files],
             signal,
             has_samples=options.table,
             kept=options.kept_columns,
@@ -223,19 +246,8 @@ class RecordingReader:
         self.group_column = survey.group_column
         self.has_stated_groups |= survey.has_subjects
 
-    def _name(self, path: Path) -> str:
-        return path_text(path.relative_to(self._root).as_posix())
-
-    def _open_log(self, folder: LogFolder, at: int) -> LogFile:
-        path = folder.paths[at]
-        label, group = (None if x is None else x[at] for x in (folder.labels, folder.groups))
-        periods = None
-        if own := folder.periods and folder.periods[at]:
-            periods = np.array([x.end for x in own]), to_labels([x.label for x in own])
-        return LogFile(self._name(path), read_log_bytes(path), label, group, periods)
-
-    def _read_log(self, folder: LogFolder, at: int) -> Log | None:
-        file = self._open_log(folder, at)
+    def _read_log(self, data_file: DataFile) -> Log | None:
+        file = _open_log(data_file)
         if self._options.table:
             return self._read_samples(file)
         try:
@@ -269,109 +281,169 @@ class RecordingReader:
             self.add_note(log.name, f"left out {lacking:,} rows with missing values")
         return log.select(log.rows[is_whole], is_whole) if is_whole.any() else None
 
-    def _read_wav(self, folder: Folder, at: int, path: Path, most: int | None) -> Log:
-        with open_wav(path) as wav:
+    def _read_wav(self, file: DataFile, most: int | None) -> Log:
+        with open_wav(file.path) as wav:
             samples = np.concatenate(list(wav.mono_blocks(self.rate, most)))
             original = None
             if self.rate and wav.rate != self.rate:
-                self.add_note(self._name(path), resampled_note(wav.rate, self.rate))
+                self.add_note(file.name, resampled_note(wav.rate, self.rate))
                 if most is None and self._original_room >= wav.frames:
                     self._original_room -= wav.frames
                     nearest = np.linspace(0, wav.frames - 1, len(samples), dtype=np.int32)
                     original = Original(wav.read_mono(0, wav.frames)[:, None], nearest)
         labels, groups = (
-            None if each is None else np.broadcast_to(each[at], len(samples))
-            for each in (folder.labels, folder.groups)
+            None if each is None else np.broadcast_to(each, len(samples))
+            for each in (file.label, file.group)
         )
         return Log(
-            self._name(path),
-            samples[:, None],
-            labels,
-            groups,
-            has_row_labels=False,
-            original=original,
+            file.name, samples[:, None], labels, groups, has_row_labels=False, original=original
         )
 
 
-def split_log(log: Log, axes: int, options: ReadOptions) -> Iterator[Recording]:
-    """Split a log into recordings wherever the person, the machine or the repetition changes.
+def _open_log(file: DataFile) -> LogFile:
+    return LogFile(file.name, read_log_bytes(file.path), file.label, file.group, file.periods)
 
-    If each row is a whole sample, each row becomes a recording.
+
+def _get_wav_rate(file: DataFile) -> int:
+    if file.wav_rate:
+        return file.wav_rate
+    with open_wav(file.path, file.name) as wav:
+        return wav.rate
+
+
+def _to_times(file: DataFile) -> list[IndexRow]:
+    """Return the rows of a WAV file, with seconds in place of the numbers of its samples."""
+    rows = []
+    for row in file.rows:
+        if not row.has_rows:
+            rows.append(row)
+            continue
+        rate = _get_wav_rate(file)
+        start = ((row.first_row or 1) - 1) / rate
+        end = row.last_row / rate if row.last_row else None
+        rows.append(row._replace(first_row=None, last_row=None, start=start, end=end))
+    return rows
+
+
+def _leaves_group_open(file: DataFile) -> bool:
+    return not file.rows or any(row.group is None for row in file.rows)
+
+
+def _has_other_groups(log: Log, pieces: Sequence[Piece]) -> bool:
+    """Return whether the index gives a log other groups than its own column does."""
+    if log.groups is None or not log.has_row_groups:
+        return True
+    used = [piece for piece in pieces if piece.row.is_used]
+    names = to_names(log.groups[[piece.first for piece in used]]).tolist()
+    return bool(names != [piece.row.group for piece in used])
+
+
+def make_indexer(
+    log: Log,
+    axes: int,
+    options: ReadOptions,
+    rate: float | None = None,
+    split: str = "",
+    *,
+    is_exact: bool = True,
+) -> LogIndexer:
+    """Return the indexer of a log whose readings have `axes` values.
 
     Raises:
-        UsageError: its labels are not of the kind that the `options` ask for, or it is too long.
+        UsageError: it is too long for a table.
     """
     count = len(log.rows)
     if options.table and count > MAX_TABLE_ROWS:
         raise UsageError(f"{log.name}: has {count:,} rows: give --table up to {MAX_TABLE_ROWS:,}")
-    axes = log.rows.shape[1] if options.table else axes
-    is_window = options.table or log.rows.shape[1] != axes
-    values = _read_values(log) if options.regression else None
-    groups = number_recordings(None if _is_constant(log.groups) else log.groups, log.takes)
-    for first, end in find_stretches(np.arange(count) if is_window else groups, count):
-        readings = log.rows[first:end].reshape(-1, axes)
-        readings = readings[~np.isnan(readings[:, 0])] if is_window else readings
-        group = None if log.groups is None else str(to_names(log.groups[first : first + 1])[0])
-        recording = Recording(log.name, readings, group=group, is_window=is_window, span=log.span)
-        if log.original is not None:
-            nearest = log.original.nearest[first:end]
-            original = log.original.readings[nearest.min() : nearest.max() + 1]
-            recording = replace(recording, original=original.astype(np.float32))
-        if values is not None:
-            recording = replace(recording, values=np.broadcast_to(values[first:end], len(readings)))
-        elif log.labels is not None:
-            recording = _with_labels(recording, log.labels[first:end])
-            recording = replace(recording, has_row_labels=log.has_row_labels)
-        yield recording
+    return LogIndexer(
+        log,
+        rate=rate,
+        split=split,
+        is_window=_has_windows(log, axes, options),
+        has_values=bool(options.regression),
+        is_exact=is_exact,
+    )
 
 
-def _read_values(log: Log) -> Array:
-    """Return a log's labels as float32 regression targets.
+def _has_windows(log: Log, axes: int, options: ReadOptions) -> bool:
+    return options.table or log.rows.shape[1] != axes
+
+
+def cut_recordings(
+    log: Log, pieces: Sequence[Piece], axes: int, options: ReadOptions
+) -> Iterator[Recording]:
+    """Yield a recording for each take among the used `pieces` of a log.
 
     Raises:
-        UsageError: it has no labels, or they are text or too large.
+        UsageError: its labels are not of the kind that the `options` ask for.
     """
-    if log.labels is None:
+    is_window = _has_windows(log, axes, options)
+    axes = log.rows.shape[1] if options.table else axes
+    values = _read_values(log, pieces) if options.regression else None
+    used = (piece for piece in pieces if piece.row.is_used)
+    for _, group in groupby(used, key=lambda piece: piece.row.take):
+        take = list(group)
+        first = take[0].first
+        end = take[-1].end
+        row = take[0].row
+        readings = log.rows[first:end].reshape(-1, axes)
+        readings = readings[~np.isnan(readings[:, 0])] if is_window else readings
+        original = None
+        if log.original is not None:
+            nearest = log.original.nearest[first:end]
+            original = log.original.readings[nearest.min() : nearest.max() + 1].astype(np.float32)
+        labels, classes = _number_labels(take, len(readings)) if values is None else (None, ())
+        yield Recording(
+            log.name,
+            readings,
+            labels,
+            classes,
+            group=row.group,
+            is_window=is_window,
+            split=row.split or "",
+            # A class in the user's table is as certain as one in a column.
+            has_row_labels=labels is not None and (log.has_row_labels or bool(row.place)),
+            values=None if values is None else np.broadcast_to(values[first:end], len(readings)),
+            span=log.span,
+            original=original,
+            index_rows=tuple(piece.row for piece in take),
+        )
+
+
+def _number_labels(take: Sequence[Piece], count: int) -> tuple[Array | None, tuple[str, ...]]:
+    """Return the labels of a take's `count` readings, and the classes that they number."""
+    if all(piece.row.label is None for piece in take):
+        return None, ()
+    numbers = dict[str, int]()
+    of_pieces = [numbers.setdefault(piece.row.label or "", len(numbers)) for piece in take]
+    if len(numbers) == 1:
+        return np.broadcast_to(np.int32(0), count), tuple(numbers)
+    lengths = [piece.end - piece.first for piece in take]
+    return np.array(of_pieces, np.int32).repeat(lengths), tuple(numbers)
+
+
+def _read_values(log: Log, pieces: Sequence[Piece]) -> Array:
+    """Return the float32 regression target of each row of a log: the index's, or else its own.
+
+    Raises:
+        UsageError: it has none, or they are text or too large.
+    """
+    stated = [piece for piece in pieces if piece.row.is_used and piece.row.label]
+    if not stated and not log.has_row_labels:
         raise UsageError(f"{log.name}: has no values to predict: give --regression their column")
-    labels = log.labels[:1] if _is_constant(log.labels) else log.labels
+    values = np.full(len(log.rows), np.nan)
+    where = log.name
     try:
-        values = labels.astype(np.float64)
+        if log.labels is not None and any(x.row.is_used and not x.row.label for x in pieces):
+            values[:] = (log.labels[:1] if is_constant(log.labels) else log.labels).astype("f8")
+        for piece in stated:
+            where = piece.row.place or log.name
+            values[piece.first : piece.end] = float(str(piece.row.label).replace(",", "."))
     except ValueError:
         raise UsageError(
-            f"{log.name}: --regression needs numbers to predict, but found text: name a column "
-            "of classes with --label-column instead"
+            f"{where}: --regression needs numbers to predict, but found text: name a column of "
+            "classes with --label-column instead"
         ) from None
     if (np.abs(values) > MAX_MAGNITUDE).any():
         raise UsageError(f"{log.name}: has values to predict beyond ±{MAX_MAGNITUDE:g}: scale them")
-    return np.broadcast_to(values.astype(np.float32), len(log.rows))
-
-
-def _is_constant(values: Array | None) -> bool:
-    """Return whether `values` is None, or a single value that NumPy has broadcast to all rows."""
-    return values is None or not values.strides[0]
-
-
-def _with_labels(recording: Recording, labels: Array) -> Recording:
-    labels = labels[:1] if _is_constant(labels) else labels
-    if labels.dtype.kind == "f" and (wrong := labels[labels != np.rint(labels)]).size:
-        raise UsageError(
-            f"{recording.file}: the label {wrong[0]:g} is not a class: name the column of classes "
-            "with --label-column, or the readings with --columns; to predict such values, give "
-            "train --regression their column"
-        )
-    numbers, classes = number_groups(labels)
-    of_steps = np.broadcast_to(numbers.astype(np.int32), len(recording.readings))
-    return replace(recording, labels=of_steps, classes=classes)
-
-
-def _check_one_sensor(folder: LogFolder) -> None:
-    """Refuse a folder with a separate file for each sensor, whose readings would get mixed."""
-    kinds = {found[1].lower()[0]: x.name for x in folder.paths if (found := _SENSOR.search(x.stem))}
-    if len(kinds) > 1:
-        one, other, *_ = kinds.values()
-        raise UsageError(
-            path_text(
-                f"{folder.path}: {one} and {other} seem to come from different sensors: choose "
-                "one, as in --file-pattern '*gyro*'"
-            )
-        )
+    return values.astype(np.float32)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Literal
 
@@ -26,8 +26,17 @@ from tinymlaas.samples.readers.folder_samples import (
 from tinymlaas.samples.readers.folders.data_sets import (
     Split,
     describe_left_out,
-    list_sample_files,
     list_splits,
+    name_inside,
+    walk,
+)
+from tinymlaas.samples.readers.folders.data_sets import is_for_testing as is_for_testing  # noqa: PLC0414
+from tinymlaas.samples.readers.folders.index_files import IndexRow
+from tinymlaas.samples.readers.folders.label_lists import (
+    RECORDING_SUFFIXES,
+    FileFinder,
+    LabelLists,
+    read_label_lists,
 )
 from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.readers.formats.file_formats import MAX_SAMPLES_BYTES
@@ -35,7 +44,13 @@ from tinymlaas.samples.readers.formats.wav import is_wav_file
 from tinymlaas.samples.readers.groups import choose_file_groups
 from tinymlaas.samples.readers.tables import headings
 from tinymlaas.samples.readers.tables.number_notation import is_number
-from tinymlaas.samples.readers.training_sets.array_recordings import read_array_recordings
+from tinymlaas.samples.readers.training_sets import data_set_files
+from tinymlaas.samples.readers.training_sets.array_recordings import (
+    name_array_file,
+    read_array_recordings,
+)
+from tinymlaas.samples.readers.training_sets.data_set_files import FileList
+from tinymlaas.samples.readers.training_sets.path_doubts import find_sensor_doubts
 from tinymlaas.samples.readers.training_sets.recording_reader import (
     ReadOptions,
     Recording,
@@ -97,6 +112,7 @@ class DataSet:
         groups_are_takes: Whether the groups are known to be no people, machines or sessions.
         test_overlap: What became of training's readings that are in the test split too, if any.
         columns: The role of each column of its tables.
+        index: The table of all takes, also those that are not used.
     """
 
     recordings: Sequence[Recording]
@@ -112,6 +128,7 @@ class DataSet:
     groups_are_takes: bool = False
     test_overlap: Literal["removed", "kept"] | None = None
     columns: tuple[ColumnUse, ...] = ()
+    index: Sequence[IndexRow] = field(default=(), compare=False, repr=False)
 
     @property
     def has_values(self) -> bool:
@@ -205,11 +222,6 @@ def has_named_groups(data: DataSet) -> bool:
     return len({(each.group, each.file, class_of(each)) for each in recordings}) > len(groups)
 
 
-def is_for_testing(split: str) -> bool:
-    """Return whether `split` names a test or validation split; False if it is empty."""
-    return bool(split) and not Split(split, Path()).is_training
-
-
 def _copy_windows(
     recording: Recording, starts: Array, x: Array, labels: Array, is_mixed: Array
 ) -> None:
@@ -237,13 +249,20 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
         if not unpacked.is_dir() and unpacked.suffix.lower() in file_types.ARRAY_SUFFIXES:
             file = UserFile.at(unpacked, "data set", MAX_SAMPLES_BYTES)
             return read_arrays([("", file)], options, notes)
-        splits = open_splits(unpacked, options, notes)
+        root = unpacked if unpacked.is_dir() else unpacked.parent
+        everything = list(walk(root)) if unpacked.is_dir() else [unpacked]
+        paths = {name_inside(root, file): file for file in everything}
+        labels = LabelLists()
+        if unpacked.is_dir() and not options.as_in_0_5:
+            labels = _find_label_lists(root, everything, options)
+        splits = _open_splits_leniently(unpacked, options, labels, notes)
         if arrays := [(x.name, own.pack()) for x, own in splits if isinstance(own, ArrayFolder)]:
             return read_arrays(arrays, options, notes)
-        reader = open_reader(unpacked, splits, options)
+        files = _list_files(unpacked, paths, splits, labels, options, notes)
+        reader = RecordingReader(files, options)
         recordings = _collect(reader.iter_recordings(), path)
-        if reader.is_audio and (others := _list_other_audio(unpacked)):
-            notes.append(describe_left_out(others, "only WAV files are read, so convert them"))
+    if reader.is_audio and (others := [*filter(file_types.OTHER_AUDIO.has_suffix, paths)]):
+        notes.append(describe_left_out(others, "only WAV files are read, so convert them"))
     if not recordings:
         raise UsageError(
             f"{path}: has no row of numbers: write each reading as a line such as 0.1,0.2,9.8",
@@ -259,6 +278,7 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
         has_stated_groups=reader.has_stated_groups,
         groups_are_takes=are_takes,
         columns=reader.columns,
+        index=reader.index,
     )
     notes = [*notes, *reader.notes, *data_set.notes]
     return replace(
@@ -266,9 +286,75 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
     )
 
 
-def _list_other_audio(folder: Path) -> list[str]:
-    files = list_sample_files(folder, file_types.OTHER_AUDIO.suffixes)
-    return [each.relative_to(folder).as_posix() for each in files]
+def _find_label_lists(root: Path, files: Sequence[Path], options: ReadOptions) -> LabelLists:
+    try:
+        return read_label_lists(root, files)
+    except UsageError as error:
+        if options.index is None and not options.drafts_index:
+            raise
+        return LabelLists(notes=[*error.reasons])
+
+
+def _open_splits_leniently(
+    path: Path, options: ReadOptions, labels: LabelLists, notes: list[str]
+) -> list[tuple[Split, AnyFolder]]:
+    """Return what `open_splits` does; if a table has the classes, the paths need not give any."""
+    without = frozenset((*labels.lists, *labels.tracks))
+    try:
+        return open_splits(path, options, notes, without)
+    except UsageError as error:
+        if not (options.index or options.drafts_index or labels.rows) or not path.is_dir():
+            raise
+        notes += [] if options.index or labels.rows else error.reasons
+    try:
+        return open_splits(path, options, [], without, labelled=False)
+    except UsageError:
+        if options.index is None:
+            raise
+        return []
+
+
+def _list_files(
+    path: Path,
+    paths: Mapping[str, Path],
+    splits: Sequence[tuple[Split, AnyFolder]],
+    labels: LabelLists,
+    options: ReadOptions,
+    notes: list[str],
+) -> FileList:
+    """Return which of all `paths` to read: by the index, lists of `labels`, or else the `splits`.
+
+    The `notes` so far move into the result.
+
+    Raises:
+        UsageError: they are not all WAV files or all logs, or a row of the index is wrong.
+    """
+    root = path if path.is_dir() else path.parent
+    usable = [(x, own) for x, own in splits if isinstance(own, Folder | LogFolder)]
+    files = data_set_files.list_by_paths(root, usable)
+    files = replace(files, notes=[*notes, *files.notes])
+    notes.clear()
+    used_lists = {*labels.lists, *labels.tracks}
+    if options.index is not None:
+        names = [x for x in paths if x.lower().endswith(RECORDING_SUFFIXES) or not path.is_dir()]
+        index_notes = list[str]()
+        rows = data_set_files.read_index_rows(options.index, FileFinder(root, names), index_notes)
+        files = data_set_files.apply_index(files, paths, rows)
+        files = replace(files, notes=index_notes, is_exact=True)
+        return data_set_files.name_unused_files(files, paths, used_lists, "not in the index")
+    if any(isinstance(own, PictureFolder) for _, own in splits):
+        raise HasPictures(f"{path} has pictures: give WAV files, or logs of a sensor")
+    if len(usable) < len(splits) or len({type(own) for _, own in usable}) > 1:
+        raise UsageError(f"{path} has other files too: give only WAV files, or only logs")
+    has_pattern = options.file_pattern is not None
+    listed = data_set_files.apply_label_lists(files, paths, labels, has_pattern=has_pattern)
+    if listed is None:
+        files = replace(files, notes=[*files.notes, *(() if labels.rows else labels.notes)])
+        used_lists = set()
+    files = listed or files
+    doubts = find_sensor_doubts(files, has_pattern=has_pattern, as_in_0_5=options.as_in_0_5)
+    files = replace(files, doubts=doubts)
+    return data_set_files.name_unused_files(files, paths, used_lists, "beside the recordings")
 
 
 def _are_takes(data: DataSet, heading: str, rate: float | None) -> bool:
@@ -292,40 +378,32 @@ def _are_short(recordings: Sequence[Recording], rate: float | None) -> bool:
 
 
 def open_splits(
-    path: Path, options: ReadOptions, notes: list[str]
+    path: Path,
+    options: ReadOptions,
+    notes: list[str],
+    without: frozenset[Path] = frozenset(),
+    *,
+    labelled: bool = True,
 ) -> list[tuple[Split, AnyFolder]]:
     """Return (split, its files) for each split of the data set at `path`, training first.
 
-    If `path` is a single file, it becomes one unnamed split.
+    If `path` is a single file, it becomes one unnamed split. The files `without` are no samples.
+    Unless they are `labelled`, the files get no classes.
 
     Raises:
         UsageError: see `open_samples`.
     """
     if path.is_dir():
         splits = sorted(list_splits(path, notes), key=lambda each: not each.is_training)
-        return [(x, open_split(x, "data set", options.folder_choice, [])) for x in splits]
+        splits = [replace(split, without=without) for split in splits]
+        choice = replace(options.folder_choice, labelled=labelled)
+        return [(split, open_split(split, "data set", choice, [])) for split in splits]
     if not path.exists():
         raise UsageError(f"there is no file or folder {path}")
     whole = Split("", path.parent)
     if is_wav_file(path):
         return [(whole, Folder.from_files(path.parent, [path], "data set", None, spread=False))]
     return [(whole, LogFolder(path.parent, [path], None))]
-
-
-def open_reader(
-    path: Path, splits: Sequence[tuple[Split, AnyFolder]], options: ReadOptions
-) -> RecordingReader:
-    """Return the reader of the `splits` of the data set at `path`.
-
-    Raises:
-        UsageError: they are not all WAV files or all logs, or see `RecordingReader`.
-    """
-    usable = [(x, own) for x, own in splits if isinstance(own, Folder | LogFolder)]
-    if any(isinstance(own, PictureFolder) for _, own in splits):
-        raise HasPictures(f"{path} has pictures: give WAV files, or logs of a sensor")
-    if len(usable) < len(splits) or len({type(own) for _, own in usable}) > 1:
-        raise UsageError(f"{path} has other files too: give only WAV files, or only logs")
-    return RecordingReader(path if path.is_dir() else path.parent, usable, options)
 
 
 def read_arrays(
@@ -340,20 +418,31 @@ def read_arrays(
     rate = None
     resolution = None
     has_groups = False
+    index = list[IndexRow]()
+    rows = dict[str, list[IndexRow]]()
+    if options.index is not None:
+        finder = FileFinder(Path(), (name_array_file(split, file) for split, file in files))
+        rows = data_set_files.read_index_rows(options.index, finder, notes)
     for split, file in files:
-        read = read_array_recordings(file, options, MAX_VALUES // len(files))
+        own_rows = rows.get(name_array_file(split, file), [])
+        if rows and not any(row.is_used for row in own_rows):
+            continue
+        read = read_array_recordings(file, split, own_rows, options, MAX_VALUES // len(files))
+        index += read.index
         for each in read.recordings:
             has_groups |= each.group is not None
-            own = split or each.split
-            group = f"{own}/{file.name}" if own and each.group is None else each.group
-            name = f"{split}/{file.name}" if split else file.name
-            recordings.append(replace(each, file=name, split=own, group=group))
+            is_own_group = each.split and each.group is None
+            recordings.append(
+                replace(each, group=f"{each.split}/{file.name}") if is_own_group else each
+            )
         rate = rate or read.rate
         notes = notes + read.notes
         resolution = resolution or read.resolution
     if len({each.readings.shape[1] for each in recordings}) > 1:
         raise UsageError(f"{files[0][1].name}: its splits have different numbers of axes")
-    found = replace(number_classes_and_groups(recordings), has_stated_groups=has_groups)
+    found = replace(
+        number_classes_and_groups(recordings), has_stated_groups=has_groups, index=index
+    )
     return replace(found, rate=rate, resolution=resolution, notes=(*notes, *found.notes))
 
 

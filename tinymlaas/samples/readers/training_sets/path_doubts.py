@@ -1,0 +1,53 @@
+"""Notices a data set with a file for each sensor, whose readings would pass for one sensor's."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Sequence
+
+from tinymlaas.contract.text import path_text
+from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
+
+_SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))[a-z]*", re.IGNORECASE)
+
+
+def find_sensor_doubts(files: FileList, *, has_pattern: bool, as_in_0_5: bool = False) -> list[str]:
+    """Return the message for logs of different sensors, if the data set seems to have such.
+
+    Without a --file-pattern (`has_pattern`), the names of any two sensors are enough.
+    """
+    logs = [] if files.is_audio else files.list_training_files()
+    names = [] if as_in_0_5 else _find_paired_files(logs)
+    if not has_pattern:
+        kinds = {
+            match[1].lower()[0]: x.name for x in logs if (match := _SENSOR.search(x.path.stem))
+        }
+        names = [*kinds.values()] if len(kinds) > 1 else names
+    if not names:
+        return []
+    return [
+        path_text(
+            f"{files.root}: {names[0]} and {names[1]} seem to come from different sensors: choose "
+            "one, as in --file-pattern '*gyro*', or set used to no for the other in the table "
+            "that `inspect --index FILE` writes"
+        )
+    ]
+
+
+def _find_paired_files(logs: Sequence[DataFile]) -> list[str]:
+    """Return two logs whose paths differ only in a sensor's name, if most logs have such a twin.
+
+    A name that is the log's class does not count: ``accelerate`` and ``magnet`` may be classes.
+    """
+    twins = defaultdict[str, dict[str, str]](dict)
+    for log in logs:
+        sensors = [x for x in _SENSOR.finditer(log.name) if x[0] != str(log.label) or _is_sensor(x)]
+        if sensors:
+            twins[_SENSOR.sub("*", log.name)][sensors[-1][1].lower()[0]] = log.name
+    paired = [[*names.values()] for names in twins.values() if len(names) > 1]
+    return paired[0] if 2 * sum(map(len, paired)) > len(logs) else []
+
+
+def _is_sensor(word: re.Match[str]) -> bool:
+    return bool(re.fullmatch(r"acc(el)?|gyro?|mag|.*(meter|scope)", word[0], re.IGNORECASE))
