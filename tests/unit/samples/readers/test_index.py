@@ -64,8 +64,8 @@ def test_the_index_lists_what_is_not_used(folder):
     write(folder / "run/empty.csv", "time_ms,x,y,z")
     write(folder / "stray.csv", "time_ms,x,y,z", *to_lines(TIMES, noise(9)))
     (folder / "walk/2 copy.csv").write_bytes((folder / "walk/2.csv").read_bytes())
-    unused = [file for file, used in list_rows(read(folder), "file", "used") if used == "no"]
-    assert unused == ["run/empty.csv", "stray.csv", "walk/2 copy.csv"]
+    unused = [row for row in list_rows(read(folder), "file", "used") if row[1] != "yes"]
+    assert unused == [("run/empty.csv", "no"), ("stray.csv", "no"), ("walk/2 copy.csv", "copy")]
 
 
 def test_corrections_decide_what_is_read(folder):

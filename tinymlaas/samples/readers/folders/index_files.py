@@ -47,6 +47,7 @@ _HEADINGS = {
 }
 # Lists of labels also have these, which in other tables mean something else.
 _VAGUE_FILE_HEADINGS = ("recording|audio|wav|clip|sample", "name|id")
+_COPY = "copy"
 _YES = ("yes", "y", "true", "1", "x", "ja", "wahr", "oui", "vrai")
 _NO = ("no", "n", "false", "0", "nein", "falsch", "non", "faux")
 _MONTH = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*"
@@ -84,6 +85,8 @@ class IndexRow(NamedTuple):
         group: Its person, machine or session; empty and None are as for `label`.
         split: Such as ``train`` or ``test``; None if the file's path says that.
         is_used: Whether it is read.
+        is_copy: Whether it repeats other readings. It is read, but the search for copies leaves
+            it out as long as these are used.
         note: Why it is not used.
         place: The table and the line that it was read from, for messages.
     """
@@ -98,6 +101,7 @@ class IndexRow(NamedTuple):
     group: str | None = None
     split: str | None = None
     is_used: bool = True
+    is_copy: bool = False
     note: str = ""
     place: str = ""
 
@@ -137,7 +141,7 @@ def format_index(rows: Sequence[IndexRow], *, in_seconds: bool) -> bytes:
                 _protect(row.take),
                 *("" if x is None else f"{x:.6f}".rstrip("0").rstrip(".") for x in limits),
                 *(_protect(name or "") for name in (row.label, row.group, row.split)),
-                "yes" if row.is_used else "no",
+                _COPY if row.is_copy else "yes" if row.is_used else "no",
                 _protect(row.note),
             )
         )
@@ -332,6 +336,6 @@ def _parse_split(text: str | None, *, is_list: bool) -> str | None:
 
 def _parse_use(text: str, *, says_yes: bool) -> bool:
     """Return whether a row is used. An empty cell is unclear if another row `says_yes`."""
-    if text.casefold() in (*_YES, *_NO) or not (text or says_yes):
+    if text.casefold() in (*_YES, *_NO, _COPY) or not (text or says_yes):
         return text.casefold() not in _NO
     raise ValueError(f"used is {repr(text[:40]) if text else 'empty'}: write yes or no")

@@ -9,7 +9,7 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
 
 def write_index(data: DataSet) -> bytes:
-    """Return the index of `data` as a CSV file, sorted by file. Removed copies are not used."""
+    """Return the index of `data` as a CSV file, sorted by file. Removed copies are marked."""
     recordings = {(row.file, row.take): x for x in data.recordings for row in x.index_rows[:1]}
     files = {row.file for row in data.index}
     rows = list[IndexRow]()
@@ -18,7 +18,7 @@ def write_index(data: DataSet) -> bytes:
         if not row.is_used:
             rows.append(row)
         elif recording is None:
-            rows.append(row._replace(is_used=False, note="a copy of other readings"))
+            rows.append(row._replace(is_copy=True))
         else:
             # A folder's name is no class if other logs have a column of labels without it.
             has_label = recording.labels is not None or data.has_values
