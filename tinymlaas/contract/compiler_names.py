@@ -116,12 +116,12 @@ def renamed_compiler_note(choice: str, *, lacks_tree: bool = False) -> str:
             f"{TFLM} has no source tree ('tinymlaas doctor' says how to name one), so {NATIVE} was "
             f"tried; --compiler {TFLM}/{TFLM_SOURCE} makes source code for your own build of TFLM"
         )
-    other = f", or for {choice_selecting_only(name)} to get only {name}"
+    advice = f"for a module of {name} itself, use --compiler {choice_selecting_only(name)}"
     if lacks_tree:
-        other = f"; {name} itself needs a source tree ('tinymlaas doctor' says how to name one)"
+        advice = f"{name} itself needs a source tree ('tinymlaas doctor' says how to name one)"
     return (
-        f"--compiler {choice} used to mean tinymlaas's own compiler, now called {NATIVE}, which "
-        f"was tried; ask for {NATIVE}{other}"
+        f"--compiler {choice} may give a module of tinymlaas's own compiler, now called {NATIVE}; "
+        f"{advice}"
     )
 
 

@@ -99,6 +99,7 @@ class DeliveryList(Model):
 class EndedJob(Model):
     """How a job ended, in short. `module` is the SHA-256 of the chosen candidate's archive.
 
+    `verdict` says how well the module was checked, as in a job's status.
     `labels` are those that the job was given; the field is left out if it has none.
     """
 
@@ -107,6 +108,7 @@ class EndedJob(Model):
     board: str | None = None
     candidate: str | None = None
     module: Sha256 | None = None
+    verdict: str | None = omittable(None)
     reasons: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
     labels: dict[str, str] = omittable({})

@@ -1,9 +1,10 @@
-"""Words the headline of a job's page and report: whether the model fits, and was verified."""
+"""Words the headline of a job's page and report: whether it fits, its check, and its compiler."""
 
 from __future__ import annotations
 
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.reports.report_text import describe_compiler
 
 
 def describe_outcome(chosen: CandidateReport, *, is_trained: bool, has_reasons: bool) -> str:
@@ -14,12 +15,12 @@ def describe_outcome(chosen: CandidateReport, *, is_trained: bool, has_reasons: 
     model = "The trained model" if is_trained else "The model"
     if is_trained and has_reasons:
         return f"{model} is not accurate enough."
-    verification = _describe_verification(chosen)
+    code = f"{_describe_verification(chosen)} The compiler was {describe_compiler(chosen)}."
     # A computer with an operating system has no memory map, so nothing was shown to fit.
     if not chosen.regions or any(region.free < 0 for region in chosen.regions):
-        return f"{model} was compiled. {verification}"
+        return f"{model} was compiled. {code}"
     basis = "" if chosen.size_level is Level.LINKED else ", going by estimated sizes"
-    return f"{model} fits the board{basis}. {verification}"
+    return f"{model} fits the board{basis}. {code}"
 
 
 def _describe_verification(chosen: CandidateReport) -> str:

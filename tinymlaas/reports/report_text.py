@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tinymlaas.contract.accelerators import COMPILER_OF, FPGA, GPU_STAND_IN
-from tinymlaas.contract.compiler_names import PACKED
+from tinymlaas.contract.compiler_names import NATIVE, PACKED, WITH_TVM
 from tinymlaas.contract.front_ends.stream import StreamTime
 from tinymlaas.contract.module.compressed_modules import loss_text
 from tinymlaas.contract.module.compression import LayerChange
@@ -17,6 +17,7 @@ from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
     CompileResult,
+    candidate_name,
     error_against_original,
     name_of,
 )
@@ -32,6 +33,16 @@ _UNITS = ((86_400, "days"), (3_600, "hours"), (60, "min"))
 def number(value: int | None, unit: str = "") -> str:
     """Format an integer with thousands separators and its unit, or as a dash if it is None."""
     return "–" if value is None else f"{value:,}{unit}"
+
+
+def describe_compiler(report: CandidateReport) -> str:
+    """Return which compiler has made a candidate, by the name that ``--compiler`` takes."""
+    if report.compiler != NATIVE:
+        # A report that was read from a module has the version behind the kernels' name.
+        return candidate_name(report.compiler, report.kernels.partition(" ")[0], {})
+    if report.kernels == WITH_TVM:
+        return f"{NATIVE}/{WITH_TVM} (tinymlaas's own, with layers from TVM)"
+    return f"{NATIVE} (tinymlaas's own)"
 
 
 def describe_reference(reference: str) -> str:

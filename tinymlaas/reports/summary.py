@@ -1,7 +1,7 @@
 """Summarises a compiled module: whether it fits, and how fast and accurate it is.
 
-The summary fits a terminal of 80 by 24 characters. Names of candidates and simulators are left to
-``--details``.
+The summary fits a terminal of 80 by 24 characters. It names the compiler; its variants and the
+simulator are left to ``--details``.
 """
 
 from __future__ import annotations
@@ -65,6 +65,7 @@ def brief(
     chosen = result.candidates[result.chosen]
     if result.training is not None:
         yield from list_training_facts(result.training)
+    yield "compiler", report_text.describe_compiler(chosen)
     yield from _memory_rows(chosen, board, misfits)
     yield from _accelerator_rows(result, chosen, board)
     yield from _speed_rows(chosen, board)

@@ -50,6 +50,7 @@ def _job_payload(ended: JobEnded) -> EndedJob:
         board=end.board,
         candidate=name_of(chosen) if chosen else None,
         module=chosen.module_digest if chosen else None,
+        verdict=chosen.verdict if chosen else None,
         reasons=_truncate_lines(end.reasons),
         notes=_truncate_lines(ended.user_notes),
         labels=end.labels,

@@ -22,7 +22,10 @@ def describe(changes: dict[str, Any]) -> str:
 
 
 def test_a_verified_module_that_was_linked_for_its_board() -> None:
-    assert describe({}) == "The model fits the board. Its code was verified against the model."
+    assert describe({}) == (
+        "The model fits the board. Its code was verified against the model. "
+        "The compiler was native (tinymlaas's own)."
+    )
 
 
 @pytest.mark.parametrize(

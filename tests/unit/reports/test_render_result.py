@@ -88,7 +88,23 @@ def test_the_short_result_fits_a_terminal(monkeypatch: pytest.MonkeyPatch) -> No
     ):
         assert part in text
     assert "mps2-an386" not in text
-    assert "cmsis-nn/portable" not in text
+    assert "specialise=off" not in text
+
+
+@pytest.mark.parametrize(
+    ("compiler", "kernels", "description"),
+    [
+        ("native", "portable", "native (tinymlaas's own)"),
+        ("native", "tvm", "native/tvm (tinymlaas's own, with layers from TVM)"),
+        ("tvm", "alone", "tvm/alone"),
+        ("tflm", "cmsis-nn 7.0.0+tree.0123", "tflm/cmsis-nn"),
+        ("iree", "generated", "iree"),
+    ],
+)
+def test_the_first_line_names_the_compiler(compiler: str, kernels: str, description: str) -> None:
+    report = WON.model_copy(update={"compiler": compiler, "kernels": kernels})
+    result = CompileResult(status=ResultStatus.DONE, chosen=0, candidates=(report,))
+    assert next(summary_rows.brief(result, BOARD)) == ("compiler", description)
 
 
 def test_details_name_the_candidate_and_the_simulator(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Annotated, ClassVar, Literal
 
-from pydantic import ConfigDict, Field, TypeAdapter, ValidationError
+from pydantic import ConfigDict, Field, TypeAdapter, ValidationError, model_validator
 
 from tinymlaas.contract.additions import EACH, Fields
 from tinymlaas.contract.base import Model, omittable
@@ -255,6 +255,8 @@ class JobEnded(ExtendedEvent):
 
     `notecodes` are the codes of the notes, as a JSON array like `codes` in a string.
 
+    `verdict` says how well the module was checked, as in a job's status. It follows from `data`.
+
     With `retryafter` the farm is busy, or the request has expired: the state is `failed`, but no
     job was made and nothing is stored. Send the same request again after that many seconds. A job
     that is `failed` or `quarantined` runs again if its request is sent again, and its new end has
@@ -282,6 +284,13 @@ class JobEnded(ExtendedEvent):
     sendings: str | None = omittable(None)
     milliseconds: Annotated[int, Field(ge=0)] | None = omittable(None)
     buildmilliseconds: Annotated[int, Field(ge=0)] | None = omittable(None)
+    verdict: str | None = omittable(None)
+
+    @model_validator(mode="after")
+    def _derive_verdict(self) -> JobEnded:
+        # The model is frozen, so its fields are changed through its dictionary.
+        vars(self)["verdict"] = self.data.result.verdict if self.data.result else None
+        return self
 
     @property
     def user_notes(self) -> tuple[str, ...]:

@@ -33,6 +33,8 @@ class JobStatus(CodedModel):
 
     Finished: `reasons`, and if it was compiled, the fields of ``compile --json``. `module` is the
     archive's key in the store, `location` its address, `log` the digest of a failed task's log.
+    `verdict` says how well the module was checked: ``verified``, ``near``, ``evaluated``,
+    ``undecided`` or ``built``. A candidate's `status` is ``verified`` for ``near`` too.
     `training` says how well a model does that the job has trained. If such a job is `done` and has
     `reasons`, its model has learnt nothing or is below the minimum accuracy.
 
@@ -59,6 +61,7 @@ class JobStatus(CodedModel):
     location: str | None = None
     action_digest: str | None = None
     chosen: int | None = None
+    verdict: str | None = omittable(None)
     candidates: tuple[CandidateReport, ...] = ()
     quantisation: QuantisationReport | None = None
     log: Sha256 | None = None
@@ -119,6 +122,7 @@ def finished_job_status(end: JobEnd, store: str, notes: tuple[str, ...] = ()) ->
         location=f"{store}/{module}" if module else None,
         action_digest=result.action_digest if result else None,
         chosen=result.chosen if result else None,
+        verdict=result.verdict if result else None,
         candidates=result.candidates if result else (),
         quantisation=result.quantisation if result else None,
         log=end.log,

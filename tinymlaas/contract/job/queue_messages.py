@@ -116,6 +116,7 @@ class ModuleFigures(Model):
 
     `milliseconds` is the time of one inference, and `cycle_level` says how that is known.
     `accuracy` is that on the job's test samples, or on the recordings that a training held out.
+    `verdict` says how well the module was checked, as in a job's status.
     """
 
     milliseconds: float | None = omittable(None)
@@ -123,6 +124,7 @@ class ModuleFigures(Model):
     flash_bytes: int | None = omittable(None)
     ram_bytes: int | None = omittable(None)
     accuracy: float | None = omittable(None)
+    verdict: str | None = omittable(None)
 
 
 class EndLine(Model):
@@ -172,6 +174,7 @@ def _collect_figures(chosen: CandidateReport, training: TrainingReport | None) -
         flash_bytes=chosen.flash_bytes,
         ram_bytes=chosen.ram_bytes,
         accuracy=training.accuracy.value if training and training.accuracy else chosen.accuracy,
+        verdict=chosen.verdict,
     )
 
 

@@ -84,7 +84,7 @@ _VERDICT_SCHEMA = {
     "enum": list(_PRINTED_VERDICTS),
     "description": "In place of the status `verified` where the outputs are only near the "
     "reference's, and of `built` for a module with `own_arithmetic`. Only in what ``--json`` "
-    "prints, and only there.",
+    "prints and in the answers of the HTTP API.",
     "title": "Verdict",
     "type": "string",
 }
@@ -152,7 +152,8 @@ class CandidateReport(CodedModel):
     better in one. `lost` says in one line why it was not chosen (empty if `reasons` say it, and for
     the winner). `won` says why it was chosen (empty for all others).
 
-    `verdict` is computed, and never stored or sent, because older versions refuse unknown fields.
+    `verdict` is computed from the other fields. ``--json`` and the HTTP API add it where it is not
+    the `status`.
     """
 
     model_config = ConfigDict(json_schema_extra=_add_verdict_to_schema)
@@ -287,14 +288,19 @@ class CandidateReport(CodedModel):
 
 
 def to_json_output(value: Model) -> dict[str, Any]:
-    """Return a report as ``--json`` prints it, adding verdicts that are not the status."""
+    """Return a report as ``--json`` and HTTP give it, adding verdicts that are not the status.
+
+    The other verdicts stay out, since released clients refuse them in a candidate.
+    """
     if isinstance(value, Comparison):
         return {"boards": {name: to_json_output(result) for name, result in value.boards.items()}}
     fields: dict[str, Any] = json.loads(value.model_dump_json())
-    reports = getattr(value, "candidates", ())
-    for report, written in zip(reports, fields.get("candidates", ()), strict=True):
+    candidates = getattr(value, "candidates", ())
+    for candidate, candidate_fields in zip(candidates, fields.get("candidates", ()), strict=True):
+        # The entry of an unfinished job wraps the candidate's report.
+        report = getattr(candidate, "report", candidate)
         if isinstance(report, CandidateReport) and report.verdict in _PRINTED_VERDICTS:
-            written["verdict"] = report.verdict
+            candidate_fields.get("report", candidate_fields)["verdict"] = report.verdict
     return fields
 
 
@@ -408,6 +414,13 @@ class CompileResult(CodedModel):
     training: TrainingReport | None = omittable(None)
     model: str | None = omittable(None)
     image: str | None = omittable(None)
+
+    @property
+    def verdict(self) -> str | None:
+        """How well the chosen module was checked, such as ``verified`` or ``near``; or None."""
+        if self.chosen is None or not 0 <= self.chosen < len(self.candidates):
+            return None
+        return self.candidates[self.chosen].verdict
 
     def with_compared_samples(self, samples: int) -> CompileResult:
         """Return the result with the count of the user's `samples` in each check of the export.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import json
 import threading
 import warnings
 from collections.abc import Callable, Coroutine, Generator, Iterator, Mapping
@@ -26,6 +27,7 @@ from tinymlaas.client import Client
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import RetryableFailure, TinymlaasError, UsageError
 from tinymlaas.contract.job.usage import MonthlyLimits
+from tinymlaas.contract.results.report import to_json_output
 from tinymlaas.web.api.access_file import AREAS
 from tinymlaas.web.api.bodies import BodyReader, collect_fields
 from tinymlaas.web.api.errors import JSON, ApiError, HttpError, as_http_error, error_body
@@ -295,7 +297,14 @@ def respond(response: HttpResponse) -> Response:
 
 def as_json(value: Model, status: HTTPStatus = HTTPStatus.OK, **headers: str) -> Response:
     """Return the model `value` as a JSON response."""
-    return respond(HttpResponse(status, JSON, value.model_dump_json().encode() + b"\n", headers))
+    return respond(HttpResponse(status, JSON, f"{_to_json(value)}\n".encode(), headers))
+
+
+def _to_json(value: Model) -> str:
+    """Return an answer's JSON, in which candidates have their verdicts as with ``--json``."""
+    if not getattr(value, "candidates", None):
+        return value.model_dump_json()
+    return json.dumps(to_json_output(value), ensure_ascii=False, separators=(",", ":"))
 
 
 def stream_events(call: RequestContext, events: Generator[bytes]) -> Response:
@@ -323,4 +332,4 @@ def _error_event(error: TinymlaasError, call: RequestContext) -> bytes:
 
 def event(name: str, value: Model) -> bytes:
     """Return one server-sent event (HTML Standard, 9.2.5)."""
-    return f"event: {name}\ndata: {value.model_dump_json()}\n\n".encode()
+    return f"event: {name}\ndata: {_to_json(value)}\n\n".encode()
