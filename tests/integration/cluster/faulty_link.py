@@ -28,6 +28,7 @@ _MARKERS = {
     b"\0\0\0\x05\0\x55\0\x0a": "publisher",  # the method confirm.select
     b".pool.": "tasks",
 }
+_PROBE_QUEUE = re.compile(rb"\.pool\.[a-z-]+\.DQ")  # every connection subscribes to it
 # https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html
 _REFUSAL = (
     b"HTTP/1.1 403 Forbidden\r\nContent-Type: application/xml\r\nConnection: close\r\n"
@@ -90,7 +91,8 @@ class _Connection:
                 data = source.recv(1 << 16)
                 open_sources = [source] if data else []
                 if is_request and self._name is None:
-                    self._name = next((n for mark, n in _MARKERS.items() if mark in data), None)
+                    marked = _PROBE_QUEUE.sub(b"", data)
+                    self._name = next((n for mark, n in _MARKERS.items() if mark in marked), None)
                 if is_request and (request := _REQUEST_LINE.match(data)):
                     self._written_key = request["key"].decode() if request["write"] else ""
                 held.append((time.monotonic() + self._find_delay(data, is_request), data))

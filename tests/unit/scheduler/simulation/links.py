@@ -22,6 +22,8 @@ make_traffic = cache(Traffic)  # there are few values, and thousands of ticks
 class Link:
     """A connection that is opened again whenever it is lost, like `broker.link.Reconnector`."""
 
+    is_working = property(lambda self: self.is_ready)
+
     def __init__(self, name: str) -> None:
         self.name = name
         self.is_ready = False
@@ -199,8 +201,10 @@ class Consumer(Link):
         *,
         lock: LockQueues | None = None,
         purge: Sequence[str] = (),
+        peek: str | None = None,
         beside: Consumer | None = None,
     ) -> None:
+        self.peeked_bodies = ()
         super().__init__("control" if lock else name.rsplit(maxsplit=1)[-1])
         self._subscriptions = subscriptions
         self._lock = lock
