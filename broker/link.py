@@ -69,6 +69,7 @@ class Reconnector(ABC):
         self._open = False
         self._times_open = 0
         self._is_suspended = False
+        self._has_done_work = False  # on the current connection
 
     @property
     def standing(self) -> tuple[bool, int]:
@@ -79,6 +80,11 @@ class Reconnector(ABC):
     def is_ready(self) -> bool:
         """Whether the RabbitMQ connection is open and its channel is fully set up."""
         return self._ready.is_set()
+
+    @property
+    def is_working(self) -> bool:
+        """Whether it is ready, or gets deliveries, behind which the rest of its setup may wait."""
+        return self.is_ready or self._has_done_work
 
     @property
     def ready_seconds(self) -> float:
@@ -140,6 +146,7 @@ class Reconnector(ABC):
     def _on_work_done(self) -> None:
         """Record that a quorum queue has delivered or confirmed a message, which saves a probe."""
         if self._connection is not None:
+            self._has_done_work = True
             self._connection.watchdog.health.on_work_done()
 
     def _on_ready(self) -> None:  # noqa: B027 - not all subclasses need it
@@ -196,6 +203,7 @@ class Reconnector(ABC):
     def _reset_connection_state(self) -> None:
         with self._guard:
             self._ready.clear()
+            self._has_done_work = False
             self._open = False
             self.alarm = None
             self._connection = self._channel = None

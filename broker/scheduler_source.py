@@ -81,7 +81,8 @@ class SchedulerSource:
         dead = Subscription(
             self._names.expired_queue, _EXPIRED_PREFETCH, sources=of_clients, dead_letters=True
         )
-        self._requests = Consumer(url, "scheduler requests", [wanted, dead], beside=self._control)
+        # Requests come last: RabbitMQ's answers to a later subscription would wait behind them.
+        self._requests = Consumer(url, "scheduler requests", [dead, wanted], beside=self._control)
 
     @property
     def links(self) -> dict[str, Reconnector]:
@@ -100,8 +101,8 @@ class SchedulerSource:
 
     @property
     def is_ready(self) -> bool:
-        """Whether this scheduler is the active one and consumes all queues."""
-        return self._control.is_ready and self._requests.is_ready
+        """Whether this scheduler is the active one and receives requests."""
+        return self._control.is_ready and self._requests.is_working
 
     def start(
         self, deliver: Callable[[Delivery], None], active: Callable[[], None] = lambda: None

@@ -23,10 +23,10 @@ class BrokerState:
     """The state of the connections to RabbitMQ that a process needs for its work.
 
     Attributes:
-        is_connected: Whether all of them are ready.
+        is_connected: Whether all of them work.
         lacks_majority: Whether the nodes that let it in do not answer its probes.
         alarm: Describes the alarm that blocks its publisher.
-        is_partly_connected: Whether any of them is ready.
+        is_partly_connected: Whether any of them works.
     """
 
     is_connected: bool = True

@@ -83,8 +83,8 @@ def _probe_store(store: S3Store, folders: Sequence[str]) -> None:
 def _read_links(links: Sequence[Reconnector]) -> BrokerState:
     alarm = next(filter(None, (link.alarm for link in links)), None)
     return BrokerState(
-        is_connected=all(link.is_ready for link in links),
-        is_partly_connected=any(link.is_ready for link in links),
+        is_connected=all(link.is_working for link in links),
+        is_partly_connected=any(link.is_working for link in links),
         lacks_majority=any(link.nodes.lacks_majority for link in links),
         alarm=None if alarm is None else str(alarm),
     )

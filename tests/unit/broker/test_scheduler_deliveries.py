@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from tests.unit.broker.fake_node import TIMEOUT_SECONDS, URL, FakeConnection, FakeNode
+from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.errors import QueueRefused
 from tinymlaas.broker.publisher import Publisher
 from tinymlaas.broker.scheduler_source import SchedulerSource
@@ -55,6 +56,31 @@ def test_scheduler_consumes_and_purges_only_once_it_has_the_lock(scheduler: Sche
     scheduler.activate()
     assert scheduler.source.is_ready
     assert [call.args for call in control.sent.queue_purge.call_args_list] == [("pool.tvm",)]
+
+
+def test_requests_are_subscribed_last_so_that_no_answer_waits_behind_them(
+    scheduler: Scheduler,
+) -> None:
+    assert list(scheduler.activate().list_consumers())[-1] == NAMES.compile_queue
+
+
+def test_a_connection_whose_setup_waits_behind_deliveries_counts_as_working(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    link = Consumer(URL, "test", [Subscription("long", 1000), Subscription("short", 1)])
+    all_steps = link._channel_setup_steps
+    # RabbitMQ's answer to the second subscription does not come.
+    monkeypatch.setattr(link, "_channel_setup_steps", lambda: [*all_steps()[:-1], Mock()])
+    node = FakeNode(link, monkeypatch)
+    with closing(link):
+        link.start(lambda _: None)
+        connection = node.accept()
+        assert not link.is_working
+        connection.deliver("long")
+        assert (link.is_working, link.is_ready) == (True, False)
+        connection.ioloop.calls.put(connection.close)
+        node.accept()
+        assert not link.is_working
 
 
 @pytest.mark.parametrize("comes_back", [True, False])
