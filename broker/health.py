@@ -87,6 +87,11 @@ class ConnectionHealth:
         self._confirm_seconds = 0.0
         self._answer_seconds = 0.0
 
+    @property
+    def is_probe_slow(self) -> bool:
+        """Whether the probe has been unanswered for a whole tick."""
+        return self._is_probing and self._probe_seconds >= self.limits.tick
+
     def on_work_done(self) -> None:
         """Record that a quorum queue has delivered or confirmed a message."""
         self._quiet_seconds = 0.0

@@ -10,6 +10,7 @@ from tinymlaas.broker.pika_connection import LoginFailed
 from tinymlaas.broker.urls import Node
 
 _NOT_ALLOWED = 530
+_INTERNAL_ERROR = 541
 _CHECK_URL = "check TINYMLAAS_AMQP_URL"
 
 
@@ -54,6 +55,10 @@ def explain_node_failure(error: BaseException, node: Node) -> NodeFailure:
         return NodeFailure(f"it does not speak AMQP, or is too slow; {_CHECK_URL}", timed_out=True)
     if type(error) is exceptions.AMQPConnectionError:  # from the watchdog
         return NodeFailure(str(error.args[0]), timed_out=True, lacks_majority=True)
+    if isinstance(error, exceptions.ConnectionClosedByBroker) and (
+        error.reply_code == _INTERNAL_ERROR  # the probe's queue has no member within reach
+    ):
+        return NodeFailure("it accepts the login but cannot serve its queues", lacks_majority=True)
     if isinstance(error, exceptions.AMQPError):
         return NodeFailure("the connection was lost after the login")
     return _explain_login(error if isinstance(error, LoginFailed) else LoginFailed(error), node)

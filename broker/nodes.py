@@ -26,6 +26,7 @@ from tinymlaas.broker.watchdog import Watchdog
 # with the short time-out before any is tried with the long one.
 SHORT_SECONDS = 3.0
 LONG_SECONDS = 10.0
+_RARE_MAJORITY_EVERY = 12
 
 # When each host or address with its port last failed. All connections of a process share this, so
 # that only one of them has to wait for a silent node.
@@ -67,6 +68,10 @@ class Nodes:
     def failover_seconds(self) -> float:
         """The longest time that it takes to fail over to the last node, if all others hang."""
         return self._limits.request * (len(self._nodes) - 1)
+
+    def probe_majority_rarely(self) -> None:
+        """Spare the metadata store, for connections that last long and that nobody waits for."""
+        self._limits = replace(self._limits, majority_every=_RARE_MAJORITY_EVERY)
 
     def avoid_last_node(self) -> None:
         """Try the node of the last connection after all others from now on."""
@@ -144,7 +149,8 @@ class Nodes:
                 parameters = node.parameters_at(address, seconds)
                 if outlast_alarms:
                     parameters.blocked_connection_timeout = None
-                result = _log_in(parameters, replace(self._limits, probe=probe_seconds))
+                limits = replace(self._limits, probe=probe_seconds)
+                result = _log_in(parameters, limits, node.probe_queue)
                 if not isinstance(result, BaseException):
                     result.watchdog.health.limits = self._limits
                     result.add_on_close_callback(partial(_on_close, node, address))
@@ -165,10 +171,10 @@ def run_loop_until(loop: Any, done: Callable[[], object]) -> None:
         loop.process_timeouts()
 
 
-def _log_in(parameters: Any, limits: Limits) -> Any:
+def _log_in(parameters: Any, limits: Limits, probe_queue: str | None) -> Any:
     """Connect and log in with pika; return the connection, or the exception that ended it.
 
-    The connection gets a watchdog with `limits`, and must pass its first probe.
+    The connection gets a watchdog with `limits` and `probe_queue`, and must pass its first probe.
     """
     from pika.adapters.select_connection import IOLoop
 
@@ -179,7 +185,7 @@ def _log_in(parameters: Any, limits: Limits) -> Any:
     def on_done(result: Any) -> None:
         if not isinstance(result, BaseException):
             result.add_on_close_callback(lambda _, reason: outcomes.append(reason))
-            result.watchdog = Watchdog(result, limits)
+            result.watchdog = Watchdog(result, limits, probe_queue)
         outcomes.append(result)
 
     try:

@@ -22,6 +22,7 @@ _URL_SEPARATOR = re.compile(r"[\s,;]+(?=[A-Za-z]+://)")
 _SEVERAL_HOSTS = re.compile(r"[a-z]+://([^/]*@)?[^/@]*[\s,;][^/@]*(/|$)")
 # https://www.rabbitmq.com/docs/uri-query-parameters
 _MECHANISM = "auth_mechanism"
+_PROBE_QUEUE = "probe_queue"  # our own
 _VARIABLE_FOR_PARAMETER = {
     "cacertfile": "TINYMLAAS_CA_FILE",
     "certfile": "TINYMLAAS_CLIENT_CERT_FILE",
@@ -38,12 +39,14 @@ class Node:
         parameters: Pika's connection parameters.
         is_ambiguous: Whether the host or virtual host may really be part of a password that has an
             unescaped slash. If so, neither may be shown.
+        probe_queue: An empty quorum queue that the user may read, for `broker.queue_probe`.
     """
 
     label: str
     parameters: Any = field(repr=False)
     is_ambiguous: bool
     has_own_tls: bool  # by pika's URL parameter `ssl_options`
+    probe_queue: str | None = None
 
     def parameters_at(self, address: str, seconds: float) -> Any:
         """Return pika's parameters for a login within `seconds`, at one of the node's addresses.
@@ -67,6 +70,15 @@ class Node:
 def split_node_urls(text: str) -> list[str]:
     """Return the URLs of a cluster's nodes, which commas, semicolons or spaces separate."""
     return _URL_SEPARATOR.split(text.strip().rstrip(",;"))
+
+
+def with_probe_queue(text: str, queue: str) -> str:
+    """Return the nodes' URLs in `text`, changed so that their connections probe `queue`."""
+    urls = (
+        f"{url.partition('?')[0]}?{urlencode(_query(url) | {_PROBE_QUEUE: queue})}"
+        for url in split_node_urls(text)
+    )
+    return ",".join(urls)
 
 
 def strip_secrets(url: str) -> str:
@@ -97,10 +109,11 @@ def _parse_node(url: str, number: int, name: str) -> Node:
         parameters.ssl_options.context.check_hostname = True
     elif parameters.ssl_options is not None:
         _tls_context()  # a wrong setting is reported now, and not retried
+    probe_queue = _query(url).get(_PROBE_QUEUE)
     if _AT_SIGN_AFTER_HOST.match(url):
-        return Node(f"URL {number}", parameters, True, has_own_tls)
+        return Node(f"URL {number}", parameters, True, has_own_tls, probe_queue)
     host = f"[{parameters.host}]" if ":" in parameters.host else parameters.host
-    return Node(f"{host}:{parameters.port}", parameters, False, has_own_tls)
+    return Node(f"{host}:{parameters.port}", parameters, False, has_own_tls, probe_queue)
 
 
 def _parse_parameters(url: str) -> Any:
@@ -119,6 +132,7 @@ def _parse_parameters(url: str) -> Any:
     for parameter, variable in _VARIABLE_FOR_PARAMETER.items():
         if parameter in query:
             raise BrokerError(f"TINYMLAAS_AMQP_URL: remove {parameter}, and set {variable} instead")
+    query.pop(_PROBE_QUEUE, None)
     mechanism = query.pop(_MECHANISM, "plain").lower()
     if mechanism not in ("plain", "external"):
         raise BrokerError(f"TINYMLAAS_AMQP_URL: {_MECHANISM} must be plain or external")

@@ -85,6 +85,7 @@ class WakeListener(Reconnector):
     def __init__(self, url: str, names: Names, tenant: str) -> None:
         """Check the URL; `open` connects. Raises BrokerError for a malformed URL."""
         super().__init__(url, "wakes")
+        self.nodes.probe_majority_rarely()
         self._exchange = names.wakes
         self._tenant = tenant
         self._sender = WakeSender(url, names)

@@ -3,15 +3,18 @@
 The probe removes a binding that does not exist. That changes nothing, yet RabbitMQ commits it as a
 transaction of its metadata store, which needs the majority (`rabbit_db_binding:delete/2`). Every
 role has the right to do so. Unlike a message, it does not get a consumer blocked during an alarm.
+
+Such a transaction adds 14 kB to the log of every node. So a connection that may read an empty
+quorum queue tries `broker.queue_probe` first, and removes the binding only if that is slow.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from types import SimpleNamespace
 from typing import Any
 
 from tinymlaas.broker.health import ConnectionHealth, Limits, Traffic, Verdict
+from tinymlaas.broker.queue_probe import QueueProbe, open_probe_channel
 
 _PROBE_NAME = "amq.gen-probe"  # as queue and as exchange; no user can declare either
 _MIN_DOWNLOAD_BYTES = 8 << 10  # in one tick
@@ -26,8 +29,8 @@ class Watchdog:
         is_holding_task: Tells `Traffic.is_holding_task`; a worker's consumer sets it.
     """
 
-    def __init__(self, connection: Any, limits: Limits) -> None:
-        """Start to watch `connection`, and send the first probe."""
+    def __init__(self, connection: Any, limits: Limits, probe_queue: str | None = None) -> None:
+        """Start to watch `connection`, and send the first probe; see `Node.probe_queue`."""
         self.health = ConnectionHealth(limits, is_probing=True)
         self.has_answered = False
         self.awaits_confirm: Callable[[], bool] = lambda: False
@@ -35,7 +38,12 @@ class Watchdog:
         self._connection = connection
         self._is_blocked = False
         self._may_unbind = True
-        self._probes = 0  # that were answered
+        self._probes = 0  # that were answered on `_channel`
+        self._passed_probes = 0  # of all kinds
+        self._queue_probe = (
+            QueueProbe(connection, probe_queue, self._on_probe_passed) if probe_queue else None
+        )
+        self._awaits_queue_probe = False  # and has sent no other probe beside it
         # The connection's counters at the last tick, and at the last answer.
         self._frames = 0
         self._answers = 0
@@ -54,11 +62,9 @@ class Watchdog:
         self._is_blocked = False
 
     def _open_channel(self) -> Any:
-        channel = self._connection.channel(on_open_callback=lambda _: self._send_probe())
-        channel.add_on_close_callback(self._on_channel_closed)
-        # When pika's BlockingConnection closes, it expects its own cookie on every channel.
-        channel._set_cookie(SimpleNamespace(is_open=False))
-        return channel
+        return open_probe_channel(
+            self._connection, lambda _: self._send_probe(), self._on_channel_closed
+        )
 
     def _on_channel_closed(self, *_: object) -> None:
         """Go on with probes that need no rights: an operator may have narrowed ours."""
@@ -67,15 +73,32 @@ class Watchdog:
             self._channel = self._open_channel()
 
     def _send_probe(self) -> None:
-        if not self._channel.is_open:
-            return
-        if self._may_unbind and self._probes % self.health.limits.majority_every == 0:
-            self._channel.queue_unbind(_PROBE_NAME, _PROBE_NAME, callback=self._on_probe_answered)
+        if self._passed_probes % self.health.limits.majority_every:
+            self._send_node_probe()
+        elif self._queue_probe is not None and self._queue_probe.is_available:
+            self._awaits_queue_probe = True
+            self._queue_probe.send()
         else:
+            self._send_metadata_probe()
+
+    def _send_metadata_probe(self) -> None:
+        self._awaits_queue_probe = False
+        if not self._may_unbind:
+            self._send_node_probe()
+        elif self._channel.is_open:
+            self._channel.queue_unbind(_PROBE_NAME, _PROBE_NAME, callback=self._on_probe_answered)
+
+    def _send_node_probe(self) -> None:
+        if self._channel.is_open:
             self._channel.basic_qos(prefetch_count=1, callback=self._on_probe_answered)
 
     def _on_probe_answered(self, _: object) -> None:
         self._probes += 1
+        self._on_probe_passed()
+
+    def _on_probe_passed(self) -> None:
+        self._passed_probes += 1
+        self._awaits_queue_probe = False
         self.has_answered = True
         self.health.on_probe_answered()
 
@@ -89,12 +112,16 @@ class Watchdog:
             return
         if verdict is Verdict.PROBE:
             self._send_probe()
+        elif self._awaits_queue_probe and self.health.is_probe_slow:
+            self._send_metadata_probe()  # the fault may be that one queue's
         connection.ioloop.call_later(self.health.limits.tick, self._tick)
 
     def _measure_traffic(self) -> Traffic:
         connection = self._connection
         # The frames received, except the answers to probes.
         answers = connection.channel_frames - self._probes
+        if self._queue_probe is not None:
+            answers -= self._queue_probe.answer_frames
         unsent_bytes = connection._get_write_buffer_size()
         is_downloading = connection.bytes_received - self._received_bytes >= _MIN_DOWNLOAD_BYTES
         has_request = self._has_open_request()
@@ -115,7 +142,9 @@ class Watchdog:
         return traffic
 
     def _has_open_request(self) -> bool:
-        others = (each for each in self._connection._channels.values() if each is not self._channel)
+        own_channels = (self._channel, self._queue_probe and self._queue_probe.channel)
         return self._connection.is_closing or any(
-            each._blocking or each._on_getok_callback for each in others
+            channel._blocking or channel._on_getok_callback
+            for channel in self._connection._channels.values()
+            if channel not in own_channels
         )

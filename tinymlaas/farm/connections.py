@@ -6,7 +6,7 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Protocol, TypeVar
 
 from tinymlaas.broker.connection import connect, reconnect_delays
@@ -14,6 +14,7 @@ from tinymlaas.broker.declaration import check_topology_exists, declare
 from tinymlaas.broker.errors import NotAllowed
 from tinymlaas.broker.link import Reconnector
 from tinymlaas.broker.topology import Names, Topology
+from tinymlaas.broker.urls import with_probe_queue
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.farm.signals import Stop
 from tinymlaas.observability.logs import get_logger
@@ -53,6 +54,15 @@ def open_services(farm: FarmSettings, wanted: Topology, stop: Stop) -> Services:
     store = retry_until_success(lambda: open_s3(farm.bucket, endpoint=farm.endpoint), stop)
     retry_until_success(lambda: declare_all(farm.amqp_url, wanted), stop)
     return Services(names, store, wanted)
+
+
+def with_queue_probes(farm: FarmSettings, pool: str) -> FarmSettings:
+    """Return `farm` for a process that may read the queues of `pool`, which makes its probes cheap.
+
+    Nothing is sent to a pool's queue for retries, so a probe takes no message from it.
+    """
+    queue = Names(farm.prefix).pool_retry_queue(pool)
+    return replace(farm, amqp_url=with_probe_queue(farm.amqp_url, queue))
 
 
 def declare_all(url: str, wanted: Topology) -> None:
@@ -154,23 +164,26 @@ class TopologyDeclarer:
         epoch = self._publisher.epoch
         ready = self._publisher.is_ready
         seconds = time.monotonic() - self._declared_at
-        must_declare = (
-            epoch != self._epoch
-            or (self._returned and seconds > _DECLARE_AFTER_RETURN_SECONDS)
-            or (seconds > _DECLARE_AGAIN_SECONDS and not self._needed.is_ready)
+        must_declare = epoch != self._epoch or (
+            self._returned and seconds > _DECLARE_AFTER_RETURN_SECONDS
         )
-        due = must_declare or (self._checks and seconds > _CHECK_SECONDS)
+        is_waiting = seconds > _DECLARE_AGAIN_SECONDS and not self._needed.is_ready
+        due = must_declare or is_waiting or (self._checks and seconds > _CHECK_SECONDS)
         # A declaration publishes the lock's message, so it would hang during an alarm.
         if ready and due and self._publisher.alarm is None and self._busy.acquire(blocking=False):
             self._epoch, self._declared_at, self._returned = epoch, time.monotonic(), False
             threading.Thread(
-                target=self._declare, args=[must_declare], name="declare", daemon=True
+                target=self._declare, args=[must_declare, is_waiting], name="declare", daemon=True
             ).start()
 
-    def _declare(self, must_declare: bool) -> None:
+    def _declare(self, must_declare: bool, is_waiting: bool) -> None:
         try:
             if must_declare or not is_declared(self._url, self._wanted):
                 declare_all(self._url, self._wanted)
+            elif is_waiting:
+                # This brings back the lock's message, if that was lost. A standby always waits,
+                # and each binding would be a write to the metadata store.
+                declare_all(self._url, replace(self._wanted, bindings=()))
         except TinymlaasError as error:
             _log.warning("queues not declared", reasons=error.reasons)
             self._epoch = 0  # try again

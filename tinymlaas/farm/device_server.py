@@ -146,6 +146,7 @@ def _rollout_event_publisher(
         yield lambda _: None
         return
     publisher = Publisher(farm.amqp_url, "devices")
+    publisher.nodes.probe_majority_rarely()
     metrics.export_broker_link("publisher", publisher)
     end_publisher = RolloutEndPublisher(
         store, publisher, Names(farm.prefix).rollout_events, farm.tenant

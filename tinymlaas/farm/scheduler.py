@@ -28,7 +28,13 @@ from tinymlaas.contract.compiler_names import FORMER_POOLS
 from tinymlaas.contract.errors import Rejection, RetryableFailure
 from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
-from tinymlaas.farm.connections import Services, StartupInterrupted, TopologyDeclarer, open_services
+from tinymlaas.farm.connections import (
+    Services,
+    StartupInterrupted,
+    TopologyDeclarer,
+    open_services,
+    with_queue_probes,
+)
 from tinymlaas.farm.environment import Environment, from_environment, with_built_in_pools
 from tinymlaas.farm.health_monitor import monitor_health
 from tinymlaas.farm.history_writer import HistoryWriter
@@ -277,6 +283,8 @@ class _Scheduler:
         _log.info("serving metrics", url=f"{url}/metrics", pools=pools)
         _log.info(f"status page at {url}/" if site else OFF)
         services = open_services(environment.farm, _build_topology(environment, pools), stop)
+        if pools:
+            environment = replace(environment, farm=with_queue_probes(environment.farm, pools[0]))
         amqp = environment.farm.amqp_url
         self._publisher = Publisher(amqp, "scheduler")
         self._source = SchedulerSource(

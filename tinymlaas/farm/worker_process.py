@@ -28,7 +28,7 @@ from tinymlaas.contract.job.delivery import Delivery
 from tinymlaas.contract.job.pool_messages import TaskEnd
 from tinymlaas.contract.wire import MalformedMessage
 from tinymlaas.farm import spans
-from tinymlaas.farm.connections import Services, TopologyDeclarer, open_services
+from tinymlaas.farm.connections import Services, TopologyDeclarer, open_services, with_queue_probes
 from tinymlaas.farm.environment import Environment
 from tinymlaas.farm.health_monitor import monitor_health
 from tinymlaas.farm.http_server import serve
@@ -99,6 +99,8 @@ class WorkerProcess(ABC):
         stop = self._stop
         farm = environment.farm
         services = open_services(farm, worker_topology(pool, Names(farm.prefix)), stop)
+        farm = with_queue_probes(farm, pool)
+        self._amqp_url = farm.amqp_url
         self._last_turn = time.monotonic()  # opening the services may have taken long
         name = self._name = worker_name(pool)
         add_process_fields(worker=name)
@@ -207,7 +209,7 @@ class WorkerProcess(ABC):
             self._stop_consuming()
             return True
         if self._consuming is None and hindrance is None:
-            broker = QuorumBroker(self._environment.farm.amqp_url, self._name, limited=True)
+            broker = QuorumBroker(self._amqp_url, self._name, limited=True)
             make_actor(broker, self._queue, self._run_task)
             self._consuming = (broker, make_worker(broker, self._queue))
             self._paused = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 from unittest.mock import Mock
 
 import pytest
+from pika.exceptions import ChannelClosedByBroker, ChannelClosedByClient
 
 from tinymlaas.broker.health import PATIENT, ConnectionHealth, Limits, Traffic, Verdict
 from tinymlaas.broker.watchdog import Watchdog
@@ -53,6 +54,48 @@ def test_answers_that_need_no_majority_are_no_excuse(connection: Mock) -> None:
         connection.channel_frames += 1
         tick(connection)
     connection.abort.assert_called_once()
+
+
+class ProbedConnection:
+    """A watchdog with a probe queue, whose first probe has subscribed to that queue."""
+
+    def __init__(self, connection: Mock) -> None:
+        self.own_channel = Mock()
+        self.queue_channel = Mock()
+        connection.channel.side_effect = [self.own_channel, *[self.queue_channel] * 9]
+        self.watchdog = Watchdog(connection, _LIMITS, "pool.cc.DQ")
+        for channel in (self.own_channel, self.queue_channel):
+            connection.channel.call_args.kwargs["on_open_callback"](channel)
+        self.queue_channel.basic_consume.call_args.kwargs["callback"](None)
+
+    def close_queue_channel(self, reason: Exception) -> None:
+        self.queue_channel.add_on_close_callback.call_args.args[0](self.queue_channel, reason)
+
+
+def test_a_queue_probe_passes_only_when_its_channel_has_closed(connection: Mock) -> None:
+    """RabbitMQ answers a subscription before it commits it (`rabbit_quorum_queue:consume/3`)."""
+    probed = ProbedConnection(connection)
+    assert not probed.watchdog.has_answered
+    probed.close_queue_channel(ChannelClosedByClient(0, "normal"))
+    assert probed.watchdog.has_answered
+    tick(connection, 2)
+    assert connection.channel.call_count == 3, "the next probe has a new channel"
+    probed.own_channel.queue_unbind.assert_not_called()
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_the_metadata_store_is_asked_if_the_probe_queue_fails(
+    connection: Mock, is_refused: bool
+) -> None:
+    probed = ProbedConnection(connection)
+    if is_refused:
+        probed.close_queue_channel(ChannelClosedByBroker(403, "ACCESS_REFUSED"))
+    for count in (1, 2):
+        assert probed.watchdog.has_answered is (count == 2)
+        tick(connection, count)
+        assert probed.own_channel.queue_unbind.call_count == count
+        probed.own_channel.queue_unbind.call_args.kwargs["callback"](None)
+    connection.abort.assert_not_called()
 
 
 def find_reconnection(traffic: Traffic, probe_seconds: int) -> int | None:
