@@ -14,6 +14,7 @@ from typing import Any
 from tinymlaas.broker.link import Reconnector, SetupStep
 from tinymlaas.broker.lock import LockAttempt, LockQueues
 from tinymlaas.broker.pika_connection import DEATH_HEADER
+from tinymlaas.broker.queue_reader import QueueReader
 from tinymlaas.contract.job.delivery import AckToken, Delivery
 
 _BACKLOG_BYTES = 16 * 1024 * 1024
@@ -49,7 +50,8 @@ class Consumer(Reconnector):
 
     With `lock`, it consumes nothing until it holds the lock. Of several such consumers one is
     active, on all of its queues, and another takes over when its connection ends. Before the first
-    delivery it removes all waiting messages from the queues `purge`.
+    delivery it removes all waiting messages from the queues `purge`, and reads those of the queue
+    `peek` into `peeked_bodies` without removing them.
 
     With `beside`, it is connected only while that other link is ready; call
     `disconnect_if_companion_lost` when the other link loses its connection.
@@ -63,12 +65,15 @@ class Consumer(Reconnector):
         *,
         lock: LockQueues | None = None,
         purge: Sequence[str] = (),
+        peek: str | None = None,
         beside: Reconnector | None = None,
     ) -> None:
         """Check the URL; see `start` for consuming. Raises BrokerError for a malformed URL."""
         super().__init__(url, name)
         self._beside = beside
         self._purge = tuple(purge)
+        self._peek = peek
+        self.peeked_bodies: Sequence[bytes] = ()
         self._begin: Callable[[], None] = lambda: None
         self._end: Callable[[], None] = lambda: None
         self._subscriptions = tuple(subscriptions)
@@ -180,6 +185,8 @@ class Consumer(Reconnector):
         if self._lock is not None:
             steps.append(self._acquire_lock)
         steps += [partial(_purge_queue, name) for name in self._purge]
+        if self._peek is not None:
+            steps.append(partial(self._peek_at_queue, self._peek))
         steps.append(self._call_begin_callback)
         for subscription in self._subscriptions:
             steps += self._subscribe(subscription)
@@ -198,6 +205,13 @@ class Consumer(Reconnector):
     def _acquire_lock(self, channel: Any, go_on: Callable[..., None]) -> None:
         assert self._lock is not None  # noqa: S101 - for the type checker
         LockAttempt(self._lock, self._connection, self._close_connection).acquire(go_on)
+
+    def _peek_at_queue(self, name: str, channel: Any, go_on: Callable[..., None]) -> None:
+        def on_read(bodies: list[bytes]) -> None:
+            self.peeked_bodies = bodies
+            go_on()
+
+        QueueReader(self._connection, name, on_read).start()
 
     def _reconnect_on_cancel(self, channel: Any, go_on: Callable[..., None]) -> None:
         """Reconnect when the broker ends a subscription, because its queue is deleted or moves."""

@@ -11,7 +11,7 @@ from dataclasses import replace
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.farm_publisher import Observe, ignore_publish_outcome, observing
 from tinymlaas.broker.link import Reconnector
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import Confirmed, Message, Publisher
 from tinymlaas.broker.topology import COMPILE_KEY, Names
 from tinymlaas.contract.job.delivery import DIRECT_REPLY_TO, AckToken, Delivery
 from tinymlaas.contract.patterns import TENANT
@@ -74,6 +74,7 @@ class SchedulerSource:
             subscriptions,
             lock=self._names.scheduler_lock,
             purge=[self._names.pool_queue(pool) for pool in pools],
+            peek=self._names.cancellation_queue,
         )
         # On a connection of their own: while the store is slow, requests wait, and heartbeats,
         # results and cancellations must not wait behind them.
@@ -152,6 +153,16 @@ class SchedulerSource:
             self._control.ack_later(token)
         else:
             self._consumer_for_token(token).ack(token)
+
+    def save_cancellation(self, body: bytes, confirmed: Confirmed) -> None:
+        """Leave a cancellation in RabbitMQ for the schedulers that become active later."""
+        queue = self._names.cancellation_queue
+        message = Message("", queue, body, content_type="application/json", is_for_quorum=True)
+        self._publisher.publish(message, confirmed)
+
+    def list_saved_cancellations(self) -> Sequence[bytes]:
+        """Return the cancellations that were saved before this scheduler became active."""
+        return self._control.peeked_bodies
 
     def dead_letter(self, token: AckToken, reason: str) -> None:
         """Publish the message as a dead letter with `reason`, then acknowledge it.

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from tinymlaas.broker.lock import LockQueues
+from tinymlaas.broker.queue_reader import MAX_MESSAGES
 
 Argument = str | int | bool
 
@@ -20,11 +21,12 @@ Argument = str | int | bool
 # that workers died before they could return it, which is not the task's fault.
 REQUEST_DELIVERIES = 1000
 TASK_DELIVERIES = 12
-_TOKEN_DELIVERIES = 1_000_000_000  # the lock's holder gets its message again six times a minute
+_ENDLESS_DELIVERIES = 1_000_000_000  # for messages that are read and put back on purpose
 _WAITING = 100_000  # the longest queue; further messages are refused, and publishers are told
 _MAX_DEAD_LETTERS = 100_000
 _MAX_HEARTBEATS = 10_000
 _HEARTBEAT_TTL_MILLISECONDS = 60_000
+_CANCELLATION_TTL_MILLISECONDS = 7 * 24 * 3600 * 1000
 FINISHER_SECONDS = 60  # then the active scheduler does the work itself
 _FINISHER_DELIVERIES = 3
 _UNUSED_MILLISECONDS = 600_000
@@ -133,6 +135,11 @@ class Names:
         return f"{self.prefix}compile.control"
 
     @property
+    def cancellation_queue(self) -> str:
+        """Queue of the acknowledged cancellations that the next active scheduler must know."""
+        return f"{self.prefix}compile.cancellations"
+
+    @property
     def outcome_queue(self) -> str:
         """Queue of the tasks' results."""
         return f"{self.prefix}scheduler.outcomes"
@@ -217,6 +224,12 @@ def topology(pools: Iterable[str], names: Names | None = None) -> Topology:
             _work_args(names.control_queue, names, REQUEST_DELIVERIES, single=True),
         ),
         Queue(
+            names.cancellation_queue,
+            "cancellations that wait for their job, for a week; a new active scheduler reads all",
+            _quorum_queue_arguments(_ENDLESS_DELIVERIES, MAX_MESSAGES)
+            | {"x-overflow": "drop-head", "x-message-ttl": _CANCELLATION_TTL_MILLISECONDS},
+        ),
+        Queue(
             names.outcome_queue,
             "results of tasks",
             _work_args(names.outcome_queue, names, REQUEST_DELIVERIES, single=True),
@@ -231,7 +244,7 @@ def topology(pools: Iterable[str], names: Names | None = None) -> Topology:
         Queue(
             names.scheduler_lock.token,
             "holds the lock of the active scheduler",
-            _quorum_queue_arguments(_TOKEN_DELIVERIES, 1)
+            _quorum_queue_arguments(_ENDLESS_DELIVERIES, 1)
             | {"x-overflow": "drop-head", "x-single-active-consumer": True},
             first=b"the scheduler who has this is the active one",
         ),

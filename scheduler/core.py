@@ -132,7 +132,6 @@ class Core:
         self._effects: list[Effect] = []
         self._meter = meter or NullMeter()
         self._observer: JobObserver = observer or NullJobObserver()
-        self._cancellations = PendingCancellations()
         self.known = KnownPools(pools, service, policy, not_installed)
         self.descriptions = Descriptions(self._effects)
         self._board_pools = BoardPools(policy.boards, policy.worker_seconds)
@@ -144,7 +143,7 @@ class Core:
         self.away = ALL_REACHABLE  # as of the last `tick`
         self._term = self._begin_term()
 
-    def _begin_term(self) -> Term:
+    def _begin_term(self, saved_cancellations: Sequence[bytes] = ()) -> Term:
         """Return a term with no job and no task."""
         jobs: dict[JobKey, FarmJob] = {}
         turns = PlanningQueue(self._policy)
@@ -181,7 +180,7 @@ class Core:
             shared,
             lifecycle,
             deadlines=deadlines,
-            cancellations=self._cancellations,
+            cancellations=PendingCancellations(saved_cancellations),
             finished_jobs=self.finished_jobs,
             quota=self._quota,
         )
@@ -227,14 +226,15 @@ class Core:
         self._effects.clear()
         return effects
 
-    def on_activated(self) -> None:
+    def on_activated(self, saved_cancellations: Sequence[bytes] = ()) -> None:
         """Start as the active scheduler, perhaps again: see `Source.start`.
 
         Another scheduler may have been active in between, and may have finished jobs that are still
         known here. So all jobs are dropped, as in a new process. Clients get no message:
         unfinished requests are delivered again, and workers report their tasks.
+        `saved_cancellations` are the bodies of earlier `SaveCancellation` effects.
         """
-        self._drop_jobs()
+        self._drop_jobs(saved_cancellations)
         self._emit(ReadPools(self._pools))
         self.actions.on_scheduler_activated(self._pools, self._clock.seconds())
 
@@ -245,10 +245,10 @@ class Core:
         self._effects.clear()
         self.faults.requests.clear()
 
-    def _drop_jobs(self) -> None:
+    def _drop_jobs(self, saved_cancellations: Sequence[bytes] = ()) -> None:
         self.finished_jobs.forget_unfinished()
         self._observer.on_all_jobs_dropped()
-        self._term = self._begin_term()
+        self._term = self._begin_term(saved_cancellations)
 
     def on_stored_pools_read(self, descriptions: Sequence[PoolDescription]) -> None:
         """Process the stored descriptions of pools, which may have no workers now."""
@@ -445,7 +445,7 @@ class Core:
     # Clients and the clock
 
     def cancel(self, name: JobName, token: AckToken, sent: datetime | None = None) -> None:
-        """Cancel a job, as asked at `sent`. The message is acknowledged when the job has ended."""
+        """Cancel a job, as asked at `sent`. See `RequestIntake.cancel`."""
         self._term.intake.cancel(name, token, sent)
 
     def tick(self, away: Unreachable = ALL_REACHABLE) -> None:

@@ -33,6 +33,17 @@ class DeadLetter:
 
 
 @dataclass(frozen=True, slots=True)
+class SaveCancellation:
+    """Save a cancellation for the schedulers that become active later, then acknowledge it.
+
+    They get `body` in `Core.on_activated`.
+    """
+
+    token: AckToken
+    body: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class Refuse:
     """Send a refusal to the queue `reply`, then acknowledge the message. If the refusal cannot be
     sent, the message goes to the dead letters.
@@ -213,6 +224,7 @@ class SaveFinalRecord:
 Effect = (
     Ack
     | DeadLetter
+    | SaveCancellation
     | Refuse
     | ReplyBusy
     | ReadJobRecord

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from datetime import datetime
+from typing import NamedTuple
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import FarmBusy
@@ -18,11 +19,12 @@ from tinymlaas.scheduler.effects import (
     ReadJobRecord,
     Refuse,
     ReplyBusy,
+    SaveCancellation,
     StoreFiles,
 )
 from tinymlaas.scheduler.jobs.admission import Admission, NotAdmitted, Quota
 from tinymlaas.scheduler.jobs.backlog import TakeoverBacklog
-from tinymlaas.scheduler.jobs.cancellations import PendingCancellations
+from tinymlaas.scheduler.jobs.cancellations import PendingCancellations, encode_cancellation
 from tinymlaas.scheduler.jobs.deadlines import Deadlines
 from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.jobs.requests import (
@@ -41,10 +43,17 @@ from tinymlaas.scheduler.phases.lifecycle import Lifecycle
 from tinymlaas.scheduler.rules.plan import Phase
 
 _MAX_BUSY_REJECTIONS = 10_000
+_MAX_HELD_CANCELLATIONS = 100  # half of what the broker delivers from the control queue at a time
 _TOO_LATE = (
     "its deadline passed before the scheduler received it: send it again with a later deadline"
 )
 _ID_REUSED = "job id {} was used by a different request: choose another id"
+
+
+class _CancelOrder(NamedTuple):
+    key: JobKey
+    sent: float | None  # by the client's clock
+    token: AckToken | None  # None once the message is saved, and so needs no acknowledgement
 
 
 class RequestIntake:
@@ -66,11 +75,11 @@ class RequestIntake:
         self._deadlines = deadlines
         self._cancellations = cancellations
         self._finished_jobs = finished_jobs
-        self._active_since = shared.clock.seconds()
         self._admission = Admission(shared.policy, quota)
         self._backlog = TakeoverBacklog(shared.clock)
         self._awaiting_record: dict[AckToken, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
-        self._doubtful_cancellations: dict[AckToken, tuple[JobKey, float]] = {}  # with their time
+        self._doubtful_cancellations: dict[AckToken, _CancelOrder] = {}
+        self._held_cancellations: dict[AckToken, JobKey] = {}  # some may be acknowledged by now
         # The latest jobs that were told to try later, each with the reasons and its submission id.
         self._rejected_as_busy: OrderedDict[JobKey, tuple[tuple[str, ...], str]] = OrderedDict()
 
@@ -90,15 +99,14 @@ class RequestIntake:
         job's stored `record`. Likewise on a cancellation that may be meant for another try.
         """
         if token in self._doubtful_cancellations:
-            key, sent = self._doubtful_cancellations.pop(token)
-            self._apply_cancellation(key, token, sent, record)
+            self._apply_cancellation(self._doubtful_cancellations.pop(token), record)
             return
         if token not in self._awaiting_record:  # the broker delivers it again
             return
         delivery, job, files = self._awaiting_record.pop(token)
         with self._shared.current.mark_in_progress(job.key):
             if record is not None:
-                self._cancellations.drop_if_late(job, record, self._active_since)
+                self._cancellations.drop_if_late(job, record)
             if record is None or job.key in self._shared.jobs or retries_failure(job, record):
                 self._add_or_merge_job(delivery, job, files, has_read_record=True)
             elif has_same_order(job, record):
@@ -230,31 +238,62 @@ class RequestIntake:
             self._lifecycle.enqueue(job)
 
     def cancel(self, name: JobName, token: AckToken, sent: datetime | None = None) -> None:
-        """Cancel a job, as asked at `sent`. The message is acknowledged when the job has ended."""
+        """Cancel a job, as asked at `sent`.
+
+        The message is acknowledged when the job has ended, or else when a copy of it is saved for
+        the next scheduler. It is copied if its job is not here, or if so many are unacknowledged
+        that status queries would soon wait behind them.
+        """
         key = (name.tenant, name.job_id)
         job = self._shared.jobs.get(key)
-        time = sent.timestamp() if sent else None
-        if job is not None and time is not None and _may_mean_another_try(job, time):
-            self._doubtful_cancellations[token] = key, time
+        order = _CancelOrder(key, sent.timestamp() if sent else None, token)
+        if job is not None and not self._hold_cancellation(token, key):
+            self._emit(SaveCancellation(token, encode_cancellation(key, order.sent, None)))
+            order = order._replace(token=None)
+        if job is not None and order.sent is not None and _may_mean_another_try(job, order.sent):
+            self._doubtful_cancellations[token] = order
             self._emit(ReadJobRecord(token, key, 0))
         else:
-            self._apply_cancellation(key, token, time, None)
+            self._apply_cancellation(order, None)
 
-    def _apply_cancellation(
-        self, key: JobKey, token: AckToken, sent: float | None, record: JobEnded | None
-    ) -> None:
-        """Cancel a job, unless its stored `record` shows that another try is meant."""
+    def _hold_cancellation(self, token: AckToken, key: JobKey) -> bool:
+        """Count a cancellation as unacknowledged; return False if there are too many already."""
+        if len(self._held_cancellations) >= _MAX_HELD_CANCELLATIONS:
+            self._held_cancellations = dict(filter(self._is_held, self._held_cancellations.items()))
+        if len(self._held_cancellations) >= _MAX_HELD_CANCELLATIONS:
+            return False
+        self._held_cancellations[token] = key
+        return True
+
+    def _is_held(self, cancellation: tuple[AckToken, JobKey]) -> bool:
+        token, key = cancellation
         job = self._shared.jobs.get(key)
+        return token in self._doubtful_cancellations or (job is not None and token in job.tokens)
+
+    def _apply_cancellation(self, order: _CancelOrder, record: JobEnded | None) -> None:
+        """Cancel a job, unless its stored `record` shows that another try is meant."""
+        job = self._shared.jobs.get(order.key)
         if job is None or _has_failed(job) or (record and not retries_failure(job, record)):
-            _, refused = self._rejected_as_busy.get(key, ((), None))
-            self._cancellations.add(key, self._shared.clock.seconds(), sent, refused)
-            self._emit(Ack(token))
+            self._remember_cancellation(order)
+        elif record is not None and job.was_sent_after(order.sent):
+            if order.token is not None:
+                self._emit(Ack(order.token))
+        else:
+            if order.token is not None:
+                job.tokens = (*job.tokens, order.token)
+            self._end_as_cancelled(job)
+
+    def _remember_cancellation(self, order: _CancelOrder) -> None:
+        """Keep a cancellation for a request that may be on its way, also across a takeover."""
+        _, refused = self._rejected_as_busy.get(order.key, ((), None))
+        self._cancellations.add(order.key, self._shared.clock.seconds(), order.sent, refused)
+        if order.token is None:
             return
-        if record is not None and job.was_sent_after(sent):
-            self._emit(Ack(token))
-            return
-        job.tokens = (*job.tokens, token)
-        self._end_as_cancelled(job)
+        if self._finished_jobs.has_ended_permanently(order.key):
+            self._emit(Ack(order.token))
+        else:
+            body = encode_cancellation(order.key, order.sent, refused)
+            self._emit(SaveCancellation(order.token, body))
 
     def _end_as_cancelled(self, job: FarmJob) -> None:
         job.cancel_requested = True  # a job that is ending may yet turn out to need a repair

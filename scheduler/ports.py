@@ -47,6 +47,14 @@ class MessageSource(Protocol):
         """Move a message that cannot be processed to the dead letters, with `reason`."""
         ...
 
+    def save_cancellation(self, body: bytes, confirmed: Confirmed) -> None:
+        """Keep a cancellation for later schedulers. Any thread calls `confirmed` once."""
+        ...
+
+    def list_saved_cancellations(self) -> Sequence[bytes]:
+        """Return what earlier schedulers have saved, the oldest first. Call it in `active`."""
+        ...
+
 
 class PoolSender(Protocol):
     """Sends tasks to worker pools. `confirmed` is called once, by any thread."""

@@ -6,10 +6,12 @@ import itertools
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 
 from tinymlaas.contract.job.delivery import AckToken, Delivery
+from tinymlaas.scheduler.jobs.cancellations import MAX_CANCELLATIONS
+from tinymlaas.scheduler.ports import Confirmed
 
 
 class SystemClock:
@@ -25,7 +27,7 @@ class SystemClock:
 
 
 class MemorySource:
-    """Implements `Source` with a queue in memory. Messages outlive their consumer."""
+    """A queue in memory, for `JoinedSources`. Messages outlive their consumer."""
 
     def __init__(self, name: str) -> None:
         """Start with an empty queue."""
@@ -103,6 +105,7 @@ class JoinedSources:
     def __init__(self, *sources: MemorySource) -> None:
         """Combine `sources`, which must have different names."""
         self._sources = {source.name: source for source in sources}
+        self._cancellations: deque[bytes] = deque(maxlen=MAX_CANCELLATIONS)
 
     def start(self, deliver: Callable[[Delivery], None], active: Callable[[], None]) -> None:
         """Call `active`, then start delivering the messages of all the queues."""
@@ -122,3 +125,12 @@ class JoinedSources:
     def dead_letter(self, token: AckToken, reason: str) -> None:
         """Dead-letter a message in the queue that it came from."""
         self._sources[token.source].dead_letter(token, reason)
+
+    def save_cancellation(self, body: bytes, confirmed: Confirmed) -> None:
+        """Keep a cancellation for the next scheduler that uses this source."""
+        self._cancellations.append(body)
+        confirmed(None)
+
+    def list_saved_cancellations(self) -> Sequence[bytes]:
+        """Return the saved cancellations, the oldest first."""
+        return tuple(self._cancellations)

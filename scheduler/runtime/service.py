@@ -12,7 +12,7 @@ import queue
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial
@@ -142,9 +142,14 @@ class Service:
         self._upload_bytes = 0
         self._core.on_deactivated()
 
-    def _on_activated(self) -> None:
+    def _activate(self) -> None:
+        """Begin a term; the source's thread calls this before its first delivery."""
+        saved_cancellations = self._ports.source.list_saved_cancellations()
+        self._calls.inbox.put(partial(self._on_activated, saved_cancellations))
+
+    def _on_activated(self, saved_cancellations: Sequence[bytes]) -> None:
         self._is_deactivated = False
-        self._core.on_activated()
+        self._core.on_activated(saved_cancellations)
 
     def _close_budgets(self) -> None:
         self.budget.close()
@@ -159,7 +164,7 @@ class Service:
         again.
         """
         ports = self._ports
-        ports.source.start(self._deliver, lambda: self._calls.inbox.put(self._on_activated))
+        ports.source.start(self._deliver, self._activate)
         while not self._stopping.is_set():
             try:
                 self._run_once()
@@ -254,10 +259,8 @@ class Service:
     def _perform_effect(self, effect: do.Effect) -> None:
         ports = self._ports
         match effect:
-            case do.Ack(token):
-                ports.source.ack(token)
-            case do.DeadLetter(token, reason):
-                ports.source.dead_letter(token, reason)
+            case do.Ack() | do.DeadLetter() | do.SaveCancellation():
+                self._settle_message(effect)
             case do.Refuse() | do.ReplyBusy() | do.ReadJobRecord():
                 self._perform_refusal(effect)
             case do.StoreFiles():
@@ -303,6 +306,28 @@ class Service:
                 ports.events.reply(reply, body)
             case do.SaveFinalRecord():
                 self._records.save_and_publish(effect)
+
+    def _settle_message(self, effect: do.Ack | do.DeadLetter | do.SaveCancellation) -> None:
+        match effect:
+            case do.Ack(token):
+                self._ports.source.ack(token)
+            case do.DeadLetter(token, reason):
+                self._ports.source.dead_letter(token, reason)
+            case do.SaveCancellation():
+                self._save_cancellation(effect)
+
+    def _save_cancellation(self, effect: do.SaveCancellation, tries: int = 0) -> None:
+        again = partial(self._save_cancellation, effect, tries + 1)
+        again_in_term = partial(self._calls.call_in_term, self._calls.term, again)
+
+        def confirmed(error: Exception | None) -> None:
+            if error is None:
+                self._ports.source.ack(effect.token)
+            else:
+                log.warning("a cancellation was not saved", extra=reason_field(error))
+                self._calls.retry_later(tries, again_in_term)
+
+        self._ports.source.save_cancellation(effect.body, self._calls.make_callback(confirmed))
 
     def _perform_refusal(self, effect: do.Refuse | do.ReplyBusy | do.ReadJobRecord) -> None:
         match effect:

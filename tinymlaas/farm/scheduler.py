@@ -219,9 +219,9 @@ class _CoreWithMetrics(Core):
         # Any thread may read this.
         self.present_faults: frozenset[tuple[str | None, Fault]] = frozenset()
 
-    def on_activated(self) -> None:
+    def on_activated(self, saved_cancellations: Sequence[bytes] = ()) -> None:
         """Become the active scheduler, and have the job history checked for gaps."""
-        super().on_activated()
+        super().on_activated(saved_cancellations)
         self.history.schedule_catch_up_scan()
 
     def tick(self, away: Unreachable = ALL_REACHABLE) -> None:

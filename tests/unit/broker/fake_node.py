@@ -110,4 +110,4 @@ class FakeNode:
 
 def _grant(*_: object, callback: Callable[[object], None] | None = None, **__: object) -> None:
     if callback is not None:
-        callback(Mock())
+        callback(Mock(method=Mock(message_count=0)))

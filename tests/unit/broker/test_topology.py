@@ -11,10 +11,11 @@ def test_work_is_in_quorum_queues_with_limits_and_dead_letters() -> None:
     for queue in WHOLE.queues:
         assert queue.arguments["x-queue-type"] == "quorum", "else it is away with one node"
         assert int(queue.arguments["x-delivery-limit"]) >= 2
-        # Of heartbeats the oldest are dropped, of tokens one is enough, and expired requests
-        # are among the dead letters too.
+        # Of heartbeats and saved cancellations the oldest are dropped, of tokens one is enough,
+        # and expired requests are among the dead letters too.
         names = Names()
-        if queue.name in {names.heartbeat_queue, names.scheduler_lock.token, names.expired_queue}:
+        recent = {names.heartbeat_queue, names.cancellation_queue}
+        if queue.name in {*recent, names.scheduler_lock.token, names.expired_queue}:
             assert queue.arguments["x-overflow"] == "drop-head"
             continue
         assert queue.arguments["x-overflow"] == "reject-publish"

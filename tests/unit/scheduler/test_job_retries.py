@@ -15,7 +15,13 @@ from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded, J
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.effects import Effect, ReadOrderFacts, ReplyBusy, SaveFinalRecord
+from tinymlaas.scheduler.effects import (
+    Effect,
+    ReadOrderFacts,
+    ReplyBusy,
+    SaveCancellation,
+    SaveFinalRecord,
+)
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.storage import keys
 
@@ -388,6 +394,62 @@ def test_a_cancellation_may_overtake_a_retry_while_the_failure_is_published(
     world.run()
     assert [event.data.state for event in world.events] == [JobState.FAILED, state]
     assert not world.unacked
+
+
+@pytest.mark.parametrize("cancelled", [None, 1])
+def test_a_cancellation_that_overtakes_its_request_survives_takeovers(
+    cancelled: int | None,
+) -> None:
+    world = World()
+    cancel(world, cancelled)
+    for _ in range(2):
+        world.settle()
+        world.kill_scheduler()
+    world.submit(sent(0))
+    world.run()
+    assert world.records["a", "1"].data.state is JobState.CANCELLED
+    assert not world.compiled
+
+
+@CANCELLATIONS
+@pytest.mark.parametrize("has_begun", [False, True])
+def test_a_saved_cancellation_stops_only_a_try_that_was_sent_before_it(
+    cancelled: int | None, tried: int, state: JobState, has_begun: bool
+) -> None:
+    world = World()
+    failed(world, sent(0))
+    cancel(world, cancelled)
+    if has_begun:
+        world.submit(sent(tried))
+    world.settle()
+    world.kill_scheduler()
+    if not has_begun:
+        world.submit(sent(tried))
+    world.run()
+    # The same bytes, delivered again, count as the first try and so repeat its failure.
+    expected = JobState.FAILED if has_begun and tried == 0 else state
+    assert world.records["a", "1"].data.state is expected
+
+
+@pytest.mark.parametrize("time", [None, START + timedelta(seconds=1)])
+def test_cancellations_of_jobs_that_cannot_end_leave_room_in_the_control_queue(time) -> None:
+    world = World(pools={"cc": 0})
+    names = [JobName(tenant="a", job_id=str(number)) for number in range(300)]
+    for name in names:
+        world.submit(request("a", name.job_id).model_copy(update={"time": START}))
+    world.kill_scheduler()
+    world.core.drain_effects()  # from now on, the store answers nothing
+    for tag, name in enumerate(names):
+        world.core.cancel(name, AckToken("control", world.epoch, -tag), time)
+    effects = world.core.drain_effects()
+    saved = [effect.body for effect in effects if isinstance(effect, SaveCancellation)]
+    assert len(saved) == 200
+
+    world.saved_cancellations = saved
+    world.kill_scheduler()
+    world.run()
+    cancelled = [end for end in world.events if end.data.state is JobState.CANCELLED]
+    assert [end.data.job_id for end in cancelled] == [name.job_id for name in names[100:]]
 
 
 def test_a_first_try_is_cancelled_by_a_client_whose_clock_is_behind() -> None:

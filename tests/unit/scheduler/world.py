@@ -130,6 +130,7 @@ class World:
         self.recompiled: list[str] = []
         self.started: list[tuple[float, str, PoolTask]] = []
         self.answers: list[tuple[str, bytes]] = []
+        self.saved_cancellations: list[bytes] = []
         self.epoch = 0
         self._tag = itertools.count(1)
         self.inspections: set[str] = set()
@@ -201,7 +202,7 @@ class World:
         self.epoch += 1
         self.core = core
         self.queues.clear()
-        self.core.on_activated()
+        self.core.on_activated(self.saved_cancellations)
         for tag, old in list(self.unacked.items()):
             again = Delivery(
                 AckToken("requests", self.epoch, tag), old.body, old.reply_to, earlier=1
@@ -229,6 +230,9 @@ class World:
             case do.Ack(token):
                 if token.epoch == self.epoch:
                     self.unacked.pop(token.tag, None)
+            case do.SaveCancellation(token, body):
+                self.saved_cancellations.append(body)
+                self._do(do.Ack(token))
             case do.DeadLetter(token, reason):
                 self.dead.append((self.unacked.pop(token.tag), reason))
             case do.Refuse(token, reply, event):

@@ -1,0 +1,73 @@
+"""Reads all messages of a queue, and leaves them in it."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import Any
+
+MAX_MESSAGES = 50_000  # a prefetch has 16 bits
+_SILENCE_SECONDS = 5.0  # then the remaining messages have expired since they were counted
+_log = logging.getLogger(__name__)
+
+
+class QueueReader:
+    """Reads one queue once, on a channel of its own. Use it on the connection's thread only.
+
+    It acknowledges nothing, so RabbitMQ puts the messages back when the channel closes.
+    """
+
+    def __init__(self, connection: Any, queue: str, on_read: Callable[[list[bytes]], None]) -> None:
+        """`on_read` gets the bodies; there are none if the queue is missing or may not be read."""
+        self._connection = connection
+        self._queue = queue
+        self._on_read = on_read
+        self._channel: Any = None
+        self._bodies: list[bytes] = []
+        self._expected_count = 0
+        self._is_finished = False
+
+    def start(self) -> None:
+        """Begin to read."""
+        self._connection.channel(on_open_callback=self._count_messages)
+
+    def _count_messages(self, channel: Any) -> None:
+        self._channel = channel
+        channel.add_on_close_callback(self._on_channel_closed)
+        channel.queue_declare(self._queue, passive=True, callback=self._consume)
+
+    def _consume(self, frame: Any) -> None:
+        self._expected_count = min(frame.method.message_count, MAX_MESSAGES)
+        if not self._expected_count:
+            self._finish()
+        elif self._channel.is_open:
+            self._channel.basic_qos(prefetch_count=MAX_MESSAGES)
+            self._channel.basic_consume(self._queue, self._on_message)
+            self._check_progress(previous_count=-1)
+
+    def _on_message(self, channel: Any, method: Any, properties: Any, body: bytes) -> None:
+        self._bodies.append(body)
+        if len(self._bodies) == self._expected_count:
+            self._finish()
+
+    def _check_progress(self, previous_count: int) -> None:
+        count = len(self._bodies)
+        if count == previous_count:
+            self._finish()
+        elif self._channel.is_open:
+            self._connection.ioloop.call_later(
+                _SILENCE_SECONDS, lambda: self._check_progress(count)
+            )
+
+    def _finish(self) -> None:
+        if self._is_finished or not self._connection.is_open:
+            return
+        self._is_finished = True
+        if self._channel.is_open:
+            self._channel.close()
+        self._on_read(self._bodies)
+
+    def _on_channel_closed(self, _: Any, reason: Exception) -> None:
+        if not self._is_finished and self._connection.is_open:
+            _log.warning("cannot read the queue %s: %r", self._queue, reason)
+            self._finish()
