@@ -39,6 +39,7 @@ properties:
   components: {<<: *closed}
   images: {<<: *closed}
   registry: {type: string, pattern: "^([^/@\\s]+/?)*$"}
+  tag: {type: string, pattern: "^([A-Za-z0-9_][A-Za-z0-9_.-]{0,127})?$"}
   imagePullSecrets: *named
   settings:
     <<: *closed

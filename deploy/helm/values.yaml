@@ -42,6 +42,8 @@ components:
 images: {}
 # A mirror, which has each image as REGISTRY/NAME with the same digest.
 registry: ""
+# The tag of all our images, in the place of the release's digests, or of a clone's `dev`.
+tag: ""
 imagePullSecrets: []  # [{name: registry}]
 
 # Variables of schedulers and workers, such as TINYMLAAS_S3_BUCKET: docs/reference/environment.md.

@@ -1,13 +1,16 @@
 {{- /*
 Merges `patch` into those of `objects` that match `target`, and prints their names.
-A deleted object is left as an empty map.
+A deleted object is left as an empty map. `byName` has the same objects in a list for each name,
+so that a patch for one pool does not search the objects of all.
 
 With `asKustomize`, Kubernetes' own kinds are merged by kustomize's rules. Otherwise, and for custom
 resources, fewer lists have a key and new items go last. README.md has the rules.
 */}}
 {{- define "tinymlaas.patch" }}
   {{- $label := splitList "=" (.target.labelSelector | default "=") }}
-  {{- range $object := .objects }}
+  {{- $objects := .objects }}
+  {{- if regexMatch "^[a-z0-9-]+$" (.target.name | default "") }}{{ $objects = get .byName .target.name | default list }}{{ end }}
+  {{- range $object := compact $objects }}
     {{- $kindMatches := regexMatch (printf "^(%s)$" ($.target.kind | default ".*")) .kind }}
     {{- $nameMatches := regexMatch (printf "^(%s)$" ($.target.name | default ".*")) .metadata.name }}
     {{- if and $kindMatches $nameMatches (eq (dig "labels" (first $label) "" .metadata) (last $label)) }}

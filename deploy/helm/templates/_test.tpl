@@ -25,7 +25,7 @@ kind: Pod
 metadata:
   name: doctor
   namespace: {{ toJson $scheduler.metadata.namespace }}
-  labels: {{ set $pod.metadata.labels "app.kubernetes.io/name" "doctor" | toJson }}
+  labels: {{ merge (dict "app.kubernetes.io/name" "doctor") $pod.metadata.labels (pick $scheduler.metadata.labels "app.kubernetes.io/version" "helm.sh/chart") | toJson }}
   annotations: {{ set ($pod.metadata.annotations | default dict) "helm.sh/hook" "test" | toJson }}
 spec:
   {{- toYaml $spec | nindent 2 }}

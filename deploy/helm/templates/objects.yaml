@@ -23,7 +23,7 @@
 
 {{- /* 2. Pools and device servers. */}}
 {{- $copies := include "tinymlaas.copies" (dict "Values" .Values "Files" .Files "images" $index.images "objects" $objects) | mustFromJson }}
-{{- $objects = $copies.objects }}
+{{- $objects = compact $copies.objects }}
 
 {{- /* 3. The patches of the components, then those that the values stand for. */}}
 {{- range $name, $_ := .Values.settings }}
@@ -36,27 +36,35 @@
 {{- $own := include "tinymlaas.values" (dict "Values" .Values "objects" $objects "pools" $copies.pools "namespace" .Release.Namespace "noProxy" $noProxy) | fromYaml }}
 {{- with $own.Error }}{{ fail . }}{{ end }}
 {{- $objects = concat $objects ($own.objects | default list) }}
+{{- $byName := dict }}
 {{- range $objects }}
   {{- if not (has .kind $index.clusterKinds) }}{{ $_ := set .metadata "namespace" $.Release.Namespace }}{{ end }}
+  {{- include "tinymlaas.label" (list . $) }}
+  {{- $_ := append (get $byName .metadata.name | default list) . | set $byName .metadata.name }}
 {{- end }}
 {{- range concat $patches $own.patches }}
-  {{- $_ := include "tinymlaas.patch" (dict "objects" $objects "target" .target "patch" .patch) }}
+  {{- $_ := include "tinymlaas.patch" (dict "objects" $objects "byName" $byName "target" .target "patch" .patch) }}
 {{- end }}
 
 {{- /* 4. The value `patches`. */}}
 {{- range .Values.patches }}
-  {{- if not (include "tinymlaas.patch" (dict "objects" $objects "target" .target "patch" .patch "asKustomize" true)) }}
+  {{- if not (include "tinymlaas.patch" (dict "objects" $objects "byName" $byName "target" .target "patch" .patch "asKustomize" true)) }}
     {{- fail (printf "patches: no object matches %s" (toJson .target)) }}
   {{- end }}
-  {{- $objects = compact $objects }}
 {{- end }}
+{{- $objects = compact $objects }}
 
 {{- /* 5. Images and checksums. */}}
 {{- $images := dict }}
 {{- range $name, $image := $index.images }}
+  {{- if and $.Values.tag (hasPrefix "tinymlaas/" $name) }}
+    {{- $image = printf "%s:%s" (regexReplaceAll `(:[^/@]*)?(@.*)?$` $image "") $.Values.tag }}
+  {{- end }}
   {{- with $.Values.registry }}{{ $image = printf "%s/%s" (trimSuffix "/" .) (base $image) }}{{ end }}
   {{- $_ := set $images $name (get $.Values.images (base $name) | default $image) }}
 {{- end }}
+{{- $configMaps := list }}
+{{- range $objects }}{{ if eq .kind "ConfigMap" }}{{ $configMaps = append $configMaps . }}{{ end }}{{ end }}
 
 {{- range $objects }}
   {{- $spec := .spec | default dict }}
@@ -64,10 +72,15 @@
   {{- $pod := $template.spec | default dict }}
   {{- range concat (list $spec) ($pod.initContainers | default list) ($pod.containers | default list) }}
     {{- if hasKey $images (.image | default "") }}{{ $_ := set . "image" (get $images .image) }}{{ end }}
+    {{- /* On Docker Hub, this name is a stranger's. Such an image must have been loaded into the node. */}}
+    {{- if regexMatch `^((index\.)?docker\.io/|localhost/)?tinymlaas/` (.image | default "") }}
+      {{- $_ := merge . (dict "imagePullPolicy" "Never") }}
+    {{- end }}
   {{- end }}
   {{- /* ConfigMaps keep their names, so Helm deletes none that a pod needs. This restarts their pods. */}}
-  {{- range $objects }}
-    {{- if and (eq .kind "ConfigMap") (regexMatch (printf `"configMap(Ref)?":\{[^}]*"name":"%s"` .metadata.name) (toJson $pod)) }}
+  {{- $podText := toJson $pod }}
+  {{- range $configMaps }}
+    {{- if regexMatch (printf `"configMap(Ref)?":\{[^}]*"name":"%s"` .metadata.name) $podText }}
       {{- $_ := merge $template.metadata (dict "annotations" (dict (print "checksum/" .metadata.name) (toJson .data | sha256sum))) }}
     {{- end }}
   {{- end }}

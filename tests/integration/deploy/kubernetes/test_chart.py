@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 import yaml
 
-from deploy.chart_data import CHART, unhashed
+from deploy.chart_data import CHART, read_yaml, unhashed
 from deploy.check import images, render
 from deploy.check.__main__ import check
 from deploy.check.model import Overlay, selects, title
@@ -18,6 +18,10 @@ from tests.unit.deploy.planting import SCHEDULER, WORKER, container, find, pod, 
 
 pytestmark = pytest.mark.slow
 
+HELM_LABELS = {
+    *("app.kubernetes.io/instance", "app.kubernetes.io/managed-by"),
+    *("app.kubernetes.io/version", "helm.sh/chart"),
+}
 FOLDERS = {each.name: each for each in render.overlays()}
 VALUES = {path.stem: path.read_text() for path in sorted((CHART / "examples").iterdir())}
 VALUES["outside"] = VALUES["dev"] + (
@@ -43,7 +47,7 @@ def rendered(chart, values: str, namespace: str = "tinymlaas", closed: bool = Fa
 
 
 def plain(value, field=""):
-    """Without what may differ: images, checksums, comments, and orders without a meaning."""
+    """Without what may differ: images, checksums, Helm's labels, comments, and mere orders."""
     if field == "policy.toml":
         return tomllib.loads(value)
     if isinstance(value, list):
@@ -53,13 +57,15 @@ def plain(value, field=""):
     if not isinstance(value, dict):
         return value
     own = ("checksum/", "checkov.io/", "app.kubernetes.io/part-of")
+    if field == "labels":
+        value = {k: v for k, v in value.items() if k not in HELM_LABELS and v != "tinymlaas"}
     kept = {k: plain(v, k) for k, v in sorted(value.items()) if not k.startswith(own)}
     if kept.get("kind") in ("SeccompProfile", "SecurityContextConstraints"):
         kept["metadata"].pop("namespace", None)  # kustomize does not know that they have none
     for subject in kept.get("subjects", ()):
         subject.setdefault("namespace", kept["metadata"]["namespace"])  # as RBAC reads it
     empty = [name for name in ("annotations", "labels") if not kept.get(name)]
-    return {k: v for k, v in kept.items() if k not in ("image", *empty)}
+    return {k: v for k, v in kept.items() if k not in ("image", "imagePullPolicy", *empty)}
 
 
 def by_title(objects) -> dict:
@@ -256,6 +262,98 @@ def test_every_process_can_use_the_proxy_with_a_password_from_a_secret(chart):
         assert re.fullmatch(r"\.svc,.*,.example.org,34.118.224.0/20", variables.plain["NO_PROXY"])
 
 
+@pytest.mark.parametrize("name", ["eks", "production"])
+def test_objects_have_the_labels_that_helm_recommends_and_selectors_none(chart, name):
+    """The labels are those of "Labels and Annotations" in Helm's Chart Best Practices."""
+    values = VALUES[name] + "\nlabels: {app.kubernetes.io/managed-by: platform}"
+    text = output("helm", "template", "blue", chart, "-f", "-", given=values)
+    version = read_yaml(CHART / "Chart.yaml")["version"]
+    for item in filter(None, yaml.load_all(text, yaml.CSafeLoader)):
+        labels = item["metadata"]["labels"]
+        assert labels["app.kubernetes.io/name"], title(item)
+        assert {key: labels[key] for key in HELM_LABELS} == {
+            "app.kubernetes.io/instance": "blue",
+            "app.kubernetes.io/managed-by": "platform",
+            "app.kubernetes.io/version": version,
+            "helm.sh/chart": f"tinymlaas-{version}",
+        }
+        spec = item.get("spec", {})
+        assert not [key for key in HELM_LABELS if key in str(spec.get("selector"))]
+        if item["kind"] == "Deployment":
+            assert spec["template"]["metadata"]["labels"]["app.kubernetes.io/instance"] == "blue"
+
+
+def test_a_new_version_of_the_chart_restarts_neither_rabbitmq_nor_seaweedfs(chart):
+    for server in rendered(chart, "").of("StatefulSet"):
+        assert not [key for key in HELM_LABELS if key in str(server["spec"])]
+
+
+def pull_policies(overlay: Overlay) -> dict[str, set[str | None]]:
+    policies: dict[str, set[str | None]] = {}
+    for _, item in (pair for owner in overlay.pods for pair in owner.containers()):
+        policies.setdefault(item["image"], set()).add(item.get("imagePullPolicy"))
+    return policies
+
+
+@pytest.mark.parametrize(
+    ("values", "prefix"),
+    [
+        ("", "tinymlaas/"),
+        (VALUES["dev"], "tinymlaas/"),
+        ("tag: '7'", "tinymlaas/"),
+        ("registry: docker.io/tinymlaas", "docker.io/tinymlaas/"),
+    ],
+)
+def test_a_clones_chart_never_pulls_our_names_from_docker_hub(values, prefix):
+    more = """
+pools: {emx: {}, mine: {image: tinymlaas/mine:1}}
+devices: {acme: {}}
+components: {store-gc: true, node-seccomp: true}
+"""
+    policies = pull_policies(rendered(CHART, values + more))
+    ours = {image: policy for image, policy in policies.items() if "tinymlaas/" in image}
+    assert len([image for image in ours if image.startswith(prefix)]) >= 7
+    assert all(policy == {"Never"} for policy in ours.values()), ours
+
+
+def test_the_overlay_dev_never_pulls_our_names_either():
+    for image, policy in pull_policies(render.render(FOLDERS["dev"])).items():
+        assert policy == {"Never" if image.startswith("tinymlaas/") else None}, image
+
+
+@pytest.mark.parametrize("is_release", [False, True])
+def test_registry_and_tag_name_all_our_images_and_no_others(chart, is_release):
+    values = "{registry: 'mirror.example.org:5000/ml', tag: '1.0', images: {worker-tvm: a/b:2}}"
+    policies = pull_policies(rendered(chart if is_release else CHART, values))
+    servers = {image for image in policies if "rabbitmq" in image or "seaweedfs" in image}
+    assert [image.endswith(":1.0") for image in servers] == [False, False]
+    names = ("scheduler", "worker-prepare", "worker-tflm", "worker-cmsis-nn")
+    assert {*policies} - servers == {
+        "a/b:2",
+        *(f"mirror.example.org:5000/ml/{name}:1.0" for name in names),
+    }
+    assert all(policy == {None} for policy in policies.values())
+
+
+def test_each_of_many_pools_and_tenants_gets_its_own_values(chart):
+    numbers = range(1, 41)
+    values = {
+        "pools": {f"p{n}": {"image": f"example.org/p:{n}", "replicas": n} for n in numbers},
+        "devices": {f"t{n}": {"service": {"port": n}} for n in numbers},
+        "patches": [
+            {"target": {"kind": "Service", "name": "devices-t4"}, "patch": {"$patch": "delete"}},
+            {"target": {"name": "devices-t4"}, "patch": {"spec": {"paused": True}}},
+        ],
+    }
+    made = rendered(chart, yaml.safe_dump(values))
+    for n in numbers:
+        worker = find(made, f"Deployment/worker-p{n}")
+        assert (worker["spec"]["replicas"], container(worker)["image"]) == (n, f"example.org/p:{n}")
+        assert find(made, f"Deployment/devices-t{n}")["spec"].get("paused", False) == (n == 4)
+    services = (item for item in made.of("Service") if "devices" in title(item))
+    assert sorted(item["spec"]["ports"][0]["port"] for item in services) == sorted({*numbers} - {4})
+
+
 def test_a_setting_restarts_only_the_pods_that_read_it(chart):
     before, after = rendered(chart, ""), rendered(chart, "policy: '# changed'")
     assert find(before, WORKER) == find(after, WORKER)
@@ -291,6 +389,7 @@ def test_volumes_have_their_size_and_class(chart):
         ("components: {rabbitmq-operator: true}", "exactly one of rabbitmq"),
         ("components: {irsa: true}", "irsa needs external-s3"),
         ("components: {ingress: true}", "needs the value host"),
+        ("tag: '0.6:latest'", "tag"),
         ("host: https://farm.example.org", "host"),
         ("pathPrefix: https://farm.example.org/ml", "pathPrefix"),
         ("settings: {TINYMLAAS_HTTP_PREFIX: /ml}", "by the value pathPrefix"),
