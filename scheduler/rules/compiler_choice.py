@@ -39,10 +39,10 @@ def _find_named(choice: str, described: Sequence[CompilerDescription]) -> list[C
         raise UsageError(f"no compiler is called '{name}'; there are: {known}")
     if not slash:
         return chosen
-    if kernels not in chosen[0].kernels:
+    if kernels not in chosen[0].all_kernels:
         if lack := chosen[0].unavailable.get(kernels):
             raise UsageError(f"{choice}: {lack}")
-        known = ", ".join(chosen[0].kernels)
+        known = ", ".join(chosen[0].all_kernels)
         raise UsageError(f"{name} has no kernels called '{kernels}'; there are: {known}")
     return [chosen[0].model_copy(update={"kernels": (kernels,)})]
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tinymlaas.contract.compiler_names import (
+    CMSIS_NN,
     FORMER_POOLS,
     NATIVE,
     TFLM,
@@ -21,8 +22,6 @@ from tinymlaas.contract.compiler_names import (
 )
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.compiler import CompilerDescription
-
-_CMSIS_NN = "cmsis-nn"
 
 
 def is_outdated(compiler: CompilerDescription) -> bool:
@@ -111,10 +110,10 @@ def without_slower(
 def former_name_note(choice: str, described: Sequence[CompilerDescription]) -> str:
     """Return the note for a user who asked for a compiler by the name of an earlier release."""
     name = choice.partition("/")[0]
-    lacks_tree = any(each.unavailable for each in described if each.name == name == _CMSIS_NN)
+    lacks_tree = any(each.unavailable for each in described if each.name == name == CMSIS_NN)
     return renamed_compiler_note(choice, lacks_tree=lacks_tree)
 
 
 def is_integer_only_choice(choice: str) -> bool:
     """Return whether `choice` is ``cmsis-nn``, a former name that never fell back to float."""
-    return choice.partition("/")[0] == _CMSIS_NN
+    return choice.partition("/")[0] == CMSIS_NN

@@ -11,7 +11,15 @@ NATIVE = "native"
 PORTABLE = "portable"
 WITH_TVM = "tvm"
 """Our compiler's kernels: only our own, or with TVM's layers for the operators that we lack."""
-WITH_OUR_ONNX_READER = (NATIVE, "cmsis-nn")
+CMSIS_NN = "cmsis-nn"
+CMSIS_NN_SOURCE = "source"
+"""The kernels of `CMSIS_NN` that need no source tree: the module calls the user's own copy."""
+WITHOUT_ARMS_KERNELS = (
+    "it is source code without the kernels of CMSIS-NN: export it into your firmware, or compile "
+    f"the model with --compiler {NATIVE}"
+)
+"""Why a module of `CMSIS_NN_SOURCE` cannot be run or linked here, and what to do."""
+WITH_OUR_ONNX_READER = (NATIVE, CMSIS_NN)
 """The compilers that read ONNX with our reader, which bounds the sums of integer layers."""
 RAM_LIMIT = "max-ram"
 """The option by which the scheduler tells our compiler of a limit that a module has exceeded."""
@@ -118,7 +126,10 @@ def renamed_compiler_note(choice: str, *, lacks_tree: bool = False) -> str:
         )
     advice = f"for a module of {name} itself, use --compiler {choice_selecting_only(name)}"
     if lacks_tree:
-        advice = f"{name} itself needs a source tree ('tinymlaas doctor' says how to name one)"
+        advice = (
+            f"{name} itself needs a source tree ('tinymlaas doctor' says how to name one), but "
+            f"--compiler {name}/{CMSIS_NN_SOURCE} makes source code for your own copy of CMSIS-NN"
+        )
     return (
         f"--compiler {choice} may give a module of tinymlaas's own compiler, now called {NATIVE}; "
         f"{advice}"

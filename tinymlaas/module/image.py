@@ -11,7 +11,7 @@ import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from tinymlaas.contract.compiler_names import INSTEAD_OF_TFLM
+from tinymlaas.contract.compiler_names import INSTEAD_OF_TFLM, WITHOUT_ARMS_KERNELS
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import VerificationError
@@ -123,6 +123,13 @@ def unsupported_reason(target: CapabilityClass, compiler: str) -> str | None:
     if compiler == "tflm":
         return f"TFLM's interpreter is not position-independent; {INSTEAD_OF_TFLM}"
     return None
+
+
+def find_module_obstacle(manifest: ModuleManifest) -> str | None:
+    """Explain why one module cannot be a device image, as far as its manifest tells; or None."""
+    if manifest.compiler.calls_users_cmsis_nn:
+        return WITHOUT_ARMS_KERNELS
+    return unsupported_reason(manifest.target, manifest.compiler.name)
 
 
 def can_take_frame(manifest: ModuleManifest) -> bool:

@@ -46,6 +46,8 @@ def list_build_components(archive: Archive) -> tuple[tuple[Maker, ...], str]:
             Maker(name=used.name, version=UNKNOWN),
             ours,
         ), f"{recorded}, as every release was"
+    if used.calls_users_cmsis_nn:  # the recorded version is that of a tree which took no part
+        return (Maker(name=used.name, version=UNKNOWN), ours), ""
     found = [Maker(name=used.name, version=used.version)]
     if version:
         found.append(Maker(name=kernels, version=version))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tinymlaas.contract.accelerators import COMPILER_OF, FPGA, GPU_STAND_IN
-from tinymlaas.contract.compiler_names import NATIVE, PACKED, WITH_TVM
+from tinymlaas.contract.compiler_names import CMSIS_NN, CMSIS_NN_SOURCE, NATIVE, PACKED, WITH_TVM
 from tinymlaas.contract.front_ends.stream import StreamTime
 from tinymlaas.contract.module.compressed_modules import loss_text
 from tinymlaas.contract.module.compression import LayerChange
@@ -43,6 +43,11 @@ def describe_compiler(report: CandidateReport) -> str:
     if report.kernels == WITH_TVM:
         return f"{NATIVE}/{WITH_TVM} (tinymlaas's own, with layers from TVM)"
     return f"{NATIVE} (tinymlaas's own)"
+
+
+def calls_users_cmsis_nn(report: CandidateReport) -> bool:
+    """Return whether a candidate is source code that needs the user's own copy of CMSIS-NN."""
+    return (report.compiler, report.kernels) == (CMSIS_NN, CMSIS_NN_SOURCE)
 
 
 def describe_reference(reference: str) -> str:
@@ -280,6 +285,8 @@ def _describe_winner(report: CandidateReport) -> str:
     how = f"{why}{'found in the store' if report.cached else 'built now'}"
     if report.machine == GPU_STAND_IN:
         return f"{how}; its kernels were checked on the CPU"
+    if calls_users_cmsis_nn(report):
+        return f"{how}; its calls were run on the host, with stand-ins for CMSIS-NN"
     if report.level is Level.HOST:
         return f"{how}; its model was run by the interpreter on the host"
     if report.status is CandidateStatus.BUILT and not report.checked:

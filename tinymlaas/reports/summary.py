@@ -85,7 +85,7 @@ def brief(
     if chosen.coverage is not None and chosen.coverage.export is not None and not result.training:
         yield _export_row(chosen.coverage.export)
     yield "checked", _describe_verification(chosen)
-    if chosen.checked:
+    if chosen.checked or report_text.calls_users_cmsis_nn(chosen):
         yield from (("note", remark) for remark in chosen.reasons)
     if manifest is not None and (batch := _find_batch_size(manifest)) > 1:
         yield "note", Code.BATCH_ABOVE_ONE(batch=batch)

@@ -80,7 +80,7 @@ def fetch_signed_image(store: ObjectStore, settings: Settings, module: str) -> R
     digest = verified.statement.image_digest
     manifest = verified.manifest
     if digest is None:
-        obstacle = image.unsupported_reason(manifest.target, manifest.compiler.name)
+        obstacle = image.find_module_obstacle(manifest)
         raise Rejection(obstacle or "the farm has made no image of the module")
     # The store compares what it reads with the digest in the key.
     return Runnable(verified.archive, image.decode(store.get(keys.module_image(module, digest))))

@@ -228,7 +228,7 @@ class Stages:
             scored=scored,
         )
         check_static_data(library, compiled)
-        evidence = self._verification.run(files, compiled, library, unlinkable, self._classes)
+        evidence = self._verification.run(files, output, library, unlinkable, self._classes)
         threshold = self._job.anomaly.known if self._job.anomaly else None
         if normal is not None:
             threshold = self._compute_anomaly_threshold(files, normal, compiled, library, evidence)

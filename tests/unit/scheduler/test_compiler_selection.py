@@ -12,6 +12,7 @@ from tinymlaas.contract.device import Core, Fpu, Mve
 from tinymlaas.contract.job.jobs import Inspection, Outcome
 from tinymlaas.contract.job.pool_messages import WorkerSeen, WorkerStanding
 from tinymlaas.contract.models.model import OperatorUse
+from tinymlaas.contract.module.abilities import Abilities
 from tinymlaas.contract.module.compiler import SitsOut
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport
@@ -227,6 +228,23 @@ def test_a_former_name_of_our_compiler_still_gets_its_module(order, racers):
     world = farm(pools=REAL)
     assert raced(world, **order) == racers
     assert "now called native" in notes(world)[0]
+
+
+@pytest.mark.parametrize("choice", ["auto", "all", "cmsis-nn", "cmsis-nn/source"])
+def test_cmsis_nn_source_races_only_where_it_is_named(choice):
+    named_kernels = cmsis_nn.describe().can.named_kernels
+    changes = {
+        "native": {"operators": ()},  # not even as the last resort
+        "cmsis-nn": {
+            "abilities": Abilities(named_kernels=named_kernels),
+            "unavailable": {"arm": "no tree"},
+        },
+    }
+    racers = raced(farm(changes, pools=("native", "cmsis-nn")), compiler=choice)
+    if choice == "cmsis-nn/source":
+        assert racers == [choice]
+    else:
+        assert "cmsis-nn/source" not in racers
 
 
 def with_tflm(*kernels: str, **more) -> World:

@@ -36,6 +36,7 @@ class Abilities(Model):
     `spare_kernels` maps a kernel library to another one, and is built only if that refuses the
     model. `source_kernels` give source code that cannot be linked or measured here, so a race
     builds them only if nothing else takes the model. The builds of a `quick` compiler start last.
+    `named_kernels` are further kernel libraries, which only ``--compiler NAME/KERNELS`` selects.
     With `compares_variants`, its estimates have a `code_digest`, and `cycles_at_least` or
     `comparable_cycles`, by which a race leaves out variants that cannot win.
 
@@ -62,6 +63,7 @@ class Abilities(Model):
     emulates_integers: bool = omittable(False)
     spare_kernels: Annotated[dict[str, str], Field(max_length=16)] = omittable({})
     source_kernels: Annotated[tuple[str, ...], Field(max_length=16)] = omittable(())
+    named_kernels: Annotated[tuple[str, ...], Field(max_length=16)] = omittable(())
     quick: bool = omittable(False)
     compares_variants: bool = omittable(False)
     own_arithmetic: bool = omittable(False)

@@ -154,6 +154,11 @@ class CompilerDescription(Model):
         return self.runs and bool(target.accelerator or target.custom_core)
 
     @property
+    def all_kernels(self) -> tuple[str, ...]:
+        """The kernel libraries that ``--compiler NAME/KERNELS`` can select."""
+        return (*self.kernels, *self.can.named_kernels)
+
+    @property
     def all_cores(self) -> tuple[str, ...]:
         """The names of all processor cores that the compiler supports."""
         return (*map(str, self.cores), *(self.added_cores or ()))
@@ -365,13 +370,22 @@ class StateRange(Model):
 class Unlinked(Model):
     """Marks a module that is delivered as source code; `reason` says why it is not compiled.
 
-    Its `sources` are packed as they are. Its figures come from running its interpreter on the host,
-    with an arena of `arena` bytes.
+    Its `sources` are packed as they are, and it is checked on the host in one of two ways. Its
+    `interpreter` runs the model with an arena of `arena` bytes. Or its sources are built with
+    `stand_ins`: C files that replace the library which it calls. They lie in a folder of their own
+    with their headers, and are not packed.
     """
 
     reason: str
-    interpreter: Literal["tflite-micro"]
-    arena: Annotated[int, Field(gt=0)]
+    interpreter: Literal["tflite-micro"] = "tflite-micro"
+    arena: Annotated[int, Field(gt=0)] = omittable(0)
+    stand_ins: tuple[RelativePath, ...] = omittable(())
+
+    @model_validator(mode="after")
+    def _check_way_to_run(self) -> Unlinked:
+        if bool(self.arena) == bool(self.stand_ins):
+            raise ValueError("give either the interpreter's arena, or stand_ins")
+        return self
 
 
 class AcceleratorWork(Model):

@@ -8,6 +8,7 @@ from typing import Annotated
 from pydantic import Field
 
 from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.compiler_names import CMSIS_NN, CMSIS_NN_SOURCE
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.front_ends.features import AnyFrontEnd
 from tinymlaas.contract.front_ends.stream import Stream, is_continuous
@@ -174,6 +175,11 @@ class CompilerUsed(Model):
     options: dict[str, str]
     toolchain: str
     cflags: tuple[str, ...]
+
+    @property
+    def calls_users_cmsis_nn(self) -> bool:
+        """Whether the module is source code that needs the user's own copy of CMSIS-NN."""
+        return (self.name, self.kernels) == (CMSIS_NN, CMSIS_NN_SOURCE)
 
 
 class FileDigest(Model):

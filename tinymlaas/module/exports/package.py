@@ -108,7 +108,9 @@ def make_files(
     extras = non_code_files(archive)
     if not sources:
         _check_library(manifest, system)
-    libraries = files_under(archive, "lib/") if system.takes_library or not sources else {}
+    # The library of such a module has only its interface.
+    all_libraries = {} if manifest.compiler.calls_users_cmsis_nn else files_under(archive, "lib/")
+    libraries = all_libraries if system.takes_library or not sources else {}
     core = record_of(manifest.target.core)
     # The core's own flags describe the chip, which the user's compiler knows better.
     flags = [flag for flag in manifest.compiler.cflags if flag not in core.flags]
@@ -156,7 +158,8 @@ def make_files(
         "teensy_second_ram": teensy.needs_second_ram(manifest, sources),
         "fast_section": FAST_SECTION,
         "has_library": bool(libraries),
-        "source_only": not files_under(archive, "lib/"),
+        "source_only": not all_libraries,
+        "cmsis_nn": manifest.compiler.calls_users_cmsis_nn,
         "optimisations": [found[1] for found in map(_OPTIMISATION.fullmatch, flags) if found],
         "needed": needed,
         "definitions": [found.groups("1") for found in map(_DEFINITION.fullmatch, flags) if found],

@@ -106,7 +106,7 @@ def compilers_table(
         facts.add_row(description.name, f"{description.version}, {origin}")
         for line in (sources or {}).get(description.name, ()):
             facts.add_row("  sources", Text(line))
-        facts.add_row("  kernels", ", ".join(description.kernels))
+        facts.add_row("  kernels", ", ".join(description.all_kernels))
         facts.add_row("  cores", ", ".join(description.all_cores))
         if chips := (*description.accelerators, *description.custom_cores):
             facts.add_row("  for", ", ".join(chips))

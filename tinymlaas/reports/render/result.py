@@ -15,6 +15,7 @@ from tinymlaas.contract.module.stand_in import OTHER_CORE, XTENSA_MACHINE
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.quoting import command_line
 from tinymlaas.contract.results.report import CompileResult
+from tinymlaas.reports.report_text import calls_users_cmsis_nn
 from tinymlaas.reports.summary import brief as brief  # noqa: PLC0414 - its released place
 from tinymlaas.targets import catalog
 from tinymlaas.targets.core_record import CoreFamily
@@ -84,4 +85,4 @@ def _exports_to_cmake(result: CompileResult, board: DeviceProfile) -> bool:
         return False
     chosen = result.candidates[result.chosen]
     cores = (*cores_in_families(CoreFamily.CORTEX_M), *cores_in_families(CoreFamily.RV32))
-    return chosen.compiler == NATIVE and board.core in cores
+    return (chosen.compiler == NATIVE or calls_users_cmsis_nn(chosen)) and board.core in cores

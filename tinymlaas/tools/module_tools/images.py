@@ -85,6 +85,8 @@ def find_ota_obstacle(archive: Archive) -> str | None:
     """
     target = archive.manifest.target
     compiler = archive.manifest.compiler.name
+    if archive.manifest.compiler.calls_users_cmsis_nn:
+        return image.find_module_obstacle(archive.manifest)
     if compiler in image.COMPILERS or target.core.hosted or record_of(target.core).small:
         return None
     if known := image.unsupported_reason(target, compiler):

@@ -98,7 +98,7 @@ def _load_linked_image(checked: CheckedModule, path: Path) -> tuple[Image, Layer
     """
     beside = path.with_name(image_name(path.name))
     manifest = checked.archive.manifest
-    if obstacle := image.unsupported_reason(manifest.target, manifest.compiler.name):
+    if obstacle := image.find_module_obstacle(manifest):
         raise UsageError(
             "a debug probe runs the module's image, but no image can be made of this module: "
             f"{obstacle}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from enum import StrEnum
 
+from tinymlaas.contract.compiler_names import WITHOUT_ARMS_KERNELS
 from tinymlaas.contract.device import CapabilityClass, Counter, DeviceProfile
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.manifest import ModuleManifest
@@ -68,6 +69,8 @@ def write_harness_export(
     reason = why_cannot_link(core, objects=manifest.verification is None)
     if reason is not None:
         raise UsageError(reason)
+    if manifest.compiler.calls_users_cmsis_nn:
+        raise UsageError(f"no harness can be linked with this module: {WITHOUT_ARMS_KERNELS}")
     if record_of(core).source_only:
         raise UsageError(
             f"a module for {core} is source, which your own tools must build: add --as esp-idf, "

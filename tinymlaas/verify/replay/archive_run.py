@@ -10,7 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from tinymlaas.contract.accelerators import GPU
-from tinymlaas.contract.compiler_names import FAST_REGION, INSTEAD_OF_TFLM
+from tinymlaas.contract.compiler_names import FAST_REGION, INSTEAD_OF_TFLM, WITHOUT_ARMS_KERNELS
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.models.heads import Head
@@ -203,6 +203,8 @@ def _find_vendor_runner(compiler: str, chip: str, runners: Runners | None) -> Ve
 
 
 def _reject_source_only_module(archive: Archive) -> None:
+    if archive.manifest.compiler.calls_users_cmsis_nn:
+        raise VerificationError(f"this module cannot be run: {WITHOUT_ARMS_KERNELS}")
     if archive.manifest.compiler.name == "tflm" and not any(
         path.startswith("src/tflm/") for path in archive.members
     ):

@@ -43,6 +43,8 @@ class HostLibrary:
         units = tuple(path.removeprefix("src/") for path in files if path.endswith(".c"))
         if SOURCE_LIST_PATH in archive.members or not units or not is_linux():
             return None
+        if archive.manifest.compiler.calls_users_cmsis_nn:
+            return None
         flags = (*toolchain_for(Core.HOST).cflags(_HOST), "-Iinclude", "-fno-strict-aliasing")
         recipe = Recipe(archive.manifest.name, Core.HOST, files, units, flags, {}, {}, False, ())
         step = sandbox.WorkKind.COMPILE

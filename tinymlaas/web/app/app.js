@@ -52,7 +52,8 @@ async function listCompilers() {
   const { compilers, missing_extras: missing = [] } = await get("compilers");
   for (const note of document.querySelectorAll("[data-missing]")) note.hidden = !missing.includes(note.dataset.missing);
   const names = compilers.flatMap(({ pool, description }) => {
-    const kernels = description?.kernels.length > 1 ? description.kernels : [];
+    const libraries = [...(description?.kernels ?? []), ...(description?.abilities?.named_kernels ?? [])];
+    const kernels = libraries.length > 1 ? libraries : [];
     return [pool, ...kernels.map((each) => `${pool}/${each}`)].map((name) => new Option(name));
   });
   $("compiler").length = 2; // inserting "auto" and "all" again would select the latter

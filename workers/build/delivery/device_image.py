@@ -73,7 +73,7 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
     hosted = target.core.hosted and target.core is not Core.HOST
     if hosted or family_of(target.core) is CoreFamily.MSP430:
         reason = f"there is no layout for {target.core}"
-    reason = image.unsupported_reason(target, manifest.compiler.name) or reason
+    reason = image.find_module_obstacle(manifest) or reason
     if reason is not None:
         raise Rejection(f"no image can be made: {reason}")
     _check_address(target, address, image.HEADER_BYTES)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.compiler_names import NATIVE, WEIGHTS_BLOCK, WITH_TVM
-from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import (
     CompilerCrashed,
     Failure,
@@ -54,6 +54,7 @@ from tinymlaas.workers.build.verification.layer_batches import (
     join_results,
     plan_batches,
 )
+from tinymlaas.workers.build.verification.stand_in_build import HOST, has_stand_ins, link_stand_ins
 from tinymlaas.workers.compilers.interface import Compiler
 
 Outputs = Sequence[Sequence[Array]]
@@ -183,7 +184,7 @@ class LayerProbe:
         run, which records no layers, then shows that this build follows the module to the end.
         """
         task = self.job.task
-        compiled, link = self._build(CapabilityClass(core=Core.HOST) if on_host else task.target)
+        compiled, link = self._build(HOST if on_host else task.target)
         recorded = (*compiled.outputs, *(tap.tensor for tap in compiled.taps))
         runs = [*map(link, group_tensors(recorded))]
         batches = plan_batches(vectors.samples, recorded)
@@ -223,14 +224,18 @@ class LayerProbe:
         output = self.compiler.compile(task, self.data)
         if not output.compiled.taps:
             raise CannotProbe(f"{self.job.compiler} keeps no tensor of the model unchanged")
+        compiled = output.compiled
+        if has_stand_ins(compiled):  # like the module itself, it runs only on the host
+            compiled = link_stand_ins(compiled)
+            target = HOST
 
         def link(tensors: tuple[ArenaTensor, ...]) -> Run:
-            shown = output.compiled.model_copy(update={"outputs": tensors})
+            shown = compiled.model_copy(update={"outputs": tensors})
             library = build_library(output.files, shown, task.name, target, cache=self.cache)
             run = partial(run_module, library, task.name, target, shown, cache=self.cache)
             return lambda samples: run(samples).outputs
 
-        return output.compiled, link
+        return compiled, link
 
     def _check_second_build(self, probe: Outputs, module: Outputs, *, on_host: bool) -> None:
         """Raise unless the layer-recording build gave the `module`'s outputs.

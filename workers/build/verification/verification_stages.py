@@ -19,7 +19,7 @@ from tinymlaas.contract.errors import (
 )
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.module.chips import Ran
-from tinymlaas.contract.module.compiler import Compiled, CompileTask
+from tinymlaas.contract.module.compiler import Compiled, CompileTask, Unlinked
 from tinymlaas.contract.module.coverage import Coverage
 from tinymlaas.contract.module.manifest import (
     Footprint,
@@ -50,7 +50,7 @@ from tinymlaas.targets.xtensa import explain_stand_in
 from tinymlaas.toolchain.board_fit import link, object_footprint
 from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.toolchain.footprint import with_stack
-from tinymlaas.toolchain.static_library import Library
+from tinymlaas.toolchain.static_library import Library, build_library
 from tinymlaas.verify.chip_run import VendorRunner, run_on_chip
 from tinymlaas.verify.cycles.sample_work import measure_sample_work, summarise_costs
 from tinymlaas.verify.harness_streams import Sample
@@ -76,7 +76,8 @@ from tinymlaas.workers.build.verification.reference_outputs import (
     make_reference,
     reference_for_user_samples,
 )
-from tinymlaas.workers.compilers.interface import Compiler
+from tinymlaas.workers.build.verification.stand_in_build import HOST, STAND_INS, link_stand_ins
+from tinymlaas.workers.compilers.interface import Compiler, Output
 from tinymlaas.workers.compilers.plugin_progress import relay_progress_to
 
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
@@ -163,7 +164,7 @@ class VerificationStages:
     def run(
         self,
         files: ModelFiles,
-        compiled: Compiled,
+        output: Output,
         library: Library,
         unlinkable: str | None,
         classes: tuple[str, ...],
@@ -177,8 +178,9 @@ class VerificationStages:
         """
         task = self._task
         self._classes = classes
+        compiled = output.compiled
         if compiled.unlinked:
-            return self._verify_on_host(files, compiled, library)
+            return self._verify_on_host(files, output, compiled.unlinked, library)
         if self._description.runs_on(task.target):
             footprint = None if unlinkable else self._link(compiled, library)
             return self._verify_in_vendor_simulator(files, compiled, library, footprint)
@@ -244,33 +246,46 @@ class VerificationStages:
             return evidence
         return replace(evidence, footprint=with_stack(footprint, ran.stack_bytes, task.target))
 
-    def _verify_on_host(self, files: ModelFiles, compiled: Compiled, library: Library) -> Evidence:
-        """Verify a module that stays source code by running its interpreter on the host."""
-        unlinked = compiled.unlinked
-        assert unlinked is not None  # noqa: S101 - for the type checker
+    def _verify_on_host(
+        self, files: ModelFiles, output: Output, unlinked: Unlinked, library: Library
+    ) -> Evidence:
+        """Check a module that stays source code on the host, with stand-ins or its interpreter."""
         reference = self._get_reference_outputs(files)
         self._announce("running on the host")
-        outputs = sandbox.call(
-            tflm_host.run_samples,
-            files.static,
-            reference.samples,
-            len(files.summary.outputs),
-            unlinked.arena,
-            step=WorkKind.REFERENCE,
-            what=unlinked.interpreter,
-        )
+        outputs: Sequence[Sequence[Array]]
+        if unlinked.stand_ins:
+            outputs = self._run_with_stand_ins(output, reference.samples)
+        else:
+            outputs = sandbox.call(
+                tflm_host.run_samples,
+                files.static,
+                reference.samples,
+                len(files.summary.outputs),
+                unlinked.arena,
+                step=WorkKind.REFERENCE,
+                what=unlinked.interpreter,
+            )
         ran = RunResult(
             outputs=tuple(tuple(sample) for sample in outputs),
             instructions=None,
             instructions_by_sample=(),
             stack_bytes=None,
             machine="host",
-            simulator=tflm_host.name(),
+            simulator=STAND_INS if unlinked.stand_ins else tflm_host.name(),
             level=Level.HOST,
         )
-        footprint = object_footprint(library, compiled, self._task.target)
+        footprint = object_footprint(library, output.compiled, self._task.target)
         evidence = Evidence(footprint, golden=reference.golden, remark=unlinked.reason)
         return self._compare_with_reference(evidence, files, reference, ran)
+
+    def _run_with_stand_ins(
+        self, output: Output, samples: Sequence[Sample]
+    ) -> Sequence[Sequence[Array]]:
+        name = self._task.name
+        complete = link_stand_ins(output.compiled)
+        library = build_library(output.files, complete, name, HOST, cache=self._cache)
+        ran = run_module(library, name, HOST, complete, samples, cache=self._cache, thorough=True)
+        return ran.outputs
 
     def _simulate_and_verify(
         self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint

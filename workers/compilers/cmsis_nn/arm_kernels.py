@@ -22,7 +22,8 @@ from tinymlaas.workers.compilers.cmsis_nn.calls import (
     pooling,
     recurrent,
 )
-from tinymlaas.workers.compilers.cmsis_nn.calls.call import Call, CallSite, NoKernel
+from tinymlaas.workers.compilers.cmsis_nn.calls.call import MAIN_HEADER, Call, CallSite, NoKernel
+from tinymlaas.workers.compilers.cmsis_nn.source.users_library import UsersCmsisNn
 from tinymlaas.workers.compilers.source_trees.arm_buffers import Buffer, compute_sizes
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 
@@ -52,24 +53,36 @@ _CALLS: dict[type, Callable[[Any, CallSite], Call]] = {
 
 @dataclass(frozen=True)
 class Kernels:
-    """The C code of each layer; `ours` maps each layer without a CMSIS-NN kernel to the reason."""
+    """The kernels of a model's layers.
+
+    Attributes:
+        codes: The C code of each layer.
+        ours: For each layer without a CMSIS-NN kernel, the reason.
+        reserved_buffers: Each buffer of the calls, with the bytes that it has.
+    """
 
     codes: list[KernelCode]
     ours: dict[str, str]
+    reserved_buffers: list[tuple[Buffer, int]]
 
 
 def generate(
     each: Sequence[layers.Layer],
     entry: str,
     context: KernelContext,
-    tree: CmsisNnTree,
+    tree: CmsisNnTree | UsersCmsisNn,
+    header: str = MAIN_HEADER,
 ) -> Kernels:
-    """Generate each layer's CMSIS-NN call, with scratch sizes from Arm's own size functions.
+    """Generate each layer's CMSIS-NN call, which includes `header`.
+
+    Scratch sizes come from a tree's own size functions; for the user's copy they are bounds.
 
     Raises:
-        ToolchainError: these do not compile or run here.
+        ToolchainError: the size functions do not compile or run here.
     """
-    sites = [CallSite(f"{entry}_l{number}", tree, context.target) for number in range(len(each))]
+    sites = [
+        CallSite(f"{entry}_l{number}", tree, context.target, header) for number in range(len(each))
+    ]
     calls = dict[int, Call]()
     codes = dict[int, KernelCode]()
     ours = dict[str, str]()
@@ -80,11 +93,17 @@ def generate(
             codes[number] = _fallback(layer, site, context, lack)
             ours[site.function] = str(lack)
     buffers = [Buffer(size, c.structs) for c in calls.values() for size in c.buffers.values()]
-    # All sizes are computed in one run. Each call then takes its own from the iterator, in order.
-    sizes = iter(compute_sizes(buffers, tree))
+    if isinstance(tree, CmsisNnTree):
+        all_sizes = compute_sizes(buffers, tree)
+    else:
+        owners = (each[number] for number, call in calls.items() for _ in call.buffers)
+        all_sizes = [tree.bound_scratch_bytes(layer) for layer in owners]
+    # Each call takes its own sizes from the iterator, in order.
+    sizes = iter(all_sizes)
     for number, call in calls.items():
         codes[number] = call.to_kernel_code(sites[number], list(islice(sizes, len(call.buffers))))
-    return Kernels([codes[number] for number in range(len(each))], ours)
+    reserved_buffers = list(zip(buffers, all_sizes, strict=True))
+    return Kernels([codes[number] for number in range(len(each))], ours, reserved_buffers)
 
 
 def _raise_no_kernel(layer: layers.Layer, site: CallSite) -> Call:
@@ -104,7 +123,8 @@ def _fallback(
     # Like Arm's kernels, this one is the same for every objective.
     for other in specialised_kernels(layer, site.function, KernelContext(site.target)):
         return other
-    raise UnsupportedModel(f"{lack}: name a newer release, or use --compiler native")
+    remedy = "name a newer release" if isinstance(site.tree, CmsisNnTree) else "name a source tree"
+    raise UnsupportedModel(f"{lack}: {remedy}, or use --compiler native")
 
 
 def fallback_notes(stand_ins: Iterable[tuple[str, str]]) -> tuple[str, ...]:

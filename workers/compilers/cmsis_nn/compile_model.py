@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.pipeline import to_c, to_graph, to_program, unroll_while_loops
@@ -11,7 +13,26 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.workers.compilers.cmsis_nn import arm_kernels
 from tinymlaas.workers.compilers.cmsis_nn.calls import batch_matmul
+from tinymlaas.workers.compilers.cmsis_nn.calls.call import MAIN_HEADER
+from tinymlaas.workers.compilers.cmsis_nn.source.module_files import header_name
+from tinymlaas.workers.compilers.cmsis_nn.source.users_library import UsersCmsisNn
+from tinymlaas.workers.compilers.source_trees.arm_buffers import Buffer
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
+
+
+@dataclass(frozen=True)
+class CmsisNnModule:
+    """A module of CMSIS-NN calls.
+
+    Attributes:
+        built: Its C and its memory plan.
+        notes: Which layers our own kernels compute, and why.
+        reserved_buffers: Each scratch buffer of the calls, with the bytes that it has.
+    """
+
+    built: BuiltModule
+    notes: tuple[str, ...]
+    reserved_buffers: list[tuple[Buffer, int]]
 
 
 def build(
@@ -19,13 +40,13 @@ def build(
     entry: str,
     target: CapabilityClass,
     switches: Switches,
-    tree: CmsisNnTree,
+    tree: CmsisNnTree | UsersCmsisNn,
     *,
     fmt: ModelFormat = ModelFormat.TFLITE,
     tapped: bool = False,
     summary: ModelSummary | None = None,
-) -> tuple[BuiltModule, tuple[str, ...]]:
-    """Compile a model to CMSIS-NN calls; return the module, and notes on non-Arm layers.
+) -> CmsisNnModule:
+    """Compile a model to calls of the CMSIS-NN in a `tree`, or of the user's own copy.
 
     A `tapped` module also keeps copies of the tensors between its layers, at the arena's end.
     With a `summary` the module includes its features, its stream and its state.
@@ -39,7 +60,8 @@ def build(
     graph = unroll_while_loops(to_graph(data, fmt, switches))
     program = to_program(graph, switches, summary, lowerings=lowerings)
     context = KernelContext(target, switches)
-    kernels = arm_kernels.generate([s.layer for s in program.steps], entry, context, tree)
+    header = MAIN_HEADER if isinstance(tree, CmsisNnTree) else header_name(entry)
+    kernels = arm_kernels.generate([s.layer for s in program.steps], entry, context, tree, header)
     built = to_c(program, entry, target, switches, kernels.codes, tapped=tapped)
     live = built.module.live_steps()
     ours = kernels.ours
@@ -51,4 +73,4 @@ def build(
             "CMSIS-NN would compute none of its layers: use --compiler native, or --compiler "
             "cmsis-nn, which tries both"
         )
-    return built, notes
+    return CmsisNnModule(built, notes, kernels.reserved_buffers)

@@ -7,6 +7,7 @@ from pathlib import Path
 from tinymlaas.compiler.lower.onnx_operators import INTEGER_OPERATORS
 from tinymlaas.compiler.lower.table import BEYOND_TFLM, LOOPS, OPERATORS
 from tinymlaas.compiler.switches import OPTIONS, compile_task_options, parse
+from tinymlaas.contract.compiler_names import CMSIS_NN, CMSIS_NN_SOURCE
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
@@ -19,15 +20,19 @@ from tinymlaas.contract.module.compiler import (
     Support,
 )
 from tinymlaas.contract.tensors import DType
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain.cross_compilers import why_cannot_link
 from tinymlaas.workers.compilers.source_trees import arm_tree
 from tinymlaas.workers.compilers.source_trees.arm_tree import ROOT_VARIABLE, configured_tree
 from tinymlaas.workers.compilers.source_trees.search import TreeUse
 
-NAME = "cmsis-nn"
+NAME = CMSIS_NN
 ARM = "arm"
 _NATIVE_ONLY = {"packing": "huffman", "convolution": "winograd"}
 _NO_TREE = f"no source tree: set {ROOT_VARIABLE}"
+_NO_VERSION = "none"
+_SOURCE_FAMILIES = (CoreFamily.CORTEX_M, CoreFamily.RV32)
 _TFLITE = OPERATORS | {dtype: (*OPERATORS[dtype], *LOOPS) for dtype in (DType.INT8, DType.INT16)}
 PRELOADED_MODULES = (
     "tinymlaas.compiler.warm",
@@ -47,7 +52,7 @@ def describe() -> CompilerDescription:
     lack = tree.too_old_message if tree else _NO_TREE
     return CompilerDescription(
         name=NAME,
-        version=tree.version if tree else "none",
+        version=tree.version if tree else _NO_VERSION,
         cores=tuple(core for core in Core if not why_cannot_link(core)),
         operators=tuple(
             OperatorSupport(format=ModelFormat.TFLITE, dtype=dtype, operators=part, exact=exact)
@@ -64,7 +69,13 @@ def describe() -> CompilerDescription:
         # Arm's kernels are the same for every objective. Without any variant, a race tries each.
         variants=({},),
         taps=True,
-        abilities=Abilities(features=True, streams=True, state=True, integers_only=True),
+        abilities=Abilities(
+            features=True,
+            streams=True,
+            state=True,
+            integers_only=True,
+            named_kernels=(CMSIS_NN_SOURCE,),
+        ),
     )
 
 
@@ -81,8 +92,17 @@ def supports(task: CompileTask) -> Support:
     unknown = [u for u in task.summary.operators if u.name not in known.get(u.dtype, ())]
     unknown.sort(key=lambda use: use.indices[0])
     reasons = [use.unsupported for use in unknown]
-    if task.kernels != ARM:
-        reasons.append(f"there is no kernel library {task.kernels}: choose {ARM}")
+    if task.kernels == CMSIS_NN_SOURCE:
+        # The build that records its layers for a comparison may be for the host.
+        if family_of(task.target.core) not in _SOURCE_FAMILIES and not task.tapped:
+            reasons.append(
+                f"its source code is for Cortex-M and RV32, not for {task.target.core.value}: "
+                "use --compiler native"
+            )
+    elif task.kernels != ARM:
+        reasons.append(
+            f"there is no kernel library {task.kernels}: choose {ARM} or {CMSIS_NN_SOURCE}"
+        )
     elif lack := tree.too_old_message if tree else _NO_TREE:
         reasons.append(lack)
     return Support(reasons=tuple(reasons))
@@ -96,37 +116,43 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     """
     from tinymlaas.compiler.stream.analysis import macs_per_hop_note
     from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
+    from tinymlaas.workers.compilers.cmsis_nn.source.module_files import complete_module
+    from tinymlaas.workers.compilers.cmsis_nn.source.users_library import UsersCmsisNn
 
-    tree = configured_tree()
-    reasons = supports(task).reasons
-    if tree is None or reasons:
+    if reasons := supports(task).reasons:
         raise UnsupportedModel(*reasons)
+    tree = configured_tree()
+    version = tree.version if tree else _NO_VERSION
+    library = tree if tree and task.kernels == ARM else UsersCmsisNn(task.target)
     entry = f"{task.name}_run"
     switches = parse(compile_task_options(task))
-    built, notes = build(
+    module = build(
         model,
         entry,
         task.target,
         switches,
-        tree,
+        library,
         fmt=task.format,
         tapped=task.tapped,
         summary=task.summary,
     )
-    answer = built.to_record(task, NAME, tree.version)
+    built = module.built
     built.write(out)
-    copied = tree.copy(
-        {name for _, _, code in built.module.live_steps() for name in code.external}, out
-    )
     ignored = (
         f"--option {name}={value} has no effect with Arm's kernels: use --compiler native"
         for name, value in _NATIVE_ONLY.items()
         if task.options.get(name) == value
     )
-    return answer.model_copy(
+    notes = (*module.notes, *ignored, *macs_per_hop_note(task.summary))
+    compiled = built.to_record(task, NAME, version).model_copy(update={"notes": notes})
+    if isinstance(library, UsersCmsisNn):
+        return complete_module(compiled, task, module.reserved_buffers, out)
+    copied = library.copy(
+        {name for _, _, code in built.module.live_steps() for name in code.external}, out
+    )
+    return compiled.model_copy(
         update={
-            "sources": (*answer.sources, *copied),
+            "sources": (*compiled.sources, *copied),
             "include_dirs": (f"{arm_tree.FOLDER}/Include",),
-            "notes": (*notes, *ignored, *macs_per_hop_note(task.summary)),
         }
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import tempfile
 from collections.abc import Sequence
@@ -21,6 +22,12 @@ class Buffer:
 
     size: str
     structs: Sequence[str] = ()
+
+    @property
+    def needed_structs(self) -> list[str]:
+        """The declarations of only those `structs` that `size` names."""
+        words = set(re.findall(r"\w+", self.size))
+        return [struct for struct in self.structs if struct.partition(" =")[0].split()[-1] in words]
 
 
 def size_function_suffix(target: CapabilityClass) -> str:

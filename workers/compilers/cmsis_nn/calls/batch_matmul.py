@@ -70,7 +70,7 @@ def matmul(layer: MatMulLayer, site: CallSite) -> Call:
         f"static const cmsis_nn_per_tensor_quant_params quant = {braces(*layer.factor)};",
         *dims_structs(left=(1, 1, *shapes[0]), right=(1, 1, *shapes[1]), output=(1, 1, *shapes[2])),
     ]
-    kernel = f"arm_batch_matmul_s{8 * layer.dtype.itemsize}"
+    kernel = site.require(f"arm_batch_matmul_s{8 * layer.dtype.itemsize}")
     statement = f"{kernel}(&ctx, &params, &quant, &left, {one}, &right, {other}, &output, {out});"
     sums = 4 * layer.columns if site.vectors and not wide else 0
     return Call(in_loops(counts, statement), structs, {"ctx": str(sums)}, inputs=2)

@@ -10,12 +10,14 @@ from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
 from tinymlaas.compiler.strides import Shape, index
 from tinymlaas.contract.device import CapabilityClass, Mve
 from tinymlaas.models.arrays import Array
+from tinymlaas.workers.compilers.cmsis_nn.source.users_library import UsersCmsisNn
 from tinymlaas.workers.compilers.source_trees.arm_buffers import size_function_suffix
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 
 IN_S16 = "(const int16_t *)in"
 OUT_S16 = "(int16_t *)out"
 _ALIGNMENT = 16
+MAIN_HEADER = "arm_nnfunctions.h"
 
 
 class NoKernel(Exception):
@@ -28,11 +30,15 @@ class NoKernel(Exception):
 
 @dataclass(frozen=True)
 class CallSite:
-    """The context for generating a CMSIS-NN call: the layer's C function, release and target."""
+    """The context for generating a CMSIS-NN call: the layer's C function, release and target.
+
+    The module includes CMSIS-NN through `header`.
+    """
 
     function: str
-    tree: CmsisNnTree
+    tree: CmsisNnTree | UsersCmsisNn
     target: CapabilityClass
+    header: str = MAIN_HEADER
 
     @property
     def vectors(self) -> bool:
@@ -41,7 +47,9 @@ class CallSite:
 
     def buffer_size(self, kernel: str, arguments: str = "&params, &input, &filter, &output") -> str:
         """Return the C expression that asks CMSIS-NN for the scratch buffer size of `kernel`."""
-        return f"{kernel}_get_buffer_size{size_function_suffix(self.target)}({arguments})"
+        # A tree is asked on this machine. The user's copy is asked on the core, which it knows.
+        suffix = size_function_suffix(self.target) if isinstance(self.tree, CmsisNnTree) else ""
+        return f"{kernel}_get_buffer_size{suffix}({arguments})"
 
     def require(self, kernel: str) -> str:
         """Return the name `kernel`, after checking that this CMSIS-NN release has that function.
@@ -49,9 +57,11 @@ class CallSite:
         Raises:
             NoKernel: the tree lacks it.
         """
-        if not self.tree.defines(kernel):
-            raise NoKernel(f"CMSIS-NN {self.tree.release} has no {kernel}")
-        return kernel
+        if self.tree.defines(kernel):
+            return kernel
+        if isinstance(self.tree, UsersCmsisNn):
+            raise NoKernel(f"only cmsis-nn/arm calls {kernel}")
+        raise NoKernel(f"CMSIS-NN {self.tree.release} has no {kernel}")
 
 
 @dataclass(frozen=True, eq=False)
@@ -100,7 +110,7 @@ class Call:
             body,
             tuple(Constant(f"{site.function}_{key}", data) for key, data in arrays.items()),
             scratch_bytes=end,
-            includes=('"arm_nnfunctions.h"', *self.includes),
+            includes=(f'"{site.header}"', *self.includes),
             snippets=self.snippets,
             in_place=self.in_place,
             external=tuple(sorted(site.tree.functions_in(text))),

@@ -198,7 +198,7 @@ def test_module_calls_the_cmsis_nn_kernels(
 def test_scratch_size_comes_from_cmsis_nn_for_the_core(
     core: CapabilityClass, factor: int, tree: Path
 ) -> None:
-    built, _ = build(network().to_bytes(), "net_run", core, Switches(), CmsisNnTree(tree))
+    built = build(network().to_bytes(), "net_run", core, Switches(), CmsisNnTree(tree)).built
     assert f"ctx = {{scratch, {27 * factor}}}" in built.source  # conv: 3 × 3 × 3
     assert f"ctx = {{scratch, {36 * factor}}}" in built.source  # depthwise: 3 × 3 × 4
     assert ("_sums, 20}" in built.source) == (factor == 4)
@@ -252,7 +252,7 @@ def test_a_padding_that_arms_wrappers_get_wrong_goes_to_its_general_kernels(tree
         header.write(f"{size};\n")
     m55 = CapabilityClass(core=Core.CORTEX_M55, dsp=True, mve=Mve.INTEGER)
     data = merged([padded(*case) for _, case in PADDINGS]).to_bytes()
-    live = build(data, "net_run", m55, Switches(), CmsisNnTree(tree))[0].module.live_steps()
+    live = build(data, "net_run", m55, Switches(), CmsisNnTree(tree)).built.module.live_steps()
     assert ["wrapper" in code.external[0] for _, _, code in live] == [it for it, _ in PADDINGS]
 
 
@@ -263,7 +263,7 @@ def test_layers_without_a_cmsis_nn_kernel_are_named(
     model = network()
     tanh = model.op("TANH", (model.inputs[0],), T((1, 6, 6, 3), "int8", 1 / 128, 0))
     model.outputs.append(model.op("MAXIMUM", (tanh, tanh), model.tensors[tanh]))
-    _, notes = build(model.to_bytes(), "net_run", HOST, Switches(), CmsisNnTree(tree))
+    notes = build(model.to_bytes(), "net_run", HOST, Switches(), CmsisNnTree(tree)).notes
     assert notes == (
         "tinymlaas's own kernels compute TANH 6 (CMSIS-NN has no such kernel)",
         "tinymlaas's own kernels compute MAXIMUM 7 (CMSIS-NN unknown has no arm_maximum_s8)",

@@ -1,0 +1,1 @@
+"""The kernels ``cmsis-nn/source``: C that calls the copy of CMSIS-NN in the user's SDK."""
