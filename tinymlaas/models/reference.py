@@ -359,8 +359,13 @@ def _with_extra_outputs(data: bytes, keep: Sequence[Place]) -> tuple[bytes, list
 
 
 _BOILERPLATE = re.compile(r"^\[ONNXRuntimeError\] : \d+ : \w+ : ")
+# The onnx package may know an opset before onnxruntime does.
+_NEWER_OPSET = re.compile(r"Opset (\d+) is under development.* ai\.onnx is till opset (\d+)")
 
 
 def _cannot_run_error(name: str, error: BaseException) -> UnsupportedModel:
     reason = _BOILERPLATE.sub("", first_line(error))
+    if opsets := _NEWER_OPSET.search(str(error)):
+        reason = "opset {} is not supported yet (up to {}): export with a lower opset"
+        reason = reason.format(*opsets.groups())
     return UnsupportedModel(f"the reference ({name}) cannot run the model: {reason}")

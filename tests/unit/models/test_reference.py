@@ -126,3 +126,11 @@ def test_a_lack_of_memory_is_not_the_models_fault():
     command = [sys.executable, "-c", _NO_ROOM]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert "cannot allocate 256 MiB for TFLM's arena" in done.stderr
+
+
+def test_an_opset_that_onnxruntime_lacks_is_refused_with_the_next_step():
+    io = ((2,), FLOAT)
+    model = onnx_model([helper.make_node("Relu", ["x"], ["y"])], {"x": io}, {"y": io})
+    model.opset_import[0].version = 99
+    with pytest.raises(UnsupportedModel, match=r"opset 99 is not supported yet \(up to \d+\): exp"):
+        open_reference(model.SerializeToString(), ModelFormat.ONNX)

@@ -53,7 +53,9 @@ def test_docs_list_every_onnx_node_case_and_most_pass(
     assert documented.keys() == {case.name for case in cases}
     without_tvm = sum(row == PASSED for row in documented.values())
     assert f"Of {len(cases)} tests, {without_tvm} pass without TVM" in TABLE.read_text()
-    assert without_tvm >= 0.85 * len(cases)
+    # No compiler could pass a case whose opset is too new for the reference.
+    too_new = sum("export with a lower opset" in row for row in documented.values())
+    assert without_tvm >= 0.85 * (len(cases) - too_new)
 
 
 def _sample(cases: list[NodeCase], documented: dict[str, str]) -> list[NodeCase]:
