@@ -147,7 +147,8 @@ def _recheck_archive(
         return Finding.WRONG, ("its input or output shapes differ from the model's",)
     overflow_notes = _check_sums(archive, files)
     recorded = manifest.verification
-    if manifest.compiler.name == "tflm" and (recorded is None or recorded.level is Level.HOST):
+    has_run = recorded is not None and recorded.level is not Level.HOST
+    if manifest.compiler.calls_users_cmsis_nn or (manifest.compiler.name == "tflm" and not has_run):
         return _check_source_module(archive, job, files, cache)
     if read_record(archive).own_arithmetic is not None:
         return Finding.UNCHECKED, ("its chip has its own arithmetic: only your samples judge it",)
@@ -254,7 +255,7 @@ def _matching_inspections(manifest: ModuleManifest, store: ObjectStore) -> list[
 def _check_source_module(
     archive: Archive, job: CandidateJob, files: ModelFiles, cache: Path
 ) -> tuple[Finding, tuple[str, ...]]:
-    """Check a TFLite Micro source module by comparing its recorded outputs with the reference."""
+    """Check a source module by comparing its recorded outputs with the reference."""
     golden = decode_golden(archive.members)
     if files.summary.stateful:
         return Finding.UNCHECKED, ("it is source code that keeps state, and cannot be run here",)
