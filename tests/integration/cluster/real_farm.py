@@ -29,8 +29,16 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.farm.connections import declare_all
 from tinymlaas.signing.own_keyring import add_folder_keys
 
-# The others need an autoscaler, a second version, or a broker that repeats messages at will.
-PLAYABLE_KINDS = frozenset(Kind) - {Kind.SLEEP, Kind.UPGRADE, Kind.REPEAT}
+# The others need an autoscaler, a second version, or servers that fail single messages at will.
+PLAYABLE_KINDS = frozenset(Kind) - {
+    Kind.SLEEP,
+    Kind.UPGRADE,
+    Kind.REPEAT,
+    Kind.NACK,
+    Kind.FLAKY,
+    Kind.UNREADABLE,
+    Kind.NO_KEYRING,
+}
 PATIENCE_SECONDS = 180.0
 
 

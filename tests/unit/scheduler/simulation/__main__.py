@@ -9,8 +9,16 @@ import traceback
 from dataclasses import replace
 
 from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
-from tests.unit.scheduler.simulation.schedule import Schedule, make_schedule
-from tests.unit.scheduler.simulation.threads import capture
+from tests.unit.scheduler.simulation.scenarios import make_scenario
+from tests.unit.scheduler.simulation.schedule import Schedule
+
+
+def find_failure(world: FaultyWorld) -> Exception | None:
+    try:
+        world.play()
+    except Exception as error:
+        return error
+    return None
 
 
 def search(seeds: range, max_failures: int) -> list[int]:
@@ -21,8 +29,8 @@ def search(seeds: range, max_failures: int) -> list[int]:
     stalls = []
     began = time.process_time()
     for seed in seeds:
-        world = FaultyWorld(make_schedule(seed))
-        error = capture(world.play).exception()
+        world = FaultyWorld(make_scenario(seed))
+        error = find_failure(world)
         stalls.append(world.properties.longest_stall)
         if error is not None:
             failures.append(seed)
@@ -46,7 +54,7 @@ def shrink(schedule: Schedule) -> Schedule:
         for unwanted in getattr(schedule, field):
             rest = tuple(each for each in getattr(schedule, field) if each is not unwanted)
             smaller = replace(schedule, **{field: rest})
-            if capture(FaultyWorld(smaller).play).exception():
+            if find_failure(FaultyWorld(smaller)):
                 schedule = smaller
     return schedule
 
@@ -61,7 +69,7 @@ def main() -> int:
     asked = parser.parse_args()
     if asked.only is None:
         return 1 if search(range(asked.seed, asked.seed + asked.seeds), asked.max_failures) else 0
-    schedule = make_schedule(asked.only)
+    schedule = make_scenario(asked.only)
     world = FaultyWorld(shrink(schedule) if asked.shrink else schedule)
     print(*world.schedule.jobs, sep="\n")
     try:

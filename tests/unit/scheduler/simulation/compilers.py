@@ -2,104 +2,144 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
-from tests.unit.scheduler.simulation.threads import current_process, sleep, start_call
+from tests.unit.scheduler.simulation.keys import make_signer, sign_module
+from tests.unit.scheduler.simulation.primitives import SimulatedQueue
+from tests.unit.scheduler.simulation.s3 import BUCKET
+from tests.unit.scheduler.simulation.threads import GreenThread, Process, current_process, sleep
 from tests.unit.scheduler.world import MODEL, built
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.pool_messages import BuildTask, PoolTask, TaskEnd, TaskStatus
+from tinymlaas.contract.job.pool_messages import (
+    BuildTask,
+    FinishTask,
+    PoolTask,
+    TaskEnd,
+    TaskStatus,
+)
 from tinymlaas.contract.job.task_kinds import hash_inspection_options
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.signing.authenticated_store import AuthenticatedStore
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import ObservedStore
+from tinymlaas.storage.s3 import reopen_s3
+from tinymlaas.workers.tasks import task_process
 from tinymlaas.workers.tasks.observations import EventKind, TaskEvent
-from tinymlaas.workers.tasks.pool_worker import BaseWorker
 from tinymlaas.workers.tasks.task_end import make_end, retry_fields
-from tinymlaas.workers.tasks.task_process import Monitor
+from tinymlaas.workers.tasks.task_process import Monitor, ToolsFactory
 
 CRASH = "the compiler crashed"
 _MODULE_BYTES = 4000
 
 
-class SimulatedCompiler(BaseWorker):
-    """The product's worker, but for the process in which a task runs."""
-
-    def _run(self, task: PoolTask, watch: Monitor) -> tuple[TaskEnd, bytes]:
-        process = current_process()
-        began = process.world.now
-        child = _TaskProcess(task, watch)
-        ended = start_call(child.run)
-        try:
-            while not ended.wait(0.5):
-                if not watch.wanted():
-                    return make_end(task, process.name, status=TaskStatus.KILLED), b""
-                watch.beat()
-        finally:
-            child.is_killed = True
-            process.building = None
-        facts = ended.get().result()
-        return make_end(task, process.name, seconds=process.world.now - began, **facts), b""
+def run_task(
+    task: PoolTask, worker: str, opener: ToolsFactory, watch: Monitor
+) -> tuple[TaskEnd, bytes]:
+    """Like `task_process.run_task`, whose loop watches the simulated process."""
+    child = _TaskProcess(task, store_latency=opener.argument)
+    receiver = SimpleNamespace(poll=child.pipe.wait, recv=child.pipe.get_nowait)
+    try:
+        return task_process._wait_for_task(task, worker, receiver, child, _NoLog(), watch), b""
+    finally:
+        child.kill()
 
 
-class _TaskProcess:
-    def __init__(self, task: PoolTask, watch: Monitor) -> None:
-        self.is_killed = False
-        self._task = task
-        self._watch = watch
+class _NoLog:
+    def stat(self) -> Any:
+        return SimpleNamespace(st_size=0)
+
+    def open(self, _: str) -> None:
+        raise FileNotFoundError
+
+
+class _TaskProcess(Process):
+    def __init__(self, task: PoolTask, store_latency: float) -> None:
         self._worker = current_process()
-        self._world = self._worker.world
-        self._store = ObservedStore(
-            self._worker.store,
-            observe=lambda name, fault, _: self._note(
-                TaskEvent(EventKind.STORE, name, fault or "")
-            ),
-            begin=lambda: self._note(TaskEvent(EventKind.STORE_CALL, "")),
+        super().__init__(self._worker.world, self._worker.slot)
+        self.role = self._worker.role
+        self.pipe = SimulatedQueue()
+        self._task = task
+        self._store_latency = store_latency
+        self._worker.children[:] = [self]
+        self.on_death.append(self._stop_building)
+        GreenThread(self, self._run)
+
+    def _stop_building(self) -> None:
+        self._worker.building = None
+
+    def _report(self, kind: EventKind, name: str, detail: object) -> None:
+        self.pipe.put(TaskEvent(kind, name, "" if detail is None else str(detail)))
+
+    def _run(self) -> None:
+        task = self._task
+        store = ObservedStore(
+            reopen_s3(BUCKET, latency=self._store_latency),
+            observe=lambda operation, fault, _: self._report(EventKind.STORE, operation, fault),
+            begin=lambda: self._report(EventKind.STORE_CALL, "", None),
+            unwritten=lambda key, size: self._report(EventKind.STORE_WRITE_FAILED, key.path, size),
         )
-
-    def _note(self, event: TaskEvent) -> None:
-        if self.is_killed:
-            raise InterruptedError
-        self._watch.note(event)
-
-    def run(self) -> dict[str, Any]:
+        self._store = AuthenticatedStore(store, make_signer(task.pool))
+        perform = {BuildTask: self._build, FinishTask: self._finish}.get(type(task.work))
         try:
-            return self._build() if isinstance(self._task.work, BuildTask) else self._inspect()
+            facts = (perform or self._inspect)()
         except StoreError as error:
-            return retry_fields(error, self._task.pool)
+            facts = retry_fields(error, task.pool)
+        self.pipe.put(make_end(task, self._worker.name, **facts))
 
     def _inspect(self) -> dict[str, Any]:
         work = self._task.work
         digest = work.model.digest
-        self._store.get(keys.blob(digest))
-        self._watch.on_stage("inspecting", None)
+        model = self._store.get(keys.blob(digest)).decode().strip()
+        self.pipe.put("inspecting")
         sleep(0.3)
-        found = MODEL.model_copy(update={"source_digest": digest, "static_digest": digest})
+        inspection = MODEL.model_copy(update={"source_digest": digest, "static_digest": digest})
         options = hash_inspection_options(work.shapes, work.signature, None, self._task.service)
         key = keys.model_summary(digest, options[:40])
-        self._store.put_if_absent(key, found.model_dump_json().encode())
-        return {"inspection": found}
+        self._store.put_if_absent(key, inspection.model_dump_json().encode())
+        self.world.properties.on_inspected(model)
+        return {"inspection": inspection}
 
     def _build(self) -> dict[str, Any]:
         task = self._task
-        model = self._store.get(keys.blob(task.work.job.static_digest)).decode()
-        client = self._world.find_client(model)
-        self._watch.on_stage("compiling", None)
+        model = self._store.get(keys.blob(task.work.job.static_digest)).decode().strip()
+        client = self.world.find_client(model)
+        self.pipe.put("compiling")
         self._worker.building = task
-        self._world.properties.on_build_begun(self._worker, client)
+        self.world.properties.on_build_begun(self._worker, client)
         sleep(client.job.seconds)
-        if self.is_killed:
-            raise InterruptedError
-        self._worker.building = None
+        self._stop_building()
+        if client.job.kills_worker:
+            self.world.crash(self._worker)
+            sleep(0.0)
         if client.job.fails_once and not client.ends:
             return {"status": TaskStatus.FAILED, "reasons": (CRASH,)}
         module = f"{model} {task.service}".encode().ljust(_MODULE_BYTES)
         digest = sha256(module)
-        report = built(task).report.model_copy(update={"module_digest": digest})
-        outcome = Outcome(report=report, archive_digest=digest)
         self._store.put(keys.module_archive(digest), module)
-        self._store.overwrite(keys.module_envelope(digest, "1" * 64), b"signed")
-        key = keys.action_outcome(task.pool, task.action)
+        names = {"module_digest": digest, "built_digest": digest}
+        return self._store_outcome(built(task).report.model_copy(update=names))
+
+    def _finish(self) -> dict[str, Any]:
+        task = self._task
+        archive = task.work.module
+        self._store.get(keys.module_archive(archive))
+        key = keys.module_envelope(archive, make_signer(task.pool).public_key.fingerprint)
+        self._store.overwrite(key, sign_module(task.work.job, task.action, archive))
+        report = CandidateReport(
+            compiler=task.pool,
+            kernels=task.work.job.task.kernels,
+            options=task.work.job.task.options,
+            status=CandidateStatus.VERIFIED,
+            action_digest=task.action,
+            module_digest=archive,
+        )
+        return self._store_outcome(report)
+
+    def _store_outcome(self, report: CandidateReport) -> dict[str, Any]:
+        outcome = Outcome(report=report, archive_digest=report.module_digest)
+        key = keys.action_outcome(self._task.pool, self._task.action)
         self._store.put_if_absent(key, outcome.model_dump_json().encode())
-        self._world.compiled[task.action] += 1
         return {"outcome": outcome}

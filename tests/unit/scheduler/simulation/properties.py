@@ -1,37 +1,52 @@
 """What must hold for the whole farm, whatever happens. `clients` checks each job's results.
 
 Most properties allow the farm some time. A stall counts from when a fault last began or ended.
+The farm is *calm* if it has had no fault for a minute, and must then do everything within seconds.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+import json
+import math
+from collections import Counter, deque
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from tests.unit.scheduler.simulation.rabbitmq import NAMES
-from tests.unit.scheduler.simulation.schedule import EVERYBODY, POOLS, Kind
+from tests.unit.scheduler.simulation.s3 import BUCKET
+from tests.unit.scheduler.simulation.schedule import EVERYBODY, NODES, POOLS, Fault, Kind
+from tests.unit.scheduler.simulation.shares import Shares
 from tinymlaas.contract.job.pool_messages import TaskEnd
 
 if TYPE_CHECKING:
+    from tests.unit.scheduler.simulation.amqp import Session
     from tests.unit.scheduler.simulation.clients import Client
     from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
     from tests.unit.scheduler.simulation.processes import FarmProcess
+    from tests.unit.scheduler.simulation.queues import AmqpMessage
 
 MAX_STALL_SECONDS = 75
+MAX_REQUESTS_IN_A_ROW = 12  # between two signs of progress; a slow link delays each
+_MAX_HANDOVER_SECONDS = 45  # the stall if a single process has had a single fault
+_MAX_CALM_SECONDS = 6  # for anything that a calm farm does
 _MAX_DOUBLED_SECONDS = 15  # three heartbeats
 _MAX_UNWANTED_SECONDS = 50
 _MAX_UNNOTICED_SECONDS = 45
+_MAX_UNNOTICED_REFUSAL_SECONDS = 130  # an idle process checks its rights every two minutes
 _MAX_LEFTOVER_SECONDS = 100
-MAX_REQUESTS_IN_A_ROW = 12  # between two signs of progress; a slow link delays each
-_MAX_TURNS_IN_A_ROW = 3
 _MAX_PAUSES = 3
+_MAX_DEATHS = 2  # that one task may cause, if no other worker dies
+_RECOVERY_SECONDS = 60.0
+_START_SECONDS = 6.0
+_MAX_HARMLESS_DELAY = 1.0
+_BACKLOG_JOBS = 30  # with more waiting, a request may be unread
 _WORK_QUEUES = (
     NAMES.compile_queue,
     NAMES.control_queue,
     NAMES.outcome_queue,
     *map(NAMES.pool_queue, POOLS),
 )
+_GAUGES = ("jobs", "store_away", "store_cut_off", "fault")
 
 Complaint = tuple[str, float]  # what is wrong, and for how many seconds it may be
 
@@ -41,69 +56,125 @@ class Properties:
 
     def __init__(self, world: FaultyWorld) -> None:
         self.longest_stall = 0  # in seconds, on links that are not slow
+        self.builds: Counter[str] = Counter()  # by model
         self._world = world
+        self._shares = Shares(world)
         self._stalled_seconds = 0
-        self._changed_at = 0.0
+        self._calm_from = _START_SECONDS
         self._lasting: dict[str, int] = {}
         self._finished_actions: set[str] = set()
+        self._reported_tasks: set[tuple[str, str]] = set()  # each with its worker
         self._paused: set[str] = set()
         self._pauses: Counter[str] = Counter()
-        self._begun_models: set[str] = set()
-        self._passed_over: Counter[tuple[str, str]] = Counter()
+        self._admitted_before: deque[set[Client]] = deque(maxlen=int(_RECOVERY_SECONDS))
+
+    @property
+    def _is_calm(self) -> bool:
+        world = self._world
+        return not world.faults and not world.sleeping and world.now > self._calm_from
+
+    # Events
 
     def on_faults_changed(self) -> None:
-        self._changed_at = self._world.now
+        self._calm_from = self._world.now + _RECOVERY_SECONDS
         self._stalled_seconds = 0
-        self._passed_over.clear()
         self._pauses.clear()
 
     def on_job_end(self) -> None:
         self._stalled_seconds = 0
 
-    def on_task_end(self, end: TaskEnd) -> None:
-        self._world.note(
-            f"{end.worker}: task {end.task_id[:4]} of {end.action[:4]} is {end.status}"
-        )
+    def on_inspected(self, model: str) -> None:
+        self._shares.on_inspected(model)
+
+    def on_task_handled(self, end: TaskEnd) -> None:
+        note = f"{end.worker}: task {end.task_id[:4]} of {end.action[:4]} is {end.status}"
+        self._world.note(note)
+        if end.status == "killed":  # a worker does not report a copy that it gives up
+            self._reported_tasks.add((end.task_id, end.worker))
         if end.status == "done" and end.action not in self._finished_actions:
             self._finished_actions.add(end.action)
             self._stalled_seconds = 0
 
+    def on_outcome_published(self, message: AmqpMessage) -> None:
+        end = json.loads(message.body)["data"]
+        self._reported_tasks.add((end["task_id"], end["worker"]))
+
+    def on_task_acknowledged(self, worker: FarmProcess, message: AmqpMessage) -> None:
+        (body,) = json.loads(message.body)["args"]
+        task_id = json.loads(body)["data"]["task_id"]
+        is_reported = (task_id, worker.name) in self._reported_tasks
+        assert is_reported, f"{worker.name} acknowledges task {task_id[:4]} without a result"
+
     def on_build_begun(self, worker: FarmProcess, client: Client) -> None:
-        """Check that no tenant gets many turns while another gets none."""
         world = self._world
         job = client.job
         task = worker.building
         world.note(
             f"{worker.name}: task {task.task_id[:4]} of {task.action[:4]} builds {job.model}"
         )
-        self._begun_models.add(job.model)
-        served = {each.job.tenant for each in world.clients if each.job.model == job.model}
-        waiting = {
-            each.job.tenant
-            for each in world.clients
-            if each.is_waiting
-            and each.job.model not in self._begun_models
-            and each.sent_at < world.now - 5
-        } - served
-        self._passed_over = Counter({k: n for k, n in self._passed_over.items() if k[0] in waiting})
-        is_calm = not world.faults and (not self._changed_at or world.now > self._changed_at + 45)
-        if is_calm and len(served) == 1 and len(world.list_releases()) == 1:
-            for tenant in sorted(waiting):
-                self._passed_over[tenant, job.tenant] += 1
-                turns = self._passed_over[tenant, job.tenant]
-                assert turns <= _MAX_TURNS_IN_A_ROW, f"tenant {tenant} does not get its share"
+        self.builds[job.model] += 1
+        is_plain = len(world.list_releases()) == 1 and "lookahead" not in world.schedule.policy
+        self._shares.on_build_begun(job.model, must_be_fair=self._is_calm and is_plain)
+        if world.schedule.faults or self.builds[job.model] == 1:
+            return
+        if job.kills_worker:
+            assert self.builds[job.model] <= _MAX_DEATHS, f"{job.model} kills worker after worker"
+            return
+        sharing = [other for other in world.clients.values() if other.job.model == job.model]
+        is_given_up = any(c.may_fail or c.job.cancel_at or c.job.request_delay for c in sharing)
+        assert is_given_up or world.silenced, f"{job.model} is built twice"
+
+    def on_session_closed(self, session: Session) -> None:
+        """A process that is only busy keeps its connections, and so its lock or task."""
+        process = session.process
+        if process.is_alive and not process.stop.is_set() and session.link != "declare":
+            self._world.note(f"{process.name} loses {session.link} at {session.node}")
+            if not self._has_excuse(process, is_about_lock=session.link == "control"):
+                self._world.fail(f"{process.name} gives up {session.link} without cause")
+
+    def on_error_exit(self, process: FarmProcess, error: Exception) -> None:
+        if not process.stop.is_set() and not self._has_excuse(process):
+            self._world.fail(f"{process.name} exits without cause: {error}")
+
+    def _has_excuse(self, process: FarmProcess, *, is_about_lock: bool = False) -> bool:
+        """Return whether a recent fault may have disturbed the process.
+
+        A fault of the store or the keyring that all schedulers have is no reason to move the lock.
+        """
+        world = self._world
+        recent = [f for f, at in world.ended_faults.items() if at > world.now - _RECOVERY_SECONDS]
+        present = [f for f in world.faults if not (is_about_lock and _is_shared_by_all(f))]
+        return any(
+            (fault.target in NODES or world.affects(fault, process.slot))
+            and not _is_harmless(fault)
+            for fault in (*recent, *present)
+        )
+
+    def list_recently_admitted(self) -> set[Client]:
+        """Return the clients whose jobs a scheduler may have counted when it refused another."""
+        seconds = 2 if self._is_calm else len(self._admitted_before)
+        return self._world.admitted.union(*list(self._admitted_before)[-seconds:])
+
+    # What takes time
 
     def check(self) -> None:
-        """Check all that takes time. Call this every second."""
-        running = [each for each in self._world.list_running() if not each.is_frozen]
+        """Call this every second."""
+        world = self._world
+        if "waiting" in world.schedule.policy:
+            self._admitted_before.append(set(world.admitted))
+        running = [process for process in world.list_running() if not process.is_frozen]
         self._check_flow(running)
         self._check_steadiness(running)
         self._check_handovers(running)
-        complaints = dict(self._find_unnoticed_faults(running))
+        complaints = dict(self._find_wrong_claims(running))
         if self._is_scheduler_undisturbed():
             complaints.update(self._find_wasted_builds(running))
-            if all(fault.kind in (Kind.SLEEP, Kind.KILL) for fault in self._world.faults):
-                complaints.update((each, _MAX_LEFTOVER_SECONDS) for each in self.find_leftovers())
+            if all(fault.kind in (Kind.SLEEP, Kind.KILL) for fault in world.faults):
+                complaints.update(self._find_overdue_jobs())
+                limit = _MAX_CALM_SECONDS if self._is_calm else _MAX_LEFTOVER_SECONDS
+                complaints.update((leftover, limit) for leftover in self.find_leftovers())
+        if self._is_calm:
+            complaints.update(self._find_misused_room(running))
         self._lasting = {text: self._lasting.get(text, 0) + 1 for text in complaints}
         for text, seconds in self._lasting.items():
             assert seconds <= complaints[text], f"{text} for {seconds} s"
@@ -111,19 +182,28 @@ class Properties:
     def _check_flow(self, running: list[FarmProcess]) -> None:
         """Jobs flow while the broker has a majority, and each role has a healthy process."""
         world = self._world
-        if not world.can_work or not any(client.is_waiting for client in world.clients):
+        can_end = (c.sent_at < world.now and not world.is_blocked(c) for c in world.waiting)
+        if not world.can_work or not any(can_end):
             self._stalled_seconds = 0
-        elif not any(each.building for each in running):
+        elif not any(process.building for process in running):
             self._stalled_seconds += 1
             delay = max((f.delay for f in world.faults if f.kind is not Kind.REPEAT), default=0)
             if not delay:
                 self.longest_stall = max(self.longest_stall, self._stalled_seconds)
-            limit = MAX_STALL_SECONDS + MAX_REQUESTS_IN_A_ROW * delay
+            limit = self._find_stall_limit() + MAX_REQUESTS_IN_A_ROW * delay
             assert self._stalled_seconds <= limit, f"no job has moved for {self._stalled_seconds} s"
+
+    def _find_stall_limit(self) -> int:
+        world = self._world
+        if self._is_calm:
+            return _MAX_CALM_SECONDS
+        faults = [*world.faults, *world.ended_faults]
+        is_single = len(faults) == 1 and faults[0].target in world.schedule.processes
+        return _MAX_HANDOVER_SECONDS if is_single and not world.crashes else MAX_STALL_SECONDS
 
     def _check_steadiness(self, running: list[FarmProcess]) -> None:
         """A process whose store is steadily slow does not step back again and again."""
-        paused = {each.name: each.slot for each in running if not each.health.may_take_work}
+        paused = {p.name: p.slot for p in running if not p.health.may_take_work}
         for name, slot in paused.items():
             if name not in self._paused and self._world.has_only_slow_store(slot):
                 self._pauses[name] += 1
@@ -133,67 +213,166 @@ class Properties:
     def _check_handovers(self, running: list[FarmProcess]) -> None:
         """Nobody hands its work over for a fault of the store that all have had from the start."""
         world = self._world
-        begun = [f for f in world.schedule.faults if f.link == "store" and f.at <= world.now]
-        if all(f.target == EVERYBODY and not f.delay and f in world.faults for f in begun):
-            for each in running:
-                assert not each.health.store.is_cut_off, f"{each.name} steps back in vain"
+        begun = [
+            f
+            for f in (*world.faults, *world.ended_faults)
+            if f.link == "store" or f.kind is Kind.NO_KEYRING
+        ]
+        if all(_is_shared_by_all(fault) and fault in world.faults for fault in begun):
+            for process in running:
+                assert not process.health.store.is_cut_off, f"{process.name} steps back in vain"
 
     def _is_scheduler_undisturbed(self) -> bool:
-        world = self._world
-        active = world.find_active_scheduler()
+        active = self._world.find_active_scheduler()
         return active is not None and self._is_undisturbed(active)
 
     def _is_undisturbed(self, process: FarmProcess) -> bool:
         faults = self._world.find_faults(process.slot)
         has_fault = any(fault.link not in ("tasks", "peers") for fault in faults)
-        return not has_fault and all(link.is_clear for link in process.list_needed_links())
+        links = ("kills",) if process.role in POOLS else ("control", "requests")
+        return not has_fault and all(map(process.has_clear_link, ("publisher", *links)))
 
     def _find_wasted_builds(self, running: list[FarmProcess]) -> Iterator[Complaint]:
         world = self._world
-        busy = [each for each in running if each.building and self._is_undisturbed(each)]
+        busy = [
+            process for process in running if process.building and self._is_undisturbed(process)
+        ]
         for worker in busy:
             action = worker.building.action
-            model = worker.building.work.job.task.name
+            model = worker.building.work.job.task.name.replace("_", "-")
             # Copies that have piled up in a queue begin in turn, so each pair has its own time.
             for other in busy:
                 if other is not worker and other.building.action == action:
-                    tasks = sorted(each.building.task_id[:4] for each in (worker, other))
+                    tasks = sorted(process.building.task_id[:4] for process in (worker, other))
                     yield f"{model} is built twice at once, by {tasks}", _MAX_DOUBLED_SECONDS
-            if not any(each.is_waiting and each.job.model == model for each in world.clients):
-                yield f"{worker.name} builds {model} for nobody", _MAX_UNWANTED_SECONDS
+            if not any(client.job.model == model for client in world.waiting):
+                limit = _MAX_CALM_SECONDS if self._is_calm else _MAX_UNWANTED_SECONDS
+                yield f"{worker.name} builds {model} for nobody", limit
 
-    def _find_unnoticed_faults(self, running: list[FarmProcess]) -> Iterator[Complaint]:
-        """A process that cannot do its work says so."""
-        for each in running:
-            line = each.publisher.connection
-            is_mute = line.up.is_cut or line.up.is_unread or not line.is_open
-            if is_mute and not each.health.why_unready():
-                yield f"{each.name} says it is ready without the broker", _MAX_UNNOTICED_SECONDS
-            if each.store.unanswered_since and not each.health.store.describe_outage():
-                faults = self._world.find_link_faults(each.slot, "store")
-                if faults.keys() & {Kind.SILENT, Kind.NO_ANSWERS, Kind.NO_REQUESTS}:
-                    yield f"{each.name} does not say it lacks the store", _MAX_UNNOTICED_SECONDS
+    def _find_overdue_jobs(self) -> Iterator[Complaint]:
+        world = self._world
+        if len(world.waiting) > _BACKLOG_JOBS:
+            return
+        limit = _MAX_CALM_SECONDS if self._is_calm else _MAX_UNWANTED_SECONDS
+        for client in world.waiting:
+            job = client.job
+            if max(client.cancelled_at, client.sent_at) < world.now and not client.refusals:
+                yield f"{job.job_id} goes on after its cancellation", limit
+            deadline_at = client.deadline_at
+            if deadline_at < math.inf and not job.has_fixed_deadline:
+                deadline_at = max(deadline_at, world.lock_holders[-1][0] + job.deadline)
+            if max(deadline_at, client.sent_at) < world.now:
+                yield f"{job.job_id} goes on after its deadline", limit
+
+    def _find_misused_room(self, running: list[FarmProcess]) -> Iterator[Complaint]:
+        """No worker idles while a build waits, and the limits of jobs are kept."""
+        world = self._world
+        queued = self._shares.list_queued() if "lookahead" not in world.schedule.policy else []
+        if queued and any(p.role == "cc" and not p.building for p in running):
+            yield f"a worker idles after {self.builds.total()} builds", _MAX_CALM_SECONDS
+        if len(world.lock_holders) == 1 and not world.ended_faults:
+            admitted = [c.job.tenant for c in world.waiting if c.sent_at < world.now - 1]
+            if len(admitted) > world.policy.total:
+                yield "the farm exceeds its limit", 0
+            for tenant, count in Counter(admitted).items():
+                if count > world.policy.waiting:
+                    yield f"tenant {tenant} exceeds its limit", 0
+
+    def _find_wrong_claims(self, running: list[FarmProcess]) -> Iterator[Complaint]:
+        """A process that cannot do its work says so. No other asks for a restart or an operator."""
+        world = self._world
+        leaders = 0
+        for process in running:
+            name = process.name
+            is_ready, text = process.read_readiness()
+            leaders += text.startswith("active")
+            if is_ready and not process.has_clear_link("publisher"):
+                yield f"{name} says it is ready without the broker", _MAX_UNNOTICED_SECONDS
+            if is_ready and "waiting for" not in text:
+                faults = [f for f in world.find_faults(process.slot) if f.link == "store"]
+                kinds = {fault.kind for fault in faults if not fault.folder}
+                is_silent = kinds & {Kind.SILENT, Kind.NO_ANSWERS, Kind.NO_REQUESTS}
+                if is_silent and process.lacks_store_answer:
+                    yield f"{name} does not say it lacks the store", _MAX_UNNOTICED_SECONDS
+                if kinds == {Kind.REFUSE}:
+                    yield f"{name} does not say it is refused", _MAX_UNNOTICED_REFUSAL_SECONDS
+            elif not (world.faults or process.stop.is_set() or self._has_excuse(process)):
+                yield f"{name} says without cause: {text}", _MAX_UNNOTICED_SECONDS
+            if not process.pages.alive().good and not self._has_excuse(process):
+                yield f"{name} asks to be restarted", 0
+        if leaders > 1:
+            limit = 0 if self._is_calm else _MAX_UNNOTICED_SECONDS
+            yield "two schedulers say that they are active", limit
+
+    # The end
 
     def find_leftovers(self) -> Iterator[str]:
         """Yield what a farm without jobs and faults must not have."""
         world = self._world
-        if any(client.is_waiting for client in world.clients):
+        if world.waiting:
             return
+        queues = world.broker.host.queues
         for name in _WORK_QUEUES:
-            if world.broker.queues[name].count():
+            if queues[name].count():
                 yield f"a message is left in {name}"
         running = world.list_running()
-        for each in running:
-            is_deaf = each.role in POOLS and not (each.tasks and each.tasks.is_ready)
-            if is_deaf or each.health.why_unready() or not each.health.may_take_work:
-                yield f"{each.name} does not work again"
+        for process in running:
+            is_ready, text = process.read_readiness()
+            if process.role in POOLS:
+                subscribers = queues[NAMES.pool_queue(process.role)].subscribers
+                is_ready &= any(s.channel.session.process is process for s in subscribers)
+            if not is_ready or "waiting for" in text or not process.health.may_take_work:
+                yield f"{process.name} does not work again"
         if (active := world.find_active_scheduler()) is None:
             yield "no scheduler is active"
             return
-        if len(active.core) or len(active.core.actions) or active.core.faults:
+        core = active.program._core
+        if len(core) or len(core.actions) or core.faults:
             yield "the scheduler keeps a job, a task or a fault"
-        for pool, load in active.core.current_pool_loads().items():
+        for pool, load in core.current_pool_loads().items():
             if load.waiting or load.running or load.busy or load.oldest:
                 yield f"a gauge of {pool} stays raised"
-            if load.workers != sum(each.role == pool for each in running):
+            if load.workers != sum(process.role == pool for process in running):
                 yield f"the workers of {pool} are miscounted"
+
+    def find_wrong_usage(self) -> Iterator[str]:
+        """Yield the tenants whose usage does not count each of their results once."""
+        world = self._world
+        bucket = world.s3.buckets[BUCKET]
+        for tenant in sorted({job.tenant for job in world.schedule.jobs}):
+            clients = [client for client in world.clients.values() if client.job.tenant == tenant]
+            results = sum(len(client.record_ids) for client in clients)
+            # After a takeover, the history misses a failure that a retry has replaced meanwhile.
+            least = sum(bool(c.record_ids) for c in clients) if world.schedule.faults else results
+            keys = [key for key in bucket if key.startswith(f"tenants/{tenant}/usage/")]
+            ledgers = [json.loads(bucket[key].body) for key in keys]
+            ledger = max(ledgers, key=lambda ledger: ledger["number"], default={"months": {}})
+            counted = sum(month["jobs"] for month in ledger["months"].values())
+            if not least <= counted <= results:
+                yield f"tenant {tenant} has {results} results, but its usage counts {counted}"
+
+    def check_at_rest(self) -> None:
+        """Check the results, the tenants' usage, and the metrics of the schedulers."""
+        world = self._world
+        for client in world.clients.values():
+            client.check_stored_result()
+        for complaint in self.find_wrong_usage():
+            raise AssertionError(complaint)
+        for process in world.list_running():
+            if process.role not in POOLS:
+                metrics = process.read_metrics()
+                raised = [name for name in _GAUGES if metrics[f"tinymlaas_{name}"]]
+                assert not raised, f"{process.name} has raised gauges: {raised}"
+
+
+def _is_shared_by_all(fault: Fault) -> bool:
+    if fault.kind is Kind.NO_KEYRING:
+        return fault.target == "scheduler"
+    is_steady = not fault.delay and fault.kind is not Kind.FLAKY
+    return fault.target == EVERYBODY and fault.link == "store" and is_steady
+
+
+def _is_harmless(fault: Fault) -> bool:
+    """Return whether a process that is running must not even stumble over this fault."""
+    is_distant_store = fault.link == "store" and 0 < fault.delay <= _MAX_HARMLESS_DELAY
+    return is_distant_store or fault.kind in (Kind.REPEAT, Kind.KILL, Kind.UPGRADE, Kind.SLEEP)

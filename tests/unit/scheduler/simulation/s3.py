@@ -1,106 +1,136 @@
-"""Stands in for boto3 and the way to S3. The product's `StoreAttempts` sets timeouts and retries.
+"""Stands in for botocore and the way to the S3 server, below the product's `S3Store`.
 
-S3 carries out a request that has reached it, whether or not its client still waits.
+botocore takes ten times as long for a request as all else here. The product's `StoreAttempts` sets
+the timeouts and retries. S3 carries out a request that has reached it, whether or not its client
+still waits.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Sequence
 from functools import partial
-from typing import Any
 
-from tests.unit.scheduler.simulation.schedule import Kind
-from tests.unit.scheduler.simulation.threads import Call, Process, Queue, capture, sleep, start_call
-from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
-from tinymlaas.storage import s3_probe
+from botocore.exceptions import ReadTimeoutError
+
+from tests.support.s3_stand_in.client import DirectClient, Response
+from tests.support.s3_stand_in.server import S3Error, S3Request
+from tests.unit.scheduler.simulation.schedule import Fault, Kind
+from tests.unit.scheduler.simulation.threads import current_process, current_thread, sleep
 from tinymlaas.storage.attempts import StoreAttempts
-from tinymlaas.storage.port import StoreUnavailable
 
-_READS = ("get", "head", "list")
-_WRITES = ("put", "put_if_absent", "overwrite", "replace", "delete")
+BUCKET = "farm"
+_READS = ("get_object", "head_object")
+_WRITES = ("put_object", "delete_object")
 _PACKET_BYTES = 1400
-_SKEWED = Fault(cause=Cause.STORE_CREDENTIALS, summary="the store refuses this machine's clock")
+_NO_ANSWER = S3Error(0, "no answer")
 
 
-class StoreClient:
-    """The `ObjectStore` of one process."""
+class SimulatedClientFactory:
+    """Has what `open_s3` needs of an `S3ClientFactory`."""
 
-    def __init__(self, process: Process) -> None:
-        self._process = process
-        self._world = process.world
-        self.attempts = StoreAttempts(self._world.seconds)
-        self.unanswered_since: float | None = None
-        for name in (*_READS, *_WRITES):
-            setattr(self, name, partial(self._call, name))
+    def __init__(self, *_: object) -> None:
+        self.attempts = StoreAttempts()
+        self._client = SimulatedClient(self.attempts)
 
-    def probe(self, folders: Sequence[str]) -> None:
-        """Make the requests of `health_monitor`'s probe."""
-        started = [start_call(partial(self._write_and_read, each, 0)) for each in folders]
-        self._write_and_read(".probe/", s3_probe._RECORD_BYTES)
-        for each in started:
-            each.get().result()
+    def client(self) -> SimulatedClient:
+        return self._client
 
-    def _write_and_read(self, folder: str, size: int) -> None:
-        self._request(lambda: None, size, written=folder)
-        self._request(lambda: None, 0, written=None)
+    def credentials_for_child(self) -> None:
+        return None
 
-    def _call(self, name: str, *arguments: Any) -> Any:
-        size = len(arguments[-1]) if isinstance(arguments[-1], bytes) else 0
-        operation = partial(getattr(self._world.store, name), *arguments)
-        return self._request(
-            operation, size, written=arguments[0].path if name in _WRITES else None
-        )
 
-    def _request(self, operation: Call, size: int, *, written: str | None) -> Any:
+class SimulatedClient(DirectClient):
+    """The S3 client of one process."""
+
+    def __init__(self, attempts: StoreAttempts) -> None:
+        self._process = current_process()
+        self._world = self._process.world
+        self._attempts = attempts
+        super().__init__(self._world.s3, self._process.role)
+
+    def exchange(self, request: S3Request) -> tuple[Response, int]:
+        """Repeat a request as `storage.s3_timeouts` has botocore do."""
         world = self._world
+        process = self._process
         is_only_slow = True
         for attempt in itertools.count(1):
             began = world.now
-            is_only_slow &= world.has_only_slow_store(self._process.slot)
-            answers = self._send(operation, size, written=written)
-            if answers.wait(self.attempts.answer_seconds(attempt)) and (answer := answers.get()):
-                self.unanswered_since = None
-                self.attempts.on_answer(world.now - began)
-                return answer.result()
-            self.unanswered_since = self.unanswered_since or world.now
-            self.attempts.on_no_answer(attempt, world.now - began + 1e-6)
-            if (pause := self.attempts.pause_after(attempt, world.rng.random())) is None:
+            is_only_slow = is_only_slow and world.has_only_slow_store(process.slot)
+            response = self._send(request, self._attempts.answer_seconds(attempt))
+            if response is _NO_ANSWER:
+                process.lacks_store_answer = True
+                self._attempts.on_no_answer(attempt, world.now - began)
+            else:
+                process.lacks_store_answer = False
+                self._attempts.on_answer(world.now - began)
+                if not isinstance(response, S3Error) or response.status < 500:
+                    break
+                self._attempts.on_doubt()
+            if (pause := self._attempts.pause_after(attempt, world.rng.random())) is None:
                 break
             sleep(pause)
+        if response is not _NO_ANSWER:
+            return response, attempt - 1
         if is_only_slow:
-            world.fail(f"{self._process.name} gives up a store that answers")
-        raise StoreUnavailable("the store does not answer")
+            world.fail(f"{process.name} gives up a store that answers")
+        raise ReadTimeoutError(endpoint_url=self.meta.endpoint_url)
 
-    def _send(self, operation: Call, size: int, *, written: str | None) -> Queue:
-        """Return a queue that gets the answer, None for a reset connection, or nothing."""
+    def _send(self, request: S3Request, timeout: float) -> Response:
+        """Make one attempt."""
         world = self._world
+        thread = current_thread()
         faults = world.find_link_faults(self._process.slot, "store")
-        answers = Queue()
-        is_too_large = Kind.SMALL_ONLY in faults and size > _PACKET_BYTES
-        if Kind.SILENT in faults or Kind.NO_REQUESTS in faults or is_too_large:
-            return answers
+        responses: list[Response] = []
+        began = world.utc()
 
-        is_refused = any(
-            each.kind is Kind.REFUSE
-            and each.link == "store"
-            and (written or "").startswith(each.folder)
-            for each in world.find_faults(self._process.slot)
-        )
+        def receive(response: Response) -> None:
+            if not responses:
+                responses.append(response)
+                thread.wake()
 
         def carry_out() -> None:
-            answer = capture(_refuse if is_refused else operation)
-            if Kind.RESET in faults:
-                answers.put(None)
+            response = self._answer(
+                S3Request(self.user, request.operation, request.parameters, began)
+            )
+            if Kind.RESET in faults or (Kind.FLAKY in faults and world.rng.random() < 0.2):
+                receive(_NO_ANSWER)
+            elif Kind.SLOW in faults:
+                world.after(faults[Kind.SLOW], partial(receive, response))
             elif Kind.NO_ANSWERS not in faults:
-                world.at(world.now + faults.get(Kind.SLOW, 0.0), partial(answers.put, answer))
+                receive(response)
 
-        delay = world.rng.uniform(0.005, 0.08)
-        if written and world.rng.random() < 0.5:
-            delay += faults.get(Kind.LATE_WRITE, 0.0)
-        world.at(world.now + delay, carry_out)
-        return answers
+        is_too_large = Kind.SMALL_ONLY in faults and len(request.get("Body", b"")) > _PACKET_BYTES
+        if not (Kind.SILENT in faults or Kind.NO_REQUESTS in faults or is_too_large):
+            delay = world.rng.uniform(0.005, 0.08)
+            if Kind.LATE_WRITE in faults and request.operation in _WRITES:
+                delay += world.rng.choice((0.0, faults[Kind.LATE_WRITE]))
+            world.after(delay, carry_out)
+        thread.pause(timeout)
+        responses.append(_NO_ANSWER)
+        return responses[0]
 
+    def _answer(self, request: S3Request) -> Response:
+        world = self._world
+        for fault in world.find_faults(self._process.slot):
+            if fault.link == "store" and (refusal := self._find_refusal(fault, request)):
+                return refusal
+        try:
+            answer = self.server.handle(request)
+        except S3Error as error:
+            return error
+        if request.operation in _WRITES:
+            world.on_stored(request["Key"], request.get("Body"))
+        return answer
 
-def _refuse() -> None:
-    raise StoreFault("403 RequestTimeTooSkewed", fault=_SKEWED)
+    def _find_refusal(self, fault: Fault, request: S3Request) -> S3Error | None:
+        is_in_folder = request.get("Key", "").startswith(fault.folder)
+        if fault.kind is Kind.REFUSE and not fault.folder:
+            return S3Error(403, "RequestTimeTooSkewed", "The clocks differ too much")
+        if fault.kind is Kind.REFUSE and is_in_folder and request.operation in _WRITES:
+            return self.server.make_denial("s3:PutObject")
+        if fault.kind is Kind.UNREADABLE and is_in_folder and request.operation in _READS:
+            # A refusal that names no action could also mean that the object is missing.
+            return S3Error(403, "AccessDenied", "User is not authorized to perform: s3:GetObject")
+        if fault.kind is Kind.FLAKY and self._world.rng.random() < 0.2:
+            return S3Error(503, "SlowDown", "Reduce your request rate")
+        return None

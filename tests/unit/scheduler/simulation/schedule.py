@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Collection
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from typing import Any
 
 START_SECONDS = 60.0  # all jobs are sent, and all faults begin, within this time
 EVERYBODY = "all"
@@ -23,6 +24,11 @@ _WRITTEN_FOLDERS = {
     "scheduler": ("jobs/", "tenants/"),
     "prepare": ("models/",),
     "cc": ("modules/", "actions/"),
+}
+_READ_FOLDERS = {
+    "scheduler": ("actions/", "models/", "modules/", "jobs/"),
+    "prepare": ("blobs/",),
+    "cc": ("blobs/", "actions/"),
 }
 
 
@@ -39,10 +45,14 @@ class Kind(StrEnum):
     LATE_WRITE = "late write"  # the store carries out some writes `delay` late
     SMALL_ONLY = "small only"  # bodies of more than one packet are lost, as with a wrong MTU
     REPEAT = "repeat"  # confirmed messages arrive again after `delay`
+    NACK = "nack"  # the farm's queues refuse half of the messages
+    FLAKY = "flaky"  # the store answers some requests with 503, and loses some answers
+    UNREADABLE = "unreadable"  # the store denies the right to read `folder`
     # Of a process, which is replaced or goes on when the fault ends
     KILL = "kill"
     FREEZE = "freeze"
     UPGRADE = "upgrade"
+    NO_KEYRING = "no keyring"  # a scheduler's volume with the keyring is broken
     # Of a pool: its workers stop, and after the fault they start once its queue has a message
     SLEEP = "sleep"
     # Of the broker
@@ -55,8 +65,16 @@ class Kind(StrEnum):
 class Job:
     """A request whose build takes `seconds`. Jobs with the same `model` share that build.
 
-    With `fails_once`, the compiler crashes until the client has heard of the failure. With
-    `retry_delay`, the client cancels its retry at once, and the retry arrives that much later.
+    Attributes:
+        resend_at: When the client tries it again if it has failed, or else repeats it.
+        fails_once: The compiler crashes until the client has heard of the failure.
+        kills_worker: The build always ends with its worker's death.
+        request_delay: The client cancels the job at once, and the request arrives so much later.
+        retry_delay: The same for its retry.
+        deadline: The seconds that the first try may take.
+        has_fixed_deadline: The deadline is sent as a time, and so outlasts a takeover.
+        inline_bytes: The size of a model that is inside the request; 0 for an upload.
+        expires: The request has an expiration, which is never reached.
     """
 
     at: float
@@ -68,6 +86,13 @@ class Job:
     resend_at: float | None = None
     fails_once: bool = False
     retry_delay: float = 0.0
+    kills_worker: bool = False
+    request_delay: float = 0.0
+    deadline: float | None = None
+    has_fixed_deadline: bool = False
+    priority: int = 4
+    inline_bytes: int = 0
+    expires: bool = False
 
 
 @dataclass(frozen=True)
@@ -91,9 +116,14 @@ class Fault:
 class Schedule:
     """One run.
 
-    If it names `healthy` processes and nodes, the faults of all others have infinite `seconds`:
-    they stay until every job has ended, since faults that always heal would hide a stall.
-    With `has_finishers`, the standby scheduler takes the active one's writes to the store.
+    Attributes:
+        healthy: If it names processes and nodes, the faults of all others have infinite `seconds`.
+            They stay until every job has ended, since faults that always heal would hide a stall.
+        dialect: That of the S3 server.
+        policy: Where the scheduler's `Policy` differs from its defaults.
+        has_balancer: Whether one address leads to all nodes; else each has its own.
+        has_small_buffers: Whether a hundred requests fill a scheduler's memory, as thousands do.
+        drain_seconds: For how long a worker that is stopped may go on with its task.
     """
 
     seed: int
@@ -101,7 +131,11 @@ class Schedule:
     jobs: tuple[Job, ...]
     faults: tuple[Fault, ...]
     healthy: frozenset[str] = frozenset()
-    has_finishers: bool = False
+    dialect: str = "seaweedfs"
+    policy: Mapping[str, Any] = field(default_factory=dict)
+    has_balancer: bool = True
+    has_small_buffers: bool = False
+    drain_seconds: float | None = None
 
 
 def role_of(process: str) -> str:
@@ -122,8 +156,8 @@ def make_schedule(seed: int, kinds: Collection[Kind] = tuple(Kind)) -> Schedule:
     for _ in range(rng.randint(10, 24) if is_storm else rng.randint(3, 8)):
         job = rng.choice(jobs)  # a fault finds most while there is work
         at = round(min(max(job.at + rng.uniform(-2, job.seconds + 2), 0), START_SECONDS), 2)
-        seconds = _draw_seconds(rng, 1, 40) if is_storm else _draw_seconds(rng, 4, 300)
-        faults.append(_make_fault(rng, rng.choice(chosen), processes, at, seconds))
+        seconds = draw_seconds(rng, 1, 40) if is_storm else draw_seconds(rng, 4, 300)
+        faults.append(make_fault(rng, rng.choice(chosen), processes, at, seconds))
     healthy: set[str] = set()
     if rng.random() < 0.5:
         healthy = {f"{role}-{rng.randrange(count)}" for role, count in counts.items()}
@@ -138,11 +172,10 @@ def make_schedule(seed: int, kinds: Collection[Kind] = tuple(Kind)) -> Schedule:
     faults = [_narrow_refusal(rng, fault) for fault in faults]
     if rng.random() < 0.3:
         jobs = tuple(_cancel_retry(rng, job) for job in jobs)
-    has_finishers = rng.random() < 0.5
-    return Schedule(seed, processes, jobs, tuple(faults), frozenset(healthy), has_finishers)
+    return Schedule(seed, processes, jobs, tuple(faults), frozenset(healthy))
 
 
-def _draw_seconds(rng: random.Random, shortest: float, longest: float) -> float:
+def draw_seconds(rng: random.Random, shortest: float, longest: float) -> float:
     """Return a duration whose logarithm is uniform, so that each timeout is passed at times."""
     return round(shortest * (longest / shortest) ** rng.random(), 2)
 
@@ -158,7 +191,7 @@ def _make_jobs(rng: random.Random) -> tuple[Job, ...]:
             tenant=rng.choices(TENANTS, weights=(4, 2, 1))[0],
             job_id=f"job-{number}",
             model=f"m{number}",
-            seconds=_draw_seconds(rng, 0.3, longest),
+            seconds=draw_seconds(rng, 0.3, longest),
         )
         sound = [each for each in jobs if not each.fails_once]
         if sound and rng.random() < 0.25:
@@ -167,9 +200,9 @@ def _make_jobs(rng: random.Random) -> tuple[Job, ...]:
         elif rng.random() < 0.15:
             job = replace(job, fails_once=True)
         if rng.random() < cancelled_share:
-            job = replace(job, cancel_at=round(job.at + _draw_seconds(rng, 0.1, 40), 2))
+            job = replace(job, cancel_at=round(job.at + draw_seconds(rng, 0.1, 40), 2))
         if job.fails_once or rng.random() < 0.15:
-            job = replace(job, resend_at=round(job.at + _draw_seconds(rng, 1, 60), 2))
+            job = replace(job, resend_at=round(job.at + draw_seconds(rng, 1, 60), 2))
         jobs.append(job)
     return tuple(sorted(jobs, key=lambda job: job.at))
 
@@ -178,12 +211,12 @@ def _make_lasting_condition(rng: random.Random) -> Fault:
     """Return what a whole farm may have to live with, beside its other faults."""
     links = {Kind.SLOW: "store", Kind.LATE_WRITE: "store", Kind.REPEAT: "publisher", Kind.SLEEP: ""}
     kind = rng.choice(list(links))
-    delay = _draw_seconds(rng, 0.5, 14) if links[kind] else 0.0
+    delay = draw_seconds(rng, 0.5, 14) if links[kind] else 0.0
     return Fault(at=0.0, seconds=300.0, kind=kind, target=EVERYBODY, link=links[kind], delay=delay)
 
 
 def _make_failing(rng: random.Random, job: Job, number: int) -> Job:
-    resend_at = round(job.at + _draw_seconds(rng, 1, 60), 2)
+    resend_at = round(job.at + draw_seconds(rng, 1, 60), 2)
     return replace(job, model=f"m{number}", fails_once=True, resend_at=resend_at)
 
 
@@ -191,7 +224,7 @@ def _cancel_retry(rng: random.Random, job: Job) -> Job:
     """Requests and cancellations have different queues, so either may arrive first."""
     if not job.fails_once or rng.random() < 0.3:
         return job
-    return replace(job, cancel_at=None, retry_delay=_draw_seconds(rng, 0.05, 10))
+    return replace(job, cancel_at=None, retry_delay=draw_seconds(rng, 0.05, 10))
 
 
 def _narrow_refusal(rng: random.Random, fault: Fault) -> Fault:
@@ -202,7 +235,7 @@ def _narrow_refusal(rng: random.Random, fault: Fault) -> Fault:
     return replace(fault, folder=rng.choice([x for role in roles for x in _WRITTEN_FOLDERS[role]]))
 
 
-def _make_fault(
+def make_fault(
     rng: random.Random, kind: Kind, processes: tuple[str, ...], at: float, seconds: float
 ) -> Fault:
     fault = Fault(
@@ -217,13 +250,18 @@ def _make_fault(
         return replace(fault, target=rng.choice(NODES))
     if kind is Kind.SLEEP:
         return replace(fault, target=rng.choice((*POOLS, EVERYBODY)))
+    if kind is Kind.NO_KEYRING:
+        return replace(fault, target=rng.choice(("scheduler-0", "scheduler-1", "scheduler")))
+    if kind is Kind.UNREADABLE:
+        role = "scheduler" if fault.target == EVERYBODY else role_of(fault.target)
+        return replace(fault, link="store", folder=rng.choice(_READ_FOLDERS[role]))
     if kind is Kind.ALARM:
         return replace(fault, target=EVERYBODY)
     connections = SCHEDULER_LINKS if role_of(fault.target) == "scheduler" else WORKER_LINKS
     link = rng.choice(("store", "broker", rng.choice(connections)))
-    if kind in (Kind.LATE_WRITE, Kind.SMALL_ONLY):
+    if kind in (Kind.LATE_WRITE, Kind.SMALL_ONLY, Kind.FLAKY):
         link = "store"
-    elif kind is Kind.REPEAT:
+    elif kind in (Kind.REPEAT, Kind.NACK):
         link = "publisher"
     has_delay = kind in (Kind.SLOW, Kind.LATE_WRITE, Kind.REPEAT)
-    return replace(fault, link=link, delay=_draw_seconds(rng, 0.5, 14) if has_delay else 0.0)
+    return replace(fault, link=link, delay=draw_seconds(rng, 0.5, 14) if has_delay else 0.0)

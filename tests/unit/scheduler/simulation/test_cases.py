@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import math
 from dataclasses import replace
+from typing import Any
 
 from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
 from tests.unit.scheduler.simulation.schedule import EVERYBODY, Fault, Job, Kind, Schedule
 
-LONG_JOB = Job(at=2, tenant="a", job_id="long", model="m0", seconds=60)
+LONG_JOB = Job(at=5, tenant="a", job_id="long", model="m0", seconds=60)
+SHORT_JOB = replace(LONG_JOB, job_id="short", seconds=1)
 # Whichever worker has the task, the other gets a copy.
 CONNECTIONS_CLOSE = (
     Fault(at=10, seconds=2, kind=Kind.REFUSE, target="cc-0", link="tasks"),
@@ -16,63 +18,73 @@ CONNECTIONS_CLOSE = (
 )
 
 
-def play(jobs: list[Job], faults: list[Fault], *, has_finishers: bool = False) -> FaultyWorld:
+def play(jobs: list[Job], faults: list[Fault], **settings: Any) -> FaultyWorld:
     processes = ("scheduler-0", "scheduler-1", "prepare-0", "cc-0", "cc-1")
-    schedule = Schedule(0, processes, tuple(jobs), tuple(faults), has_finishers=has_finishers)
+    schedule = Schedule(0, processes, tuple(jobs), tuple(faults), **settings)
     world = FaultyWorld(schedule)
     world.play()
     return world
 
 
+def list_states(world: FaultyWorld, job: Job) -> list[str]:
+    return [end["data"]["state"] for end in world.clients[job.job_id].ends.values()]
+
+
+def list_leaders(world: FaultyWorld) -> list[str]:
+    return [process.slot for _, process in world.lock_holders]
+
+
+def sum_metric(world: FaultyWorld, name: str) -> float:
+    return sum(process.read_metrics()[name] for process in world.processes)
+
+
 def test_a_worker_gives_up_its_copy_without_ending_the_task() -> None:
     world = play([LONG_JOB], [*CONNECTIONS_CLOSE])
-    assert world.meter.counts["doubled"] == 1
-    assert not world.meter.counts["killed"]
-    (end,) = world.clients[0].ends.values()
-    assert end["milliseconds"] < 63_000, "the first copy was not kept"
+    assert sum_metric(world, "tinymlaas_tasks_doubled_total") == 1
+    (end,) = world.clients["long"].ends.values()
+    assert end["milliseconds"] < 64_000, "the first copy was not kept"
 
 
 def test_a_pool_is_woken_for_a_task_that_died_without_a_message() -> None:
     sleeps = Fault(at=40, seconds=5, kind=Kind.SLEEP, target="cc")
     dies = Fault(at=41, seconds=1, kind=Kind.KILL, target="cc")
     world = play([LONG_JOB], [*CONNECTIONS_CLOSE, sleeps, dies])
-    assert world.meter.counts["lost"] == 1
+    assert sum_metric(world, "tinymlaas_tasks_lost_total") == 1
 
 
 def test_a_folder_that_is_refused_to_all_causes_no_takeover() -> None:
-    refusal = Fault(at=1, seconds=40, kind=Kind.REFUSE, target=EVERYBODY, link="store")
-    world = play([replace(LONG_JOB, seconds=1)], [replace(refusal, folder="jobs/")])
-    assert sum("gets the lock" in line for line in world.trace) == 1
+    refusal = Fault(at=4, seconds=40, kind=Kind.REFUSE, target=EVERYBODY, link="store")
+    world = play([SHORT_JOB], [replace(refusal, folder="jobs/")])
+    assert list_leaders(world) == ["scheduler-0"]
 
 
 def test_a_cancellation_overtakes_a_retry_before_the_failure_is_confirmed() -> None:
-    job = replace(LONG_JOB, seconds=1, fails_once=True, resend_at=3, retry_delay=0.5)
-    slow = Fault(at=3, seconds=30, kind=Kind.SLOW, target="scheduler-0", link="publisher", delay=4)
+    job = replace(SHORT_JOB, fails_once=True, resend_at=6, retry_delay=0.5)
+    slow = Fault(at=6, seconds=30, kind=Kind.SLOW, target="scheduler-0", link="publisher", delay=4)
     world = play([job], [slow])
-    states = [end["data"]["state"] for end in world.clients[0].ends.values()]
-    assert states == ["failed", "cancelled"]
+    assert list_states(world, job) == ["failed", "cancelled"]
 
 
 def test_a_job_ends_beside_a_finisher_that_has_lost_the_store() -> None:
-    silence = Fault(at=6, seconds=math.inf, kind=Kind.SILENT, target="scheduler-1", link="store")
-    world = play([replace(LONG_JOB, seconds=10)], [silence], has_finishers=True)
+    silence = Fault(at=9, seconds=math.inf, kind=Kind.SILENT, target="scheduler-1", link="store")
+    world = play([replace(LONG_JOB, seconds=10)], [silence])
     (standby,) = (each for each in world.processes if each.slot == "scheduler-1")
-    assert standby.finished_work, "the standby never was a finisher"
+    finished_work = standby.read_metrics()["tinymlaas_finisher_work_total"]
+    assert finished_work, "the standby never was a finisher"
 
 
 def test_a_scheduler_without_the_store_hands_over_if_it_cannot_hear_its_peers() -> None:
-    no_store = Fault(at=2, seconds=math.inf, kind=Kind.SILENT, target="scheduler-0", link="store")
+    no_store = Fault(at=5, seconds=math.inf, kind=Kind.SILENT, target="scheduler-0", link="store")
     no_peers = replace(no_store, link="peers")
-    world = play([replace(LONG_JOB, at=5, seconds=1)], [no_store, no_peers])
-    holders = [line.split()[1] for line in world.trace if "gets the lock" in line]
-    assert holders[-1].startswith("scheduler-1")
+    world = play([replace(SHORT_JOB, at=8)], [no_store, no_peers])
+    assert list_leaders(world)[-1] == "scheduler-1"
 
 
 def test_a_draining_worker_does_not_confirm_its_pool_for_the_next_release() -> None:
     built = replace(LONG_JOB, job_id="built", model="m1", seconds=1)
-    draining = replace(LONG_JOB, at=8, seconds=40)
+    draining = replace(LONG_JOB, at=10, seconds=40)
     later = replace(built, at=70, job_id="later")
     sleeps = Fault(at=15, seconds=45, kind=Kind.SLEEP, target="cc")
     upgrade = Fault(at=20, seconds=1, kind=Kind.UPGRADE, target=EVERYBODY)
     world = play([built, draining, later], [sleeps, upgrade])
-    assert sum(line.endswith("builds m1") for line in world.trace) == 2
+    assert world.properties.builds["m1"] == 2

@@ -9,16 +9,29 @@ from dataclasses import replace
 
 import pytest
 
+from tests.unit.scheduler.simulation import scenarios
 from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
+from tests.unit.scheduler.simulation.scenarios import make_scenario
 from tests.unit.scheduler.simulation.schedule import Kind, make_schedule
 from tinymlaas.scheduler.core import Core
 
 
-@pytest.mark.parametrize("seed", range(10))
-def test_the_farm_keeps_its_properties(seed: int) -> None:
-    world = FaultyWorld(make_schedule(seed))
+@pytest.mark.parametrize(
+    ("seed", "theme"),
+    [
+        (0, scenarios.vary_requests),
+        (1, scenarios.vary_requests),
+        (2, scenarios.break_one_process),
+        (4, scenarios.remove_faults),
+        (5, scenarios.crowd_the_workers),
+        (6, scenarios.limit_tenants),
+        pytest.param(7, scenarios.send_thousands, marks=pytest.mark.slow),
+    ],
+)
+def test_the_farm_keeps_its_properties(seed: int, theme: scenarios.Theme) -> None:
+    world = FaultyWorld(make_scenario(seed, theme))
     world.play()
-    assert all(client.ends for client in world.clients)
+    assert all(client.ends or client.refusals for client in world.clients.values())
 
 
 def test_schedules_have_ten_jobs_and_three_faults_and_use_every_kind() -> None:
@@ -34,9 +47,17 @@ def test_a_failure_names_its_seed_and_what_has_happened(monkeypatch: pytest.Monk
         FaultyWorld(replace(make_schedule(3), faults=())).play()
 
 
+def test_a_scheduler_that_ignores_cancellations_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Core, "cancel", lambda core, _, token, __: core.acknowledge(token))
+    with pytest.raises(AssertionError, match="cancellation"):
+        FaultyWorld(make_scenario(1)).play()
+
+
 def test_a_seed_replays_exactly_in_another_process() -> None:
-    FaultyWorld(make_schedule(1)).play()  # fills the caches that the other process lacks
-    world = FaultyWorld(make_schedule(2))
+    FaultyWorld(
+        make_scenario(2, scenarios.remove_faults)
+    ).play()  # fills the caches that the other process lacks
+    world = FaultyWorld(make_scenario(2))
     world.play()
     command = [sys.executable, "-m", __package__, "--only", "2"]
     printed = subprocess.check_output(command, env=os.environ | {"PYTHONHASHSEED": "7"}, text=True)

@@ -1,0 +1,220 @@
+"""Adds to a seed's schedule what users and operators do. Only the simulation plays these.
+
+A seed first chooses a theme. Those with few faults matter as much as the others: a farm without a
+fault has no excuse, so its properties are much stricter.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Callable
+from dataclasses import replace
+
+from tests.support.s3_stand_in.dialects import DIALECTS
+from tests.unit.scheduler.simulation.schedule import (
+    EVERYBODY,
+    TENANTS,
+    Fault,
+    Job,
+    Kind,
+    Schedule,
+    draw_seconds,
+    make_fault,
+    make_schedule,
+)
+
+Theme = Callable[[random.Random, Schedule], Schedule]
+_LARGE_MODEL_BYTES = 30_000
+_MAX_SHORT_JOBS = 8
+_MAX_SHORT_BUILD_SECONDS = 22.0
+_MAX_SHORT_FAULT_SECONDS = 80.0
+
+
+def make_scenario(seed: int, theme: Theme | None = None) -> Schedule:
+    rng = random.Random(f"scenario {seed}")
+    schedule = replace(
+        make_schedule(seed),
+        dialect=rng.choice(list(DIALECTS)),
+        has_balancer=rng.random() < 0.6,
+        drain_seconds=rng.choice((None, None, 10.0)),
+    )
+    if rng.random() < 0.85:
+        schedule = _shorten(schedule)
+    (drawn_theme,) = rng.choices(list(THEMES), weights=list(THEMES.values()))
+    return (theme or drawn_theme)(rng, schedule)
+
+
+def _shorten(schedule: Schedule) -> Schedule:
+    """Halve the pauses between events, and cut long builds and faults. Idle time costs most."""
+
+    def halve(seconds: float | None) -> float | None:
+        return seconds and round(3 + seconds / 2, 2)
+
+    jobs = tuple(
+        replace(
+            job,
+            at=halve(job.at),
+            seconds=min(job.seconds, _MAX_SHORT_BUILD_SECONDS),
+            cancel_at=halve(job.cancel_at),
+            resend_at=halve(job.resend_at),
+        )
+        for job in schedule.jobs[:_MAX_SHORT_JOBS]
+    )
+    faults = tuple(
+        replace(fault, at=halve(fault.at), seconds=_cut_unless_infinite(fault.seconds))
+        for fault in schedule.faults
+    )
+    needed = {fault.target for fault in faults} | schedule.healthy
+    processes = tuple(slot for slot in schedule.processes if slot != "cc-2" or slot in needed)
+    return replace(schedule, jobs=jobs, faults=faults, processes=processes)
+
+
+def _cut_unless_infinite(seconds: float) -> float:
+    return seconds if seconds == math.inf else min(seconds, _MAX_SHORT_FAULT_SECONDS)
+
+
+def vary_requests(rng: random.Random, schedule: Schedule) -> Schedule:
+    """Give some jobs deadlines, priorities and other options, each kind in some seeds only."""
+    shares = {option: rng.choice((0.0, 0.0, 0.3, 0.6)) for option in _OPTIONS}
+    jobs = list(schedule.jobs)
+    for option, share in shares.items():
+        jobs = [option(rng, job) if rng.random() < share else job for job in jobs]
+    if rng.random() < 0.15:
+        killer = Job(rng.choice(jobs).at, "a", "killer", "killer", 2.0, kills_worker=True)
+        jobs.append(killer)
+    policy = {}
+    if rng.random() < 0.3:
+        policy |= {"planning": rng.randint(1, 4), "lookahead": rng.randint(1, 4)}
+    if rng.random() < 0.2:
+        policy["build_seconds"] = rng.choice((10.0, 30.0))
+    return replace(schedule, jobs=tuple(jobs), policy=policy)
+
+
+def _add_deadline(rng: random.Random, job: Job) -> Job:
+    deadline = draw_seconds(rng, 0.5, 60)
+    resend_at = job.resend_at or rng.choice((None, job.at + deadline))
+    return replace(
+        job, deadline=deadline, has_fixed_deadline=rng.random() < 0.5, resend_at=resend_at
+    )
+
+
+def _cancel_before_arrival(rng: random.Random, job: Job) -> Job:
+    if job.fails_once:
+        return job
+    return replace(job, cancel_at=None, request_delay=draw_seconds(rng, 0.05, 40))
+
+
+def _set_priority(rng: random.Random, job: Job) -> Job:
+    return replace(job, priority=rng.choice((0, 9)))
+
+
+def _send_inline(_: random.Random, job: Job) -> Job:
+    return replace(job, inline_bytes=1)
+
+
+def _add_expiration(_: random.Random, job: Job) -> Job:
+    """The scheduler queues a copy of such a request. A second copy would retry a failure."""
+    return replace(job, expires=not job.fails_once and job.deadline is None and job.seconds < 5)
+
+
+_OPTIONS = (_add_deadline, _cancel_before_arrival, _set_priority, _send_inline, _add_expiration)
+
+
+def remove_faults(rng: random.Random, schedule: Schedule) -> Schedule:
+    return replace(vary_requests(rng, schedule), faults=(), healthy=frozenset())
+
+
+def break_one_process(rng: random.Random, schedule: Schedule) -> Schedule:
+    """One process, mostly the active scheduler, has one fault for good. Its peers are healthy."""
+    schedule = remove_faults(rng, schedule)
+    victim = rng.choice(("scheduler-0", "scheduler-0", "scheduler-0", "cc-0", "prepare-0"))
+    at = rng.choice(schedule.jobs[: len(schedule.jobs) // 2]).at + rng.uniform(0, 3)
+    while True:
+        fault = make_fault(rng, rng.choice(list(Kind)), (victim,), round(at, 2), math.inf)
+        if fault.target == victim:
+            return replace(schedule, faults=(fault,))
+
+
+def crowd_the_workers(rng: random.Random, schedule: Schedule) -> Schedule:
+    """Tenants with different weights send more than the workers can do at once."""
+    weights = dict(zip(rng.sample(TENANTS, 2), (rng.choice((1.0, 3.0, 5.0)), 1.0), strict=True))
+    jobs = []
+    for tenant in weights:
+        at = rng.choice((5.0, 5.0, 12.0))
+        for number in range(12):
+            name = f"{tenant}-{number}"
+            priority = rng.choice((4, 4, 4, 9))
+            jobs.append(Job(at + rng.random(), tenant, name, name, 4.0, priority=priority))
+    policy = {"weights": weights}
+    processes = tuple(slot for slot in schedule.processes if slot != "cc-2")
+    return replace(schedule, processes=processes, jobs=tuple(jobs), faults=(), policy=policy)
+
+
+def limit_tenants(rng: random.Random, schedule: Schedule) -> Schedule:
+    """The farm refuses what exceeds a tenant's or its own limit; clients try again later."""
+    jobs = tuple(
+        Job(job.at / 4, job.tenant, job.job_id, job.job_id, min(job.seconds, 10.0), job.cancel_at)
+        for job in schedule.jobs
+    )
+    policy = {"waiting": rng.randint(1, 3), "total": rng.choice((4, 1000))}
+    if rng.random() < 0.3:
+        policy["tenants"] = frozenset(TENANTS[:2])
+    faults = schedule.faults[: rng.choice((0, 0, 2))]
+    return replace(schedule, jobs=jobs, faults=faults, policy=policy)
+
+
+def block_one_tenant(rng: random.Random, schedule: Schedule) -> Schedule:
+    """No result of one tenant can be stored, and it has more jobs than are planned at a time."""
+    planning = rng.choice((2, 4, 32))
+    blocked = [Job(1.0, "z", f"z-{number}", "z", 0.3) for number in range(planning + 2)]
+    jobs = [replace(job, at=job.at + 10, cancel_at=None) for job in schedule.jobs[:5]]
+    refusal = Fault(0.0, math.inf, Kind.REFUSE, EVERYBODY, "store", folder="jobs/z/")
+    policy = {"planning": planning}
+    return replace(schedule, jobs=(*blocked, *jobs), faults=(refusal,), policy=policy)
+
+
+def _send_while_no_scheduler_runs(
+    rng: random.Random, schedule: Schedule, backlog: list[Job], *faults: Fault
+) -> Schedule:
+    jobs = [replace(job, cancel_at=2.0) if rng.random() < 0.05 else job for job in backlog]
+    faults = (Fault(0.0, 3.0, Kind.KILL, "scheduler"), *faults)
+    if rng.random() < 0.3:
+        faults += (Fault(round(rng.uniform(8, 15), 2), 1.0, Kind.KILL, "scheduler"),)
+    return replace(schedule, jobs=tuple(jobs), faults=faults)
+
+
+def fill_the_memory(rng: random.Random, schedule: Schedule) -> Schedule:
+    """Requests with large models wait, and reading them takes long, since the store is distant.
+
+    Most have a short deadline, which saves their builds.
+    """
+    backlog = [
+        Job(1.0, "a", f"big-{number}", f"big-{number}", 0.3, inline_bytes=_LARGE_MODEL_BYTES)
+        for number in range(rng.randint(50, 80))
+    ]
+    backlog = [replace(job, deadline=3.0) if rng.random() < 0.9 else job for job in backlog]
+    distance = Fault(0.0, math.inf, Kind.SLOW, EVERYBODY, "store", round(rng.uniform(0.3, 1), 2))
+    schedule = replace(schedule, has_small_buffers=True)
+    return _send_while_no_scheduler_runs(rng, schedule, backlog, distance)
+
+
+def send_thousands(rng: random.Random, schedule: Schedule) -> Schedule:
+    """Thousands of requests for a few models wait."""
+    backlog = [
+        Job(1.0, rng.choice(TENANTS), f"job-{number}", f"m{rng.randrange(3)}", 1.0)
+        for number in range(rng.randint(2000, 3000))
+    ]
+    return _send_while_no_scheduler_runs(rng, schedule, backlog)
+
+
+THEMES: dict[Theme, float] = {
+    vary_requests: 48,
+    remove_faults: 10,
+    break_one_process: 24,
+    crowd_the_workers: 5,
+    limit_tenants: 7,
+    block_one_tenant: 3,
+    fill_the_memory: 2.5,
+    send_thousands: 0.5,
+}

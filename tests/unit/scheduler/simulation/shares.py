@@ -1,0 +1,67 @@
+"""Checks the order in which builds begin: by tenants' weights, and then by priority."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from tests.unit.scheduler.simulation.clients import Client
+    from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
+
+_SETTLE_SECONDS = 2.0  # from a job's request or inspection until its build is queued
+
+
+class Shares:
+    """While two tenants a and b both wait, start-time fair queueing keeps
+
+        builds(a) / weight(a) - builds(b) / weight(b) <= 1 / weight(a) + 1 / weight(b)
+
+    in every interval (Goyal, Vin, Cheng: "Start-time Fair Queueing", theorem 1).
+    """
+
+    def __init__(self, world: FaultyWorld) -> None:
+        self._world = world
+        self._inspected_at: dict[str, float] = {}
+        self._begun_models: set[str] = set()
+        # For each pair, the largest left side of any interval that ends now.
+        self._leads: dict[tuple[str, str], float] = {}
+
+    def on_inspected(self, model: str) -> None:
+        self._inspected_at.setdefault(model, self._world.now)
+
+    def list_queued(self) -> list[Client]:
+        """Return the clients whose builds wait only for a worker."""
+        world = self._world
+        settled_at = world.now - _SETTLE_SECONDS
+        return [
+            client
+            for client in world.waiting
+            if client.job.model not in self._begun_models
+            and max(client.sent_at, self._inspected_at.get(client.job.model, world.now))
+            < settled_at
+            and client.cancelled_at > world.now
+            and client.deadline_at > world.now
+        ]
+
+    def on_build_begun(self, model: str, *, must_be_fair: bool) -> None:
+        self._begun_models.add(model)
+        served = [client.job for client in self._world.waiting if client.job.model == model]
+        if not must_be_fair or len(served) != 1:
+            self._leads.clear()
+            return
+        (job,) = served
+        queued = [client.job for client in self.list_queued()]
+        for other in queued:
+            is_overtaken = other.tenant == job.tenant and other.priority > job.priority
+            assert not is_overtaken, f"{job.job_id} overtakes {other.job_id}, of a higher priority"
+        tenants = {other.tenant for other in queued} - {job.tenant}
+        weight = self._world.schedule.policy.get("weights", {}).get
+        cost = 1 / weight(job.tenant, 1.0)
+        leads = {pair: lead for pair, lead in self._leads.items() if pair[1] in tenants}
+        for tenant in sorted(tenants):
+            lead = leads[job.tenant, tenant] = leads.get((job.tenant, tenant), 0.0) + cost
+            leads[tenant, job.tenant] = max(self._leads.get((tenant, job.tenant), 0.0) - cost, 0.0)
+            # One build more, since two workers may begin theirs in either order.
+            limit = 2 * cost + 1 / weight(tenant, 1.0)
+            assert lead <= limit + 1e-9, f"tenant {tenant} does not get its share"
+        self._leads = leads
