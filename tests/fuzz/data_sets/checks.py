@@ -90,13 +90,16 @@ def _list_faults(case: Case, data: DataSet) -> Iterator[tuple[str, str]]:
         elif not surplus and len(extra) < len(lacking):
             kind = "takes are joined"
         yield kind, f"extra {extra[:5]}, lacking {lacking[:5]}\n{notes}"
-    if has_named_groups(data) != has_people:
+    has_folders = case.layout.oddity in ("list of labels", "label tracks")  # left and right wrist
+    if has_named_groups(data) != (has_people or has_folders):
         yield "takes and people are confused", str(data.groups[:5])
     remarks = [
         each for each in data.notes if "left out" in each or "not read" in each or "header" in each
     ]
     if unnamed := [name for name in case.named if not any(name in each for each in remarks)]:
         yield "a loss is not named", f"{unnamed}\n{notes}"
+    if case.told not in notes:
+        yield "a guess is not told", f"{case.told}\n{notes}"
     if bool(case.copies) != any("share readings" in each for each in data.notes):
         yield "copies are not named", notes
 

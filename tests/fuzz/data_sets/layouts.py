@@ -13,6 +13,7 @@ from tests.fuzz.data_sets.takes import Session, Take
 
 EPOCH_MS = 1_760_000_000_000
 AUDIO_RATE = 8000
+PACKET_READINGS = 10
 HEADINGS = {
     "clock": ("time_ms", "timestamp", "millis", "Time (ms)", "ms", "t"),
     "PC's clock": ("received_ms", "host", "recv_timestamp_ms", "pc_time"),
@@ -35,6 +36,15 @@ SPARE = (
     "wrapping counter",
     "battery",
 )
+# How a sketch prints a reading: its beginning, each value with its name, what parts them, its end.
+PRINTED = {
+    "JSON": ("{", '"{name}":{value}', ",", "}"),
+    "list": ("[", "{value}", ", ", "]"),
+    "prefix": ("Values: ", "{value}", " ", ""),
+    "units": ("", "{value} mg", ", ", ""),
+    "Teleplot": ("", ">{name}:{value}", "\n", ""),
+    "logger": ("[INFO] imu: ", "{name}={value}", " ", " (raw)"),
+}
 DIVIDERS = ("empty line", "dashes", "message", "number", "pause", "restart")
 
 
@@ -49,7 +59,12 @@ class Line:
 
 @dataclass
 class Layout:
-    """How takes become files. `columns` has the heading of each kind of column and of each axis."""
+    """How takes become files. `columns` has the heading of each kind of column and of each axis.
+
+    Attributes:
+        oddity: What else the reader has to see through, if anything: "packets", "sensors in turn",
+            "marks", "list of labels", "label tracks", "long names", or a style of `PRINTED`.
+    """
 
     file_per: str
     style: str
@@ -57,6 +72,7 @@ class Layout:
     divider: str
     line_end: str
     columns: dict[str, str]
+    oddity: str = ""
 
 
 @dataclass
@@ -67,6 +83,7 @@ class Case:
         files: The lines of each log, or the bytes of any other file.
         copies: The files that repeat others.
         named: What the notes must mention.
+        told: What a note must say about a guess.
         cause: What a refusal must mention; None if the set must be read.
     """
 
@@ -76,12 +93,13 @@ class Case:
     mishaps: list[str] = field(default_factory=list)
     copies: set[str] = field(default_factory=set)
     named: list[str] = field(default_factory=list)
+    told: str = ""
     cause: str | None = None
 
 
 def draw_layout(random: Random, session: Session) -> Layout:
     if len(session.axes) == 1 and session.decimals == 0:
-        return Layout("take", "wav", "", "", "", {})
+        return Layout("take", "wav", "", "", "\n", {})
     file_per = random.choice(("take", "take", "class", "class", "session"))
     style = random.choice(("headings",) * 4 + ("plotter", "bare"))
     style = "headings" if file_per == "session" else style
@@ -107,8 +125,13 @@ def draw_layout(random: Random, session: Session) -> Layout:
 
 def name_file(layout: Layout, take: Take) -> str:
     person = take.person and f"{take.person}/"
+    suffix = "wav" if layout.style == "wav" else "csv"
+    if layout.oddity in ("list of labels", "label tracks"):
+        return f"{person}{('left', 'right')[take.number % 2]}/{take.start_ms}.{suffix}"
+    if layout.oddity == "long names":
+        return f"{take.label}_{take.number + 1:02}.{suffix}"
     if layout.file_per == "take":
-        return f"{person}{take.label}/{take.number}.{'wav' if layout.style == 'wav' else 'csv'}"
+        return f"{person}{take.label}/{take.number}.{suffix}"
     if layout.file_per == "class":
         return f"{person}{take.label}/log.csv" if person else f"{take.label}.csv"
     return "data.csv"
@@ -127,7 +150,7 @@ def render(case: Case, takes: list[Take], trim: int = 0) -> list[Line] | bytes:
     if layout.style == "wav":
         (take,) = takes
         return encode_wav(take.readings[trim : -trim or None].astype("<i2").tobytes())
-    lines = [Line(layout.separator.join(layout.columns.values()))] * (layout.style == "headings")
+    lines = [Line(_format_headings(case))] * (layout.style == "headings")
     for take in takes:
         if layout.divider == "dashes":
             lines.append(Line("-,-,-"))
@@ -139,11 +162,28 @@ def render(case: Case, takes: list[Take], trim: int = 0) -> list[Line] | bytes:
     return lines
 
 
+def _format_headings(case: Case) -> str:
+    headings = dict(case.layout.columns)
+    if case.layout.oddity == "marks":
+        headings["label"] = case.layout.separator.join(
+            f"label_set_{x}" for x in _list_classes(case)
+        )
+    if case.layout.oddity == "sensors in turn":
+        headings = {"clock": headings["clock"], "sensor": "sensor", "x": "x", "y": "y", "z": "z"}
+    return case.layout.separator.join(headings.values())
+
+
+def _list_classes(case: Case) -> list[str]:
+    return sorted({take.label for take in case.session.takes})
+
+
 def _format_reading(case: Case, take: Take, index: int) -> str:
     session = case.session
     layout = case.layout
     uptime = take.start_ms + index * session.period_ms
-    received = EPOCH_MS + uptime + index * 7 % 3
+    if layout.oddity == "packets":  # each is stamped as it is unpacked
+        uptime -= index % PACKET_READINGS * (session.period_ms - 1)
+    received = EPOCH_MS + uptime + index * 7 % 3 * (layout.oddity != "packets")
     cells: dict[str, object] = {
         "clock": uptime - take.start_ms * (layout.divider == "restart"),
         "PC's clock": received,
@@ -160,6 +200,18 @@ def _format_reading(case: Case, take: Take, index: int) -> str:
         cells["date"] = datetime.fromtimestamp(received / 1000, UTC).isoformat(" ", "milliseconds")
     for axis, value in zip(session.axes, take.readings[index].tolist(), strict=True):
         cells[axis] = f"{value:.{session.decimals}f}"
+    if layout.oddity == "marks":
+        cells["label"] = layout.separator.join("x" * (x == take.label) for x in _list_classes(case))
+    if layout.oddity == "sensors in turn":
+        rows = [
+            (cells["clock"], sensor, *(cells[f"{sensor} {axis}"] for axis in "xyz"))
+            for sensor in ("accel", "gyro")
+        ]
+        return layout.line_end.join(layout.separator.join(map(str, row)) for row in rows)
+    if layout.oddity in PRINTED:
+        start, form, separator, end = PRINTED[layout.oddity]
+        values = (form.format(name=x, value=cells[kind]) for kind, x in layout.columns.items())
+        return start + separator.replace("\n", layout.line_end).join(values) + end
     if layout.style == "plotter":
         return layout.separator.join(f"{x}:{cells[kind]}" for kind, x in layout.columns.items())
     return layout.separator.join(str(cells[kind]) for kind in layout.columns)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from tests.fuzz.data_sets import layouts
+from tests.fuzz.data_sets import layouts, oddities
 from tests.fuzz.data_sets.layouts import Case, Line
 from tests.fuzz.data_sets.takes import draw_session
 
@@ -170,7 +170,14 @@ def draw_case(seed: int, *, is_noise: bool = False) -> Case:
     random = Random(seed)
     session = draw_session(random, is_noise=is_noise)
     case = Case(session, layouts.draw_layout(random, session))
+    if seed % 2:
+        oddities.add_oddity(case, Random(f"oddity {seed}"))
     case.files = {x: layouts.render(case, own) for x, own in layouts.sort_into_files(case).items()}
+    if case.layout.oddity:
+        oddities.add_label_files(case)
+        if case.layout.oddity in layouts.PRINTED:
+            random.choice((print_boot_text, reset_board))(case, min(case.files), random)
+        return case
     mishaps = random.sample(OF_ONE_FILE, random.randint(1, 3))
     if random.random() < (0.6 if is_noise else 0.3):  # a sound copy would replace a damaged file
         mishaps = [x for x in mishaps if x in (abort_take, leave_empty, print_boot_text)]

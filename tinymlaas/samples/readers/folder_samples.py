@@ -37,6 +37,7 @@ from tinymlaas.samples.readers.folders.file_labels import (
     reconsider_folders,
     to_labels,
 )
+from tinymlaas.samples.readers.folders.merged_classes import restore_merged_classes
 from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.readers.formats import edge_impulse
 from tinymlaas.samples.readers.formats.clips import (
@@ -397,7 +398,8 @@ AnyFolder = Folder | PictureFolder | LogFolder | ArrayFolder
 class FolderChoice:
     """Which files of a folder are read, and how they are labelled; see `open_samples`.
 
-    With `names_are_classes`, one log may be a class although no model confirms its name.
+    With `names_are_classes`, one log may be a class although no model confirms its name. With
+    `as_in_0_5`, classes that file names merge stay merged.
     """
 
     most: int | None = None
@@ -407,6 +409,7 @@ class FolderChoice:
     pattern: str | None = None
     grouped: bool = True
     names_are_classes: bool = False
+    as_in_0_5: bool = False
 
 
 def open_folder(
@@ -437,6 +440,8 @@ def open_split(split: Split, what: str, choice: FolderChoice, notes: list[str]) 
         )
         if choice.grouped and not by_pattern.groups:
             labelling = reconsider_folders(path, labelling, choice.classes, label_notes)
+    if choice.labelled and not choice.as_in_0_5 and (choice.names_are_classes or choice.classes):
+        labelling = restore_merged_classes(labelling, choice.classes, label_notes)
     folder = kind.from_files(path, labelling.files, what, choice.most, spread=choice.spread)
     if (groups := by_pattern.groups or labelling.groups) and choice.grouped:
         folder = replace(folder, groups=np.array([path_text(groups[x]) for x in folder.paths]))

@@ -73,19 +73,20 @@ def name_inside(folder: Path, file: Path) -> str:
     return path_text("/".join(file.parts[len(folder.parts) :]))
 
 
-def walk(folder: Path) -> Iterator[Path]:
+def walk(folder: Path, suffixes: Sequence[str] = ("",)) -> Iterator[Path]:
     """Yield the files at any depth of `folder`, skipping files and folders that begin with a dot.
 
     A folder's own files come first, sorted by name, and then those of its subfolders, also by name.
     Symbolic links to folders are followed, but a folder that was already visited under another path
-    is skipped, so a cycle of links ends.
+    is skipped, so a cycle of links ends. Only files with one of the `suffixes` are yielded.
     """
     seen = set()
     for parent, folders, files in os.walk(folder, followlinks=True):
         real = os.path.realpath(parent)
         folders[:] = [] if real in seen else sorted(f for f in folders if not f.startswith("."))
         if real not in seen:
-            yield from (Path(parent, name) for name in sorted(files) if not name.startswith("."))
+            names = (x for x in sorted(files) if x[0] != "." and x.lower().endswith((*suffixes,)))
+            yield from map(Path(parent).joinpath, names)
         seen.add(real)
 
 
@@ -96,9 +97,8 @@ def list_sample_files(folder: Path, suffixes: Sequence[str]) -> list[Path]:
     long noises in `_NOISES`, which is skipped; its ``_silence_`` and ``_unknown_`` are classes.
     """
     classes = defaultdict[str | None, list[Path]](list)
-    for file in walk(folder):
-        if file.suffix.lower() in suffixes:
-            classes[find_subfolder(folder, file)].append(file)
+    for file in walk(folder, suffixes):
+        classes[find_subfolder(folder, file)].append(file)
     classes.pop(_NOISES, None)
     return [file for turn in zip_longest(*classes.values()) for file in turn if file is not None]
 
@@ -110,7 +110,7 @@ def list_logs(folder: Path) -> list[Path]:
     )
     logs = {file for file in files if is_log(file)}
     # A .txt file with the same stem as a log lists that log's events, and is not a log itself.
-    stems = {file.with_suffix("") for file in logs}
+    stems = {file.with_suffix("") for file in logs} if len(logs) < len(files) else set()
     found = [f for f in files if f in logs or (is_text(f) and f.with_suffix("") not in stems)]
     others = [] if logs else list_sample_files(folder, file_types.OTHER_TEXT.suffixes)
     return max(found, others, key=len)

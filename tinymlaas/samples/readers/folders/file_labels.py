@@ -176,6 +176,11 @@ def _names_no_class(stem: str) -> bool:
     return bool(words) and words <= _OF_ANY_FILE
 
 
+def names_person(text: str) -> bool:
+    """Return whether a part of a path has a person, such as ``subject3`` or ``S03``."""
+    return _PERSON.search(text) is not None
+
+
 def _find_people(files: Sequence[Path]) -> dict[Path, str]:
     """Return the person of each file, if all names have one, as in ``walk_subject3_1``."""
     found = {file: each[0].casefold() for file in files if (each := _PERSON.search(file.stem))}

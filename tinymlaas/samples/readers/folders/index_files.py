@@ -22,9 +22,6 @@ from tinymlaas.samples.readers.tables.table_dialect import SEPARATORS, split_lin
 from tinymlaas.samples.readers.tables.table_text import HEAD_LINES, NotText, decode_text
 
 MAX_INDEX_BYTES = 64 << 20
-INDEX_ADVICE = (
-    "write the index with `inspect --index FILE`, and give it corrected to `train --index`"
-)
 _MAX_NAME_CHARS = 200
 _SECONDS = "(?:time)?(?:in)?(?:s|secs?|seconds?|(ms|samples?))?"
 # The headings of each field of `IndexRow`, as lower-case letters. An earlier one is the clearer.

@@ -20,6 +20,7 @@ from tinymlaas.samples.readers.formats.file_formats import (
     is_table,
     open_arrays,
     read_any_table,
+    split_table,
 )
 from tinymlaas.samples.readers.tables.column_roles import MIN_ROW_WINDOW
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table, UnfitLog
@@ -30,10 +31,10 @@ from tinymlaas.samples.user_files.npz import MAGIC, BadNpy, read_npy_header, rea
 
 @dataclass(frozen=True)
 class LogFile:
-    """An unparsed sensor log, with the label and group that its path or an export's list gives.
+    """A sensor log, with the label and group that its path or an export's list gives.
 
     `periods` labels parts of it: ([0.25, 1.0], ["sit", "walk"]) means that its first quarter is
-    "sit".
+    "sit". `table` is set if it has been parsed already; `data` may then be empty.
     """
 
     name: str
@@ -41,6 +42,7 @@ class LogFile:
     label: np.generic | None = None
     group: np.generic | None = None
     periods: tuple[Array, Array] | None = None
+    table: Table | None = None
 
 
 @dataclass(frozen=True)
@@ -114,7 +116,10 @@ def read_log_file(
     name = file.name
     reader = ExcerptReader(Excerpt.whole(file.data))
     try:
-        arrays = open_arrays(reader, name, None, signal.width or size, gaps=gaps, signal=signal)
+        if file.table is None:
+            arrays = open_arrays(reader, name, None, signal.width or size, gaps=gaps, signal=signal)
+        else:
+            arrays = split_table(file.table, signal.width or size, signal, name, whole=True)
     except EmptyTable as error:
         notes.add(name, f"{error.reasons[0]}, so the file was left out")
         return None

@@ -277,7 +277,7 @@ def open_arrays(
         return _OPENERS[kind](file, name, size)
     try:
         table, whole = _read_table(file, rows, size, gaps, signal)
-        return _split_table(table, size, signal, name, whole=whole)
+        return split_table(table, size, signal, name, whole=whole)
     except NotATable as error:
         suffix = name.casefold().rpartition(".")[2]
         binary = isinstance(error, NotText) or suffix in ("npz", "npy", "zip")
@@ -407,7 +407,7 @@ def _may_have_times(table: Table) -> bool:
     return table.clock is not None or any(sign(each) for each in table.columns for sign in signs)
 
 
-def _split_table(
+def split_table(
     table: Table, size: int | None, signal: ColumnSelection, name: str, *, whole: bool
 ) -> Arrays:
     """Split a CSV table into the model's input values and the column of labels."""

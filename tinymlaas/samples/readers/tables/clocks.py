@@ -77,6 +77,8 @@ def strip_serial_monitor(lines: list[str]) -> tuple[list[str], list[str] | None]
 
     Returns the lines and their stamps; or the same lines and None if they have no such stamps.
     """
+    if "->" not in "".join(lines[:_LOOKED_AT]):
+        return lines, None
     head = [line for line in lines[:_LOOKED_AT] if line.strip()]
     if 2 * sum(_SERIAL_MONITOR.match(line) is not None for line in head) <= len(head):
         return lines, None

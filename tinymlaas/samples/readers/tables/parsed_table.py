@@ -36,6 +36,8 @@ class Table:
         label_column: The heading or number of the column that `words` are from.
         group_column: The same for `groups`.
         text_columns: The same for the other columns that hold no numbers.
+        is_plain: Whether it is parsed the same whichever columns are inputs. It is not if cells
+            had to be left out, since those of unused columns do no harm.
     """
 
     columns: tuple[str, ...]
@@ -56,8 +58,9 @@ class Table:
     label_column: str = ""
     group_column: str = ""
     text_columns: tuple[str, ...] = ()
+    is_plain: bool = True
 
-    def keep_rows(self, rows: Array) -> Table:
+    def keep_rows(self, rows: Array | slice) -> Table:
         """Return a copy of the table with only these `rows`."""
         return replace(
             self,
@@ -112,6 +115,7 @@ class ColumnSelection:
         min_take_share: See `ModelTensors`.
         finds_takes: Whether a log's clock and spare columns may divide it into takes.
         are_roles_shown: Whether the caller shows each column's role, so that no remark need do so.
+        as_in_0_5: See `ReadOptions`.
     """
 
     width: int | None = None
@@ -131,3 +135,4 @@ class ColumnSelection:
     min_take_share: float = 1
     finds_takes: bool = False
     are_roles_shown: bool = False
+    as_in_0_5: bool = False

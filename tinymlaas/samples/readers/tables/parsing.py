@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import itertools
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 
@@ -37,12 +39,14 @@ from tinymlaas.samples.readers.tables.headings import (
     is_time,
     may_be_time,
 )
+from tinymlaas.samples.readers.tables.log_repairs import repair_log
 from tinymlaas.samples.readers.tables.number_notation import (
     Row,
     infer_number_separators,
     is_number,
 )
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table
+from tinymlaas.samples.readers.tables.printed_rows import rewrite_printed_rows
 from tinymlaas.samples.readers.tables.table_dialect import (
     EMPTY,
     MISSING,
@@ -78,6 +82,7 @@ _MIN_ALIKE_LINES = 8
 _MAX_LABEL_CHARS = 200  # NumPy gives every cell the room of the longest
 _TOTAL = re.compile(r"(grand )?totals?:?|sum(me)?:?|gesamt:?", re.IGNORECASE)
 _COMMENT = re.compile(r"#(?!N/A|[A-Z/0]+[!?])")  # but not a spreadsheet's error, such as #DIV/0!
+_LONE_DASH = re.compile(r"-(?![0-9])")
 _UNNAMED = ColumnSelection()
 
 
@@ -100,21 +105,16 @@ def read_table(
     """
     text = read_text(file, None if rows is None else rows + _SPARE_LINES, log=log)
     lines, stamps = strip_serial_monitor(split_lines(text))
-    lines, value_names = captures.strip_value_names(lines) if log else (lines, ())
-    marks = remove_take_marks(lines)
+    marks = remove_take_marks(lines) if _LONE_DASH.search(text) else []
+    value_names = tuple[str, ...]()
+    if log:
+        lines, value_names = rewrite_printed_rows(lines, only_pairs=signal.as_in_0_5)
     if signal.text_columns is not None:
         lines = _encode_categories(lines, signal.text_columns, gaps=gaps)
-    lines = strip_final_semicolons(lines)
+    lines = strip_final_semicolons(lines) if ";" in text else lines
     dialect = detect_dialect(lines, signal, log=log, headings=value_names)
-    body = lines[dialect.begin :]
-    if total := _find_total_line(body, dialect):
-        remark = f"its last line, {dialect.begin + total + 1}, is a total and was not read"
-        body = [*body[:total], ""]
-        dialect = replace(dialect, remarks=(*dialect.remarks, remark))
-    if log and (cut := _find_truncated_line(body, dialect)):
-        remark = f"its last line, {dialect.begin + cut + 1}, is cut off and was not read"
-        body = body[:cut]
-        dialect = replace(dialect, remarks=(*dialect.remarks, remark))
+    body, dialect = _without_odd_end(lines[dialect.begin :], dialect, log=log)
+    first_choice = dialect
     # Leaving out a row that is a sample of its own would shift the answers after it.
     is_capture = log and not _has_row_windows(dialect)
     damage = Damage()
@@ -134,17 +134,18 @@ def read_table(
     clock_heading = (
         clock.heading if clock is not None and np.isfinite(clock.seconds).any() else None
     )
-    remarks = dialect.remarks
-    if unread := [name for name in dialect.unread if name != clock_heading]:
-        remarks += (f"columns without numbers were not read: {name_list(unread)}",)
     table = Table(
         names,
         values,
         line_numbers,
-        remarks,
+        dialect.remarks,
         places=dialect.used,
         clock=clock,
         text_columns=dialect.unread,
+        is_plain=dialect.used == first_choice.used
+        and not damage.lost
+        and bool(dialect.columns or not damage.messages)
+        and bool(np.isfinite(values).all()),
     )
     table = _with_text_roles(table, body, replace(dialect, gaps=signal.label_is_value))
     if log:
@@ -154,7 +155,37 @@ def read_table(
     if is_capture:
         odd = _find_odd_rows(table, body, dialect, signal, gaps=gaps)
         table = _without_rows(table, odd, damage)
-    return _sort_numbered_columns(_drop_index_column(table))
+    table = _drop_index_column(table)
+    has_readings = is_capture and not gaps and (signal.width or signal.takes_row_windows)
+    if has_readings and not signal.as_in_0_5:
+        table = repair_log(table, partial(_read_text_column, lines, dialect, table.lines), signal)
+    if unread := [name for name in table.text_columns if name != clock_heading]:
+        remark = f"columns without numbers were not read: {name_list(unread)}"
+        count = len(dialect.remarks)
+        table = replace(table, remarks=(*table.remarks[:count], remark, *table.remarks[count:]))
+    return _sort_numbered_columns(table)
+
+
+def _without_odd_end(body: list[str], form: Dialect, *, log: bool) -> tuple[list[str], Dialect]:
+    """Drop a last line that is a total or, in a `log`, cut off; add a remark to the dialect."""
+    if total := _find_total_line(body, form):
+        remark = f"its last line, {form.begin + total + 1}, is a total and was not read"
+        body = [*body[:total], ""]
+        form = replace(form, remarks=(*form.remarks, remark))
+    if log and (cut := _find_truncated_line(body, form)):
+        remark = f"its last line, {form.begin + cut + 1}, is cut off and was not read"
+        body = body[:cut]
+        form = replace(form, remarks=(*form.remarks, remark))
+    return body, form
+
+
+def _read_text_column(
+    lines: Sequence[str], form: Dialect, row_lines: Array, name: str, count: int
+) -> Array | None:
+    """Return the first `count` cells of the column `name`, in the rows at these line numbers."""
+    column = next(x for x in range(form.width) if form.name_column(x) == name)
+    own_lines = [lines[number - 1] for number in row_lines[:count].tolist()]
+    return _read_cells_at(own_lines, form, count, column)
 
 
 def _has_row_windows(form: Dialect) -> bool:
@@ -229,22 +260,35 @@ def _find_short_rows(body: Sequence[str], form: Dialect, rows: int) -> list[int]
 
     NumPy accepts them if the last columns hold text, although their numbers may have moved.
     """
-    if form.used[-1] == form.width - 1:
+    if form.used[-1] == form.width - 1 or _are_all_whole(body, form, rows):
         return []
     lines = itertools.islice(_lines(body, form), rows)
     short = [at for at, line in enumerate(lines) if len(form.split(line)) < form.width]
     return short if len(short) * captures.ROWS_PER_DAMAGED_LINE <= rows else []
 
 
+def _are_all_whole(body: Sequence[str], form: Dialect, rows: int) -> bool:
+    """Return whether the count of its separators shows each of the `rows` to have all its cells."""
+    if form.separator == SPACE or any(map(str.count, body, itertools.repeat('"'))):
+        return False
+    counts = Counter(map(str.count, body, itertools.repeat(form.separator)))
+    return (
+        counts[form.width - 1] >= rows and counts.keys() <= {0, form.width - 1} and form.width > 1
+    )
+
+
 def _begins_within_number(body: Sequence[str], form: Dialect) -> bool:
     """Return whether a capture begins with the decimals of a number, as 125 for 0.125."""
     if form.begin or form.used[0]:
         return False
-    first, *later = (form.split(x)[0] for x in itertools.islice(_lines(body, form), HEAD_LINES))
+    cells = (form.split(x)[0] for x in itertools.islice(_lines(body, form), HEAD_LINES))
+    if not (first := next(cells)).isdecimal() or first == "0":
+        return False
+    later = list(cells)
     decimals = {_count_decimals(cell)[0] for cell in later}
     if len(later) < _MIN_ALIKE_LINES or len(decimals) > 1:
         return False
-    return first.isdecimal() and first != "0" and len(first) <= decimals.pop()
+    return len(first) <= decimals.pop()
 
 
 def _without_rows(table: Table, odd: Sequence[int], damage: Damage) -> Table:
@@ -441,7 +485,7 @@ def _read_cells_at(
     if column is None:
         return None
     lines = itertools.islice(_lines(body, form), rows)
-    cells = ["".join(form.split(line)[column : column + 1]) for line in lines]
+    cells = form.read_column(lines, column)
     if column == form.roles.group:
         cells = [_hash_long_group_name(each) for each in cells]
     return np.array(cells) if max(map(len, cells), default=0) <= _MAX_LABEL_CHARS else None
@@ -519,7 +563,7 @@ def _read_time_column(body: Sequence[str], form: Dialect, rows: int) -> Clock | 
     # If date and time of day are in separate columns, prefer the time of day.
     column = min({*times, *stamped}, key=lambda at: (":" not in "".join(first[at : at + 1]), at))
     lines = itertools.islice(_lines(body, form), rows)
-    cells = ["".join(form.split(line)[column : column + 1]) for line in lines]
+    cells = form.read_column(lines, column)
     return read_clock(form.columns[column] if form.columns else str(column + 1), cells)
 
 
@@ -540,6 +584,8 @@ def _normalised_lines(body: Sequence[str], form: Dialect) -> Iterator[str]:
 
 def _too_many_cells_message(body: Sequence[str], form: Dialect, rows: int) -> str:
     """Return the error for a line with more cells than the others: NumPy skips these."""
+    if _are_all_whole(body, form, rows):
+        return ""
     for line in itertools.islice(_lines(body, form), rows):
         separators = (
             len(line.split()) - 1 if form.separator == SPACE else line.count(form.separator)

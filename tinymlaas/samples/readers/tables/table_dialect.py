@@ -6,7 +6,7 @@ import csv
 import itertools
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from tinymlaas.samples.readers.naming import LABELS, is_label
@@ -52,6 +52,8 @@ _DIGITS_IN_TEXT = re.compile(
 _QUOTED_COMMA = re.compile(r'"\s*[+-]?\d[\d.]*,\d[^"]*"')
 # A line with only these characters has no content.
 EMPTY = " \t;,|\"'"
+CONTINUED = "#+"
+"""Stands for a line whose values were moved to an earlier one. It is skipped as a comment."""
 # A cell between spaces: quoted, or with the unit that follows a heading, as in time (ms).
 _SPACED_CELL = re.compile(r'"[^"]*"|\S+(?: [(\[][^\s)\]]*[)\]])?')
 _REGISTER = re.compile(r"\b0x[0-9a-f]|[a-z]:\d", re.IGNORECASE)
@@ -60,6 +62,8 @@ _MESSAGE_SIGN = re.compile(
     r"^[^#]*!$|\w\.\.\.$|^\W?(warn|warning|error|info)[:\]] |[a-z]:0x| \d\d:\d\d:\d\d$",
     re.IGNORECASE,
 )
+_INTEGER = re.compile("-?[0-9]+")
+_ALIKE_ROWS = 3
 _MAX_BOOT_LINES = 1000
 _USUAL_HEADER_LINES = 5
 
@@ -121,6 +125,14 @@ class Dialect:
             row.pop()  # each line ends with a separator
         return [cell.strip() for cell in row]
 
+    def read_column(self, lines: Iterable[str], column: int) -> list[str]:
+        """Return one cell of each line, or "" if it has too few."""
+        separator = self.separator
+        rows = (
+            self.split(x) if separator == SPACE or '"' in x else x.split(separator) for x in lines
+        )
+        return [row[column].strip() if column < len(row) else "" for row in rows]
+
     def is_skipped_line(self, line: str) -> bool:
         """Return whether to skip a line: it is empty, or a comment."""
         if not line.strip(EMPTY):
@@ -167,9 +179,10 @@ def detect_dialect(
     """
     declared = find_declared_separator(lines)
     start = int(bool(declared))
-    filled = ((i, line) for i, line in enumerate(lines) if i >= start and line.strip(EMPTY))
+    filled = ((i, line) for i, line in enumerate(lines) if i >= start and _is_filled(line))
     boot_lines = _count_boot_lines(lines) if log else 0
     head = list(itertools.islice(filled, boot_lines + HEAD_LINES))
+    head = head if boot_lines else _without_alike_rows(head)
     if not head:
         raise NoNumbers("it holds no numbers")
     dialect = Dialect(
@@ -221,6 +234,22 @@ def detect_dialect(
     return _with_column_kinds(dialect, [row for _, row in rows], named)
 
 
+def _without_alike_rows(head: list[tuple[int, str]]) -> list[tuple[int, str]]:
+    """Return only the first lines if the others differ from them in nothing but their digits."""
+    lines = [line for _, line in head[: _ALIKE_ROWS + 1]]
+    if len(lines) == len(head) or not _INTEGER.search(lines[1]):
+        return head
+    widths = {(separator, line.count(separator)) for separator in SEPARATORS for line in lines}
+    if len(widths) > len(SEPARATORS) or not any(count for _, count in widths):
+        return head
+    shapes = _INTEGER.sub("0", "\n".join([line for _, line in head[1:]])).split("\n")
+    return head[: len(lines)] if len(set(shapes)) == 1 else head
+
+
+def _is_filled(line: str) -> bool:
+    return bool(line.strip(EMPTY)) and line != CONTINUED
+
+
 def is_message(cells: Sequence[str], *, is_first: bool = False) -> bool:
     """Return whether a log's line is text such as ``Ready, go!`` or boot text, and no headings.
 
@@ -236,7 +265,7 @@ def is_message(cells: Sequence[str], *, is_first: bool = False) -> bool:
 
 def _count_boot_lines(lines: Sequence[str]) -> int:
     """Count the filled lines before three in a row with cells of numbers; 0 if they are few."""
-    filled = (line.strip(EMPTY) for line in lines if line.strip(EMPTY))
+    filled = (line.strip(EMPTY) for line in lines if _is_filled(line))
     first = 0
     for at, line in enumerate(itertools.islice(filled, _MAX_BOOT_LINES)):
         cells = re.split(f"[{EMPTY}]+", line[:200])

@@ -54,6 +54,8 @@ def number_takes(
 
     `row_lines` are the line numbers of the rows, and `marks` those of separators such as ``-,-,-``.
     """
+    if not marks and len(row_lines) and row_lines[-1] - row_lines[0] < len(row_lines):
+        return None  # no line stands between the rows
     if marks:
         takes = np.searchsorted(marks, row_lines)
     else:

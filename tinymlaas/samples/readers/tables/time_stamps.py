@@ -21,6 +21,10 @@ _MAX_PERIOD_SECONDS = 3600
 _MIN_PAUSE_SECONDS = 0.5
 _MIN_PAUSE_READINGS = 10
 _MIN_RESTART_READINGS = 4  # packets that overtake each other go back less far
+_MIN_PACKETS = 4
+_PACKET_STEP_FACTOR = 5  # between the pause after a packet and the steps within it
+_MAX_PACKET_READINGS = 128  # of a slow link; a sensor that wakes up now and then records more
+_MAX_PACKET_SECONDS = 2.2
 _SINCE_1970 = (1e9, 4e9)  # seconds, from 2001 to 2096
 
 
@@ -78,7 +82,7 @@ def check_timing(
             "recordings, split the file"
         )
     # Not the median: readings that arrive in packets have many short steps and a few long ones.
-    usual = float(np.quantile(steps[steps > 0], 0.9, method="lower"))
+    usual = _find_usual_step(steps, 0.9)
     ticks = np.flatnonzero(steps)
     repeats = bool((steps == 0).any())
     period, measured_rows = _mean_period(steps, usual)
@@ -128,7 +132,7 @@ def measure_rate(stamps: Array, unit: str | None) -> tuple[float, str] | None:
     steps = -steps if runs_backwards(stamps) else steps
     if (steps > 0).sum() < 2:
         return None
-    period = _mean_period(steps, float(np.quantile(steps[steps > 0], 0.9, method="lower")))[0]
+    period = _mean_period(steps, _find_usual_step(steps, 0.9))[0]
     units = ("s", "ms", "us", "ns")
     (first, last) = _SINCE_1970
     # A counter of nanoseconds or microseconds since the start reaches such numbers too.
@@ -149,11 +153,13 @@ def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> A
     """
     rows = np.flatnonzero(np.isfinite(stamps))
     steps = np.diff(stamps[rows])
+    if len(rows) == len(stamps) > 1 and 0 < steps.max() <= 3 * steps.min():
+        return rows[:0]
     steps = -steps if runs_backwards(stamps) else steps
     steps = np.where(steps > 0, steps / np.diff(rows), steps)
     if (steps > 0).sum() < 2:
         return rows[:0]
-    usual = float(np.quantile(steps[steps > 0], 0.8, method="lower"))
+    usual = _find_usual_step(steps, 0.8)
     period = _mean_period(steps, usual)[0]
     units_per_second = 1 / SECONDS_IN[unit] if unit else period * (rate or 0)
     pause = max(3 * usual, _MIN_PAUSE_READINGS * period, _MIN_PAUSE_SECONDS * units_per_second)
@@ -170,6 +176,43 @@ def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> A
     jumps[:-1] &= ~is_single_outlier
     jumps[1:] &= ~is_single_outlier
     return np.asarray(rows[1:][jumps])
+
+
+def spread_packets(stamps: Array, unit: str | None, rate: float | None) -> tuple[Array, int] | None:
+    """Return even stamps and the size of a packet, if the `stamps` come in packets; or else None.
+
+    Packets come at even times, and most of the time passes between them. Takes have longer pauses,
+    and a logger that stalls has shorter ones. Steps that suit a known `rate` are the sensor's own.
+    """
+    steps = stamps[1:] - stamps[:-1]
+    if len(steps) < _MIN_PACKETS or not steps.max() > 3 * abs(steps.mean()) > 0:
+        return None
+    usual = _find_usual_step(steps, 0.8)
+    is_pause = steps > _PACKET_STEP_FACTOR * usual
+    if is_pause.sum() < _MIN_PACKETS:
+        return None
+    firsts = np.flatnonzero(is_pause) + 1
+    periods = np.diff(stamps[firsts])
+    period = float(np.median(periods))
+    if np.median(np.abs(periods - period)) >= period / 4:
+        return None
+    size = float(np.median(np.diff(firsts)))
+    starts = np.flatnonzero(np.r_[True, is_pause | (steps < 0)])
+    sizes = np.diff(starts, append=len(stamps))
+    # The readings fill the time until the next packet, unless packets were lost or the log ends.
+    own_steps = np.diff(stamps[starts], append=np.inf) / sizes
+    own_steps[(own_steps <= 0) | (own_steps > _GAP_FACTOR * period / size)] = period / size
+    places = np.arange(len(stamps)) - starts.repeat(sizes)
+    even = stamps[starts].repeat(sizes) + places * own_steps.repeat(sizes)
+    if (measured := measure_rate(even, unit)) is None:
+        return None
+    seconds = period * SECONDS_IN[measured[1]]
+    pause_share = float(np.median(steps[is_pause])) / period
+    if rate and abs(rate * seconds * (1 - pause_share) / max(size - 1, 1) - 1) < 0.1:
+        return None
+    is_fast_link = seconds <= _MIN_PAUSE_SECONDS and pause_share >= 2 / 3
+    is_slow_link = seconds <= _MAX_PACKET_SECONDS and size <= _MAX_PACKET_READINGS
+    return (even, round(size)) if is_fast_link or (is_slow_link and pause_share >= 0.9) else None
 
 
 def runs_backwards(stamps: Array) -> bool:
@@ -189,6 +232,13 @@ def is_unix_time(values: Array) -> bool:
 def note_unchecked_rate(wanted: float | None, why: str) -> str:
     """Return the remark that a log's rate was not compared with the `wanted` one."""
     return Code.RATE_NOT_CHECKED(against=f" against {wanted:g} Hz" if wanted else "", why=why)
+
+
+def _find_usual_step(steps: Array, share: float) -> float:
+    """Return a quantile of the steps forward; `np.quantile` takes ten times as long for a few."""
+    forward = steps[steps > 0]
+    rank = int((len(forward) - 1) * share)
+    return float(np.partition(forward, rank)[rank])
 
 
 def _mean_period(steps: Array, usual: float) -> tuple[float, int]:

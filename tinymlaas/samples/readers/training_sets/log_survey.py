@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from functools import partial
 
 import numpy as np
 
@@ -34,10 +35,13 @@ from tinymlaas.samples.readers.training_sets.role_rules import (
     Rule,
     judge_columns,
 )
+from tinymlaas.samples.user_files.npz import MAGIC
 
 # If all logs together have more values, only the beginning of each is judged.
 _MAX_VALUES = 1 << 24
-# Such a beginning has at least this many rows.
+# Parsed logs are kept for the reader up to this many values, which take 256 MiB.
+_MAX_KEPT_VALUES = 1 << 25
+# A beginning that is judged has at least this many rows.
 _MIN_ROWS = 64
 # The most axes that are looked for when a row holds a whole window.
 _MAX_AXES = 12
@@ -48,7 +52,8 @@ class Survey:
     """What a look at a data set's logs has found: the columns and the rate to read (`signal`).
 
     `axes` are the names of those columns, and `notes` explain the choice to the user. `columns`
-    has the role of every column. See `Table` for the others.
+    has the role of every column. `tables` are the logs that need not be parsed again, by their
+    names. See `Table` for the others.
     """
 
     signal: ColumnSelection
@@ -58,6 +63,7 @@ class Survey:
     columns: tuple[ColumnUse, ...] = ()
     has_subjects: bool = False
     group_column: str = ""
+    tables: dict[str, Table] = field(default_factory=dict)
 
 
 def survey_logs(
@@ -77,7 +83,23 @@ def survey_logs(
     Raises:
         UsageError: a column may hold labels or not.
     """
-    logs = _peek_usual_logs(open_log, classes_of_logs, signal, has_samples=has_samples)
+    parsed = dict[str, Table]()
+    logs = _peek_usual_logs(open_log, classes_of_logs, signal, parsed, has_samples=has_samples)
+    survey = _judge_logs(logs, signal, kept, has_samples=has_samples)
+    tables = {name: x for name, x in parsed.items() if _is_parsed_alike(x, signal, survey.signal)}
+    return replace(survey, tables=tables)
+
+
+def _is_parsed_alike(table: Table, asked: ColumnSelection, settled: ColumnSelection) -> bool:
+    """Return whether a log that was parsed as `asked` is the same for the `settled` columns."""
+    if table.columns:  # they may be a message if the other logs have none
+        return settled.label == asked.label and settled.layout is None
+    return settled.label == asked.label and (asked.guesses_labels or not table.label_column)
+
+
+def _judge_logs(
+    logs: Sequence[_PeekedLog], signal: ColumnSelection, kept: Sequence[str], *, has_samples: bool
+) -> Survey:
     if not logs:  # reading them says why
         return Survey(replace(signal, width=signal.width or 1))
     first = logs[0].table
@@ -118,7 +140,7 @@ def survey_logs(
     is_array = file_types.NPY.has_suffix(name)
     signal = replace(signal, width=len(axes), rate=rate, columns=None if is_array else axes)
     if is_chosen_here and not set(axes) <= set(first.columns):  # numbers fit any table
-        read = peek_table(open_log(logs[0].number).data, signal, gaps=False)
+        read = peek_table(logs[0].reopen().data, signal, gaps=False)
         read = take_role_columns(read or first, len(axes), signal, name)
         signal = replace(signal, layout=(read.columns, read.values.shape[1]))
     return replace(survey, signal=signal, is_sound=first.is_sound)
@@ -126,7 +148,7 @@ def survey_logs(
 
 @dataclass(frozen=True)
 class _PeekedLog:
-    number: int
+    reopen: Callable[[], LogFile]
     name: str
     label: str
     table: Table
@@ -136,10 +158,15 @@ def _peek_usual_logs(
     open_log: Callable[[int], LogFile],
     classes: Sequence[str],
     signal: ColumnSelection,
+    parsed: dict[str, Table],
     *,
     has_samples: bool,
 ) -> list[_PeekedLog]:
-    """Parse all logs; return those with the commonest layout, the longest first."""
+    """Parse all logs; return those with the commonest layout, the longest first.
+
+    `parsed` receives the whole tables that the reader may use.
+    """
+    room = 0 if has_samples else _MAX_KEPT_VALUES
     layouts = defaultdict[object, list[_PeekedLog]](list)
     guessing = replace(signal, guesses_labels=True)
     count = len(classes)
@@ -148,9 +175,13 @@ def _peek_usual_logs(
         if (table := peek_table(file.data, guessing, gaps=has_samples)) is None:
             continue
         rows, width = table.values.shape
-        table = table.keep_rows(np.arange(min(rows, max(_MAX_VALUES // count // width, _MIN_ROWS))))
+        if table.is_plain and table.values.size <= room and not file.data.startswith(MAGIC):
+            parsed[file.name] = table
+            room -= table.values.size
+        if rows > (judged_rows := max(_MAX_VALUES // count // width, _MIN_ROWS)):
+            table = table.keep_rows(np.arange(judged_rows))
         layouts[table.columns, table.places].append(
-            _PeekedLog(number, file.name, classes[number], table)
+            _PeekedLog(partial(open_log, number), file.name, classes[number], table)
         )
     usual = max(layouts.values(), key=_rank_layout, default=[])
     usual.sort(key=lambda each: -len(each.table.values))

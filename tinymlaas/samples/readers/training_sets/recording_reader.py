@@ -23,7 +23,7 @@ from tinymlaas.samples.readers.folders.log_reading import Log, LogFile, peek_tab
 from tinymlaas.samples.readers.formats.file_formats import Original
 from tinymlaas.samples.readers.formats.wav import open_wav, resampled_note
 from tinymlaas.samples.readers.groups import is_constant, to_names
-from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, UnfitLog
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
 from tinymlaas.samples.readers.training_sets.indexed_takes import NOT_LISTED, LogIndexer, Piece
 from tinymlaas.samples.readers.training_sets.log_survey import survey_logs
@@ -78,7 +78,9 @@ class ReadOptions:
     @property
     def folder_choice(self) -> FolderChoice:
         """How the files of a folder are chosen and labelled."""
-        return FolderChoice(pattern=self.file_pattern, names_are_classes=True)
+        return FolderChoice(
+            pattern=self.file_pattern, names_are_classes=True, as_in_0_5=self.as_in_0_5
+        )
 
 
 @dataclass(frozen=True)
@@ -124,6 +126,7 @@ class RecordingReader:
         self._file_notes = FileNotes()
         self._options = options
         self._original_room = _MAX_ORIGINAL_SAMPLES
+        self._parsed = dict[str, Table]()
         self._notes = list(files.notes)
         # Notes on labels in file names are hidden until a log turns out to have no labels in its
         # rows.
@@ -144,6 +147,7 @@ class RecordingReader:
             options.columns,
             takes_row_windows=True,
             finds_takes=options.finds_takes,
+            as_in_0_5=options.as_in_0_5,
         )
         if self.is_audio and options.table:
             raise UsageError(f"{files.root} has audio files, not a table: leave out --table")
@@ -236,6 +240,7 @@ class RecordingReader:
             kept=options.kept_columns,
         )
         self._signal = survey.signal
+        self._parsed = survey.tables
         self.rate = survey.signal.rate
         self.axes = survey.axes
         self._notes += survey.notes
@@ -247,7 +252,7 @@ class RecordingReader:
         self.has_stated_groups |= survey.has_subjects
 
     def _read_log(self, data_file: DataFile) -> Log | None:
-        file = _open_log(data_file)
+        file = _open_log(data_file, self._parsed.pop(data_file.name, None))
         if self._options.table:
             return self._read_samples(file)
         try:
@@ -300,8 +305,9 @@ class RecordingReader:
         )
 
 
-def _open_log(file: DataFile) -> LogFile:
-    return LogFile(file.name, read_log_bytes(file.path), file.label, file.group, file.periods)
+def _open_log(file: DataFile, table: Table | None = None) -> LogFile:
+    data = read_log_bytes(file.path) if table is None else b""
+    return LogFile(file.name, data, file.label, file.group, file.periods, table)
 
 
 def _get_wav_rate(file: DataFile) -> int:

@@ -1,0 +1,65 @@
+"""Unusual layouts, from which a reader that guesses would lose classes, sensors or the rate."""
+
+from __future__ import annotations
+
+from random import Random
+
+from tests.fuzz.data_sets import layouts
+from tests.fuzz.data_sets.layouts import Case, Line
+
+
+def add_oddity(case: Case, random: Random) -> None:
+    """Give the case one of the oddities that suit its layout, before its files are written."""
+    layout = case.layout
+    session = case.session
+    has_headings = layout.style == "headings"
+    has_path_labels = layout.file_per == "take" and "label" not in layout.columns
+    is_timed = "clock" in layout.columns
+    suitable = {
+        "packets": is_timed and layout.divider != "restart",
+        "sensors in turn": has_headings and is_timed and len(session.axes) == 6,
+        "marks": has_headings and "label" in layout.columns,
+        "list of labels": has_path_labels,
+        "label tracks": has_path_labels and (is_timed or layout.style == "wav"),
+        "long names": has_path_labels and not session.takes[0].person,
+        "printed": layout.style in ("plotter", "bare") and len(session.axes) > 1,
+    }
+    if layout.file_per == "session" or layout.divider == "number":
+        suitable["sensors in turn"] = False
+    layout.oddity = random.choice([name for name, suits in suitable.items() if suits] or [""])
+    if layout.oddity == "printed":
+        named = [name for name, parts in layouts.PRINTED.items() if "{name}" in parts[1]]
+        choices = named if layout.style == "plotter" else sorted(layouts.PRINTED.keys() - named)
+        layout.oddity = random.choice(choices)
+    elif layout.oddity == "packets":
+        case.told = "packets of 10 readings"
+    elif layout.oddity == "sensors in turn":
+        session.axes = tuple(f"{sensor} {axis}" for sensor in ("accel", "gyro") for axis in "xyz")
+        case.told = "sensors accel, gyro were joined"
+    elif layout.oddity == "long names":
+        _lengthen_names(case)
+
+
+def _lengthen_names(case: Case) -> None:
+    """Divide the first class into two whose names differ only in a number."""
+    label = case.session.takes[0].label
+    for take in case.session.takes:
+        if take.label == label:
+            take.label = f"{label}_{(50, 100)[take.number % 2]}"
+    case.told = "were kept apart"
+
+
+def add_label_files(case: Case) -> None:
+    """Write the list of labels or the label tracks, if the layout has such."""
+    files = layouts.sort_into_files(case)
+    if case.layout.oddity == "list of labels":
+        rows = (f"{name},{take.label},{take.person}" for name, (take,) in files.items())
+        case.files["labels.csv"] = [*map(Line, ("filename,label,subject", *rows))]
+        case.told = "labels.csv"
+    elif case.layout.oddity == "label tracks":
+        is_audio = case.layout.style == "wav"
+        period = 1 / layouts.AUDIO_RATE if is_audio else case.session.period_ms / 1000
+        for name, (take,) in files.items():
+            track = f"0.000000\t{len(take.readings) * period:.6f}\t{take.label}"
+            case.files[f"{name[:-4]}.txt"] = [Line(track)]
+        case.told = "label tracks"

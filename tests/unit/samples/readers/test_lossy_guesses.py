@@ -1,0 +1,163 @@
+"""Packets, merged names, several sensors and columns of marks are read rightly, or are said."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+
+from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.samples.readers.folder_samples import FolderChoice, open_folder
+from tinymlaas.samples.readers.folders.index_files import IndexFile
+from tinymlaas.samples.readers.recordings import read_log
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
+
+TIMES = np.arange(100) * 10
+
+
+def write_packets(path, size: int, apart_ms: float, period_ms: float, heading="time_ms,x,y,z"):
+    rows = np.arange(20 * size)
+    jitter = np.random.default_rng(0).normal(0, 2, 20)[rows // size]
+    stamps = np.floor(5000 + period_ms * (rows // size) + jitter + apart_ms * (rows % size))
+    return write(path, heading, *to_lines(stamps, noise(0, len(rows))))
+
+
+@pytest.mark.parametrize("heading", ["time_ms,x,y,z", "timestamp,x,y,z", ""])
+@pytest.mark.parametrize(("size", "apart_ms"), [(12, 1), (20, 0.3), (20, 2), (100, 0.5)])
+def test_the_rate_of_packets_is_that_of_their_count(size, apart_ms, heading, tmp_path):
+    data = read(write_packets(tmp_path / "log.csv", size, apart_ms, 10 * size, heading))
+    assert data.rate == pytest.approx(100, rel=0.02)
+    np.testing.assert_array_equal(data.recordings[0].readings, noise(0, 20 * size))
+    assert any(f"packets of {size} readings" in note for note in data.notes)
+
+
+def test_a_logger_that_stalls_has_no_packets(tmp_path):
+    data = read(write_packets(tmp_path / "log.csv", 50, 10, 600))
+    assert (data.rate, list_lengths(data)) == (100, [1000])
+
+
+def test_bursts_stay_takes_if_they_are_long_or_their_rate_is_given(tmp_path):
+    data = read(write_packets(tmp_path / "long.csv", 256, 1, 3000))
+    assert (data.rate, list_lengths(data)) == (1000, [256] * 20)
+    data = read(write_packets(tmp_path / "short.csv", 64, 1, 1000), rate=1000)
+    assert list_lengths(data) == [64] * 20
+
+
+def write_named(folder, *stems: str) -> None:
+    for seed, name in enumerate(f"{stem}{take:02}" for stem in stems for take in (1, 2, 3)):
+        write(folder / f"{name}.csv", "x,y,z", *to_lines(noise(seed, 20)))
+
+
+@pytest.mark.parametrize(
+    ("classes", "pattern"),
+    [
+        (("run", "walk_fast", "walk_slow"), "{label}_*"),
+        (("gesture1", "gesture2", "idle"), None),
+        (("fan_100", "fan_50", "off"), None),
+    ],
+)
+def test_names_are_kept_apart_if_other_classes_have_only_a_counter(classes, pattern, tmp_path):
+    write_named(tmp_path, *(f"{name}_" for name in classes))
+    data = read(tmp_path, file_pattern=pattern)
+    assert data.classes == classes
+    assert any("were kept apart" in note for note in data.notes)
+    assert len(read(tmp_path, file_pattern=pattern, as_in_0_5=True).classes) == 2
+    for_model = open_folder(tmp_path, "data", FolderChoice(classes=classes, pattern=pattern))
+    assert set(for_model.labels) == set(classes)
+
+
+@pytest.mark.parametrize(
+    ("stems", "pattern", "said"),
+    [
+        (("walk_ann_", "walk_bo_", "run_ann_", "run_bo_"), "{label}_*", "run_ann and run_bo"),
+        (("walk_1_", "walk_2_", "run_1_", "run_2_"), None, "run_1 and run_2"),
+        (("walk_ann_", "walk_bo_", "run_ann_", "run_bo_"), "{label}_{group}_*", ""),
+        (("walk_20260301_", "walk_20260302_", "run_"), None, ""),
+        (("walk_S01_", "walk_S02_", "run_"), "{label}_*", ""),
+    ],
+)
+def test_people_and_dates_make_no_classes(stems, pattern, said, tmp_path):
+    write_named(tmp_path, *stems)
+    data = read(tmp_path, file_pattern=pattern)
+    assert data.classes == ("run", "walk")
+    mergers = [note.partition(" were merged")[0] for note in data.notes if "merged" in note]
+    assert mergers == [said] * bool(said)
+
+
+def test_round_numbers_that_are_merged_are_said(tmp_path):
+    for seed, name in enumerate(("fan_50", "fan_100", "off")):
+        write(tmp_path / f"{name}.csv", "x,y,z", *to_lines(noise(seed)))
+    assert any("fan_100 and fan_50 were merged" in note for note in read(tmp_path).notes)
+
+
+def interleave(form: str, names=("accel", "gyro")) -> list[str]:
+    sensors = [to_lines(noise(seed)) for seed in range(2)]
+    return [
+        form.format(time=time + 3 * number, name=name, values=sensors[number][row])
+        for row, time in enumerate(TIMES)
+        for number, name in enumerate(names)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("headings", "form", "names"),
+    [
+        (["time_ms,sensor,x,y,z"], "{time},{name},{values}", ("accel", "gyro")),
+        (["time_ms,sensor_id,x,y,z"], "{time},{name},{values}", ("1", "4")),
+        (["time_ms,x,y,z,type"], "{time},{values},{name}", ("A", "G")),
+        ([], "{name},{time},{values}", ("A", "G")),
+    ],
+)
+def test_sensors_that_take_turns_are_joined(headings, form, names, tmp_path):
+    log = write(tmp_path / "walk/1.csv", *headings, *interleave(form, names))
+    data = read(tmp_path)
+    both = np.hstack([noise(0), noise(1)])
+    np.testing.assert_array_equal(data.recordings[0].readings, both)
+    assert (data.rate, data.classes) == (100, ("walk",))
+    if headings:
+        selection = ColumnSelection(6, known_headings=data.axes)
+        np.testing.assert_array_equal(read_log(log.read_bytes(), "1.csv", selection)[0], both)
+
+
+def test_a_slower_sensor_repeats_its_readings(tmp_path):
+    lines = interleave("{time},{name},{values}")
+    del lines[1::4]
+    data = read(write(tmp_path / "log.csv", "time_ms,sensor,x,y,z", *lines))
+    expected = np.hstack([noise(0), noise(1)[1::2].repeat(2, axis=0)])
+    np.testing.assert_array_equal(data.recordings[0].readings, expected)
+
+
+def test_sensors_that_cannot_be_paired_are_refused(tmp_path):
+    lines = interleave("{time},{name},{values}")
+    log = write(tmp_path / "log.csv", "time_ms,sensor,x,y,z", *lines[::2], *lines[1::4])
+    with pytest.raises(UsageError, match="sensors accel, gyro, which cannot be paired"):
+        read(log)
+
+
+@pytest.mark.parametrize(
+    ("form", "pattern"), [("{}/{}_{}.csv", "{label}/{group}_*"), ("{0}/{2}/{1}.csv", None)]
+)
+def test_a_file_for_each_sensor_stops_until_the_index_chooses(form, pattern, tmp_path):
+    names = [form.format(x, y, z) for x in ("run", "walk") for y in "12" for z in ("acc", "gyro")]
+    for seed, name in enumerate(names):
+        write(tmp_path / name, "x,y,z", *to_lines(noise(seed)))
+    with pytest.raises(UsageError, match=r"different sensors.*--index"):
+        read(tmp_path, file_pattern=pattern)
+    assert len(read(tmp_path, file_pattern=pattern, drafts_index=True).index) == 8
+    index = IndexFile("index.csv", "\n".join(["file", *names[::2]]).encode())
+    assert len(read(tmp_path, file_pattern=pattern, index=index).recordings) == 4
+
+
+@pytest.mark.parametrize(
+    ("headings", "yes", "no"),
+    [
+        ("label_move_sit,label_move_walk", "x", ""),
+        ("sit,walk", "X", ""),
+        ("class_sit,class_walk", 1, 0),
+    ],
+)
+def test_a_column_of_marks_for_each_class_gives_the_labels(headings, yes, no, tmp_path):
+    marks = [(yes, no)] * 70 + [(no, no)] * 10 + [(no, yes)] * 20
+    data = read(write(tmp_path / "log.csv", f"x,y,z,{headings}", *to_lines(noise(0), marks)))
+    assert (data.classes, data.axes) == (("sit", "walk"), ("x", "y", "z"))
+    assert data.recordings[0].labels.tolist() == [0] * 70 + [-1] * 10 + [1] * 20

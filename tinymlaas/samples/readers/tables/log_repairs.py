@@ -1,0 +1,140 @@
+"""Brings a parsed log into the usual form: a row for each reading, and a column of labels.
+
+Loggers also write sensors in turn, a column of marks for each class, and the stamps of packets.
+Each repair is told in a remark.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.naming import is_label, name_list
+from tinymlaas.samples.readers.tables import headings
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table
+from tinymlaas.samples.readers.tables.sensor_turns import (
+    is_sensor_heading,
+    is_sensor_name,
+    join_sensors,
+)
+from tinymlaas.samples.readers.tables.time_stamps import spread_packets
+
+ReadCells = Callable[[str, int], Array | None]
+"""Returns the first cells of a table's column of text, by its name and their count."""
+_MARKS = ("", "x", "X", "*", "✓", "✔")
+# As in edge-ml's label_activity_walk, where the second word names the set of classes.
+_CLASS_PREFIX = re.compile(r"label_[^_]+_(?=.)|(label|class)[_ :](?!(id|name|type)$)(?=.)", re.I)
+_PEEKED_ROWS = 24
+_CLOCK_SHARE = 0.95  # of the steps of a clock without a heading do not go back
+
+
+def repair_log(table: Table, read_cells: ReadCells, signal: ColumnSelection) -> Table:
+    """Return `table` after the repairs that it needs.
+
+    Raises:
+        NotATable: see `join_sensors`.
+    """
+    table = _read_class_marks(table, read_cells, signal)
+    table = _join_sensors(table, read_cells)
+    return _spread_packet_stamps(table, signal.rate)
+
+
+def _read_class_marks(table: Table, read_cells: ReadCells, signal: ColumnSelection) -> Table:
+    """Make labels of columns that are headed by a class, and marked in the rows that have it."""
+    if table.words is not None or signal.label or not table.columns:
+        return table
+    rows = len(table.values)
+    marks = dict[str, Array]()
+    for name in table.text_columns:
+        first = read_cells(name, 1)
+        cells = read_cells(name, rows) if first is not None and first[0] in _MARKS else None
+        if cells is not None and np.isin(cells, _MARKS).all():
+            marks[name] = cells != ""
+    inputs = (*(signal.columns or ()), *signal.known_headings)
+    for column, name in enumerate(table.columns):
+        is_candidate = _CLASS_PREFIX.match(name) and name not in inputs
+        if is_candidate and np.isin(table.values[:, column], (0, 1)).all():
+            marks[name] = table.values[:, column] == 1
+    is_plain = len(marks) > 1 or any(
+        x not in table.columns and _CLASS_PREFIX.match(x) for x in marks
+    )
+    kept = [column for column, name in enumerate(table.columns) if name not in marks]
+    has_labels = any(is_label(x) and x.casefold() != "y" for x in table.columns)
+    if not is_plain or has_labels or not kept or not any(map(np.any, marks.values())):
+        return table
+    classes = [_CLASS_PREFIX.sub("", name, count=1) for name in marks]
+    patterns, numbers = np.unique(np.column_stack([*marks.values()]), axis=0, return_inverse=True)
+    names = ["+".join(np.array(classes)[pattern]) for pattern in patterns]
+    remarks = [f"the marks in these columns are the labels: {name_list([*marks])}"]
+    if joint := [name for name, pattern in zip(names, patterns, strict=True) if pattern.sum() > 1]:
+        remarks.append(f"rows with several marks have a class of their own, as {joint[0]!r}")
+    return replace(
+        table.keep_columns(kept, *remarks),
+        words=np.array(names)[numbers.reshape(-1)],
+        are_labels_settled=True,
+        label_column=", ".join(marks),
+        text_columns=tuple(name for name in table.text_columns if name not in marks),
+    )
+
+
+def _join_sensors(table: Table, read_cells: ReadCells) -> Table:
+    for column, name in enumerate(table.columns):
+        if is_sensor_heading(name) and (
+            joined := join_sensors(table, table.values[:, column], name)
+        ):
+            return joined
+    # Without headings, the only column of words has been taken for the labels.
+    is_guess = table.label_column and not (table.columns or table.are_labels_settled)
+    for name in (*table.text_columns, *([table.label_column] if is_guess else [])):
+        first = read_cells(name, _PEEKED_ROWS)
+        if first is None or not _may_name_sensors(first.tolist()):
+            continue
+        cells = read_cells(name, len(table.values))
+        if cells is not None and (joined := join_sensors(table, cells, name)):
+            is_label_column = name == table.label_column
+            return (
+                replace(joined, words=None, label_column="", unlabelled="")
+                if is_label_column
+                else joined
+            )
+    return table
+
+
+def _may_name_sensors(cells: Sequence[str]) -> bool:
+    return is_sensor_name(cells[0]) or 1 < len(set(cells)) <= len(cells) / 3
+
+
+def _spread_packet_stamps(table: Table, rate: float | None) -> Table:
+    """Space the stamps evenly, if readings were stamped as their packets were unpacked.
+
+    The rate then follows from the count of readings, and the pauses divide no takes.
+    """
+    if table.columns:
+        signs = (headings.is_time, headings.may_be_time, headings.has_time_unit)
+        clocks = [at for at, name in enumerate(table.columns) if any(x(name) for x in signs)]
+    else:
+        forward_steps = (table.values[1:] >= table.values[:-1]).sum(axis=0)
+        clocks = np.flatnonzero(forward_steps > _CLOCK_SHARE * len(table.values)).tolist()
+    for column in clocks:
+        name = table.name_column(column)
+        if packets := spread_packets(table.values[:, column], headings.time_unit(name), rate):
+            values = table.values.copy()
+            values[:, column] = packets[0]
+            table = _with_packet_remark(replace(table, values=values), name, packets[1])
+    clock = table.clock
+    if clock is not None and (packets := spread_packets(clock.seconds, "s", rate)):
+        table = replace(table, clock=replace(clock, seconds=packets[0]))
+        table = _with_packet_remark(table, clock.heading, packets[1])
+    return table
+
+
+def _with_packet_remark(table: Table, heading: str, size: int) -> Table:
+    remark = (
+        f"'{heading[:40]}' seems to tell when packets of {size:,} readings arrived, so the rate "
+        "is that of their count; if they are bursts of a faster sensor, give its --rate"
+    )
+    return replace(table, remarks=(*table.remarks, remark))

@@ -1,0 +1,317 @@
+"""Reads what a sketch has printed, such as ``Accel: 0.1, 0.2`` or ``{"x":0.1}``, by its numbers.
+
+Lines that have the same words and the same count of values are rows, whatever stands between the
+values. A reading may also be printed as several such lines, which then repeat in one order.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import islice
+
+from tinymlaas.samples.readers.tables import headings
+from tinymlaas.samples.readers.tables.number_notation import is_number
+from tinymlaas.samples.readers.tables.table_dialect import CONTINUED, EMPTY, is_message
+from tinymlaas.samples.readers.tables.table_text import HEAD_LINES
+
+_MAX_LINES_PER_ROW = 24
+_MAX_LINE_CHARS = 2000
+_MIN_CYCLE_SHARE = 0.6  # of the lines that are looked at
+_STAMP = (
+    r"(?:\d{4}-\d\d-\d\d[T ]|\d\d?[/.]\d\d?[/.]\d{4} )?\d\d:\d\d:\d\d(?:\.\d+)?|\d{4}-\d\d-\d\d"
+)
+_DIGITS = r"(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d+)?"
+# A word is a value only between a name and the next one, as in label:walk.
+_WORD_VALUE = (
+    r"""(?:(?<=[:=])|(?<=[:=][ "'])|(?<=[:=] ["']))[^\W\d][\w-]{0,99}"""
+    r"""(?=["']? ?(?:[,;|\t}]|$)| \w{1,40}[:=])"""
+)
+# Each pattern splits a line at its values. The first that fits as many lines as any other is used.
+_VALUES = tuple(
+    re.compile(rf"({_STAMP}|\b0x[0-9a-fA-F]+|{number}|{_WORD_VALUE})")
+    for number in (
+        # The digits in emg1, m/s^2 and "Sensor 1:" belong to words.
+        rf"(?!(?<=[^\W\d])[ -]\d+ ?[:=]|(?<=[^\W\d][ -])\d+ ?[:=])(?:[-+]|(?<![\w.^])){_DIGITS}",
+        # All digits are values, as in X12Y-3.
+        rf"[-+]?{_DIGITS}",
+    )
+)
+_DECIMAL_COMMA = re.compile(r"(?<=\d),(?=\d)")
+_NO_DECIMAL_COMMA = re.compile(r"\d\.\d|\d,-\d|\d,\d+,\d")
+_NAMED_NUMBER = re.compile(r"""[^\W\d][^:=,;|\t]{0,40}[:=][ \t"'\[({<]{0,12}[-+]?\.?\d""")
+_BRACKETED = re.compile(r"[\[({<] *[-+]?\.?\d.*\d *[\])}>]")
+# A number with words or signs around it, but not a name such as 0_NoGas, 12.png or 3rd floor.
+_ADORNED = re.compile(r"(\D*?)[-+]?\d+(\.\d+)?( ?[^\d\s._,][^\d\s]{0,7}[23]?)?")
+_NAME = re.compile(r"""([^\W\d][^:=,;|\t\n"'{}>]{0,40})["']? *[:=][\s"'\[({<]*$""")
+_BARE_NAME = re.compile(r"([^\W\d]\w{0,40}) *$")
+_WORD = re.compile(r"[^\W\d]\w*")
+_SPACING = str.maketrans("", "", EMPTY)
+_Shape = tuple[int, str]
+"""The count of a line's values, and the text around them without separators."""
+
+
+@dataclass(frozen=True)
+class _Style:
+    """How a reading is printed: the `shapes` of its lines, when split by the pattern `values`."""
+
+    values: re.Pattern[str]
+    shapes: tuple[_Shape, ...]
+
+
+def rewrite_printed_rows(
+    lines: list[str], *, only_pairs: bool = False
+) -> tuple[list[str], tuple[str, ...]]:
+    """Rewrite printed readings as ``0.1,0.2``; return the lines, and the values' names if any.
+
+    Each line keeps its place. A table is returned as it is. With `only_pairs`, so is everything
+    but lines in which each value follows its name.
+    """
+    if not any(map(_may_be_printed, _list_probes(lines))):
+        return lines, ()
+    filled = [line for line in lines if line.strip(EMPTY)]
+    middle = max(len(filled) // 2 - HEAD_LINES // 2, 0)
+    sample = (
+        filled[middle : middle + HEAD_LINES] + filled[middle + HEAD_LINES :][-HEAD_LINES:]
+        if filled[2 * HEAD_LINES :]
+        else filled
+    )
+    sample = [line[:_MAX_LINE_CHARS] for line in sample]
+    printed = lines
+    if _has_decimal_commas(sample):
+        printed, sample = ([_DECIMAL_COMMA.sub(".", x) for x in own] for own in (lines, sample))
+    if (style := _find_style(sample)) is None:
+        return lines, ()
+    parts = [style.values.split(line) for line in printed]
+    shapes = [*map(_get_shape, parts)]
+    filled_at = [index for index, line in enumerate(printed) if line.strip(EMPTY)]
+    cycle = _rotate_to_start(style.shapes, shapes, printed, filled_at)
+    rows = _find_rows(cycle, shapes, filled_at)
+    if not rows:
+        return lines, ()
+    first_row = "\n".join(printed[index] for index in rows[0])
+    texts = [""]
+    for index in rows[0]:
+        texts[-1] += "\n" + parts[index][0]
+        texts += parts[index][2::2]
+    names = _name_values(texts)
+    are_pairs = len(cycle) == 1 and all(map(_NAME.search, texts[:-1]))
+    if only_pairs and not (are_pairs and first_row.lstrip()[0].isalpha()):
+        return lines, ()
+    if not are_pairs and (above := _find_headings(lines[: rows[0][0]], first_row)):
+        if len(above) != len(texts) - 1 or not _is_mostly_printed(first_row):
+            return lines, ()  # a table with some columns of text
+        names = above
+    return _join_values(lines, parts, rows, first_row), names
+
+
+def _list_probes(lines: Sequence[str]) -> list[str]:
+    """Return a few lines from the middle and the end, so that a plain table costs no time."""
+    middle = len(lines) // 2
+    return [line[:_MAX_LINE_CHARS] for line in (*lines[middle : middle + 3], *lines[-4:])]
+
+
+def _may_be_printed(line: str) -> bool:
+    return bool(line.strip(EMPTY + "0123456789.-+")) and (line.endswith(":") or _is_printed(line))
+
+
+def _split_cells(line: str) -> list[str]:
+    separator = next((each for each in "\t;|," if each in line), None)
+    return [cell.strip(" \"'") for cell in line.split(separator)]
+
+
+def _is_printed(line: str) -> bool:
+    """Return whether a line has readings that are not cells of their own."""
+    if _NAMED_NUMBER.search(line) or _is_mostly_printed(line):
+        return True
+    # A table may have a column for the battery, and one for names such as "user 1".
+    adorned = (_ADORNED.fullmatch(cell) for cell in _split_cells(line) if not is_number(cell))
+    return any(x and x[2] and (x[3] or "").strip() not in ("%", "V") for x in adorned)
+
+
+def _is_mostly_printed(line: str) -> bool:
+    if _BRACKETED.fullmatch(line.strip(EMPTY)):
+        return True
+    cells = _split_cells(line)
+    numbers = sum(map(is_number, cells))
+    if len(cells) == 1 and not numbers:  # such as X12Y13
+        return len(re.findall(r"[^\W\d][-+]?\d", line)) > 1 or bool(re.search(r"\d\.\d", line))
+    adorned = sum(not is_number(cell) and bool(_ADORNED.fullmatch(cell)) for cell in cells)
+    return adorned > max(numbers, 1)
+
+
+def _has_decimal_commas(lines: Sequence[str]) -> bool:
+    """Return whether most lines are like ``x: 0,5 y: 1,25``."""
+    if any(map(_NO_DECIMAL_COMMA.search, lines)):
+        return False
+    return 2 * sum(len(_DECIMAL_COMMA.findall(line)) > 1 for line in lines) > len(lines)
+
+
+def _get_shape(parts: Sequence[str]) -> _Shape:
+    return len(parts) // 2, "\0".join(parts[::2]).translate(_SPACING)
+
+
+def _find_style(sample: Sequence[str]) -> _Style | None:
+    """Return the style that fits most lines of the `sample`; None if they are rows of a table."""
+    best = None
+    best_count = 0
+    for pattern in _VALUES:
+        parts = [pattern.split(line) for line in sample]
+        shapes = [*map(_get_shape, parts)]
+        examples = dict(zip(shapes, zip(sample, parts, strict=True), strict=True))
+        counts = Counter(shapes)
+        # Boot text may be the majority, but it has fewer numbers.
+        weights = {
+            shape: counts[shape] * sum(map(is_number, own[1::2]))
+            for shape, (line, own) in examples.items()
+            if _is_printed(line) or any(map(is_number, _split_cells(line)))
+        }
+        if not any(weights.values()):
+            continue
+        usual = max(weights, key=weights.__getitem__)
+        cycle, count = _find_cycle(shapes, usual)
+        is_printed = _is_printed(" ".join(examples[shape][0] for shape in cycle))
+        if count > best_count:
+            best = _Style(pattern, cycle) if is_printed else None
+            best_count = count
+        if count >= _MIN_CYCLE_SHARE * len(sample):
+            break
+    return best
+
+
+def _find_cycle(shapes: Sequence[_Shape], usual: _Shape) -> tuple[tuple[_Shape, ...], int]:
+    """Return the shortest sequence of lines that repeats, and how many of the `shapes` it covers.
+
+    It begins with the `usual` line, and is only that line unless others take turns with it.
+    """
+    starts = [index for index, shape in enumerate(shapes) if shape == usual]
+    if len(starts) >= _MIN_CYCLE_SHARE * len(shapes):
+        return (usual,), len(starts)
+    for length in range(2, min(_MAX_LINES_PER_ROW, len(shapes) // 3) + 1):
+        cycle = Counter(tuple(shapes[x : x + length]) for x in starts).most_common(1)[0][0]
+        if len(cycle) == length and 2 * cycle.count(usual) <= length:
+            covered = length * len(_find_rows(cycle, shapes, range(len(shapes))))
+            next_ones = [shapes[x + length] for x in starts if x + length < len(shapes)]
+            repeats = next_ones.count(usual) > _MIN_CYCLE_SHARE * len(next_ones)
+            if repeats and covered >= _MIN_CYCLE_SHARE * len(shapes):
+                return cycle, covered
+    return (usual,), len(starts)
+
+
+def _rotate_to_start(
+    cycle: tuple[_Shape, ...], shapes: Sequence[_Shape], lines: Sequence[str], filled: Sequence[int]
+) -> tuple[_Shape, ...]:
+    """Return the `cycle` from a reading's first line on; a capture may begin with any of them."""
+    rotations = {cycle[first:] + cycle[:first] for first in range(len(cycle))}
+    ranks = dict[tuple[_Shape, ...], tuple[bool, bool, bool, int]]()
+    for position, index in enumerate(filled[: HEAD_LINES * len(cycle)]):
+        own = tuple(shapes[x] for x in filled[position : position + len(cycle)])
+        if own in rotations:
+            follows_gap = index > 0 and not lines[index - 1].strip(EMPTY)
+            is_later_axis = bool(re.match(r"\W*\w*[yz]\W*\0", own[0][1], re.IGNORECASE))
+            rank = (not follows_gap, own[0][0] > 0, is_later_axis, position)
+            ranks[own] = min(rank, ranks.get(own, rank))
+    return min(ranks, key=ranks.__getitem__, default=cycle)
+
+
+def _find_rows(
+    cycle: Sequence[_Shape], shapes: Sequence[_Shape], filled: Sequence[int]
+) -> list[Sequence[int]]:
+    """Return the lines of each whole reading, among the `filled` ones."""
+    sequence = [shapes[index] for index in filled]
+    expected = list(cycle)
+    rows = []
+    position = 0
+    while position < len(sequence):
+        is_row = sequence[position : position + len(cycle)] == expected
+        if is_row:
+            rows.append(filled[position : position + len(cycle)])
+        position += len(cycle) if is_row else 1
+    return rows
+
+
+def _find_headings(above: Sequence[str], row: str) -> tuple[str, ...]:
+    """Return the headings among the last lines `above` the first `row`, if it has any."""
+    width = len(_split_cells(row))
+    for line in islice((x for x in reversed(above) if x.strip(EMPTY)), HEAD_LINES):
+        cells = _split_cells(line)
+        is_text = not (_is_printed(line) or any(map(is_number, cells)) or is_message(cells))
+        if is_text and len(cells) == width and (width > 1 or not row.count(":")):
+            return tuple(cells)
+    return ()
+
+
+def _join_values(
+    lines: Sequence[str], parts: Sequence[list[str]], rows: Sequence[Sequence[int]], example: str
+) -> list[str]:
+    """Put the values of each row into its first line, and mark the pieces of rows as damaged."""
+    plain: list[str | None] = [None] * len(lines)
+    for row in rows:
+        for index in row:
+            plain[index] = CONTINUED
+        plain[row[0]] = ",".join([value for index in row for value in parts[index][1::2]])
+    words = {word for index in rows[0] for x in parts[index][::2] for word in _WORD.findall(x)}
+    is_one_line = "\n" not in example
+    result = list[str]()
+    was_damaged = False
+    for line, own, text in zip(lines, parts, plain, strict=True):
+        own_words = set(_WORD.findall(line)) if text is None else set()
+        is_piece = own[1:] and (own_words & words or all(len(x) < 2 for x in own_words))
+        is_damaged = text is None and bool(is_piece or (own_words and own_words <= words))
+        if not is_damaged:
+            result.append(line if text is None else text)
+        elif was_damaged and not is_one_line:
+            result.append(CONTINUED)
+        else:  # its values may lack their names, so none must be read
+            result.append(",".join("!" * max(len(own) // 2, 1)))
+        was_damaged = is_damaged
+    return result
+
+
+def _name_values(texts: Sequence[str]) -> tuple[str, ...]:
+    """Return the name of each value, by the `texts` around them; none if they have no names."""
+    before = texts[:-1]
+    matches = [_NAME.search(text) for text in before]
+    if not any(matches) and all(map(_BARE_NAME.search, before)):
+        matches = [_BARE_NAME.search(text) for text in before]
+    names = [match[1].strip() if match else "" for match in matches]
+    if not any(names[1:]) and names[1:] and not headings.is_time(names[0]):
+        return ()  # a word before all values names none of them
+    if not any(names):
+        return ()
+    names = _share_prefixes(names)
+    repeated = [name for name, count in Counter(names).items() if name and count > 1]
+    section = ""
+    for index, match in enumerate(matches):
+        if match and names[index] in repeated:  # as in acc: x=1 y=2 gyro: x=3 y=4
+            if names[index] == repeated[0]:
+                section = "".join(_WORD.findall(before[index][: match.start()])[-1:])
+            names[index] = f"{section} {names[index]}".strip()
+    return _number_nameless(names)
+
+
+def _share_prefixes(names: list[str]) -> list[str]:
+    """Give the y and z of ``Acceleration x: 1, y: 2, z: 3`` the word before their x."""
+    shared = list(names)
+    for index, name in enumerate(names):
+        following = [x.casefold() for x in names[index + 1 : index + 3]]
+        if name.casefold().endswith((" x", "_x")) and following == ["y", "z"]:
+            shared[index + 1 : index + 3] = (name[:-1] + x for x in names[index + 1 : index + 3])
+    return shared
+
+
+def _number_nameless(names: Sequence[str]) -> tuple[str, ...]:
+    """Call the values of ``acc: 1, 2`` "acc 1" and "acc 2", and others by their places."""
+    numbered = list(names)
+    first = None  # the last value with a name that others may share
+    for index, name in enumerate(names):
+        if name:
+            first = None if headings.is_time(name) or headings.may_be_time(name) else index
+        elif first is None:
+            numbered[index] = f"value {index + 1}"
+        else:
+            numbered[first] = f"{names[first]} 1"
+            numbered[index] = f"{names[first]} {index - first + 1}"
+    return tuple(numbered)

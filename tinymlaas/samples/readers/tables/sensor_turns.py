@@ -1,0 +1,91 @@
+"""Joins the rows of sensors that take turns in one log, as ``accel,…`` and ``gyro,…`` do."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.naming import is_label, name_list
+from tinymlaas.samples.readers.tables import headings
+from tinymlaas.samples.readers.tables.parsed_table import Table
+from tinymlaas.samples.readers.tables.table_text import NotATable
+
+_SENSOR_HEADING = re.compile(r"sensor[ _]?(type|name|id)?", re.IGNORECASE)
+_SENSOR_NAME = re.compile(
+    r"(?<![a-z])(acc(el\w*)?|gyro?(scope)?|mag(n\w*)?)(?![a-z])", re.IGNORECASE
+)
+_MAX_SENSORS = 8
+_MIN_TURNS = 4
+_STRICT_SHARE = 0.9  # of the rows have the sensor that the order predicts
+_MIXED_SHARE = 0.2  # of the rows have another sensor than the row before
+
+
+def is_sensor_heading(heading: str) -> bool:
+    """Return whether a column with this heading tells which sensor a row is from."""
+    return _SENSOR_HEADING.fullmatch(heading) is not None
+
+
+def is_sensor_name(cell: str) -> bool:
+    """Return whether a cell names a motion sensor."""
+    return _SENSOR_NAME.search(cell) is not None
+
+
+def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
+    """Return `table` with all sensors in each row; None if the `cells` of a column name none.
+
+    The sensor with the most readings sets the rate. The others give the reading that follows.
+
+    Raises:
+        NotATable: the sensors' readings cannot be paired.
+    """
+    kinds, numbers = np.unique(cells, return_inverse=True)
+    if not 1 < len(kinds) <= _MAX_SENSORS or np.bincount(numbers).min() < _MIN_TURNS:
+        return None
+    names = [f"{kind:g}" if isinstance(kind, float) else kind[:40] for kind in kinds.tolist()]
+    change_share = np.mean(numbers[1:] != numbers[:-1])
+    keeps_order = np.mean(numbers[len(kinds) :] == numbers[: -len(kinds)]) >= _STRICT_SHARE
+    are_named = sum(map(is_sensor_name, names)) > 1
+    is_mixed = change_share >= _MIXED_SHARE
+    if not (are_named or (is_mixed and (keeps_order or is_sensor_heading(heading)))):
+        return None
+    rows = [np.flatnonzero(numbers == number) for number in range(len(kinds))]
+    counts = [len(own) for own in rows]
+    frequent = [own for own in rows if len(own) >= _STRICT_SHARE * max(counts)]
+    lead = min(frequent, key=lambda own: own[0])
+    if is_mixed:
+        rows = [own[own.searchsorted(lead).clip(max=len(own) - 1)] for own in rows]
+    elif len(set(counts)) > 1:
+        raise NotATable(
+            f"it has readings of the sensors {name_list(names)}, which cannot be paired: sort "
+            "its rows by time, or keep those of one sensor"
+        )
+    joined = table.keep_rows(lead)
+    shared = [column for column, name in enumerate(table.columns) if _is_shared(name)]
+    own_columns = [x for x in range(table.values.shape[1]) if x not in shared]
+    if heading in table.columns:
+        own_columns.remove(table.columns.index(heading))
+    blocks = [joined.values[:, shared], *(table.values[own][:, own_columns] for own in rows)]
+    values = np.hstack(blocks)
+    columns = [table.columns[column] for column in shared]
+    columns += (f"{x} {table.columns[at]}" for x in names for at in own_columns if table.columns)
+    remark = f"the rows of the sensors {name_list(names)} were joined into one for each reading"
+    return replace(
+        joined,
+        columns=tuple(columns),
+        values=values,
+        places=tuple(range(values.shape[1])),
+        slots=None,
+        text_columns=tuple(name for name in table.text_columns if name != heading),
+        remarks=(*table.remarks, remark),
+    )
+
+
+def _is_shared(heading: str) -> bool:
+    """Return whether a column says something about the whole reading, as the time does."""
+    signs = (headings.mentions_time, headings.may_be_time, headings.is_take, headings.may_be_label)
+    is_group = headings.find_group_heading([heading]) is not None
+    is_truth = is_label(heading) and heading.casefold() != "y"
+    return is_group or is_truth or any(sign(heading) for sign in signs)
