@@ -49,6 +49,10 @@ class StoreFull(StoreUnavailable, StoreFault):
     """The store has no room for a write; the same call succeeds once the operator has made some."""
 
 
+class ReplaceRefused(StoreFault):
+    """The store keeps refusing to replace an object that has not changed; do not try for ever."""
+
+
 @dataclass(frozen=True)
 class ObjectInfo:
     """The result of `head` and `list`: the key and the size in bytes."""
