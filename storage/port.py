@@ -99,6 +99,9 @@ class ObjectStore(Protocol):
         A server may carry out a request long after its timeout. Unlike `delete` or `overwrite`,
         this one then undoes no later write. After False, read the object again: an attempt whose
         answer was lost may have written it.
+
+        Raises:
+            ReplaceRefused: `key` holds `old`, and the store refuses the write all the same.
         """
         ...
 
@@ -116,7 +119,10 @@ class ObjectStore(Protocol):
         ...
 
     def list(self, prefix: str = "") -> Iterator[ObjectInfo]:
-        """Yield the objects whose key begins with `prefix`, in the order of their paths."""
+        """Yield the objects whose key begins with `prefix`, in the order of their paths.
+
+        Rely on that order only within one folder: SeaweedFS lists ``a/`` before ``a-b/``.
+        """
         ...
 
     def delete(self, key: Key) -> bool:

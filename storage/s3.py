@@ -1,9 +1,10 @@
 """Implements the farm's object store in an S3 bucket, using boto3.
 
 Content-addressed objects are written with a plain PUT, since it does not matter who is first. All
-other writes are conditional (If-None-Match), and are retried here if they conflict. Every read of a
-content-addressed key checks the SHA-256. The server checks the SHA-256 of every upload, because it
-is part of the request's signature. Every upload also has a Content-MD5, as Object Lock requires.
+other writes are conditional (If-None-Match, or If-Match in the server's dialect), and are retried
+here if they conflict. Every read of a content-addressed key checks the SHA-256. The server checks
+the SHA-256 of every upload, because it is part of the request's signature. Every upload also has a
+Content-MD5, as Object Lock requires.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 from tinymlaas.contract.errors import StoreError
+from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.storage import port
 from tinymlaas.storage.attempts import StoreAttempts
 from tinymlaas.storage.keys import Key, checked_prefix
@@ -37,6 +39,13 @@ from tinymlaas.storage.s3_client import (
     translate_errors,
 )
 from tinymlaas.storage.s3_credentials import TemporaryCredentials
+from tinymlaas.storage.s3_dialect import (
+    PROBE_FOLDER,
+    Dialect,
+    IfMatchNotImplemented,
+    TaggedObject,
+    learn_dialect,
+)
 from tinymlaas.storage.s3_options import parse_bucket_location
 from tinymlaas.storage.s3_probe import check_conditional_writes, send_probes_whole
 
@@ -50,6 +59,7 @@ _WRITE_ID_KEY = secrets.token_bytes(32)
 _writes = itertools.count()
 _CONFLICT_TRIES = 8
 _CONFLICT_SECONDS = 0.05
+_REPLACE_TRIES = 5
 _READ_TRIES = 3
 _FIRST_PAGE_KEYS = 16
 _MAX_PAGE_KEYS = 1000
@@ -59,6 +69,8 @@ _FORBIDDEN_AS_MISSING = (
     "S3 answered HTTP 403 for %s, which is treated as missing. If the object exists, this "
     "role may not read it; grant it s3:ListBucket, as 'tinymlaas farm roles' prints"
 )
+_UNCHANGED_BUT_REFUSED = "the store refuses to replace an object that has not changed (If-Match)"
+_NO_TAG = "the store sends no ETag header; a proxy before it may remove that"
 _log = logging.getLogger(__name__)
 
 
@@ -83,6 +95,9 @@ def open_s3(
     # A process that starts all the same can serve what is stored, and raise the alert.
     with contextlib.suppress(StoreFull):
         check_conditional_writes(client, store.bucket, store.prefix)
+    # Most jobs replace nothing, and `replace` learns the dialect itself when it is refused.
+    with contextlib.suppress(StoreError):
+        store.dialect = store.learn_dialect()
     return store
 
 
@@ -130,6 +145,10 @@ class S3Store:
         self._part_bytes = part_bytes
         # `open_s3` sets this to `S3ClientFactory.credentials_for_child`.
         self.lend: Callable[[], TemporaryCredentials | None] = lambda: None
+        self.dialect = Dialect.QUOTED_TAGS  # the standard, until another one is learnt
+        # The operator's commands set this. They must not take an unreadable object for a missing
+        # one: `gc` would delete what it refers to, and a backup would lack it.
+        self.may_list_everything = False
         self._warned_of_hiding = False
 
     def put(self, key: Key, data: bytes) -> None:
@@ -148,26 +167,59 @@ class S3Store:
     def replace(self, key: Key, old: bytes, new: bytes) -> bool:
         """Store `new` in the S3 bucket if `key` holds `old`; return whether it was written.
 
-        The statuses are those of the API reference, PutObject, ``If-Match``.
+        Raises:
+            ReplaceRefused: `key` holds `old`, and the server refuses the write all the same.
         """
+        port.check_content_digest(key, new)
+        dialect = self.dialect
+        for attempt in range(_REPLACE_TRIES):
+            tag = self._read_tag(key, expected=old)
+            if tag is None:
+                return False
+            if self._write_in_dialect(key, new, tag, dialect):
+                return True
+            if self._read_tag(key, expected=old) is None:
+                return False
+            if attempt == 0:  # it is unchanged, so the server may have been upgraded or exchanged
+                dialect = self.learn_dialect()
+                if dialect.is_conditional:  # a passing fault must not weaken all later writes
+                    self.dialect = dialect
+            time.sleep(_CONFLICT_SECONDS * attempt)
+        # No plain write follows: a cache may show `old` although a newer object is stored.
+        summary = _UNCHANGED_BUT_REFUSED if tag else _NO_TAG
+        fault = Fault(cause=Cause.STORE_REFUSED, summary=summary)
+        raise port.ReplaceRefused(f"cannot replace {key.path}: {summary}", fault=fault)
+
+    def learn_dialect(self) -> Dialect:
+        """Try how the server takes ``If-Match``, and warn if it cannot be used."""
+        dialect = learn_dialect(self.client, self.bucket, self.prefix + PROBE_FOLDER)
+        if not dialect.is_conditional:
+            _log.warning("S3: %s", dialect.value)
+        return dialect
+
+    def _read_tag(self, key: Key, expected: bytes) -> str | None:
+        """Return the object's tag, or None if it is missing or does not hold `expected`."""
         from botocore.exceptions import ClientError
 
-        port.check_content_digest(key, new)
-        place = {"Bucket": self.bucket, "Key": self._path(key)}
-        with translate_errors("write", key.path):
+        with translate_errors("read", key.path):
             try:
-                found = self.client.get_object(**place)
-                if found["Body"].read() != old:
-                    return False
-                # A proxy that compresses an answer marks its tag as weak, which matches nothing.
-                tag = found["ETag"].removeprefix("W/")
-                self.client.put_object(**place, Body=new, IfMatch=tag)
+                stored = TaggedObject(self.client, self.bucket, self._path(key)).read()
             except ClientError as error:
-                if is_missing(error) or http_status_of(error) in (409, 412):
-                    return False
-                if http_status_of(error) != 501:
-                    raise
-                self._write(key, new)  # a server need only implement If-None-Match
+                if self._is_missing(key, error):
+                    return None
+                raise
+        return stored.tag if stored.content == expected else None
+
+    def _write_in_dialect(self, key: Key, data: bytes, tag: str, dialect: Dialect) -> bool:
+        """Write over the object that has `tag`; return False if the server refuses that."""
+        if dialect.is_conditional:
+            target = TaggedObject(self.client, self.bucket, self._path(key))
+            try:
+                with translate_errors("write", key.path):
+                    return bool(tag) and target.write_if_match(data, tag, dialect)
+            except IfMatchNotImplemented:
+                _log.warning("S3: %s", Dialect.REFUSED.value)
+        self._write(key, data)
         return True
 
     def _write(self, key: Key, data: bytes) -> None:
@@ -286,7 +338,7 @@ class S3Store:
             old = [
                 upload
                 for upload in self._unfinished_uploads("")
-                if upload["Initiated"] < before and self._is_valid_key_path(upload["Key"])
+                if self._is_valid_key_path(upload["Key"]) and self._began_before(upload, before)
             ]
             for upload in old:
                 self._abort({"Bucket": self.bucket, "Key": upload["Key"]}, upload["UploadId"])
@@ -345,6 +397,15 @@ class S3Store:
         uploads = (upload for page in pages for upload in page.get("Uploads", ()))
         return (upload for upload in uploads if upload["Key"].startswith(self.prefix + prefix))
 
+    def _began_before(self, upload: dict[str, Any], moment: datetime) -> bool:
+        """Whether a listed upload began before `moment`. SeaweedFS 4.18 dates only its parts."""
+        if "Initiated" in upload:
+            return bool(upload["Initiated"] < moment)
+        parts = self.client.list_parts(
+            Bucket=self.bucket, Key=upload["Key"], UploadId=upload["UploadId"]
+        )
+        return any(part["LastModified"] < moment for part in parts.get("Parts", ()))
+
     def _delete_paths(self, paths: Sequence[str]) -> None:
         for start in range(0, len(paths), _MAX_PAGE_KEYS):
             batch = [{"Key": self.prefix + path} for path in paths[start : start + _MAX_PAGE_KEYS]]
@@ -396,10 +457,18 @@ class S3Store:
                 error = caught
         if not may_be_missing(error):
             raise error
-        if not self._warned_of_hiding:
+        if self.may_list_everything:
+            if self._is_listed(key):
+                raise error
+        elif not self._warned_of_hiding:
             self._warned_of_hiding = True
             _log.warning(_FORBIDDEN_AS_MISSING, key.path)
         return True
+
+    def _is_listed(self, key: Key) -> bool:
+        path = self._path(key)
+        page = self.client.list_objects_v2(Bucket=self.bucket, Prefix=path, MaxKeys=1)
+        return any(entry["Key"] == path for entry in page.get("Contents", ()))
 
     def _list(self, prefix: str) -> Iterator[tuple[ObjectInfo, datetime]]:
         for path, found in self._listing(prefix):
@@ -430,18 +499,14 @@ class S3Store:
                 Metadata={_WRITER: writer},
             )
         except ClientError as error:
-            if http_status_of(error) == 409:
-                return None
+            if http_status_of(error) == 409:  # a race on AWS; other servers mean "it exists"
+                response = self._head(key)
+                return None if response is None else _is_written_by(response, writer)
             if http_status_of(error) != 412:
                 raise
             retried = error.response["ResponseMetadata"].get("RetryAttempts", 0) > 0
-            return (repeated or retried) and self._is_own_earlier_write(key, writer)
+            return (repeated or retried) and _is_written_by(self._head(key), writer)
         return True
-
-    def _is_own_earlier_write(self, key: Key, writer: str) -> bool:
-        """Whether the existing object is from an earlier try of ours whose response was lost."""
-        answer = self._head(key)
-        return answer is not None and answer.get("Metadata", {}).get(_WRITER) == writer
 
     def _put_in_parts(self, key: Key, data: bytes) -> None:
         """Upload in parts, several at once; the object appears whole with the last call."""
@@ -453,6 +518,9 @@ class S3Store:
             begin = (number - 1) * self._part_bytes
             part = bytes(view[begin : begin + self._part_bytes])
             sent = self.client.upload_part(**place, UploadId=upload, PartNumber=number, Body=part)
+            if not sent.get("ETag"):  # the last call must list the tag of each part
+                fault = Fault(cause=Cause.STORE_REFUSED, summary=_NO_TAG)
+                raise StoreFault(f"cannot write {key.path} in parts: {_NO_TAG}", fault=fault)
             return {"PartNumber": number, "ETag": sent["ETag"]}
 
         try:
@@ -482,6 +550,11 @@ def _new_write_id() -> str:
     """
     facts = f"{os.getpid()} {time.time_ns()} {next(_writes)}".encode()
     return hashlib.blake2s(facts, key=_WRITE_ID_KEY, digest_size=16).hexdigest()
+
+
+def _is_written_by(head_response: Any, writer: str) -> bool:
+    """Whether an object is from an earlier try of `writer`, whose response was lost."""
+    return head_response is not None and head_response.get("Metadata", {}).get(_WRITER) == writer
 
 
 def _key_or_none(path: str) -> Key | None:

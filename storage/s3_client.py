@@ -406,7 +406,7 @@ def _is_transient(error: ClientError) -> bool:
 def _error_text(error: ClientError) -> str:
     code = s3_error_code(error)
     status = http_status_of(error)
-    message = str(error.response.get("Error", {}).get("Message", "")).rstrip(".")
+    message = str(error.response.get("Error", {}).get("Message") or "").rstrip(".")
     text = f"{message or code} ({code}, HTTP {status})"
     if code == "RequestTimeTooSkewed":
         text += f"; this machine's clock is wrong: it says {datetime.now(UTC):%Y-%m-%d %H:%M} UTC"

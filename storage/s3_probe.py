@@ -140,7 +140,8 @@ def _run_put_round(client: Any, bucket: str, prefix: str, pool: ThreadPoolExecut
         raise StoreError(
             f"the S3 server does not honour conditional writes (If-None-Match): of {_WRITERS} "
             f"writers at once {len(won)} won, {'and' if late else 'but not'} one that came later; "
-            "use a server that does, such as AWS S3 or SeaweedFS"
+            "use a server that does, such as AWS S3 or SeaweedFS, and on Ceph 16 a bucket without "
+            "versioning"
         )
     return True
 

@@ -284,6 +284,7 @@ def _open_bucket(environment: Mapping[str, str]) -> tuple[S3Store, str]:
 
     endpoint = environment.get(settings.ENDPOINT_VARIABLE) or None
     found = reopen_s3(environment[settings.BUCKET_VARIABLE], endpoint=endpoint)
+    found.may_list_everything = True
     return found, f"s3://{found.bucket}/{found.prefix}".rstrip("/")
 
 
