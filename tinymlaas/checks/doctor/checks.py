@@ -311,6 +311,8 @@ def _check_farm(test: FarmOptions) -> tuple[bool, list[Finding]]:
         except TinymlaasError as error:
             return False, [Finding(area="farm", name="farm", ok=False, detail=str(error))]
         found = [Finding(area="farm", name="farm", ok=True, detail=farm.answer)]
+        if url is None:
+            found.append(_check_store(test.tenant))
         if not test.jobs:
             return True, found
         tests = farm.test(test.pools, test.seconds, test.board)
@@ -321,6 +323,17 @@ def _check_farm(test: FarmOptions) -> tuple[bool, list[Finding]]:
     verdicts = {each.verdict for each in tests}
     allowed = {Verdict.PASSED} if test.pools else {Verdict.PASSED, Verdict.UNTRIED}
     return Verdict.PASSED in verdicts and verdicts <= allowed, found
+
+
+def _check_store(tenant: str | None) -> Finding:
+    """Return how the farm's S3 server takes conditional writes. Jobs decide the exit status."""
+    from tinymlaas.checks.doctor.store_dialect import try_store_dialect
+
+    try:
+        dialect = try_store_dialect(tenant)
+    except TinymlaasError as error:
+        return Finding(area="farm", name="store", ok=False, detail=f"not tested: {error}")
+    return Finding(area="farm", name="store", ok=dialect.is_conditional, detail=dialect.value)
 
 
 def _warn_of_old_broker() -> Iterator[str]:
