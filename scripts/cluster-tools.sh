@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Install what the slow tests of images, chart, manifests, Windows, debug probes, MicroPython, other S3 servers, an ingress and the examples in Go and JavaScript run; programs go to .cache/cluster-tools/bin.
-# The programs of the Kubernetes node go to .cache/node-tools, Renode to .cache/renode, MinIO to .cache/minio, SeaweedFS to .cache/seaweedfs, nginx to .cache/nginx, and MicroPython to .cache/micropython.
+# The programs of the Kubernetes node go to .cache/node-tools, Renode to .cache/renode, MinIO to .cache/minio, Ceph to .cache/ceph, SeaweedFS to .cache/seaweedfs, nginx to .cache/nginx, and MicroPython to .cache/micropython.
 # Tests whose program is missing are skipped, or fail with CI=true.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -13,6 +13,7 @@ if [ "$(id -u)" = 0 ] && ! hash buildah debootstrap nft wine go npm openocd cppc
   hash npm 2>/dev/null || packages+=(npm) # NodeSource's nodejs has it, and conflicts with Debian's
   scripts/system-packages.sh none "${packages[@]}"
 fi
+scripts/ceph.sh
 if ! command -v micromamba >/dev/null; then
   echo "cluster-tools.sh: install micromamba, or put helm, kube-apiserver, etcd, actionlint, docker-buildx and checkov on PATH" >&2
   exit 0

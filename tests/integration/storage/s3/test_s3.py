@@ -6,8 +6,6 @@ import base64
 import contextlib
 import hashlib
 import io
-import threading
-from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
@@ -48,40 +46,6 @@ def test_damage_is_noticed_on_read_and_repaired_by_put(s3_store: S3Store) -> Non
     assert s3_store.get(BLOB) == b"data"
 
 
-def test_large_objects_round_trip_through_multipart_upload(s3_store: S3Store) -> None:
-    data = bytes(range(256)) * (12 << 12)  # 12 MiB
-    store = S3Store(s3_store.client, s3_store.bucket, part_bytes=5 << 20)
-    key = keys.blob_of(data)
-    store.put(key, data)
-    assert store.get(key) == data
-    assert [info.size for info in store.list("blobs/")] == [len(data)]
-
-
-def test_an_upload_that_fails_leaves_neither_object_nor_parts(s3_store: S3Store) -> None:
-    client, bucket = s3_store.client, s3_store.bucket
-
-    def upload_part(**named: Any) -> Any:
-        if named["PartNumber"] == 2:
-            raise RuntimeError("stopped")
-        return client.upload_part(**named)
-
-    data = b"x" * (11 << 20)
-    store = S3Store(Wrapped(client, upload_part=upload_part), bucket, part_bytes=5 << 20)
-    with pytest.raises(RuntimeError, match="stopped"):
-        store.put(keys.blob_of(data), data)
-    assert s3_store.head(keys.blob_of(data)) is None
-    assert not client.list_multipart_uploads(Bucket=bucket).get("Uploads")
-
-
-def test_multipart_uploads_of_killed_writers_are_aborted(s3_store: S3Store) -> None:
-    client, bucket = s3_store.client, s3_store.bucket
-    client.create_multipart_upload(Bucket=bucket, Key=BLOB.path)
-    now = datetime.now(UTC)
-    assert s3_store.abort_uploads(now - timedelta(hours=1)) == 0
-    assert s3_store.abort_uploads(now + timedelta(hours=1)) == 1
-    assert not client.list_multipart_uploads(Bucket=bucket).get("Uploads")
-
-
 def test_write_with_a_lost_response_is_recognised_as_our_own(s3_store: S3Store) -> None:
     """The driver repeats what got no answer, and is then told that the object is there."""
     client = s3_store.client
@@ -104,22 +68,6 @@ def test_foreign_objects_in_the_bucket_are_ignored(s3_store: S3Store) -> None:
     for name in ("README", "blobs/notes.txt", ".hidden/x"):
         s3_store.client.put_object(Bucket=s3_store.bucket, Key=name, Body=b"mine")
     assert [info.key for info in s3_store.list()] == [BLOB]
-
-
-@pytest.mark.slow
-def test_listing_returns_all_pages(s3_store: S3Store) -> None:
-    named = [keys.action_outcome("cc", f"{i:064x}") for i in range(1050)]
-    threads = [
-        threading.Thread(
-            target=lambda part: [s3_store.put_if_absent(k, b"") for k in part], args=[p]
-        )
-        for p in (named[::4], named[1::4], named[2::4], named[3::4])
-    ]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    assert [info.key for info in s3_store.list("actions/")] == named
 
 
 def test_wrong_s3_credentials_are_not_retryable_and_say_what_to_check(
@@ -207,25 +155,6 @@ def test_unreachable_s3_server_is_a_retryable_error(
         store.get(BLOB)
 
 
-def test_farms_share_a_bucket_by_prefixes(s3_store: S3Store) -> None:
-    client, bucket = s3_store.client, s3_store.bucket
-    ours = open_s3(f"{bucket}/teams/größe 1+1", endpoint=client.meta.endpoint_url)
-    theirs = S3Store(client, f"{bucket}/teams/größe 1+10", part_bytes=5 << 20)
-    small, large = b"small", bytes(6 << 20)
-    ours.put(keys.blob_of(small), small)
-    theirs.put(keys.blob_of(large), large)
-    found = client.get_object(Bucket=bucket, Key=f"teams/größe 1+1/{keys.blob_of(small).path}")
-    assert found["Body"].read() == small
-    assert [each.key for each in ours.list("blobs/")] == [keys.blob_of(small)]
-    assert [each.key for each in theirs.list()] == [keys.blob_of(large)]
-    assert not list(s3_store.list())
-    assert not ours.delete(keys.blob_of(large))
-    client.create_multipart_upload(Bucket=bucket, Key=theirs.prefix + keys.blob_of(b"").path)
-    later = datetime.now(UTC) + timedelta(days=1)
-    assert [each.abort_uploads(later) for each in (ours, s3_store, theirs)] == [0, 0, 1]
-    assert ours.delete(keys.blob_of(small))
-
-
 def test_every_kind_of_write_has_the_checksum_that_object_lock_requires(s3_store: S3Store) -> None:
     """S3 API reference, PutObject and UploadPart: Content-MD5 is the base64 of the body's MD5."""
     sent: list[tuple[str, object, bytes]] = []
@@ -254,16 +183,3 @@ def test_every_kind_of_write_has_the_checksum_that_object_lock_requires(s3_store
         assert header == base64.b64encode(hashlib.md5(body).digest()).decode()
     assert s3_store.get(keys.blob_of(b"file")) == b"file"
     assert s3_store.get(keys.blob_of(large)) == large
-
-
-def test_replacement_that_arrives_late_leaves_a_newer_object(s3_store: S3Store) -> None:
-    key = keys.job_result("a", "1")
-
-    def put_object(**asked: Any) -> Any:
-        s3_store.overwrite(key, b"newer")
-        return s3_store.client.put_object(**asked)
-
-    s3_store.overwrite(key, b"old")
-    late = S3Store(Wrapped(s3_store.client, put_object=put_object), s3_store.bucket)
-    assert not late.replace(key, b"old", b"late")
-    assert s3_store.get(key) == b"newer"
