@@ -16,7 +16,9 @@ from tinymlaas.contract.job.delivery import Delivery
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.system.silent_processes import SilentProcesses
 
-# On the exchange for workers, which only schedulers may write. No pool's name has a dot.
+# On the exchange to workers, which only schedulers may write. No pool's name has a dot.
+# A report that names an object goes to the exchange from workers, which they may not read. Earlier
+# versions do not hear it there, and must not: they would answer without trying that object.
 _KEY = "scheduler.peers"
 _PREFETCH = 16
 _SILENT_SECONDS = 15.0
@@ -26,6 +28,7 @@ class _Report(Model):
     scheduler: str
     has_store: bool | None = None  # None in a heartbeat, which earlier versions therefore ignore
     is_leaving: bool = False
+    unreadable: str | None = None  # what it cannot read although the store works
 
 
 class SchedulerPeers:
@@ -34,26 +37,38 @@ class SchedulerPeers:
     def __init__(self, url: str, names: Names, publisher: Publisher, own_name: str) -> None:
         """Prepare to send through `publisher`; `start` begins to receive."""
         self._exchange = names.kill_exchange
+        self._private_exchange = names.workers_exchange
         self._publisher = publisher
         self._own_name = own_name
         self._lacked_at: dict[str, float] = {}
         self._heard = SilentProcesses(_SILENT_SECONDS)
         reports = Subscription("peers", _PREFETCH, self._exchange, _KEY)
-        self._consumer = Consumer(url, "scheduler peers", [reports])
+        private = self._private_exchange
+        private_reports = Subscription("reads", _PREFETCH, private, _KEY, sources=(private,))
+        self._consumer = Consumer(url, "scheduler peers", [reports, private_reports])
 
     @property
     def link(self) -> Consumer:
         """The connection on which the reports of other schedulers arrive."""
         return self._consumer
 
-    def start(self, on_report: Callable[[bool], None]) -> None:
-        """Call `on_report` with whether a peer has the store, each time that one says so."""
+    def start(
+        self,
+        on_report: Callable[[bool], None],
+        on_unreadable: Callable[[str, str | None], None] = lambda *_: None,
+    ) -> None:
+        """Call `on_report` with whether a peer has the store, each time that one says so.
+
+        Before that, `on_unreadable` gets the peer's name and what it cannot read; see `report`.
+        """
 
         def receive(delivery: Delivery) -> None:
             self._consumer.ack(delivery.token)
+            if delivery.forwarded:  # it is a worker's
+                return
             with contextlib.suppress(ValidationError):
                 report = parse_stored(delivery.body, _Report)
-                if report.has_store is False:
+                if report.has_store is False and report.unreadable is None:
                     self._lacked_at[report.scheduler] = time.monotonic()
                 if report.scheduler == self._own_name:
                     return
@@ -61,13 +76,15 @@ class SchedulerPeers:
                     now = time.monotonic()
                     self._heard.on_heartbeat(report.scheduler, now, is_leaving=report.is_leaving)
                 else:
+                    on_unreadable(report.scheduler, report.unreadable)
                     on_report(report.has_store)
 
         self._consumer.start(receive)
 
-    def report(self, has_store: bool) -> None:
-        """Tell all schedulers whether this one has the store."""
-        self._send_report(_Report(scheduler=self._own_name, has_store=has_store))
+    def report(self, has_store: bool, unreadable: str | None = None) -> None:
+        """Tell all schedulers whether this one has the store; it may lack only `unreadable`."""
+        report = _Report(scheduler=self._own_name, has_store=has_store, unreadable=unreadable)
+        self._send_report(report)
 
     def send_heartbeat(self, *, is_leaving: bool = False) -> None:
         """Tell all schedulers that this one has the broker; call it every few seconds."""
@@ -75,7 +92,8 @@ class SchedulerPeers:
 
     def _send_report(self, report: _Report) -> None:
         body = report.model_dump_json(exclude_defaults=True).encode()
-        self._publisher.publish(Message(self._exchange, _KEY, body, lasting=False))
+        exchange = self._exchange if report.unreadable is None else self._private_exchange
+        self._publisher.publish(Message(exchange, _KEY, body, lasting=False))
 
     def list_silent(self) -> tuple[str, ...]:
         """Return the other schedulers whose heartbeats have stopped."""

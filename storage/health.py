@@ -13,6 +13,7 @@ not count as peers. After a slow answer, the next probe may take twice as long.
 A process that the store refuses asks its peers too, since its clock or its credentials may be at
 fault. But it takes work until it is cut off: that is how jobs learn that they need the operator.
 One folder may be refused to everybody, so a peer probes all its folders before it first answers.
+Schedulers also try each other's failed reads; see `farm.suspect_reads`.
 """
 
 from __future__ import annotations
@@ -84,6 +85,11 @@ class StoreHealth(StoreOutageDetector):
     def needs_peer(self) -> bool:
         """Whether this process's probe fails, so that it asks its peers."""
         return self._fault is not None
+
+    @property
+    def was_probe_refused(self) -> bool:
+        """Whether the store answers, but has refused a part of the last probe."""
+        return self._fault == _REFUSED
 
     @property
     def lacks_store(self) -> bool:

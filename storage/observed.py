@@ -31,7 +31,7 @@ class ObservedStore:
 
     `begin` is called before each request but `list`, whose duration is up to its caller.
     `refused` gets the error of each request that the store refuses, and `unwritten` the key and
-    size of each write that fails.
+    size of each write that fails. `reading` gets the key of each read, before it begins.
     """
 
     inner: ObjectStore
@@ -39,6 +39,7 @@ class ObservedStore:
     begin: Callable[[], None] = lambda: None
     refused: Callable[[StoreFault], None] = lambda _: None
     unwritten: Callable[[Key, int], None] = lambda *_: None
+    reading: Callable[[Key], None] = lambda _: None
 
     def put(self, key: Key, data: bytes) -> None:
         """Store `data` under a content-addressed key in the wrapped store."""
@@ -67,18 +68,21 @@ class ObservedStore:
     def get(self, key: Key) -> bytes:
         """Read an object from the wrapped store, checking its digest if the key has one."""
         self.begin()
+        self.reading(key)
         with _RequestTimer(self, "get"):
             return self.inner.get(key)
 
     def get_at_most(self, key: Key, max_bytes: int) -> bytes:
         """Read an object from the wrapped store unless it is too large; see `read_at_most`."""
         self.begin()
+        self.reading(key)
         with _RequestTimer(self, "get"):
             return read_at_most(self.inner, key, max_bytes)
 
     def head(self, key: Key) -> ObjectInfo | None:
         """Return the size of an object in the wrapped store, or None if it is missing."""
         self.begin()
+        self.reading(key)
         with _RequestTimer(self, "head"):
             return self.inner.head(key)
 

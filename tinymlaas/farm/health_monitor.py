@@ -11,6 +11,7 @@ from functools import partial
 from tinymlaas.broker.link import Reconnector
 from tinymlaas.farm.health import BrokerState, ProcessHealth
 from tinymlaas.farm.self_checks import SelfChecks, list_job_folders
+from tinymlaas.farm.suspect_reads import SuspectReads
 from tinymlaas.storage.health import ProbeEnded, StoreHealth
 from tinymlaas.storage.observed import failure_kind
 from tinymlaas.storage.rights import Rights
@@ -28,6 +29,7 @@ def monitor_health(
     list_links: Callable[[], Sequence[Reconnector]],
     report: Callable[[bool], None],
     checks: SelfChecks,
+    suspects: SuspectReads | None = None,
 ) -> ProcessHealth:
     """Return this process's health, which a thread keeps up to date.
 
@@ -38,11 +40,16 @@ def monitor_health(
         list_links: Returns the connections to RabbitMQ that it needs at present.
         report: Tells its peers whether it has the store.
         checks: Gets the regular check of `rights`.
+        suspects: The reads that each probe repeats.
     """
 
     def probe(folders: Sequence[str], on_end: ProbeEnded) -> None:
+        probe_store = partial(_probe_store, store, folders)
         try:
-            _probe_store(store, folders)
+            if suspects is None:
+                probe_store()
+            else:
+                suspects.probe(probe_store, is_cut_off=health.store.is_cut_off)
         except Exception as error:
             on_end(failure_kind(error))
         else:

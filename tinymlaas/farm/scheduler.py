@@ -45,6 +45,7 @@ from tinymlaas.farm.policy import TenantClasses, read_policy
 from tinymlaas.farm.self_checks import SelfChecks
 from tinymlaas.farm.signals import Stop, run_for_exit_status
 from tinymlaas.farm.spans import open_tracing
+from tinymlaas.farm.suspect_reads import KEYRING, SuspectReads
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import SCHEDULER_SERVICE, configure, get_logger
 from tinymlaas.observability.metrics import SchedulerMetrics
@@ -90,6 +91,7 @@ _PROBE_SECONDS = 5.0
 _STALE_SECONDS = 30.0
 _TAKEOVER_SECONDS = 5.0  # from getting the lock until requests are read
 _KEYRING_SECONDS = 1.0
+_KEYRING_OVERDUE_SECONDS = 5.0
 _NO_KEYRING_SECONDS = 120.0  # a farm that is coming up writes it once all pools have their keys
 # The number of new objects after which the garbage collector runs.
 _YOUNG_OBJECTS = 20_000
@@ -184,18 +186,33 @@ def _warn_once_of_missing_key(pool: str) -> None:
     )
 
 
-def _start_self_checks(services: Services, keyring: FarmKeyring) -> SelfChecks:
-    """Start to check the store and the keyring; the latter also keeps `keyring` up to date."""
-    expected = time.monotonic() + _NO_KEYRING_SECONDS
+class _KeyringCheck:
+    """Keeps `keyring` up to date, and notices if it is missing or cannot be read."""
 
-    def check_keyring() -> None:
-        if not keyring.refresh() and time.monotonic() >= expected:
+    def __init__(self, keyring: FarmKeyring) -> None:
+        self._keyring = keyring
+        self._read_at = time.monotonic()
+        self._expected_at = self._read_at + _NO_KEYRING_SECONDS
+
+    def run(self) -> None:
+        """Read the keyring again. Raises StoreFault."""
+        exists = self._keyring.refresh()
+        self._read_at = time.monotonic()
+        if not exists and self._read_at >= self._expected_at:
             fault = Fault(cause=Cause.KEYRING, summary="the keyring is missing")
             raise StoreFault(f"the file that {KEYRING_VARIABLE} names does not exist", fault=fault)
 
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the last reads have failed, or one hangs."""
+        return time.monotonic() - self._read_at > _KEYRING_OVERDUE_SECONDS
+
+
+def _start_self_checks(services: Services, keyring_check: _KeyringCheck) -> SelfChecks:
+    """Start to check the store and the keyring."""
     checks = SelfChecks()
     checks.add_store_space_check(services.store)
-    checks.add("keyring", check_keyring, _KEYRING_SECONDS)
+    checks.add("keyring", keyring_check.run, _KEYRING_SECONDS)
     return checks
 
 
@@ -310,10 +327,11 @@ class _Scheduler:
         )
         quota = Quota(policy.limits, self._history.cached_usage, clock.utc, self._history.has_usage)
         keyring = FarmKeyring(environment.own.keyring)
+        self._keyring_check = _KeyringCheck(keyring)
         core = self._core = _CoreWithMetrics(
             metrics=self._metrics,
             history=self._history,
-            checks=_start_self_checks(services, keyring),
+            checks=_start_self_checks(services, self._keyring_check),
             request_queue=names.compile_queue,
             policy=policy,
             clock=clock,
@@ -324,7 +342,7 @@ class _Scheduler:
             quota=quota,
             keys=keyring,
         )
-        store = self._monitor_health(amqp, services, own_name, core.checks)
+        store = self._monitor_health(amqp, services, own_name, core.checks, keyring)
         records = self._open_store(environment, policy, names, store)
         ports = Ports(
             self._source,
@@ -352,23 +370,32 @@ class _Scheduler:
         )
 
     def _monitor_health(
-        self, amqp: str, services: Services, own_name: str, checks: SelfChecks
+        self, amqp: str, services: Services, own_name: str, checks: SelfChecks, keyring: FarmKeyring
     ) -> ObjectStore:
         """Begin to judge whether this scheduler can work, and return the watched store."""
         self._peers = SchedulerPeers(amqp, services.names, self._publisher, own_name)
+        self._suspects = SuspectReads(services.store, keyring.refresh)
         self._health = monitor_health(
             "scheduler",
             services.store,
             rights.scheduler_rights(),
             list_links=self._list_needed_links,
-            report=self._peers.report,
+            report=self._report_to_peers,
             checks=checks,
+            suspects=self._suspects,
         )
         store_health = self._health.store
-        self._peers.start(store_health.on_peer_report)
+        self._peers.start(store_health.on_peer_report, self._suspects.on_peer_report)
         self._metrics.set_outages(lambda: self._publisher.alarm, store_health.describe_outage)
         self._metrics.export_cut_off(lambda: store_health.is_cut_off)
-        return store_health.wrap_store(services.store, self._metrics.record_store_request)
+        watched_store = self._suspects.watch(services.store)
+        return store_health.wrap_store(watched_store, self._metrics.record_store_request)
+
+    def _report_to_peers(self, has_store: bool) -> None:
+        # Once a peer has made the read, this scheduler counts as one without the store.
+        store = self._health.store
+        is_partial = not has_store and store.was_probe_refused and not store.is_cut_off
+        self._peers.report(has_store, self._suspects.unreadable if is_partial else None)
 
     def _list_needed_links(self) -> list[Reconnector]:
         links: list[Reconnector] = [self._publisher]
@@ -473,6 +500,8 @@ class _Scheduler:
 
     def _step_back_if_unwell(self) -> None:
         """Leave to other schedulers what this one cannot do; see `farm.health`."""
+        if self._keyring_check.is_overdue:
+            self._health.store.request_probe()
         self._source.set_suspended(not self._health.may_hold_lock)
         self._finishers.set_suspended(not (self._health.may_take_work or self._source.has_lock))
         if self._webhooks is not None:
@@ -522,6 +551,8 @@ class _Scheduler:
     def _check_readiness(self) -> Health:
         if self._service is None:
             return Health(False, "waiting for RabbitMQ and the store")
+        if self._health.store.is_cut_off and self._suspects.unreadable == KEYRING:
+            return Health(False, "cannot read the keyring, which another scheduler can read")
         if (reason := self._health.why_unready()) is not None:
             return Health(False, reason)
         # Ready all the same: it takes jobs, and tells their clients why they wait. All schedulers
