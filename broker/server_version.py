@@ -6,6 +6,7 @@ import re
 
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.errors import wrap_errors
+from tinymlaas.contract.errors import TinymlaasError
 
 # The first release of each series without CVE-2026-57217, a bypass of topic permissions:
 # https://github.com/rabbitmq/rabbitmq-server/security/advisories/GHSA-gpvw-75h5-3wvx
@@ -34,3 +35,17 @@ def is_safe_for_tenants(version: Version) -> bool:
     """Return whether this release has the fix for topic permissions, which separate tenants."""
     series = version[:2]
     return series >= min(_FIRST_FIXED_PATCH) and version[2] >= _FIRST_FIXED_PATCH.get(series, 0)
+
+
+def find_tenant_warning(url: str) -> str | None:
+    """Return a warning if the node that answers cannot keep tenants apart; None if none answers."""
+    try:
+        version = read_version(url)
+    except TinymlaasError:
+        return None
+    if version is None or is_safe_for_tenants(version):
+        return None
+    return (
+        f"RabbitMQ {'.'.join(map(str, version))} is too old for several tenants: it lacks "
+        "security fixes, and its permissions keep tenants apart. Upgrade it to 4.2.6 or later"
+    )

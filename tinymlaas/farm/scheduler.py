@@ -26,6 +26,7 @@ from tinymlaas.client import Client
 from tinymlaas.client.farms.remote import RemoteFarm
 from tinymlaas.contract.compiler_names import FORMER_POOLS
 from tinymlaas.contract.errors import Rejection, RetryableFailure
+from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.connections import (
@@ -41,6 +42,7 @@ from tinymlaas.farm.history_writer import HistoryWriter
 from tinymlaas.farm.http_server import HttpServer
 from tinymlaas.farm.init_process import fork_if_pid_1
 from tinymlaas.farm.job_logging import JobLoggerAndTracer
+from tinymlaas.farm.old_broker import OldBrokerWarning
 from tinymlaas.farm.policy import TenantClasses, read_policy
 from tinymlaas.farm.self_checks import SelfChecks
 from tinymlaas.farm.signals import Stop, run_for_exit_status
@@ -410,6 +412,8 @@ class _Scheduler:
     ) -> FarmStore:
         """Return the scheduler's view of `store`, whose copies and writes go to the finishers."""
         amqp = environment.farm.amqp_url
+        self._old_broker = OldBrokerWarning(amqp)
+        self._old_broker.add_tenants({*(policy.tenants or ()), *environment.api.tenants})
         count_unusable(self._metrics.count_unusable_object)
         trusted = PoolResultKeys(environment.own)
         self._finisher = StoreWriter(
@@ -425,7 +429,7 @@ class _Scheduler:
                 keyless_pools=policy.boards,
             ),
             signers=make_pool_key_lookup(environment.own),
-            recorded=self._history.add,
+            recorded=self._on_recorded,
             accepted=make_pool_key_lookup(environment.own, include_retiring=True),
             finish=self._finish,
             keyring_version=trusted.read_version,
@@ -510,6 +514,10 @@ class _Scheduler:
     def _on_inactive(self) -> None:
         if self._service is not None:
             self._service.deactivate()
+
+    def _on_recorded(self, record: JobEnded, is_new: bool) -> None:
+        self._history.add(record, is_new)
+        self._old_broker.add_tenants([record.data.tenant])
 
     def _finish(self, work: Work) -> Receipt:
         receipt = self._finisher.delegate_or_perform(self._finishers.delegate, work)

@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tinymlaas import settings
+from tinymlaas.broker.server_version import find_tenant_warning
 from tinymlaas.broker.topology import Names
 from tinymlaas.broker.urls import split_node_urls, strip_secrets
 from tinymlaas.contract.errors import Failure, UsageError
@@ -395,6 +396,9 @@ class _Farm:
             self._print_tokens()
         for line in self._describe_limitations():
             self.say(line)
+        amqp_url = settings.farm_from_environment(self.environment).amqp_url
+        if len(self.wanted.tenants) > 1 and (warning := find_tenant_warning(amqp_url)):
+            self.say(f"warning: {warning}")
         self.say(f"ready: . {self.wanted.state.absolute() / ENV_FILE}   (Ctrl-C drains)")
         try:
             while not stop.wait(1.0):

@@ -55,6 +55,11 @@ class Tokens:
         """Whether the HTTP API is enabled, which takes at least one token or an access file."""
         return bool(self._fixed) or self._file is not None
 
+    @property
+    def tenants(self) -> set[str]:
+        """The tenants that have a token."""
+        return {grant.tenant for grant in self._grants.values()}
+
     def load(self) -> None:
         """Read the access file; its entry for a token replaces the environment's.
 
