@@ -333,6 +333,15 @@ class Core:
                 self.finished_jobs.add_unpublished(key, record, self._clock.utc())
         return is_same_order
 
+    def on_record_refused(self, key: JobKey, record: JobEnded, why: str) -> JobEnded:
+        """Return the failure to publish, as the store will not replace an earlier try's record."""
+        return self._term.ending.fail_without_record(key, record, why)
+
+    def set_job_aside(self, key: JobKey) -> None:
+        """Let other jobs take the place of one whose request the store keeps failing."""
+        if (job := self._term.jobs.get(key)) is not None:
+            self._term.turns.mark_stuck(job)
+
     def on_module_lost(self, key: JobKey, why: str) -> None:
         """Have a job's module made again, since it could not be copied to the tenant."""
         self._term.turns.on_record_write_finished(key)

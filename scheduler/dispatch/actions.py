@@ -43,6 +43,7 @@ from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.system.recent_values import RecentValues
 
+_STALLED_AFTER_OUTAGES = 2
 _SENT_MODELS_BYTES = 4 << 20
 # The ends of a task after which the work is still to be done.
 _UNFINISHED_STATUSES = frozenset({TaskStatus.KILLED, TaskStatus.RETRY, TaskStatus.SUSPECT})
@@ -543,6 +544,12 @@ class Actions:
         """Return whether the pool of an action has no workers."""
         action = self._actions.get(digest)
         return action is not None and not self.pool(action.item.pool).workers.count()
+
+    def is_stalled(self, digest: str) -> bool:
+        """Return whether an action has no workers, or they keep failing for lack of a service."""
+        action = self._actions.get(digest)
+        is_returned = action is not None and action.outages >= _STALLED_AFTER_OUTAGES
+        return is_returned or self.has_no_workers(digest)
 
     def has_work(self, pool: str) -> bool:
         """Return whether any job waits for an action of `pool`. Takes O(actions)."""

@@ -35,7 +35,8 @@ class Policy:
             if that is more. Beside a tenant of half its weight it has twice as many, up to a
             quarter of `planned`.
         planned: How many planned jobs all tenants may have, or twice that if each has only one.
-            Jobs that wait for pools without workers are counted separately, up to the same number.
+            Jobs that wait for pools without workers, or that the store keeps failing, are counted
+            separately, up to the same number.
         per_worker: How many tasks a pool is sent for each of its workers.
         worker_seconds: A worker counts as gone after so long without a heartbeat.
         unseen_seconds: A task is sent again if no idle worker has begun it after so long.

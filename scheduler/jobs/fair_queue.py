@@ -187,6 +187,9 @@ class PlanningQueue:
         self.workers = 0  # of all pools: one tenant's jobs may keep them all busy
         self._reading_store: set[JobKey] = set()
         self._saving: set[JobKey] = set()
+        # The jobs that were taken out of those two, because the store keeps failing their request.
+        self._stuck: set[JobKey] = set()
+        self._stuck_by_tenant: Counter[str] = Counter()
         self._planned: dict[JobKey, FarmJob] = {}
         self._by_level: Counter[tuple[str, int]] = Counter()
         self._by_tenant: Counter[str] = Counter()
@@ -223,7 +226,33 @@ class PlanningQueue:
         """Return whether so many jobs wait for the store that no other may be planned."""
         return len(self._reading_store) + len(self._saving) >= self._policy.planning
 
+    def mark_stuck(self, job: FarmJob) -> None:
+        """Stop counting a job against other jobs until the store has served its request."""
+        if job.key in self._reading_store or job.key in self._saving:
+            self._reading_store.discard(job.key)
+            self._saving.discard(job.key)
+            self._unmark_stuck(job.key)
+            self._stuck.add(job.key)
+            _adjust_counter(self._stuck_by_tenant, job.tenant, 1)
+            self.set_parked(job, True)
+
+    def _unmark_stuck(self, key: JobKey) -> None:
+        if key in self._stuck:
+            self._stuck.remove(key)
+            _adjust_counter(self._stuck_by_tenant, key[0], -1)
+
+    def has_too_many_stuck_jobs(self, tenant: str) -> bool:
+        """Return whether the tenant's other jobs must wait, since stuck jobs take memory.
+
+        The limits are those of parked jobs. They never stop a tenant that has no stuck job.
+        """
+        count = self._stuck_by_tenant[tenant]
+        max_stuck = self._policy.planned
+        return count > 0 and (count >= max_stuck // 4 or len(self._stuck) >= max_stuck)
+
     def _may_plan_another_job(self, min_weight: float, tenant: str, priority: int) -> bool:
+        if self._stuck and self.has_too_many_stuck_jobs(tenant):
+            return False
         max_planned = self._policy.planned
         total = len(self._planned)
         has_room = total < max_planned if self._by_tenant[tenant] else total < 2 * max_planned
@@ -280,11 +309,12 @@ class PlanningQueue:
             self._adjust_planned_counts(job, -1)
 
     def set_parked(self, job: FarmJob, away: bool) -> None:
-        """Count a planned job separately while none of the pools it waits for has workers (`away`).
+        """Count a planned job separately while none of its tasks can make progress (`away`).
 
         It then does not take a planning slot from other jobs. There is room for `Policy.planned`
-        such jobs, and a quarter of that for one tenant.
+        such jobs, and a quarter of that for one tenant. A stuck job is always parked.
         """
+        away = away or job.key in self._stuck
         most = self._policy.planned
         if away and job.key in self._planned:
             if len(self._parked) < most and self._parked_by_tenant[job.tenant] < most // 4:
@@ -310,6 +340,7 @@ class PlanningQueue:
     def on_store_read_finished(self, key: JobKey) -> None:
         """Record that a job's read from the store has finished."""
         self._reading_store.discard(key)
+        self._unmark_stuck(key)
 
     def on_record_write_started(self, key: JobKey) -> None:
         """Record that a job's final record is being written to the store."""
@@ -318,6 +349,7 @@ class PlanningQueue:
     def on_record_write_finished(self, key: JobKey) -> None:
         """Record that the write of a job's final record has finished or failed."""
         self._saving.discard(key)
+        self._unmark_stuck(key)
 
     def has_pending_store_reads(self) -> bool:
         """Return whether any job is waiting for a read from the store."""
@@ -325,7 +357,7 @@ class PlanningQueue:
 
     def is_idle(self) -> bool:
         """Return whether no job waits or is planned."""
-        waiting = len(self.queue) or self._reading_store or self._saving
+        waiting = len(self.queue) or self._reading_store or self._saving or self._stuck
         return not (waiting or self._planned or self._parked) and not (
             self._by_level or self._by_tenant or self._parked_by_tenant
         )

@@ -133,7 +133,7 @@ class JobPhase:
         self.plan.wants.update((item.digest, on_end) for item, on_end in tasks)
         items = [item for item, _ in tasks]
         self.shared.actions.add_waiting_job(self.job, items, self.shared.clock.seconds())
-        self.park_if_no_workers()
+        self.park_if_stalled()
         self.shared.status.publish_change(self.job)
 
     def abandon_tasks(self) -> None:
@@ -150,15 +150,15 @@ class JobPhase:
             self.shared.ending.record_stage_duration(self.job, self.job.state)
             self.job.state = self.state
 
-    def park_if_no_workers(self) -> None:
-        """Let another job take this job's turn while all its tasks wait for pools without workers.
+    def park_if_stalled(self) -> None:
+        """Let another job take this job's turn while all its tasks are stalled.
 
         Only a limited number of jobs are active at once, and a parked job does not count.
         """
         wants = self.plan.wants
-        lacks_workers = bool(wants) and all(map(self.shared.actions.has_no_workers, wants))
+        is_stalled = bool(wants) and all(map(self.shared.actions.is_stalled, wants))
         self.shared.turns.set_parked(
-            self.job, lacks_workers or self.job.phase is Phase.WAITING_FOR_POOL
+            self.job, is_stalled or self.job.phase is Phase.WAITING_FOR_POOL
         )
 
     def end_job(

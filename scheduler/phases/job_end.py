@@ -305,6 +305,37 @@ class JobFinisher:
             )
         )
 
+    def fail_without_record(self, key: JobKey, record: JobEnded, why: str) -> JobEnded:
+        """Return a failure in place of `record`, which cannot be stored and so not be promised.
+
+        The store keeps the failure of the job's earlier try, so the job may be sent again.
+        """
+        job = self._jobs.get(key)
+        sendings = " ".join(job.sendings) if job else None
+        end = JobEnd(
+            tenant=record.data.tenant,
+            job_id=record.data.job_id,
+            state=JobState.FAILED,
+            reasons=with_default_code((f"its result cannot be stored: {why}",), Failure.code),
+            board=record.data.board,
+            order=record.data.order,
+        )
+        failure = JobEnded(
+            id=digest_of([record.id, "not stored", sendings])[:32],  # receivers drop known ids
+            source=SOURCE,
+            time=self._clock.utc(),
+            traceparent=record.traceparent,
+            tracestate=record.tracestate,
+            data=end,
+            sendings=sendings,
+        )
+        self._turns.on_record_write_finished(key)
+        if job is not None:
+            job.end = failure
+            job.saved = True
+            self._finished_jobs.add_unpublished(key, failure, self._clock.utc())
+        return failure
+
     def record_stage_duration(self, job: FarmJob, stage: str) -> None:
         """Record how long `job` was in `stage`, which is over."""
         now = self._clock.seconds()

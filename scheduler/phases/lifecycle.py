@@ -242,7 +242,7 @@ class Lifecycle:
                 _present_phase(job).tick()
                 self._advance(job)
                 if job.plan is not None:
-                    _present_phase(job).park_if_no_workers()
+                    _present_phase(job).park_if_stalled()
         self._requeue_surplus()
         self.plan_waiting_jobs()
 

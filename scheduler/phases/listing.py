@@ -50,7 +50,7 @@ class WaitForPools(JobPhase):
     def start(self) -> None:
         """If the job must wait for a pool, free its planning slot and tell its clients."""
         if self.is_waiting():
-            self.park_if_no_workers()
+            self.park_if_stalled()
             self.shared.status.publish_change(self.job)
 
     def is_waiting(self) -> bool:

@@ -58,7 +58,9 @@ class Outages:
         """
         requests = self._faults.requests
         fault = requests.get(job.key)
-        if job.phase is Phase.QUEUED and requests and self._shared.turns.is_full():
+        turns = self._shared.turns
+        is_queued = job.phase is Phase.QUEUED and bool(requests)
+        if is_queued and (turns.is_full() or turns.has_too_many_stuck_jobs(job.tenant)):
             fault = requests[next(iter(requests))]
         return None if fault is None else fault.waiting_status_text()
 

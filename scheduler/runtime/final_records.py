@@ -21,9 +21,13 @@ from tinymlaas.scheduler.ports import (
 from tinymlaas.scheduler.runtime.error_log import log, reason_field
 from tinymlaas.scheduler.runtime.pending_calls import PendingCalls
 from tinymlaas.scheduler.runtime.store_queries import StoreQueries
+from tinymlaas.storage.port import ReplaceRefused
 
 _RECORD_SECONDS = 10.0
 _REPLY_TRIES = 15  # about a minute: a client's queue may refuse for ever
+
+# The stored record and its encoding, or why there is none.
+_SaveAnswer = tuple[JobEnded, bytes] | ModuleLost | ReplaceRefused
 
 
 class FinalRecords:
@@ -95,9 +99,12 @@ class FinalRecords:
             self._events.reply(reply, body)
         return True
 
-    def _on_stored(
-        self, effect: do.SaveFinalRecord, answer: tuple[JobEnded, bytes] | ModuleLost
-    ) -> None:
+    def _on_stored(self, effect: do.SaveFinalRecord, answer: _SaveAnswer) -> None:
+        if isinstance(answer, ReplaceRefused):
+            log.error("a job's result was not stored", extra=reason_field(answer))
+            failure = self._core.on_record_refused(effect.key, effect.event, answer.fault.summary)
+            self._publish_end(effect, failure, failure.to_json())
+            return
         if isinstance(answer, ModuleLost):
             self._core.on_module_lost(effect.key, str(answer))
             return
@@ -182,11 +189,11 @@ class _FinalRecordWriter:
         self._effect = effect
         self._event = effect.event
 
-    def __call__(self) -> tuple[JobEnded, bytes] | ModuleLost:
-        """Return the stored record and its encoding, or the reason why the job cannot end yet."""
+    def __call__(self) -> _SaveAnswer:
+        """Return the stored record and its encoding, or an error that no retry would mend."""
         try:
             return self._save_or_replace()
-        except ModuleLost as error:
+        except (ModuleLost, ReplaceRefused) as error:
             return error
 
     def _save_or_replace(self) -> tuple[JobEnded, bytes]:

@@ -18,6 +18,8 @@ from tinymlaas.scheduler.ports import (
 
 _FIRST_RETRY_SECONDS = 0.1
 _MAX_RETRY_SECONDS = 5.0
+_PACED_RETRIES_PER_SECOND = 50
+_MAX_PACED_SECONDS = 30.0
 
 
 class PendingCalls:
@@ -42,9 +44,14 @@ class PendingCalls:
         if term in (None, self.term):
             call()
 
-    def retry_later(self, tries: int, what: Callable[[], None]) -> None:
-        """Have the loop call `what` after a pause that doubles with each of `tries`."""
-        wait = min(_FIRST_RETRY_SECONDS * 2 ** min(tries, 16), _MAX_RETRY_SECONDS)
+    def retry_later(self, tries: int, what: Callable[[], None], *, is_paced: bool = False) -> None:
+        """Have the loop call `what` after a pause that doubles with each of `tries`.
+
+        A pause that `is_paced` may grow further while hundreds of calls are waiting.
+        """
+        paced_seconds = min(len(self._retries) / _PACED_RETRIES_PER_SECOND, _MAX_PACED_SECONDS)
+        max_seconds = max(_MAX_RETRY_SECONDS, paced_seconds if is_paced else 0.0)
+        wait = min(_FIRST_RETRY_SECONDS * 2 ** min(tries, 16), max_seconds)
         at = self._clock.seconds() + wait
         here: Callable[[], None] = partial(contextvars.copy_context().run, what)
         heapq.heappush(self._retries, (at, next(self._order), here))

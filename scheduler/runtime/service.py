@@ -40,6 +40,7 @@ from tinymlaas.scheduler.runtime.final_records import FinalRecords
 from tinymlaas.scheduler.runtime.inbox import MessageDispatcher, MessageMemoryBudget
 from tinymlaas.scheduler.runtime.pending_calls import PendingCalls
 from tinymlaas.scheduler.runtime.store_queries import StoreQueries
+from tinymlaas.storage.port import ReplaceRefused
 from tinymlaas.system.recent_values import RecentValues
 
 _TICK_SECONDS = 1.0
@@ -94,7 +95,7 @@ class Service:
         self._ports = ports
         self._calls = PendingCalls(ports.clock)
         self._queries = StoreQueries(
-            ports.store, ports.memory, self._calls, core.faults, ports.clock, threads
+            ports.store, ports.memory, self._calls, core, ports.clock, threads
         )
         self._records = FinalRecords(core, ports.source, ports.events, self._queries, self._calls)
         self._upload_threads = FairThreads(_UPLOAD_THREADS, "upload", core.tenant_weight)
@@ -102,9 +103,8 @@ class Service:
         self.budget = MessageMemoryBudget()
         # Cancellations and workers' messages never wait for the store.
         self._other_budget = MessageMemoryBudget()
-        # The bytes of requests that the core has got since the last effects, and the reads of job
-        # records that are under way.
-        self._request_bytes = self._refusal_checks = 0
+        self._request_bytes = 0  # that the core has got since the last effects
+        self._refusal_checks: set[AckToken] = set()  # whose jobs' records are being read
         self._upload_bytes = 0
         self._unstored_pools: dict[str, PoolDescription] = {}
         self._pending_refusals: deque[do.ReadJobRecord] = deque()
@@ -175,7 +175,7 @@ class Service:
         for roll_call in self._core.descriptions.closing_roll_calls(ports.clock.seconds()):
             self._perform_pool_effect(roll_call)
         self._upload_threads.shutdown()
-        self._queries.threads.shutdown(wait=True, cancel_futures=True)
+        self._queries.close()
 
     def _run_once(self) -> None:
         with self._loop_load:
@@ -342,26 +342,29 @@ class Service:
                 self._check_next_refusal()
 
     def _check_next_refusal(self) -> None:
-        if not self._pending_refusals or self._refusal_checks >= _REFUSAL_CHECKS_AT_ONCE:
+        if not self._pending_refusals or len(self._refusal_checks) >= _REFUSAL_CHECKS_AT_ONCE:
             return
         effect = self._pending_refusals.popleft()
-        self._refusal_checks += 1
+        self._refusal_checks.add(effect.token)
 
         def read() -> JobEnded | None:
             self._ports.read_usage(effect.key[0])
             return self._ports.store.read_job_record(*effect.key)
 
-        def found(record: JobEnded | None) -> None:
-            self._refusal_checks -= 1
-            self.budget.release(effect.size)
+        def make_room() -> None:
+            self._refusal_checks.discard(effect.token)
             self._check_next_refusal()
+
+        def found(record: JobEnded | None) -> None:
+            self.budget.release(effect.size)
+            make_room()
             try:
                 self._core.reconsider_request(effect.token, record)
             except Exception as error:
                 self._stop_on_internal_error(error, effect.token)
 
         with bind({"tenant": effect.key[0], "job_id": effect.key[1]}):
-            self._queries.query(read, found, lambda _: found(None))
+            self._queries.query(read, found, lambda _: found(None), make_room=make_room)
 
     def _store_request_files(self, effect: do.StoreFiles) -> None:
         key = effect.key
@@ -426,7 +429,12 @@ class Service:
             else:
                 self._store_description(latest)
 
-        write = partial(self._ports.store.store_pool_description, description)
+        def write() -> None:
+            try:
+                self._ports.store.store_pool_description(description)
+            except ReplaceRefused as error:
+                log.error("a pool's description was not stored", extra=reason_field(error))
+
         self._queries.query(
             partial(self._calls.call_in_term, self._calls.term, write), store_next, store_next
         )

@@ -6,13 +6,14 @@ import contextlib
 import contextvars
 from collections.abc import Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.job.faults import Fault, find_causing_fault
 from tinymlaas.scheduler import effects as do
-from tinymlaas.scheduler.dispatch.faults import Faults
+from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.ports import (
     Clock,
     SchedulerStore,
@@ -22,9 +23,26 @@ from tinymlaas.scheduler.runtime.error_log import internal_error_message, log, r
 from tinymlaas.scheduler.runtime.pending_calls import PendingCalls
 
 _FAULT_TRIES = 2  # earlier refusals may pass, as when a damaged record is being replaced
+_LOG_EVERY_TRIES = 6
+_STUCK_THREADS = 8
 
 T = TypeVar("T")
 _Submit = Callable[[Callable[[], None]], object]
+
+
+@dataclass
+class _Query:
+    """The arguments of `StoreQueries.query`, and what has become of it."""
+
+    ask: Callable[[], Any]
+    answer: Callable[[Any], None]
+    broken: Callable[[str], None]
+    job: do.JobKey | None
+    term: int | None  # in which it may run; None for any
+    submit: _Submit | None
+    make_room: Callable[[], None] | None
+    failures: int = 0
+    is_stuck: bool = False
 
 
 class StoreQueries:
@@ -35,17 +53,18 @@ class StoreQueries:
         store: SchedulerStore,
         memory: SchedulerStore | None,
         calls: PendingCalls,
-        faults: Faults,
+        core: Core,
         clock: Clock,
         threads: int,
     ) -> None:
-        """Start no thread yet. `memory` answers only from memory; `faults` gets refusals."""
+        """Start no thread yet. `memory` answers only from memory; `core` hears of failures."""
         self.store = store
         self.threads = ThreadPoolExecutor(max_workers=threads, thread_name_prefix="store")
         self.load = BusyTime(threads, clock.seconds)
         self._memory = memory
         self._calls = calls
-        self._faults = faults
+        self._core = core
+        self._stuck_threads = ThreadPoolExecutor(_STUCK_THREADS, thread_name_prefix="store-retry")
 
     def query_cached(
         self,
@@ -72,8 +91,8 @@ class StoreQueries:
         answer: Callable[[T], None],
         broken: Callable[[str], None] = lambda _: None,
         job: do.JobKey | None = None,
-        tries: int = 0,
         submit: _Submit | None = None,
+        make_room: Callable[[], None] | None = None,
     ) -> None:
         """Call `ask` in another thread, and then `answer` with its result in the loop.
 
@@ -82,42 +101,61 @@ class StoreQueries:
         any other exception `broken` is called with a reason. If the lock is lost, a `job`'s query
         is dropped, or its result would be published by two schedulers. `submit` replaces the usual
         threads.
+
+        A query that fails while the store works is *stuck*. Then its job is set aside, or
+        `make_room` is called once, and it is repeated on threads that other queries do not need.
         """
+        if make_room is None and job is not None:
+            make_room = partial(self._core.set_job_aside, job)
+        term = None if job is None else self._calls.term
+        self._try(_Query(ask, answer, broken, job, term, submit, make_room))
+
+    def _try(self, query: _Query) -> None:
         # Both keep the job's log fields. A context can be entered by only one thread at a time.
         loop_context = contextvars.copy_context()
         thread_context = contextvars.copy_context()
-        in_term = partial(self._calls.call_in_term, None if job is None else self._calls.term)
+        in_term = partial(self._calls.call_in_term, query.term)
 
         def hand_to_loop(call: Callable[[], None], fault: Fault | None = None) -> None:
-            if tries >= _FAULT_TRIES:
-                self._calls.inbox.put(partial(in_term, partial(self._set_fault, job or ask, fault)))
+            if query.failures >= _FAULT_TRIES:
+                set_fault = partial(self._set_fault, query.job or query.ask, fault)
+                self._calls.inbox.put(partial(in_term, set_fault))
             self._calls.inbox.put(partial(loop_context.run, in_term, call))
 
         def ask_in_thread() -> None:
             try:
-                with self.load:
-                    found = ask()
+                with contextlib.nullcontext() if query.is_stuck else self.load:
+                    found = query.ask()
             except TinymlaasError as error:
                 fault = find_causing_fault(error)
-                problem = "the store does not answer" if fault is None else fault.summary
-                log.warning(problem, extra=reason_field(error))
-                again = partial(self.query, ask, answer, broken, job, tries + 1, submit)
-                hand_to_loop(
-                    partial(self._calls.retry_later, tries, partial(in_term, again)), fault
-                )
+                if query.failures <= _FAULT_TRIES or query.failures % _LOG_EVERY_TRIES == 0:
+                    problem = "the store does not answer" if fault is None else fault.summary
+                    log.warning(problem, extra=reason_field(error))
+                hand_to_loop(partial(self._retry_later, query), fault)
             except Exception as error:
                 log.exception("internal error in the scheduler")
-                hand_to_loop(partial(broken, internal_error_message(error)))
+                hand_to_loop(partial(query.broken, internal_error_message(error)))
             else:
-                hand_to_loop(partial(answer, found))
+                hand_to_loop(partial(query.answer, found))
 
-        (submit or self.threads.submit)(partial(thread_context.run, in_term, ask_in_thread))
+        threads = self._stuck_threads if query.is_stuck else self.threads
+        (query.submit or threads.submit)(partial(thread_context.run, in_term, ask_in_thread))
+
+    def _retry_later(self, query: _Query) -> None:
+        # In an outage, other jobs would only take this one's place and fail too.
+        if not query.is_stuck and self._core.away.store is None:
+            query.is_stuck = True
+            if query.make_room is not None:
+                query.make_room()
+        again = partial(self._calls.call_in_term, query.term, partial(self._try, query))
+        self._calls.retry_later(query.failures, again, is_paced=query.is_stuck)
+        query.failures += 1
 
     def _set_fault(self, request: Hashable, fault: Fault | None) -> None:
         if fault is None:
-            self._faults.requests.pop(request, None)
+            self._core.faults.requests.pop(request, None)
         else:
-            self._faults.requests[request] = fault
+            self._core.faults.requests[request] = fault
 
     def write_best_effort(self, what: Callable[[], None]) -> None:
         """Run an optional write to the store once on another thread. A failure is only logged."""
@@ -129,3 +167,9 @@ class StoreQueries:
                 log.warning("a hint for later jobs was not stored", extra=reason_field(error))
 
         self.threads.submit(contextvars.copy_context().run, tried)
+
+    def close(self) -> None:
+        """Drop the requests that have not begun, and wait for the others."""
+        self._stuck_threads.shutdown(wait=False, cancel_futures=True)
+        self.threads.shutdown(wait=True, cancel_futures=True)
+        self._stuck_threads.shutdown(wait=True)

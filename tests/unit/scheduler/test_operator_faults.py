@@ -68,6 +68,21 @@ def test_deadline_names_the_operator_fault_which_clears_with_its_last_job() -> N
     assert not world.core.faults.current_faults()
 
 
+def test_jobs_whose_tasks_keep_meeting_a_fault_leave_their_turn_to_others() -> None:
+    world = slow(World(policy=Policy(lookahead=2)))
+    for name in ("denied1", "denied2", "denied3", "sound"):
+        world.submit(request("a", name, name=name))
+    for _ in range(30):
+        wait(world, 1)
+        if (task := world.workers[0].task) is None:
+            continue
+        if b"denied" in task.model_dump_json().encode():
+            deny(world)
+        else:
+            world.end(world.workers[0], TaskStatus.DONE, outcome=built(task))
+    assert [(end.data.job_id, end.data.state) for end in world.events] == [("sound", JobState.DONE)]
+
+
 def test_a_module_by_an_untrusted_key_waits_for_the_keyring() -> None:
     world, keys = World(), Keys(named=True)
     world.core.faults._keys = keys
