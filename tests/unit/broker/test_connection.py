@@ -12,7 +12,7 @@ import pytest
 from tinymlaas.broker import nodes
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
-from tinymlaas.broker.urls import parse_node_urls, strip_secrets
+from tinymlaas.broker.urls import parse_node_urls, strip_secrets, with_probe_queue
 
 
 @pytest.mark.parametrize("url", ["http://x", "foo", "amqp://:port/x", ""])
@@ -119,3 +119,11 @@ def test_no_part_of_a_password_is_shown(url: str, monkeypatch: pytest.MonkeyPatc
     shown += strip_secrets(url) if "@" in url else ""
     assert "hush" not in shown
     assert "4242" not in shown
+
+
+def test_each_node_gets_the_probe_queue_and_keeps_its_other_parameters() -> None:
+    urls = "amqp://me:a%3Fb@one/%2F?channel_max=7, amqp://me:a%3Fb@two"
+    first, second = parse_node_urls(with_probe_queue(urls, "my farm.pool.cc.DQ"), "test")
+    assert (first.probe_queue, second.probe_queue) == ("my farm.pool.cc.DQ",) * 2
+    assert (first.parameters.channel_max, first.parameters.virtual_host) == (7, "/")
+    assert (second.label, second.parameters.credentials.password) == ("two:5672", "a?b")
