@@ -26,6 +26,7 @@ from tests.support.http_api import Http
 from tests.support.ports import reserve_port
 from tests.support.stub_compiler import Stub
 from tests.unit.project.project import ROOT
+from tinymlaas.broker.server_version import is_safe_for_tenants, read_version
 from tinymlaas.observability.metrics.table import METRICS
 from tinymlaas.signing.own_keyring import rotate
 from tinymlaas.signing.provenance import pool_builder
@@ -103,6 +104,12 @@ def test_the_env_file_has_all_a_client_needs(up: Up) -> None:
     exported = dict(line.split("=", 1) for line in sourced.splitlines() if "=" in line)
     assert {name: exported[name] for name in VARIABLES} == up.env
     assert Path(up.env["TINYMLAAS_KEYRING"]).is_relative_to(up.state)
+
+
+def test_it_and_its_scheduler_warn_of_a_broker_too_old_for_two_tenants(up: Up) -> None:
+    is_old = not is_safe_for_tenants(read_version(up.env["TINYMLAAS_AMQP_URL"]))
+    for text in (up.said(), (up.state / "log" / "scheduler.log").read_text()):
+        assert ("is too old for several tenants" in text) is is_old
 
 
 def test_each_tenant_has_a_file_and_a_user_of_its_own(up: Up) -> None:
