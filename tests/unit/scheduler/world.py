@@ -1,8 +1,7 @@
 """A farm in one thread with simulated time: broker, store and workers around the real core.
 
 Events happen in order of time. The scheduler and workers may be killed at any moment, as the
-contents of the broker and the store are kept outside them. `simulation` extends this by whole
-processes, and by links that fail.
+contents of the broker and the store are kept outside them.
 """
 
 from __future__ import annotations
