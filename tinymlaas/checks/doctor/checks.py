@@ -100,7 +100,7 @@ def run_checks(test: FarmOptions = FarmOptions(), *, farm_only: bool = False) ->
     found = [] if farm_only else [*_check_this_machine()]
     usable, farm = _check_farm(test) if has_farm else (None, [])
     notes = [] if farm_only else [*_notes()]
-    if settings.api_url() is None and any(each.ok for each in farm):
+    if any(each.ok for each in farm):
         notes += _warn_of_old_broker()
     return Diagnosis(
         system=f"{platform.system()} {platform.machine()}, Python {platform.python_version()}",
@@ -337,17 +337,17 @@ def _check_store(tenant: str | None) -> Finding:
 
 
 def _warn_of_old_broker() -> Iterator[str]:
-    from tinymlaas.broker.server_version import is_safe_for_tenants, read_version
+    """Yield a warning if the environment names an old RabbitMQ, even beside the API's URL."""
+    if importlib.util.find_spec("pika") is None:
+        return
+    from tinymlaas.broker.server_version import find_tenant_warning
 
     try:
-        version = read_version(settings.farm_from_environment().amqp_url)
+        amqp_url = settings.farm_from_environment().amqp_url
     except TinymlaasError:  # only the findings say whether the farm works
         return
-    if version is not None and not is_safe_for_tenants(version):
-        yield (
-            f"RabbitMQ {'.'.join(map(str, version))} is too old for several tenants: it lacks "
-            "security fixes, and its permissions keep tenants apart. Upgrade it to 4.2.6 or later"
-        )
+    if (warning := find_tenant_warning(amqp_url)) is not None:
+        yield warning
 
 
 def _notes() -> Iterator[str]:
