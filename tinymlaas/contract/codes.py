@@ -389,6 +389,18 @@ class Code(Enum):
         "files share readings, so each reading is used only once: readings in {copies} are also "
         "in {originals}"
     )
+    NEAR_COPIES_GROUPED = (
+        "{count:,} takes are near copies of others, with another gain, offset, start or noise, as "
+        "{file} is of {other}: each stays with its original, in training or in the test"
+    )
+    NEAR_COPIES_LEFT_OUT = (
+        "{count:,} takes, such as {file}, are near copies of takes in the test split, and were "
+        "left out of training"
+    )
+    NEAR_COPIES_ON_BOTH_SIDES = (
+        "most takes of {classes}, such as {file}, are near copies that cannot be kept out of the "
+        "test: the figures may be far too good; give only the original takes"
+    )
     TEST_COPIES_LEFT_OUT = (
         "the test split shares readings with {files}: these readings were left out of training"
     )
