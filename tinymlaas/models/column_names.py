@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.quoting import quote_argument
+from tinymlaas.contract.requests.option_parsers import write_columns
 from tinymlaas.contract.tensors import TensorSpec
 
 _MAX_NAME_CHARS = 16_000
@@ -50,7 +51,7 @@ def check_same_order(columns: Sequence[str], expected: Sequence[str], name: str,
     """
     ours, theirs = ([*map(to_key, each)] for each in (columns, expected))
     if ours != theirs and sorted(ours) == sorted(theirs):
-        listed = ",".join(each[:40] for each in expected[:_LISTED])
+        listed = write_columns(each[:40] for each in expected[:_LISTED])
         listed += ",…" if expected[_LISTED:] else ""
         raise UsageError(
             f"{name}: has the columns of {of} in another order: name them in the model's order, "

@@ -8,6 +8,7 @@ import numpy as np
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.quoting import quote_argument
+from tinymlaas.contract.requests.option_parsers import write_columns
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
@@ -47,7 +48,7 @@ def describe_telling_levels(
     columns = np.array(data.axes or [f"axis {at + 1}" for at in range(len(tells_class))])
     how = ""
     if not tells_class.all():
-        others = quote_argument(",".join(columns[~tells_class]))
+        others = quote_argument(write_columns(columns[~tells_class].tolist()))
         how = ", or train on the other columns" + (f": --columns {others}" if data.axes else "")
     return [Code.LEVEL_TELLS_CLASS(columns=name_list(columns[tells_class].tolist()), how=how)]
 

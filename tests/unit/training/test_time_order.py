@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import shlex
 from dataclasses import replace
 
@@ -9,6 +10,8 @@ import numpy as np
 import pytest
 
 from tests.unit.training.recordings import make_recording, make_request
+from tinymlaas.contract.requests.option_parsers import parse_columns
+from tinymlaas.contract.requests.options import OPTIONS
 from tinymlaas.samples.readers.training_sets.given_recordings import read_recordings
 from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 from tinymlaas.training.data_checks import split_into_folds, split_recordings
@@ -64,6 +67,21 @@ def test_a_column_whose_level_tells_the_class_is_named_and_kept(tmp_path):
     assert note.fields["columns"] == "'heading'"
     assert shlex.split(note)[-2:] == ["--columns", "acc x,$y"]
     assert parts.training.recordings[0].readings.shape[1] == 3
+
+
+@pytest.mark.parametrize("heading", ["y (g, raw)", '"y", raw', 'a 5" gauge'])
+def test_the_advised_columns_are_read_whatever_their_names(tmp_path, heading):
+    random = np.random.default_rng(0)
+    for take in range(16):
+        (tmp_path / "ab"[take % 2]).mkdir(exist_ok=True)
+        with (tmp_path / "ab"[take % 2] / f"{take}.csv").open("w", newline="") as file:
+            rows = random.normal([9 * (take % 2), 0, 0], 1, (20, 3)).tolist()
+            csv.writer(file).writerows([["level", heading, "temp"], *rows])
+    data = read_recordings(tmp_path, None, ReadOptions())
+    (note,) = split_recordings(replace(make_request(data.recordings), data=data)).notes
+    columns = parse_columns(shlex.split(note)[-1])
+    assert read_recordings(tmp_path, None, ReadOptions(columns=columns)).axes == data.axes[1:]
+    assert parse_columns(*OPTIONS["columns"].write(columns)) == columns
 
 
 def test_a_movement_that_ends_elsewhere_is_no_resting_level():

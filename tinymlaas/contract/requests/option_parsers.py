@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import csv
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from tinymlaas.contract import quantities
@@ -216,15 +217,33 @@ def parse_state_pairs(value: object) -> dict[str, str]:
 
 
 def parse_columns(value: object) -> tuple[str, ...]:
-    """Parse ``x,y,z``, ``2,3,4`` or a list into a tuple of texts that select a table's columns."""
+    """Parse ``x,y,z``, ``2,3,4`` or a list into a tuple of texts that select a table's columns.
+
+    A heading with a comma stands in double quotes, as in a CSV file.
+    """
     from tinymlaas.contract.front_ends.sensor import MAX_COLUMNS
 
-    given = value.split(",") if isinstance(value, str) else value
+    given = _split_columns(value) if isinstance(value, str) else value
     if isinstance(given, list | tuple) and 0 < len(given) <= MAX_COLUMNS:
         names = tuple(str(each).strip() for each in given if type(each) in (str, int))
         if len(names) == len(given) and all(0 < len(name) <= 200 for name in names):
             return names
     raise ValueError(f"write up to {MAX_COLUMNS:,} headings as in x,y,z, or numbers as in 2,3,4")
+
+
+def _split_columns(text: str) -> list[str]:
+    try:
+        return next(csv.reader([text], skipinitialspace=True, strict=True), [])
+    except csv.Error:  # its quotes are a part of the headings
+        return text.split(",")
+
+
+def write_columns(names: Iterable[str]) -> str:
+    """Return the value of ``--columns`` that `parse_columns` reads as `names`."""
+    return ",".join(
+        '"{}"'.format(name.replace('"', '""')) if re.search(r'^"|[,\r\n]', name) else name
+        for name in names
+    )
 
 
 def parse_column(value: object) -> str:

@@ -49,6 +49,7 @@ from tinymlaas.contract.requests.option_parsers import (
     parse_shapes,
     parse_state_pairs,
     read_labels,
+    write_columns,
 )
 from tinymlaas.contract.text import parse_encoding_name
 
@@ -348,6 +349,7 @@ class Options:
         None,
         "The columns of a table that the model takes, in its order; default: by their headings.",
         "X,Y,Z", SAMPLE_FILES, parse_columns, affects="build",
+        write=lambda names: [write_columns(names)],
     )
     detector: Mapping[str, object] | str | None = _option(
         None, "Put a detector's threshold, smooth, pause and ignore into the header.",

@@ -9,6 +9,7 @@ const CHOICES = ["input", "label", "group", "unused"];
 let shown; // the job's id and its columns
 
 const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
+const quoteHeading = (name) => (/^"|,/.test(name) ? `"${name.replaceAll('"', '""')}"` : name); // as in CSV
 const choices = () => [...$("column-roles").querySelectorAll("select")];
 
 function shape(name, attributes, ...children) {
@@ -73,7 +74,7 @@ export function readRoles() {
   const roles = choices().map((each) => each.value);
   const named = (role) => shown.columns.filter((_, at) => roles[at] === role).map((each) => each.name);
   if (!named("input").length) throw new Error("Make at least one column an input.");
-  const fields = { columns: named("input").join(",") };
+  const fields = { columns: named("input").map(quoteHeading).join(",") };
   for (const role of ["label", "group"]) {
     const [name, other] = named(role);
     const before = shown.columns.find((each) => each.role === role)?.name;
