@@ -39,6 +39,7 @@ _WARNINGS = frozenset(
         Code.CLASS_FROM_ONE_GROUP,
         Code.CLASS_PER_FILE,
         Code.TEST_OVERLAPS_TRAINING,
+        Code.NEAR_COPIES_ON_BOTH_SIDES,
         Code.GROUPS_ACROSS_SPLITS,
         Code.WINDOW_NOT_FILLED,
         Code.FEW_RECORDINGS,

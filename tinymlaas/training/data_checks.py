@@ -31,6 +31,7 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import (
     has_named_groups,
     is_for_testing,
 )
+from tinymlaas.training.copy_families import drop_copies_of_test, group_near_copies
 from tinymlaas.training.folds import make_folds
 from tinymlaas.training.levels import describe_telling_levels
 from tinymlaas.training.request import Request
@@ -110,10 +111,11 @@ class _UserSplit:
 def split_recordings(request: Request, *, has_groups: bool = True) -> Parts:
     """Clean the request's recordings, and split them into a training set and a test set.
 
-    Recordings are cut where their label changes, and duplicates are dropped. The user's test split
-    is used, or else about a quarter is held out, in whole groups (people or machines). Without
-    named groups, that is the latest quarter of each class. A caller that has made up groups of its
-    own says so with `has_groups`. The result's notes warn of data that makes the test misleading.
+    Recordings are cut where their label changes, duplicates are dropped, and near copies stay on
+    one side. The user's test split is used, or else about a quarter is held out, in whole groups
+    (people or machines). Without named groups, that is the latest quarter of each class. A caller
+    that has made up groups of its own says so with `has_groups`. The result's notes warn of data
+    that makes the test misleading.
 
     Raises:
         UsageError: nothing can be learnt from the recordings.
@@ -128,12 +130,15 @@ def split_recordings(request: Request, *, has_groups: bool = True) -> Parts:
 
     pooled = list[Recording]()
     if given.test:
-        training = given.training
         test = given.test
+        training = drop_copies_of_test(given.training, test, given.classes, notes)
         notes += _describe_shared_groups(training, test)
+        # This only serves the choice among models, so it needs no note.
+        training = group_near_copies(_divide_single_groups(training, data)[0], given.classes, [])
     else:
         regrouped, correlated_classes = _divide_single_groups(given.training, data)
         notes += _describe_correlated_classes(correlated_classes, given.classes, regrouped)
+        regrouped = group_near_copies(regrouped, given.classes, notes)
         training, test = _hold_out(regrouped, request.seed, by_time=by_time)
         if request.stream or _has_few_groups(regrouped, data):
             pooled = regrouped

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from dataclasses import replace
+from itertools import compress
 
 import numpy as np
 
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, class_of
+from tinymlaas.training.copy_families import mark_near_copies
 from tinymlaas.training.data_checks import count_dependent_windows
 
 _PARTS = 5  # the last one is held out
@@ -21,7 +23,7 @@ def hold_out_latest(
 
     A single recording is cut if its last fifth fills the `window`. One whose label changes is never
     held out. A fifth is rounded down, but not below `min_held`. The second result may be empty.
-    Pre-cut windows that overlap the held-out ones are dropped.
+    Pre-cut windows that overlap the held-out ones are dropped, and near copies are not held out.
     """
     earlier = list[Recording]()
     latest = list[Recording]()
@@ -44,6 +46,9 @@ def hold_out_latest(
                 latest += takes[kept:]
             else:
                 earlier += takes
+    is_copy = mark_near_copies(latest, earlier)
+    earlier += compress(latest, is_copy)
+    latest = [take for take, is_marked in zip(latest, is_copy, strict=True) if not is_marked]
     return replace(data, recordings=earlier), replace(data, recordings=latest)
 
 

@@ -95,7 +95,11 @@ def test_a_log_that_overlaps_the_users_test_is_trained_on_without_the_overlap():
 @pytest.mark.parametrize("people", [2, 3])
 def test_no_person_is_on_both_sides(people):
     log = make_log()
-    logs = [replace(log, readings=log.readings + at, group=f"p{at}") for at in range(people)]
+    noises = np.random.default_rng(0).normal(0, 0.1, (people, *log.readings.shape))  # or copies
+    logs = [
+        replace(log, readings=log.readings + noise + at, group=f"p{at}")
+        for at, noise in enumerate(noises)
+    ]
     folds = split_for_stream(make_request(logs, stream="auto")).folds
     assert len(folds) == people
     for sides in folds:

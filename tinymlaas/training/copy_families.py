@@ -1,0 +1,87 @@
+"""Keeps a take and its near copies, such as augmented ones, on one side of every test."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable, Sequence
+from dataclasses import replace
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.evaluate.text import name_list
+from tinymlaas.samples.readers.training_sets.near_copies import find_copy_families
+from tinymlaas.samples.readers.training_sets.recording_reader import Recording
+from tinymlaas.samples.readers.training_sets.whole_data_set import class_of
+
+_MAJORITY_SHARE = 0.6  # of a class's takes; a test cannot keep so many together
+
+
+def mark_near_copies(takes: Sequence[Recording], others: Sequence[Recording]) -> list[bool]:
+    """Mark the `takes` that are near copies of one of the `others`, or its original."""
+    families = find_copy_families([take.readings for take in (*others, *takes)])
+    return [family < len(others) for family in families[len(others) :]]
+
+
+def drop_copies_of_test(
+    training: list[Recording], test: Sequence[Recording], classes: Sequence[str], notes: list[str]
+) -> list[Recording]:
+    """Return `training` without the near copies of the user's `test`. Appends to `notes`.
+
+    All stay if that would cost a class half of its takes.
+    """
+    is_copy = mark_near_copies(training, test)
+    copies = [take for take, is_marked in zip(training, is_copy, strict=True) if is_marked]
+    sizes = Counter(map(class_of, training))
+    losses = Counter(map(class_of, copies))
+    if any(2 * loss > sizes[label] for label, loss in losses.items()):
+        notes.append(_warn_of_copies(copies, classes))
+        return training
+    if copies:
+        notes.append(Code.NEAR_COPIES_LEFT_OUT(count=len(copies), file=copies[0].file))
+    return [take for take, is_marked in zip(training, is_copy, strict=True) if not is_marked]
+
+
+def group_near_copies(
+    takes: list[Recording], classes: Sequence[str], notes: list[str]
+) -> list[Recording]:
+    """Put each near copy into the group of its family's first take. Appends to `notes`.
+
+    A *family* is a take with its near copies. One that makes up most of a class stays as it is.
+    """
+    families = find_copy_families([take.readings for take in takes])
+    large_families = _find_majorities(takes, families)
+    strays = [
+        index for index, take in enumerate(takes) if take.group != takes[families[index]].group
+    ]
+    if inseparable := [takes[index] for index in strays if families[index] in large_families]:
+        notes.append(_warn_of_copies(inseparable, classes))
+    if not (moved := [index for index in strays if families[index] not in large_families]):
+        return takes
+    old_groups = [take.group for take in takes]
+    groups = old_groups.copy()
+    for index in moved:
+        groups[index] = old_groups[families[index]]
+    # Names such as aug1 and aug2 may have passed for people. Only the families are apart then.
+    merged_groups = _find_majorities(takes, groups) - _find_majorities(takes, old_groups)
+    groups = [
+        f"{group}/{family}" if group in merged_groups else group
+        for group, family in zip(groups, families, strict=True)
+    ]
+    copy = takes[moved[0]]
+    original = takes[families[moved[0]]]
+    notes.append(Code.NEAR_COPIES_GROUPED(count=len(moved), file=copy.file, other=original.file))
+    return [replace(take, group=group) for take, group in zip(takes, groups, strict=True)]
+
+
+def _find_majorities(takes: Sequence[Recording], owners: Sequence[Hashable]) -> set[Hashable]:
+    """Return those of the takes' `owners`, such as groups, that have most of some class."""
+    labels = [class_of(take) for take in takes]
+    sizes = Counter(labels)
+    counts = Counter(zip(owners, labels, strict=True))
+    return {
+        owner for (owner, label), count in counts.items() if count > _MAJORITY_SHARE * sizes[label]
+    }
+
+
+def _warn_of_copies(copies: Sequence[Recording], classes: Sequence[str]) -> str:
+    names = name_list([classes[label] for label in sorted({*map(class_of, copies)})])
+    return Code.NEAR_COPIES_ON_BOTH_SIDES(classes=names, file=copies[0].file)
