@@ -181,6 +181,7 @@ def _format_reading(case: Case, take: Take, index: int) -> str:
     session = case.session
     layout = case.layout
     uptime = take.start_ms + index * session.period_ms
+    count = uptime // session.period_ms
     if layout.oddity == "packets":  # each is stamped as it is unpacked
         uptime -= index % PACKET_READINGS * (session.period_ms - 1)
     received = EPOCH_MS + uptime + index * 7 % 3 * (layout.oddity != "packets")
@@ -189,8 +190,8 @@ def _format_reading(case: Case, take: Take, index: int) -> str:
         "PC's clock": received,
         "PC's seconds": received // 1000,
         "serial date": f"{25569 + received / 86_400_000:.8f}",
-        "counter": uptime // session.period_ms,
-        "wrapping counter": uptime // session.period_ms % 256,
+        "counter": count,
+        "wrapping counter": count % 256,
         "battery": 100 - take.start_ms // 120_000 if "label" in layout.columns else 87,
         "take": take.number + (take.number > 4),  # one was deleted
         "label": take.label,

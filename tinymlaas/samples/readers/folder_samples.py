@@ -27,9 +27,13 @@ from tinymlaas.samples.readers.folders.data_sets import (
     BadFiles,
     Split,
     choose_split,
+    describe_left_out,
+    is_for_testing,
     is_log,
     list_logs,
     list_sample_files,
+    name_inside,
+    walk,
 )
 from tinymlaas.samples.readers.folders.file_labels import (
     apply_pattern,
@@ -37,6 +41,8 @@ from tinymlaas.samples.readers.folders.file_labels import (
     reconsider_folders,
     to_labels,
 )
+from tinymlaas.samples.readers.folders.index_files import IndexRow
+from tinymlaas.samples.readers.folders.label_lists import RECORDING_SUFFIXES, read_label_lists
 from tinymlaas.samples.readers.folders.merged_classes import restore_merged_classes
 from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.readers.formats import edge_impulse
@@ -399,7 +405,7 @@ class FolderChoice:
     """Which files of a folder are read, and how they are labelled; see `open_samples`.
 
     With `names_are_classes`, one log may be a class although no model confirms its name. With
-    `as_in_0_5`, classes that file names merge stay merged.
+    `as_in_0_5`, lists of labels are not read, and classes that file names merge stay merged.
     """
 
     most: int | None = None
@@ -411,13 +417,59 @@ class FolderChoice:
     names_are_classes: bool = False
     as_in_0_5: bool = False
 
+    @property
+    def takes_lists(self) -> bool:
+        """Whether a list of labels may give the classes; a pattern's come first."""
+        return self.labelled and not self.as_in_0_5 and "{label}" not in (self.pattern or "")
+
 
 def open_folder(
     path: Path, what: str, choice: FolderChoice, *, training: bool = False
 ) -> AnyFolder:
     """Return the split of the folder at `path` that is for `training`, or else for testing."""
     notes = list[str]()
-    return open_split(choose_split(path, notes, training=training), what, choice, notes)
+    split = choose_split(path, notes, training=training)
+    listed = _find_listed_files(path, split, choice, training=training)
+    if not listed:
+        return open_split(split, what, choice, notes)
+    source = next(iter(listed.values())).place.rpartition(", line")[0]
+    notes.append(f"the classes are those in {source}")
+    names = (name_inside(path, file) for file in _list_files(split)[1] if file not in listed)
+    if others := [name for name in names if name != source]:
+        notes.append(describe_left_out(others, "no single class in that list, or another split"))
+    split = replace(split, only=frozenset(listed))
+    folder = open_split(split, what, replace(choice, labelled=False), notes)
+    if not isinstance(folder, Folder | LogFolder):
+        return folder
+    rows = [listed[file] for file in folder.paths]
+    if choice.grouped and all(row.group for row in rows):
+        folder = replace(folder, groups=np.array([row.group for row in rows]))
+    return replace(folder, labels=to_labels([row.label or "" for row in rows]))
+
+
+def _find_listed_files(
+    root: Path, split: Split, choice: FolderChoice, *, training: bool
+) -> dict[Path, IndexRow]:
+    """Return the files of a `split` to which a list gives one class each, with their rows.
+
+    There are none if their folders are the classes. Of the list's own splits, one is chosen.
+    """
+    if not choice.takes_lists or next(walk(root, file_types.PICTURE.suffixes), None):
+        return {}
+    paths = {name_inside(root, file): file for file in walk(root, RECORDING_SUFFIXES)}
+    lists = read_label_lists(root, [*paths.values()], with_tracks=False)
+    whole = {
+        paths[name]: row
+        for name, (row, *others) in lists.rows.items()
+        if row.label and row.is_used and not others and paths[name].is_relative_to(split.folder)
+    }
+    classes = {*(choice.classes or ()), *(row.label for row in whole.values())}
+    if len(whole) < len(lists.rows) / 2 and not split.name:  # the list cuts files into parts
+        return {}
+    if all(classes.intersection(file.relative_to(root).parts[:-1]) for file in whole):
+        return {}
+    own = {file: row for file, row in whole.items() if is_for_testing(row.split or "") != training}
+    return own or whole
 
 
 def open_split(split: Split, what: str, choice: FolderChoice, notes: list[str]) -> AnyFolder:
@@ -504,6 +556,7 @@ def open_samples(
     training: bool = False,
     pattern: str | None = None,
     grouped: bool = True,
+    as_in_0_5: bool = False,
 ) -> UserFile:
     """Open the samples file at `path`, or pack the first `most` files of that folder as one.
 
@@ -511,7 +564,7 @@ def open_samples(
     Those that are `labelled` get their classes by the rules of `file_labels`, which the model's
     `classes` help if they are known. Of a split data set, the part for testing is read, or that for
     `training`. `pattern` is ``--file-pattern``. Without `grouped` the groups in the files' paths
-    are left out, as in releases before there were any.
+    are left out, as in releases before there were any. For `as_in_0_5` see `FolderChoice`.
 
     Raises:
         UsageError: it cannot be read; or the folder has no samples, too many, or only some with a
@@ -521,7 +574,7 @@ def open_samples(
         if not folder.is_dir():
             return UserFile.at(path, what, MAX_SAMPLES_BYTES)
         choice = FolderChoice(most=most, labelled=labelled, spread=spread, classes=classes)
-        choice = replace(choice, pattern=pattern, grouped=grouped)
+        choice = replace(choice, pattern=pattern, grouped=grouped, as_in_0_5=as_in_0_5)
         return open_folder(folder, what, choice, training=training).pack()
 
 
@@ -533,6 +586,7 @@ def open_job_path(
     classes: Sequence[str] | None,
     pattern: str | None,
     grouped: bool = True,
+    as_in_0_5: bool = False,
 ) -> UserFile:
     """Open a job's ``--data``, or else its ``--calibration``; see `open_samples`.
 
@@ -548,6 +602,7 @@ def open_job_path(
         training=not is_data,
         pattern=pattern,
         grouped=grouped,
+        as_in_0_5=as_in_0_5,
     )
 
 

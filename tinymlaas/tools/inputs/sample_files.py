@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -43,14 +44,17 @@ def read_samples_each_way(
     packings = packings[: None if is_folder_or_zipped(path) else 1]
     errors = []
     open_packed = partial(open_job_path, path, is_data=is_data, pattern=pattern)
-    for whole, classes in packings:
+    # Earlier releases had no groups, or found the classes as 0.5 did.
+    versions = [(True, False), *[(True, True)] * is_data, (False, True)]
+    attempts = list(product(packings, versions if is_folder_or_zipped(path) else versions[:1]))
+    for (whole, classes), (grouped, as_in_0_5) in attempts:
         try:
-            yield open_packed(whole=whole, classes=classes or None)
-            if is_folder_or_zipped(path):  # as earlier releases packed it
-                yield open_packed(whole=whole, classes=classes or None, grouped=False)
+            yield open_packed(
+                whole=whole, classes=classes or None, grouped=grouped, as_in_0_5=as_in_0_5
+            )
         except UsageError as error:
             errors.append(error)
-    if len(errors) == len(packings):
+    if len(errors) == len(attempts):
         raise errors[0]
 
 

@@ -96,6 +96,11 @@ def test_a_column_that_the_index_lacks_comes_from_the_paths(folder):
     assert list_classes(data) == ["run", "walk"]
 
 
+def test_cells_that_r_has_filled_with_na_are_empty(folder):
+    data = read(folder, index=as_index("file,last_row,class,group", '"run/1.csv",NA,"a",NA'))
+    assert (data.groups, list_lengths(data)) == (("run/1.csv",), [100])
+
+
 def test_rows_with_the_same_take_are_one_recording(folder):
     rows = ("run/1.csv,a,2,21,up", "run/1.csv,a,22,51,down", "run/1.csv,b,52,101,down")
     data = read(folder, index=as_index("file,take,first_row,last_row,class", *rows))
@@ -211,7 +216,7 @@ def test_the_index_survives_a_spreadsheet(save, folder):
 @pytest.mark.parametrize(
     "text",
     [
-        *("=1+1", "+x", "-up", "@home", "\tx", "'quoted", "#1", "x "),
+        *("=1+1", "+x", "-up", "@home", "\tx", "'quoted", "#1", "x ", "NA"),
         *("007", "1.50", "1e5", "3-4", "1/2", "10:30", "MARCH1", "TRUE", "1234567890123456"),
     ],
 )

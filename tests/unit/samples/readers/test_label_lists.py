@@ -8,6 +8,7 @@ import pytest
 from tests.fuzz.data_sets.layouts import encode_wav
 from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.samples.readers.folder_samples import FolderChoice, open_folder
 from tinymlaas.training.packing import pack_data_set
 
 NAMES = ("left/a", "left/b", "right/c", "right/d")
@@ -71,6 +72,26 @@ def test_a_list_that_repeats_the_folders_keeps_the_digest(labels, tmp_path):
     before = pack_data_set(read(tmp_path))
     write(tmp_path / "labels.csv", "file,label", *(f"{x}.csv,{labels[x[0] == 'r']}" for x in NAMES))
     assert pack_data_set(read(tmp_path)) == before
+
+
+def test_a_pattern_with_the_class_comes_before_a_list(tmp_path):
+    write_logs(tmp_path)
+    write(tmp_path / "labels.csv", "file,label", "a,run", "b,walk")
+    data = read(tmp_path, file_pattern="{label}/*")
+    assert data.classes == ("left", "right")
+    assert "these tables or text files were not used: labels.csv" in data.notes
+
+
+def test_a_model_is_tested_on_the_classes_of_a_list(tmp_path):
+    write_logs(tmp_path)
+    rows = ("a,run,train", "b,walk,test", "c,run,test")
+    write(tmp_path / "labels.csv", "file,label,split", *rows)
+    folder = open_folder(tmp_path, "data", FolderChoice(classes=("run", "walk")))
+    labels = {path.stem: label for path, label in zip(folder.paths, folder.labels, strict=True)}
+    assert labels == {"b": "walk", "c": "run"}
+    assert folder.notes[0] == "the classes are those in labels.csv"
+    assert folder.notes[1].startswith("left out left/a.csv and 1 more")
+    assert len(open_folder(tmp_path, "data", FolderChoice(as_in_0_5=True)).paths) == 4
 
 
 def test_a_wrong_row_of_a_list_is_refused_with_its_line(tmp_path):

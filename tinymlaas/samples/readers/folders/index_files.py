@@ -44,6 +44,7 @@ _HEADINGS = {
 }
 # Lists of labels also have these, which in other tables mean something else.
 _VAGUE_FILE_HEADINGS = ("recording|audio|wav|clip|sample", "name|id")
+_MISSING = ("NA", "NaN", "nan", "#N/A")  # as R, pandas and spreadsheets write an empty cell
 _COPY = "copy"
 _YES = ("yes", "y", "true", "1", "x", "ja", "wahr", "oui", "vrai")
 _NO = ("no", "n", "false", "0", "nein", "falsch", "non", "faux")
@@ -51,7 +52,7 @@ _MONTH = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*"
 # What a spreadsheet would run as a formula (OWASP, "CSV Injection"), or turn into a number, a date
 # or a truth value. An apostrophe before it keeps it as text.
 _NEEDS_APOSTROPHE = re.compile(
-    rf"[-=+@'#\s].*|.*\s|true|false|(?=.*\d)(?:[\d\W]|{_MONTH}|e(?=[-+\d])|[ap]m$)+",
+    rf"[-=+@'#\s].*|.*\s|true|false|na|nan|(?=.*\d)(?:[\d\W]|{_MONTH}|e(?=[-+\d])|[ap]m$)+",
     re.IGNORECASE | re.DOTALL,
 )
 _PLAIN_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,10}")
@@ -153,7 +154,9 @@ def _protect(text: str) -> str:
 
 
 def _unprotect(cell: str) -> str:
-    return cell[1:] if cell.startswith("'") else cell.strip()
+    if cell.startswith("'"):
+        return cell[1:]
+    return "" if cell.strip() in _MISSING else cell.strip()
 
 
 def parse_index(file: IndexFile, *, is_list: bool = False) -> ParsedIndex:

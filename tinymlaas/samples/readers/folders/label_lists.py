@@ -106,17 +106,18 @@ class LabelLists:
     notes: list[str] = field(default_factory=list)
 
 
-def read_label_lists(root: Path, files: Sequence[Path]) -> LabelLists:
+def read_label_lists(root: Path, files: Sequence[Path], *, with_tracks: bool = True) -> LabelLists:
     """Return what the lists and tracks among all `files` of the folder `root` say.
 
     Raises:
-        UsageError: one is malformed, or names a recording that is in several folders.
+        UsageError: a list of labels is malformed, or names a recording that is in several folders.
     """
     paths = {name_inside(root, file): file for file in files}
     audio = [name for name in paths if file_types.WAV.has_suffix(name)]
     recordings = audio or [name for name in paths if name.lower().endswith(RECORDING_SUFFIXES)]
     labels = LabelLists()
-    _read_tracks(labels, paths, recordings, is_audio=bool(audio))
+    if with_tracks:
+        _read_tracks(labels, paths, recordings, is_audio=bool(audio))
     tracks = set(labels.tracks)
     recordings = [name for name in recordings if paths[name] not in tracks]
     finder = FileFinder(root, recordings)
@@ -162,8 +163,10 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
         return []
     try:
         rows = parse_index(IndexFile(name, data), is_list=True).rows
-    except NotAnIndex:
-        return []
+    except UsageError as error:
+        if not isinstance(error, NotAnIndex) and "label" in name.casefold():
+            raise
+        return []  # it is named as a file that is not used
     whole_files = Counter(row.file for row in rows if not (row.has_rows or row.has_times))
     has_readings = whole_files.total() > _MAX_ROWS_PER_FILE * len(whole_files)
     if has_readings or not any(row.label for row in rows):

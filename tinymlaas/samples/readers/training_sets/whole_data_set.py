@@ -253,7 +253,7 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
         everything = list(walk(root)) if unpacked.is_dir() else [unpacked]
         paths = {name_inside(root, file): file for file in everything}
         labels = LabelLists()
-        if unpacked.is_dir() and not options.as_in_0_5:
+        if unpacked.is_dir() and options.folder_choice.takes_lists:
             labels = _find_label_lists(root, everything, options)
         splits = _open_splits_leniently(unpacked, options, labels, notes)
         if arrays := [(x.name, own.pack()) for x, own in splits if isinstance(own, ArrayFolder)]:
