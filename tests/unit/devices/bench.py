@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import pytest
 from aiocoap import Code, Message, Type
 from aiocoap.optiontypes import BlockOption
 
@@ -109,6 +110,14 @@ class Device:
     def infer(self) -> int:
         """Run one inference; return the version of the module that did it, 0 if there is none."""
         return self.tell(b"i", b"\0" * 4)
+
+    def crash_in_module(self, data: bytes = bytes(4)) -> None:
+        """Infer on an input that ends the process, after a tick if that is needed; start again."""
+        with pytest.raises(AssertionError, match="the agent ended with"):  # noqa: PT012
+            if self.tell(b"I", data) == 0:
+                self.after(1)
+                self.tell(b"I", data)
+        self.start()
 
     def cut_power_after(self, operations: int) -> None:
         self.tell(b"c", struct.pack("<I", operations))

@@ -164,7 +164,7 @@ def test_a_factorys_image_runs_if_it_is_signed(device: Device, net: Image, trust
     device.start()
     for _ in range(5):  # a production line switches it on, and it does not infer
         device.start()
-    assert (device.infer(), device.standing()) == (5 * trusted, (5 * trusted, 2 * trusted, 0, 0))
+    assert (device.settle(), device.standing()) == (5 * trusted, (5 * trusted, 2 * trusted, 0, 0))
     assert (device.run(), device.standing()) == (5 * trusted, (5 * trusted, 0, 0, 0))
     assert (device.push(images.signed(net, SIGNER, 4)) == Code.BAD_REQUEST) == trusted
     device.start()  # what was delivered but never installed is not the factory's

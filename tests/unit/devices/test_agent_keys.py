@@ -230,11 +230,11 @@ def test_failing_to_store_a_key_list_triggers_no_report(device_with: Maker) -> N
     """The server answers each report with the list, so the two would never stop."""
     device = device_with(**PORT)
     device.register()
-    device.set(b"w", 0)
+    device.set(b"j", 1)
     assert send(device, listing(1, SECOND)) == Code.INTERNAL_SERVER_ERROR
+    device.set(b"j", 0)
     device.after(1)
     assert not device.sent
-    device.set(b"w", -1)
     assert send(device, listing(1, SECOND)) == Code.CHANGED
     device.after(1)
     assert [each.opt.uri_path for each in device.messages()] == [("rd", "a7")]

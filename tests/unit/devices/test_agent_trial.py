@@ -19,6 +19,7 @@ from tinymlaas.module.image import HEADER_BYTES, Image
 
 Maker = Callable[..., Device]
 CRASHES, FAILS = bytes([1, 2, 3, 0]), bytes([4, 5, 6, 0])
+MAX_HANGS = 5
 COUNTERS = struct.Struct("<6I2BH16H8H")
 
 
@@ -33,9 +34,7 @@ def on_trial(device: Device, net: Image) -> Device:
 
 
 def crash(device: Device) -> None:
-    with pytest.raises(AssertionError, match="the agent ended with"):
-        device.tell(b"I", CRASHES)
-    device.start()
+    device.crash_in_module(CRASHES)
 
 
 def counters(device: Device) -> tuple[int, ...]:
@@ -58,11 +57,11 @@ def test_ten_good_inferences_confirm_the_module_and_notify_the_server(
 
 
 @pytest.mark.parametrize(("port", "fault"), [({"crashed": 1}, 2), ({}, 9)])
-def test_three_crashes_restore_the_previous_module(
+def test_five_crashes_in_the_module_restore_the_previous_one(
     device_with: Maker, net: Image, port: dict[str, int], fault: int
 ) -> None:
     device = on_trial(device_with(**port), net)
-    for _ in range(3):
+    for _ in range(MAX_HANGS):
         assert device.standing() == (2, 2, 0, 0)
         crash(device)
     for _ in range(2):
@@ -79,7 +78,7 @@ def test_good_inferences_between_crashes_do_not_prevent_rollback(
 ) -> None:
     device = on_trial(device_with(crashed=1), net)
     for _ in range(3):
-        assert device.run(7) == 2
+        assert (device.settle(), device.run(6)) == (2, 2)
         crash(device)
     assert device.standing() == (1, 0, 2, 2)
 
@@ -104,7 +103,7 @@ def test_reset_before_first_inference_is_no_crash_for_a_confirmed_module(
     device.infer()
     device.after(1)
     device.start()
-    assert (device.standing(), counters(device)[6:8]) == ((1, 2, 0, 0), (1, 1))
+    assert (device.standing(), counters(device)[6:8]) == ((1, 2, 0, 0), (1, 0))
     device.run()
     assert (device.standing(), counters(device)[6:8]) == ((1, 0, 0, 0), (1, 0))
     device.start()
@@ -146,15 +145,70 @@ def test_manual_trial_ends_only_by_confirmation_or_rejection(
     assert device.standing() == ((1, 2, 4, 2) if who == "rejection" else (2, 0, 0, 0))
 
 
-def test_crashing_first_module_leaves_the_device_without_one(
-    device_with: Maker, net: Image
+@pytest.mark.parametrize("port", [{"crashed": 1}, {}])
+@pytest.mark.parametrize("phase", [1, 2], ids=["self-test", "trial"])
+@pytest.mark.parametrize("resets", [6, 7, 8])
+def test_crashes_of_the_firmware_do_not_count_against_an_update(
+    device_with: Maker, net: Image, port: dict[str, int], phase: int, resets: int
 ) -> None:
-    device = device_with(crashed=1)
+    device = device_with(**port)
+    device.adopt(images.signed(net, SIGNER, 1))
+    device.install(images.signed(net, SIGNER, 2))
+    if phase == 2:
+        device.settle()
+    for _ in range(resets):
+        device.start()
+        device.after(1)
+    assert (device.standing(), counters(device)[7]) == ((phase, phase, 0, 0), 0)
+    device.settle()
+    device.settle()
+    assert (device.run(), device.standing()) == (2, (2, 0, 0, 0))
+
+
+def suspend_first_module(device: Device, net: Image) -> Device:
+    device.install(images.signed(net, SIGNER, 1))
+    device.settle()
+    for _ in range(MAX_HANGS):
+        crash(device)
+    return device
+
+
+@pytest.mark.parametrize(("port", "fault"), [({"crashed": 1}, 2), ({}, 9)])
+def test_only_module_is_suspended_and_tried_again_after_ever_longer_waits(
+    device_with: Maker, net: Image, port: dict[str, int], fault: int
+) -> None:
+    device = suspend_first_module(device_with(**port), net)
+    for hours in (1, 2, 3):
+        for _ in range(hours):
+            assert (device.settle(), device.standing()) == (0, (0, 0, fault, 1))
+            device.after(3600)
+        assert device.standing() == (1, 2, 0, 0)
+        for _ in range(1 if port else 2):
+            crash(device)
+    device.port |= dict.fromkeys(port, 0)
+    for _ in range(4):  # a start counts as an hour does
+        assert device.standing() == (0, 0, fault, 1)
+        device.start()
+    assert (device.settle(), device.run(), device.standing()) == (1, 1, (1, 0, 0, 0))
+
+
+def test_only_module_is_kept_after_errors(device: Device, net: Image) -> None:
     device.install(images.signed(net, SIGNER, 1))
     device.settle()
     for _ in range(3):
-        crash(device)
-    assert (device.infer(), device.standing()) == (0, (0, 0, 2, 1))
+        device.tell(b"I", FAILS)
+    assert (device.settle(), device.standing()) == (0, (0, 0, 3, 1))
+    device.start()
+    assert (device.run(), device.standing()) == (1, (1, 0, 0, 0))
+
+
+def test_suspended_module_outlasts_a_bad_replacement(device_with: Maker, net: Image) -> None:
+    device = suspend_first_module(device_with(crashed=1), net)
+    device.install(images.signed(net, SIGNER, 2))
+    device.settle()
+    assert device.tell(b"I", bytes(4)) == 2
+    device.set(b"k", 0)
+    assert (device.settle(), device.standing()) == (1, (1, 2, 4, 2))
 
 
 def test_server_can_roll_back_a_module_on_trial(device: Device, net: Image) -> None:
@@ -181,9 +235,9 @@ def test_replacement_failing_its_self_test_does_not_stop_crash_counting(
     device = on_trial(device_with(crashed=1), net)
     wrong = net.content[:-1] + bytes([net.content[-1] ^ 1])
     device.install(images.signed(net, SIGNER, 3, content=wrong))
-    for _ in range(5):
+    for _ in range(2 * MAX_HANGS):
         crash(device)
-    assert device.standing() == (0, 0, 2, 2)
+    assert (device.infer(), device.standing()) == (0, (0, 0, 2, 2))
 
 
 def with_tensor(net: Image, index: int, *row: float) -> Image:

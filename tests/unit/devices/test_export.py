@@ -37,7 +37,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path / "agent"
 
 
-@pytest.mark.parametrize(("flags", "limit"), [((), 25_350), ((WEIGHTS,), 26_450)])
+@pytest.mark.parametrize(("flags", "limit"), [((), 25_900), ((WEIGHTS,), 27_000)])
 def test_agent_sources_compile_for_cortex_m4_and_are_small(
     folder: Path, flags: tuple[str], limit: int
 ) -> None:
@@ -63,7 +63,7 @@ def test_agent_sources_compile_for_cortex_m4_and_are_small(
     assert sum(sizes.values()) < limit, sizes  # with its own SHA-256 and P-256
 
 
-@pytest.mark.parametrize(("flags", "limit"), [((), 15_475), ((WEIGHTS,), 16_700)])
+@pytest.mark.parametrize(("flags", "limit"), [((), 16_040), ((WEIGHTS,), 17_250)])
 def test_agent_without_lwm2m_is_small(folder: Path, flags: tuple[str], limit: int) -> None:
     names = ("updater", "slots", "module")
     command = ["arm-none-eabi-gcc", "-std=c11", *M4, *WARNINGS, "-Os", "-DTINYMLAAS_WITHOUT_LWM2M"]

@@ -41,14 +41,14 @@ extern "C" {
 enum tinymlaas_fault {
     TINYMLAAS_NO_FAULT,
     TINYMLAAS_FAILED_SELFTEST,
-    TINYMLAAS_CRASHED,  /* three times on trial */
+    TINYMLAAS_CRASHED,  /* three times on trial, after the firmware had called it */
     TINYMLAAS_ERRORS,   /* three inferences on trial returned one */
     TINYMLAAS_REJECTED, /* by tinymlaas_reject */
     TINYMLAAS_OTHER_INTERFACE,
     TINYMLAAS_TOO_MUCH_STACK,
     TINYMLAAS_FLASH_ERROR,
     TINYMLAAS_DAMAGED, /* its slot no longer holds what was signed */
-    TINYMLAAS_RESETS,  /* three on trial with no good inference before them, and no port.crashed to ask */
+    TINYMLAAS_RESETS,  /* two on trial between a request and its answer, and no port.crashed to ask */
     TINYMLAAS_REVOKED, /* a key list has revoked the key that signed it */
     TINYMLAAS_OTHER_CODE, /* it is not weights for the port's `code` */
     TINYMLAAS_SUPERSEDED, /* a later firmware has the same code, and other linked weights */
@@ -293,22 +293,19 @@ struct tinymlaas_agent {
 #endif
     bool comparing; /* inferences may run the former module too */
     bool changed, has_run, has_succeeded;
-    bool registered, rebooting;
-    uint8_t location_bytes, uri_bytes;
-    uint8_t firmware_state, firmware_result, firmware_source;
-    bool firmware_touched; /* since the start; until then the firmware says how its last update went */
-    bool is_untested;      /* nothing shows that the module on trial has passed its self-test */
-    bool is_found;         /* that module was found without a journal, and the port has no `crashed` */
-    bool is_held_back;     /* it must not run until the firmware's request is recorded; see slots_trial.h */
-    bool was_requested;    /* tinymlaas_begin has been called since the start */
-    bool is_writing;       /* flash may differ from what this state says; see slots_sleep.h */
-    bool has_written_slot; /* since the last start */
-    bool is_read_only;     /* see TINYMLAAS_OVERLAP */
-    bool has_tombstone[2]; /* see slots_recovery.h */
+    uint8_t suspicion;  /* of the module that is tested or on trial; see slots_trial.h */
+    uint8_t suspension; /* 0, or the fault for which the active module does not run for now */
+    bool is_held_back;  /* no module runs until the firmware's request is recorded; see slots_trial.h */
+    bool is_untested;   /* nothing shows that the module on trial has passed its self-test */
+    bool is_found;      /* that module was found without a journal, and the port has no `crashed` */
+    bool knows_crashes; /* the port has `crashed` */
+    bool registered;
+    uint8_t firmware_state, firmware_result;
+    uint8_t uri_bytes;
 
     struct tinymlaas_exchange exchange;
 
-    uint16_t successes; /* of the module on trial */
+    uint16_t successes; /* of the module on trial; while it is suspended, the starts and hours that it has waited */
     uint16_t reply_bytes;
     uint16_t id;          /* of the message that was sent last */
     uint16_t block_bytes; /* of a package that is fetched */
@@ -321,13 +318,22 @@ struct tinymlaas_agent {
     uint32_t now, rests_until; /* seconds: at the last tick, and when the next comparison is due */
     const uint8_t *latest_record;
     const struct tinymlaas_key_list *key_list; /* in force, or none */
-    uint32_t registered_at, pause, lifetime, told_lifetime, notified;
-    struct tinymlaas_transfer package, firmware; /* a delta has fewer bytes than `received` */
-    uint32_t scaled;                             /* the tensors that the firmware converts: see scales.h */
+    uint32_t lifetime, registered_at, recent_calls, checked_at;
+    uint32_t scaled; /* the tensors that the firmware converts: see scales.h */
     struct tinymlaas_counters counters;
-    uint32_t timed, timed_microseconds, comparing_microseconds, checked_at;
-    uint32_t fetched; /* of what a URI names */
-    uint32_t last_request, last_response; /* digests of id and token: what comes again is answered alike */
+    uint32_t timed, timed_microseconds, comparing_microseconds;
+    uint32_t pause, told_lifetime, notified;
+    struct tinymlaas_transfer package, firmware; /* a delta has fewer bytes than `received` */
+    uint32_t fetched;                            /* of what a URI names */
+    uint32_t last_request, last_response;        /* digests of id and token: what comes again is answered alike */
+    bool rebooting;
+    uint8_t location_bytes, firmware_source;
+    bool firmware_touched; /* since the start; until then the firmware says how its last update went */
+    bool was_requested;    /* tinymlaas_begin has been called since the start */
+    bool is_writing;       /* flash may differ from what this state says; see slots_sleep.h */
+    bool has_written_slot; /* since the last start */
+    bool is_read_only;     /* see TINYMLAAS_OVERLAP */
+    bool has_tombstone[2]; /* see slots_recovery.h */
     union {
         uint64_t aligned;
         uint8_t bytes[TINYMLAAS_WRITE_BYTES];
@@ -339,7 +345,6 @@ struct tinymlaas_agent {
     struct tinymlaas_retained_reports reports; /* if the port retains none */
     uint8_t attempts;        /* images that updater.c has begun, modulo 256 */
     uint8_t idle_calls;      /* pairs of begin and end without a run, since the last self-test */
-    uint32_t recent_calls;
     struct tinymlaas_spread_test test;
 
 #if !defined(TINYMLAAS_WITHOUT_LWM2M) || defined(TINYMLAAS_WITH_DELTAS) /* the Zephyr module has delta.c too */

@@ -37,7 +37,7 @@ static bool write_uri(struct tinymlaas_agent *agent, const struct coap_message *
     return agent->uri_bytes > 1;
 }
 
-static bool is_fetching_module(const struct tinymlaas_agent *agent)
+APART static bool is_fetching_module(const struct tinymlaas_agent *agent)
 {
     return agent->state == DOWNLOAD_STARTED && agent->source == FROM_URI;
 }

@@ -24,7 +24,7 @@ _Static_assert(sizeof(struct tinymlaas_comparison) == 196, "no compiler pads a c
 
 static uint32_t check_of_comparison(const struct tinymlaas_retained_comparison *copy)
 {
-    return tinymlaas_digest(TINYMLAAS_DIGEST, copy, offsetof(struct tinymlaas_retained_comparison, check));
+    return checksum(copy, offsetof(struct tinymlaas_retained_comparison, check));
 }
 
 /* Has inferences compare the active module with the former one, if that is whole and takes the same inputs. */
@@ -34,7 +34,8 @@ APART static void compare_with_former(struct tinymlaas_agent *agent, bool is_ver
 
     if (agent->port->compared_inferences == TINYMLAAS_NO_COMPARISON) {
         obstacle = TINYMLAAS_OBSTACLE_PORT;
-    } else if (!is_verified && slots_former(agent) == SLOT_NONE) {
+    } else if ((agent->flags & FORMER_ON_TRIAL) != 0 || /* it may hang */
+               (!is_verified && slots_former(agent) == SLOT_NONE)) {
         obstacle = TINYMLAAS_OBSTACLE_NO_FORMER;
     } else if (slots_code(agent->port) == 0 && /* the code fixes the inputs and outputs */
                interface_of(slots_image(agent, 0)) != interface_of(slots_image(agent, 1))) {
@@ -167,7 +168,7 @@ static bool recall_outputs(const struct tinymlaas_agent *agent, uint8_t *outputs
     if (retained != 0) {
         memcpy(outputs, retained, bytes);
     }
-    return tinymlaas_digest(TINYMLAAS_DIGEST, outputs, bytes) == agent->compared_outputs;
+    return checksum(outputs, bytes) == agent->compared_outputs;
 }
 
 /* Whether the firmware feeds back, or a first attempt to find that out has already failed for want of the outputs. */
@@ -229,10 +230,10 @@ APART static uint8_t *run_former(struct tinymlaas_inference *inference, bool *co
         return abandon_comparison(inference, TINYMLAAS_OBSTACLE_STATE);
     }
     if (frame != 0) {
-        digest = tinymlaas_digest(TINYMLAAS_DIGEST, frame, tinymlaas_tensors(image)->bytes);
+        digest = checksum(frame, tinymlaas_tensors(image)->bytes);
     } else {
         (void)tinymlaas_module_pack(image, false, arena, copy);
-        digest = tinymlaas_digest(TINYMLAAS_DIGEST, copy, input_bytes);
+        digest = checksum(copy, input_bytes);
     }
     if (digest != agent->compared_input || needs_every_input(inference)) {
         if (inference->has_former || setup_module(agent, former, arena + beside) == 0) {
@@ -279,7 +280,7 @@ static void keep_outputs(const struct tinymlaas_inference *inference, uint8_t *o
         (void)tinymlaas_module_pack(image, true, inference->arena, outputs); /* as the firmware sees them */
     }
     if (may_feed) {
-        agent->compared_outputs = tinymlaas_digest(TINYMLAAS_DIGEST, outputs, 2 * bytes);
+        agent->compared_outputs = checksum(outputs, 2 * bytes);
         if (retained != 0) {
             memcpy(retained, outputs, 2 * bytes);
         }

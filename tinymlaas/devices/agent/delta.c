@@ -109,7 +109,7 @@ bool delta_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t byt
 {
     struct tinymlaas_delta *delta = &agent->delta;
     struct input input = {delta, data, data + bytes};
-    const struct tinymlaas_image *old = agent->active == SLOT_NONE ? 0 : slots_image(agent, agent->active);
+    const struct tinymlaas_image *old = slots_running(agent);
     uint8_t made[32];
 
     if (first) {

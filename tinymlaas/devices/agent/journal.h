@@ -30,7 +30,9 @@ struct record {
 
 enum { COMPARED = UINT8_MAX };
 enum { UNFINISHED = 5 }; /* a state beside those of object 9, which earlier agents take for the initial one */
-enum { FOUND_BIT = 0x80 }; /* of a state: the agent's `is_found`. Earlier agents take it for the initial one too */
+/* The upper bits of a record's `state` hold the agent's `suspicion`, `suspension` and `is_found`. Agents that do not
+ * know them take such a state for the initial one too. */
+enum { STATE_BITS = 7, SUSPICION_SHIFT = 3, SUSPENSION_SHIFT = 5, FOUND_BIT = 0x80 };
 
 _Static_assert(offsetof(struct record, check) + sizeof(uint32_t) == RECORD_BYTES, "no compiler pads a record");
 _Static_assert(TINYMLAAS_WRITE_BYTES >= 256 && (TINYMLAAS_WRITE_BYTES & (TINYMLAAS_WRITE_BYTES - 1)) == 0,
@@ -38,7 +40,7 @@ _Static_assert(TINYMLAAS_WRITE_BYTES >= 256 && (TINYMLAAS_WRITE_BYTES & (TINYMLA
 
 static uint32_t check_of(const struct record *record)
 {
-    return tinymlaas_digest(TINYMLAAS_DIGEST, record, offsetof(struct record, check));
+    return checksum(record, offsetof(struct record, check));
 }
 
 #ifdef TINYMLAAS_WEIGHTS_ONLY
@@ -56,19 +58,17 @@ static void journal_read(struct tinymlaas_agent *agent, struct record *latest)
 
     agent->latest_record = port->journal;
     for (const uint8_t *at = port->journal; at < end; at += place_bytes(port)) {
-        struct record record;
+        const struct record *record = (const void *)at;
 
         tinymlaas_show_progress();
-        if (is_readable(port, at, RECORD_BYTES)) {
-            memcpy(&record, at, RECORD_BYTES);
-            if (record.check == check_of(&record) && record.sequence > agent->sequence) {
-                bool has_more = sizeof record > RECORD_BYTES && at + RECORD_BYTES < end &&
-                                is_readable(port, at, sizeof record);
+        if (is_readable(port, at, RECORD_BYTES) && record->check == check_of(record) &&
+            record->sequence > agent->sequence) {
+            bool has_more = sizeof *record > RECORD_BYTES && at + RECORD_BYTES < end &&
+                            is_readable(port, at, sizeof *record);
 
-                memcpy(latest, at, has_more ? sizeof record : RECORD_BYTES);
-                agent->sequence = record.sequence;
-                agent->latest_record = at;
-            }
+            memcpy(latest, at, has_more ? sizeof *record : RECORD_BYTES);
+            agent->sequence = record->sequence;
+            agent->latest_record = at;
         }
     }
 #ifdef TINYMLAAS_WEIGHTS_ONLY

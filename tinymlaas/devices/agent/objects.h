@@ -115,12 +115,12 @@ static bool is_firmware_unfinished(const struct tinymlaas_agent *agent)
 
 APART static void module_value(const struct tinymlaas_agent *agent, uint16_t resource, struct value *value)
 {
-    const struct tinymlaas_image *module = agent->active == SLOT_NONE ? 0 : slots_image(agent, agent->active);
+    const struct tinymlaas_image *module = slots_running(agent);
     uint32_t version;
 
     switch (resource) {
     case 9: /* the module that runs: its version, and its content's digest */
-        value->number = agent->counters.version;
+        value->number = module != 0 ? module->version : 0;
         break;
     case 10:
         value->kind = BYTES;
@@ -260,7 +260,7 @@ static uint8_t code_of(const struct tinymlaas_agent *agent, bool done)
 }
 
 /* Executes a resource, `with_one` if its argument is 1; returns the CoAP code of the answer. */
-static uint8_t execute_resource(struct tinymlaas_agent *agent, uint16_t object, uint16_t resource, bool with_one)
+APART static uint8_t execute_resource(struct tinymlaas_agent *agent, uint16_t object, uint16_t resource, bool with_one)
 {
     uint8_t slot;
 

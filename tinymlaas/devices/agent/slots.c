@@ -28,8 +28,6 @@
 #include "slots_sleep.h"
 #include "slots_trial.h"
 
-enum { MOST_TRIES = 2 };
-
 volatile uint32_t tinymlaas_resets_by_updates;
 
 /* Without a clock, each tick counts as a second. Comparisons count so too while the clock reads 0: firmware without
@@ -96,12 +94,17 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
         begin_journal(agent, &latest);
         keeps_record = !crashed;
     }
-    agent->is_found = (latest.state & FOUND_BIT) != 0 && port->crashed == 0;
-    latest.state &= FOUND_BIT - 1;
+    agent->is_found = (latest.state & FOUND_BIT) != 0 && !agent->knows_crashes;
+    agent->suspicion = latest.state >> SUSPICION_SHIFT & 3;
+    agent->suspension = latest.state >> SUSPENSION_SHIFT & 3;
+    agent->is_held_back = agent->suspicion == HELD_BACK;
+    latest.state &= STATE_BITS;
 #ifdef TINYMLAAS_WEIGHTS_ONLY
-    is_new_firmware = latest.linked.weights != slots_linked_id(port).weights;
+    const struct linked_id linked = slots_linked_id(port);
+
+    is_new_firmware = latest.linked.weights != linked.weights;
     /* Weights for other code are found by their own code id, and may come again for this code. */
-    if (is_new_firmware && latest.linked.code == slots_linked_id(port).code && drop_downloads(agent, &latest)) {
+    if (is_new_firmware && latest.linked.code == linked.code && drop_downloads(agent, &latest)) {
         keeps_record = !crashed; /* so that a reverted firmware finds its weights; but a crash must be counted */
     }
 #endif
@@ -141,15 +144,11 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
         agent->trial = latest.trial;
     }
     if (agent->trial) { /* a test has ended with a reset, or never begun */
-        agent->tries = (uint8_t)(latest.tries + (crashed || port->crashed == 0));
-        if (agent->tries > MOST_TRIES) { /* at once: the active module may crash before any tick */
-            if (crashed && latest.subject > agent->floor) { /* as after a crash on trial, it must not come again */
-                agent->floor = latest.subject;
-            }
-            agent->verdict = FAILED;
-            slots_tick(agent);
-        } else if (agent->tries != latest.tries) {
-            (void)save_or_blame(agent, latest.subject);
+        agent->tries = latest.tries;
+        count_reset_in_test(agent, crashed, latest.subject);
+    } else if (agent->suspension != 0) {
+        if (!crashed) {
+            count_wait(agent);
         }
     } else if (agent->active != SLOT_NONE && !keeps_record) {
         count_reset(agent, crashed, is_new_firmware);
@@ -177,8 +176,10 @@ static void start_after_sleep(struct tinymlaas_agent *agent)
 void slots_start(struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
-    bool crashed = port->crashed != 0 && port->crashed(port->context);
+    bool crashed;
 
+    agent->knows_crashes = port->crashed != 0;
+    crashed = agent->knows_crashes && port->crashed(port->context);
     if (!crashed && restore_state(agent)) {
         start_after_sleep(agent);
     } else {
@@ -199,6 +200,9 @@ void slots_tick(struct tinymlaas_agent *agent)
     uint32_t now = read_clock(agent);
     uint8_t verdict = agent->verdict;
 
+    if (agent->is_held_back && agent->was_requested) {
+        record_request(agent);
+    }
     if (agent->trial) {
         if (verdict == PASSED) {
             agent->test.has_verified_active &= !is_check_due(agent, now);
@@ -209,6 +213,10 @@ void slots_tick(struct tinymlaas_agent *agent)
     } else if (is_check_due(agent, now)) {
         agent->checked_at = now;
         slots_check(agent);
+    } else if (agent->suspension != 0) {
+        if (agent->test.seconds >= SECONDS_A_WAIT) {
+            count_wait(agent);
+        }
     } else if ((agent->flags & ON_TRIAL) != 0) {
         follow_trial(agent);
     } else if (agent->comparing && has_compared_enough(agent)) {
@@ -224,6 +232,9 @@ void slots_counters(const struct tinymlaas_agent *agent, struct tinymlaas_counte
     lock(agent);
     *counters = agent->counters;
     unlock(agent);
+    if (agent->suspension != 0) {
+        memset(counters, 0, sizeof *counters);
+    }
 }
 
 uint32_t slots_report(const struct tinymlaas_agent *agent, struct slots_report *report)
@@ -236,8 +247,8 @@ uint32_t slots_report(const struct tinymlaas_agent *agent, struct slots_report *
     report->floor = agent->floor;
     report->scaled = slots_scaled(agent);
     report->keys_version = keys_version(agent);
+    slots_counters(agent, &report->counters);
     lock(agent);
-    report->counters = agent->counters;
     report->comparison = agent->comparison;
     unlock(agent);
     report->comparison.state |= agent->comparing;

@@ -59,6 +59,9 @@ bool slots_try(struct tinymlaas_agent *agent, uint8_t slot);
 /* Stops using the active module; the linked weights then run, if there are any. */
 bool slots_stop(struct tinymlaas_agent *agent);
 
+/* Returns the module that runs, or null. One that is suspended does not. */
+const struct tinymlaas_image *slots_running(const struct tinymlaas_agent *agent);
+
 /* Returns the slot of the module that the active one replaced, if that is still whole; else SLOT_NONE. */
 uint8_t slots_former(const struct tinymlaas_agent *agent);
 

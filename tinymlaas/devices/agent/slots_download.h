@@ -27,8 +27,7 @@ void slots_count(struct tinymlaas_transfer *transfer, const uint8_t *data, uint3
  * write that was cut short must be erased. There are at most 16, which bounds the wear of the journal. */
 static uint32_t checkpoint_bytes(const struct tinymlaas_agent *agent)
 {
-    const struct tinymlaas_port *port = agent->port;
-    uint32_t step = port->erase_bytes != 0 ? port->erase_bytes : port->slot_bytes;
+    uint32_t step = slot_page_bytes(agent->port);
     uint32_t least = slots_image(agent, agent->receiving)->bytes / 16;
 
     while (step % TINYMLAAS_WRITE_BYTES != 0 || step < 2048 || step < least) {
@@ -38,7 +37,7 @@ static uint32_t checkpoint_bytes(const struct tinymlaas_agent *agent)
 }
 
 /* Takes up the image of which so many bytes were written before the reset. The trusted keys may have changed. */
-APART static void find_unfinished(struct tinymlaas_agent *agent, uint32_t written)
+static void find_unfinished(struct tinymlaas_agent *agent, uint32_t written)
 {
     const struct tinymlaas_image *image = slots_image(agent, agent->receiving);
 
@@ -94,7 +93,9 @@ APART static bool prepare_to_erase(struct tinymlaas_agent *agent, uint8_t slot)
     if (!save(agent)) {
         return false;
     }
-    move_key_copies(agent->port, slot);
+    if (agent->key_list != 0) {
+        move_key_copies(agent->port, slot);
+    }
     return true;
 }
 
@@ -132,7 +133,7 @@ APART static bool write_to_slot(struct tinymlaas_agent *agent, uint8_t slot, uin
                                 uint32_t bytes)
 {
     const struct tinymlaas_port *port = agent->port;
-    const uint32_t page = port->erase_bytes != 0 ? port->erase_bytes : port->slot_bytes;
+    const uint32_t page = slot_page_bytes(port);
     const uint32_t end = offset + round_to_units(port, bytes); /* a unit may have several pages */
 
     if (!begin_writing(agent)) {

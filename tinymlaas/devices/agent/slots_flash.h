@@ -8,6 +8,12 @@
 
 enum { RECORD_BYTES = 32 }; /* what every agent writes of a journal's record */
 
+/* Tells whether stored bytes are whole, and proves nothing. */
+APART static uint32_t checksum(const void *data, uint32_t bytes)
+{
+    return tinymlaas_digest(TINYMLAAS_DIGEST, data, bytes);
+}
+
 static bool is_readable(const struct tinymlaas_port *port, const void *at, uint32_t bytes)
 {
     return port->readable == 0 || port->readable(port->context, at, bytes);
@@ -36,6 +42,12 @@ static bool program(const struct tinymlaas_port *port, const uint8_t *at, uint8_
     tinymlaas_show_progress();
     return port->write(port->context, at, buffer, whole) && is_readable(port, at, whole) &&
            memcmp(at, buffer, bytes) == 0;
+}
+
+/* Returns how much of a slot is erased at once. */
+static uint32_t slot_page_bytes(const struct tinymlaas_port *port)
+{
+    return port->erase_bytes != 0 ? port->erase_bytes : port->slot_bytes;
 }
 
 /* Returns the distance between two records. */
@@ -67,8 +79,8 @@ static bool is_blank(const struct tinymlaas_port *port, const uint8_t *at)
 }
 
 /* Writes a key list, which may lie in flash itself. Returns the address behind it, or null after a failure. */
-static const uint8_t *program_key_list(const struct tinymlaas_port *port, const uint8_t *at, const void *list,
-                                       uint8_t buffer[TINYMLAAS_WRITE_BYTES])
+APART static const uint8_t *program_key_list(const struct tinymlaas_port *port, const uint8_t *at, const void *list,
+                                             uint8_t buffer[TINYMLAAS_WRITE_BYTES])
 {
     enum { STEP = TINYMLAAS_WRITE_BYTES < TINYMLAAS_KEY_LIST_BYTES ? TINYMLAAS_WRITE_BYTES : TINYMLAAS_KEY_LIST_BYTES };
 
@@ -96,13 +108,15 @@ APART static bool has_header(const struct tinymlaas_port *port, const struct tin
     return is_readable(port, image, sizeof *image) && has_magic(image);
 }
 
-/* Whether there is room for firmware between the journal and the slots. Its .bin file then covers the journal.
- * The journal's second page may be only the start of a larger one, whose rest is no such room. */
+/* Whether a firmware's file can cover the journal and leave the slots: with its gap, or with its padding. */
 static bool is_journal_exposed(const struct tinymlaas_port *port)
 {
-    const intptr_t distance = (intptr_t)((uintptr_t)port->slots[0] - (uintptr_t)port->journal - port->page_bytes);
-
-    return distance > (intptr_t)port->page_bytes && distance != (intptr_t)port->erase_bytes;
+#if defined(ESP_PLATFORM) || defined(TINYMLAAS_ENCRYPTED_FLASH) /* there, one partition holds both */
+    (void)port;
+    return false;
+#else
+    return (uintptr_t)port->journal < (uintptr_t)port->slots[0];
+#endif
 }
 
 #endif

@@ -31,6 +31,7 @@ static bool adopt_key_list(struct tinymlaas_agent *agent, struct tinymlaas_key_l
 {
     const struct tinymlaas_key_list *before = agent->key_list;
     uint32_t floor = agent->floor;
+    const uint8_t *signers[2] = {0, 0};
     uint32_t newest;
 
     if (agent->sequence == 0 && !save(agent)) { /* without a record, a cut list might pass for foreign data */
@@ -40,7 +41,8 @@ static bool adopt_key_list(struct tinymlaas_agent *agent, struct tinymlaas_key_l
         copy_key_list(agent->port, 0, list);
         copy_key_list(agent->port, 1, list);
     }
-    newest = prepare_for_journal(agent, list);
+    find_signers(agent, signers);
+    newest = prepare_for_journal(agent->port, list, signers);
     stop_comparing(agent, TINYMLAAS_OBSTACLE_UPDATE); /* the list may revoke the former module's key */
     agent->floor = newest < floor ? newest : floor;
     agent->key_list = list;

@@ -60,14 +60,21 @@ static bool has_foreign_bytes(const struct tinymlaas_agent *agent)
     return false;
 }
 
-/* Writes the claim to a blank place. Returns the next place, or null after a failure. */
+/* Writes the claim to a blank place of the first page, which must hold nothing foreign. Returns the next place, or null
+ * after a failure. With ECC, 0xff that a programmer has written looks blank, but needs an erase. */
 static const uint8_t *write_claim(const struct tinymlaas_port *port, const uint8_t *at,
                                   uint8_t buffer[TINYMLAAS_WRITE_BYTES])
 {
     const uint32_t claim = CLAIM;
 
     memcpy(buffer, &claim, sizeof claim);
-    return program(port, at, buffer, sizeof claim) ? at + place_bytes(port) : 0;
+    if (!program(port, at, buffer, sizeof claim)) {
+        at = port->journal;
+        if (!erase_flash(port, at, port->page_bytes) || !program(port, at, buffer, sizeof claim)) {
+            return 0;
+        }
+    }
+    return at + place_bytes(port);
 }
 
 #endif

@@ -16,7 +16,7 @@ struct tombstone {
 
 static uint32_t check_of_tombstone(const struct tombstone *tombstone)
 {
-    return tinymlaas_digest(TINYMLAAS_DIGEST, tombstone, offsetof(struct tombstone, check));
+    return checksum(tombstone, offsetof(struct tombstone, check));
 }
 
 /* Whether a slot has an image that does not run, cannot be returned to, and is not on its way. */
@@ -66,6 +66,7 @@ static void erase_dropped_images(struct tinymlaas_agent *agent)
 static void rebuild_record(struct tinymlaas_agent *agent, struct record *record)
 {
     const uint32_t owners_newest = restore_key_list(agent);
+    uint32_t unknown_version = 0; /* of an image whose key no list names */
 
     for (uint8_t slot = 0; slot < 2; slot++) {
         const struct tinymlaas_image *image = slots_image(agent, slot);
@@ -83,7 +84,11 @@ static void rebuild_record(struct tinymlaas_agent *agent, struct record *record)
                 record->result = SUCCESSFULLY_INSTALLED;
             }
         } else if (has_header(agent->port, image)) { /* it may be unfinished, and come again */
-            floor = signer_of(agent, image) != 0 && image->version != 0 ? image->version - 1 : 0;
+            if (signer_of(agent, image) == 0) {
+                unknown_version = image->version;
+            } else if (image->version != 0) {
+                floor = image->version - 1;
+            }
         } else if (is_readable(agent->port, tombstone, sizeof *tombstone) &&
                    tombstone->check == check_of_tombstone(tombstone)) {
             floor = tombstone->floor;
@@ -93,7 +98,10 @@ static void rebuild_record(struct tinymlaas_agent *agent, struct record *record)
         }
         record->floor = floor > record->floor ? floor : record->floor;
     }
-    record->successes = record->active == SLOT_NONE ? COMPARED : 0;
+    if (record->active == SLOT_NONE) {
+        record->successes = COMPARED;
+        record->wanted = agent->key_list != 0 ? unknown_version : 0; /* so it is kept, and reported as lost */
+    }
 }
 
 /* Rebuilds a record and writes it, unless there is neither a module nor a key list: the slots then still tell the

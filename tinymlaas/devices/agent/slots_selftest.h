@@ -128,7 +128,7 @@ static void test_if_due(struct tinymlaas_inference *inference, bool may_spread)
     bool due;
 
     lock(agent);
-    due = agent->trial && agent->verdict == UNTESTED &&
+    due = agent->trial && agent->verdict == UNTESTED && !agent->is_held_back &&
           (test->arena == 0 || test->arena == inference->arena || agent->recent_calls < FREQUENT_CALLS ||
            ++test->other_calls > MAX_RECENT_CALLS);
     if (due) {

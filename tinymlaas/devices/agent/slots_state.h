@@ -12,6 +12,11 @@ APART bool slots_unfinished(const struct tinymlaas_agent *agent)
     return agent->state == DOWNLOAD_STARTED || (agent->state == INITIAL && agent->result == CONNECTION_LOST);
 }
 
+APART const struct tinymlaas_image *slots_running(const struct tinymlaas_agent *agent)
+{
+    return agent->active == SLOT_NONE || agent->suspension != 0 ? 0 : slots_image(agent, agent->active);
+}
+
 /* Writes down how things stand. */
 static bool save(struct tinymlaas_agent *agent)
 {
@@ -40,7 +45,8 @@ static bool save(struct tinymlaas_agent *agent)
         record.state = UNFINISHED;
         record.subject = agent->received - agent->received % TINYMLAAS_WRITE_BYTES;
     }
-    record.state |= agent->is_found ? FOUND_BIT : 0;
+    record.state |= (uint8_t)(agent->suspicion << SUSPICION_SHIFT | agent->suspension << SUSPENSION_SHIFT |
+                              agent->is_found * FOUND_BIT);
     return journal_write_own(agent, &record);
 }
 
@@ -73,6 +79,8 @@ APART static bool blame(struct tinymlaas_agent *agent, uint8_t fault, uint32_t v
     agent->fault = fault;
     agent->fault_version = version;
     agent->trial = 0;
+    agent->suspicion = UNSUSPECTED;
+    agent->is_held_back = false;
     agent->changed = true;
     return false;
 }
@@ -91,13 +99,17 @@ APART static bool save_or_blame(struct tinymlaas_agent *agent, uint32_t version)
 
 uint8_t slots_fault(const struct tinymlaas_agent *agent, uint32_t *version)
 {
-    bool lost = agent->wanted != agent->counters.version;
+    uint8_t fault = agent->fault;
 
-    *version = agent->fault != 0 ? agent->fault_version : lost ? agent->wanted : 0;
-    if (agent->is_read_only) {
-        return TINYMLAAS_OVERLAP;
+    *version = agent->fault_version;
+    if (fault == 0) {
+        fault = agent->wanted != agent->counters.version ? TINYMLAAS_DAMAGED : agent->suspension;
+        *version = fault != 0 ? agent->wanted : 0;
     }
-    return agent->fault != 0 ? agent->fault : lost ? TINYMLAAS_DAMAGED : TINYMLAAS_NO_FAULT;
+    if (fault == TINYMLAAS_CRASHED && !agent->knows_crashes) {
+        fault = TINYMLAAS_RESETS;
+    }
+    return agent->is_read_only ? TINYMLAAS_OVERLAP : fault;
 }
 
 /* Has inferences use another slot, or none: the linked weights then take its place, if there are any. */
@@ -116,6 +128,8 @@ static void use(struct tinymlaas_agent *agent, uint8_t slot, bool on_trial)
     agent->successes = 0;
     agent->has_succeeded = false;
     agent->is_held_back = false;
+    agent->suspicion = UNSUSPECTED;
+    agent->suspension = 0;
     agent->decision = agent->trial ? agent->test.decision : 0;
     agent->active = slot;
     agent->flags = on_trial && slot != SLOT_NONE ? ON_TRIAL | IDLE_ON_TRIAL : 0;

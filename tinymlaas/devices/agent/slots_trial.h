@@ -6,14 +6,28 @@
 #include "slots_selftest.h"
 #include "slots_state.h"
 
-enum { MOST_STRIKES = 3, USUAL_INFERENCES = 10 };
+enum { MAX_ERRORS = 3, USUAL_INFERENCES = 10 };
 
-/* An image that is found without a journal may be the factory's, on a device that is often switched on before it
- * infers, or it may hang. Without `crashed` the two leave the same records, since only the agent's thread writes flash.
- * So at every third start without an inference the image is held back, until a tick has recorded that the firmware
- * asks for it. That record is the last strike of a round. Without it, or once the firmware is back from the image, the
- * count begins anew. A reset after two whole rounds ends the trial. */
-enum { STRIKES_A_ROUND = 3, MAX_STRIKES_IF_FOUND = 2 * STRIKES_A_ROUND + 1 };
+/* A reset counts against a module only if the journal shows that the firmware had called it. Threads that infer write
+ * no flash, so a hang in the first call leaves the same records as a crash in the firmware's own start-up. The agent
+ * therefore gathers that evidence in steps, while a module is tested or on trial:
+ *
+ *     UNSUSPECTED  a suspicious reset leads to SUSPECTED
+ *     SUSPECTED    another leads to HELD_BACK
+ *     HELD_BACK    tinymlaas_begin returns false, until a tick has recorded that it was called: REQUESTED.
+ *                  A suspicious reset before that cannot be the module's, and leads to UNSUSPECTED
+ *     REQUESTED    a suspicious reset is a strike
+ *
+ * With the port's `crashed`, a reset is suspicious if it is a crash, and a recorded inference is evidence too. Three
+ * strikes end the trial, and the module is held back after each: 2 + 3 hangs.
+ *
+ * Without it, a reset is suspicious if no inference was recorded before it. The device may just have gone to sleep
+ * after its request, so a strike leads to SUSPECTED, where the module runs, and an inference clears the count. Two
+ * strikes end the trial: 2 + 1 + 1 + 1 hangs. */
+enum { MAX_STRIKES = 3, MAX_STRIKES_WITHOUT_CRASHED = 2 };
+
+/* A suspended module waits for one start or hour, and for one more with each further strike. */
+enum { SECONDS_A_WAIT = 3600 };
 
 /* Whether a tensor that the firmware reads or writes as bytes would stand for other numbers than in `running`. */
 static bool has_other_scales(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image,
@@ -32,10 +46,10 @@ static bool has_other_scales(const struct tinymlaas_agent *agent, const struct t
 bool slots_install(struct tinymlaas_agent *agent, bool changing)
 {
     const struct tinymlaas_image *image = slots_image(agent, agent->receiving);
+    const struct tinymlaas_image *running = slots_running(agent);
     bool refused = is_undesired(agent->port, image);
 
-    if (!refused && !changing && agent->active != SLOT_NONE) {
-        const struct tinymlaas_image *running = slots_image(agent, agent->active);
+    if (!refused && !changing && running != 0) {
         refused = interface_of(image) == interface_of(running) ? has_other_scales(agent, image, running)
                                                                : !is_declared(agent->port);
     }
@@ -65,6 +79,7 @@ bool slots_try(struct tinymlaas_agent *agent, uint8_t slot)
     agent->state = INSTALLED;
     agent->fault = 0;
     agent->tries = 1;
+    agent->suspicion = UNSUSPECTED;
     agent->verdict = TESTING; /* by nobody, until a crash in the test would be counted */
     memset(&agent->test, 0, sizeof agent->test);
     /* For the comparison. In a busy loop, the tick that activates the new module has no time for this. */
@@ -116,6 +131,52 @@ static void activate(struct tinymlaas_agent *agent)
     compare_with_former(agent, !returning && agent->test.has_verified_active && agent->recent_calls >= FREQUENT_CALLS);
 }
 
+static uint8_t max_strikes(const struct tinymlaas_agent *agent)
+{
+    return agent->knows_crashes ? MAX_STRIKES : MAX_STRIKES_WITHOUT_CRASHED;
+}
+
+/* Prepares for the evidence on a module that has a strike against it. */
+APART static void renew_suspicion(struct tinymlaas_agent *agent)
+{
+    agent->is_held_back = agent->knows_crashes;
+    agent->suspicion = agent->is_held_back ? HELD_BACK : SUSPECTED;
+}
+
+/* Takes the next step for a suspicious reset. Returns whether it is a strike. */
+APART static bool judge_reset(struct tinymlaas_agent *agent, bool has_inferred)
+{
+    if (has_inferred || agent->suspicion == REQUESTED) {
+        renew_suspicion(agent);
+        return true;
+    }
+    agent->is_held_back = agent->suspicion == SUSPECTED;
+    agent->suspicion = agent->suspicion == HELD_BACK ? UNSUSPECTED : agent->suspicion + 1;
+    return false;
+}
+
+/* Lets a module that is held back run, once the journal has the firmware's request. */
+static void record_request(struct tinymlaas_agent *agent)
+{
+    agent->suspicion = REQUESTED;
+    (void)save(agent);
+    agent->is_held_back = false;
+}
+
+/* Notes that a start or an hour has passed for a suspended module, and after the last puts it on trial again. */
+APART static void count_wait(struct tinymlaas_agent *agent)
+{
+    const uint8_t strikes = agent->counters.crashes;
+
+    agent->test.seconds = 0;
+    if (++agent->successes + max_strikes(agent) > strikes) {
+        use(agent, agent->active, true);
+        agent->counters.crashes = strikes;
+        renew_suspicion(agent);
+    }
+    (void)save(agent);
+}
+
 static void end_trial(struct tinymlaas_agent *agent, uint8_t decision)
 {
     uint32_t version = agent->counters.version;
@@ -125,10 +186,17 @@ static void end_trial(struct tinymlaas_agent *agent, uint8_t decision)
         agent->is_untested = false;
         agent->is_found = false;
         agent->is_held_back = false;
+        agent->suspicion = UNSUSPECTED;
         agent->changed = true;
-        if (agent->port->crashed == 0) { /* they were only suspected, and the server would take the module back */
+        if (!agent->knows_crashes) { /* they were only suspected, and the server would take the module back */
             agent->counters.crashes = 0;
         }
+    } else if ((decision == TINYMLAAS_CRASHED || decision == TINYMLAAS_ERRORS) && slots_code(agent->port) == 0 &&
+               slots_former(agent) == SLOT_NONE) {
+        (void)blame(agent, decision, version);
+        agent->suspension = decision; /* it is the only module, and the firmware or a sensor may be to blame */
+        agent->former = agent->fault = 0;
+        agent->test.seconds = agent->successes = 0;
     } else {
         fall_back(agent);
         agent->wanted = agent->counters.version;
@@ -142,66 +210,65 @@ static void follow_trial(struct tinymlaas_agent *agent)
     uint16_t enough = agent->port->trial_inferences != 0 ? agent->port->trial_inferences : USUAL_INFERENCES;
     uint8_t decision = agent->decision;
 
-    if (decision == 0 && agent->counters.errors >= MOST_STRIKES) {
+    if (decision == 0 && agent->counters.errors >= MAX_ERRORS) {
         decision = TINYMLAAS_ERRORS;
     } else if (decision == 0 && enough != TINYMLAAS_UNTIL_CONFIRMED && agent->successes >= enough) {
         decision = CONFIRMED;
     }
     if (decision != 0) {
         end_trial(agent, decision);
-    } else if (agent->is_held_back && agent->was_requested) {
-        agent->counters.crashes++;
-        (void)save(agent);
-        agent->is_held_back = false;
     } else if (agent->has_succeeded && (agent->flags & IDLE_ON_TRIAL) != 0) { /* one record for each start */
-        if (agent->is_found) {
+        if (!agent->knows_crashes) {
             agent->counters.crashes = 0;
         }
+        agent->suspicion = UNSUSPECTED;
         agent->flags &= ON_TRIAL | FORMER_ON_TRIAL;
         (void)save(agent);
     }
 }
 
-/* For a port without `crashed`. An image that was found alone, beside a journal that no firmware covers, can only be
- * the factory's. */
-static bool suspects_crash(const struct tinymlaas_agent *agent)
+/* Counts the reset that a self-test has been through. */
+static void count_reset_in_test(struct tinymlaas_agent *agent, bool crashed, uint32_t version)
 {
-    bool is_from_factory = agent->is_found && agent->former == 0 && !is_journal_exposed(agent->port);
-
-    return (agent->flags & IDLE_ON_TRIAL) != 0 && !is_from_factory;
+    if (!crashed && agent->knows_crashes) {
+        return;
+    }
+    agent->tries = (uint8_t)(agent->tries + judge_reset(agent, false));
+    if (agent->tries <= max_strikes(agent)) {
+        (void)save_or_blame(agent, version);
+        return;
+    }
+    if (crashed && version > agent->floor) { /* as after a crash on trial, it must not come again */
+        agent->floor = version;
+    }
+    blame_and_save(agent, TINYMLAAS_FAILED_SELFTEST, version);
 }
 
 /* Counts the reset that the active module has just been through. `must_save`: even if nothing is counted. */
 static void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_save)
 {
     struct tinymlaas_counters *counters = &agent->counters;
-    bool on_trial = (agent->flags & ON_TRIAL) != 0, knows = agent->port->crashed != 0;
-    bool strike = (knows ? crashed : suspects_crash(agent)) && counters->crashes < UINT8_MAX;
-    uint8_t max_strikes = MOST_STRIKES;
+    const bool on_trial = (agent->flags & ON_TRIAL) != 0;
+    const bool has_inferred = (agent->flags & IDLE_ON_TRIAL) == 0;
+    const bool is_suspicious = agent->knows_crashes ? crashed : !has_inferred;
+    /* After the trial a crash is only reported, and the server compares it with those of a control group. */
+    const bool is_strike = is_suspicious && (!on_trial || judge_reset(agent, has_inferred));
 
-    if (!on_trial && !strike && !must_save && counters->resets == UINT8_MAX) {
+    if (!on_trial && !must_save && counters->resets == UINT8_MAX && (!is_strike || counters->crashes == UINT8_MAX)) {
         return; /* which bounds the wear of a device that resets whenever it wakes */
     }
     counters->resets = (uint8_t)(counters->resets + (counters->resets < UINT8_MAX));
-    counters->crashes = (uint8_t)(counters->crashes + strike);
-    if (agent->is_found) {
-        const uint32_t in_round = counters->crashes % STRIKES_A_ROUND;
-
-        if (in_round == 0) { /* nobody has asked for it */
-            counters->crashes = 0;
-        }
-        agent->is_held_back = in_round == STRIKES_A_ROUND - 1;
-        max_strikes = MAX_STRIKES_IF_FOUND;
-    }
-    agent->successes = strike ? 0 : agent->successes;
+    counters->crashes = (uint8_t)(counters->crashes + (is_strike && counters->crashes < UINT8_MAX));
+    agent->successes = is_strike && crashed ? 0 : agent->successes;
     agent->flags |= on_trial ? IDLE_ON_TRIAL : 0;
-    /* The former module may be what crashes. One suspected crash is usual: a device sleeps after the activation. */
-    if (counters->crashes > !knows) {
+    /* The former module may be what crashes. One suspicious reset is usual: a device sleeps after the activation. */
+    if (crashed || counters->crashes != 0 || agent->is_held_back) {
         stop_comparing(agent, TINYMLAAS_OBSTACLE_CRASH);
     }
     /* Crashes that cannot be counted would never end. */
-    if ((on_trial && counters->crashes >= max_strikes) || (!save(agent) && on_trial && strike)) {
-        end_trial(agent, knows ? TINYMLAAS_CRASHED : TINYMLAAS_RESETS);
+    if ((on_trial && is_strike && counters->crashes >= max_strikes(agent)) ||
+        (!save(agent) && on_trial && is_suspicious)) {
+        end_trial(agent, TINYMLAAS_CRASHED);
     }
 }
 

@@ -39,6 +39,8 @@ enum { UNTESTED, TESTING, PASSED, FAILED };
 enum { ON_TRIAL = 0x20, FORMER_ON_TRIAL = 0x40, IDLE_ON_TRIAL = 0x80 };
 /* A decision on the module on trial is this, or the fault for which it is given up. */
 enum { CONFIRMED = 0xff };
+/* How far the resets so far point to a module that is tested or on trial; see slots_trial.h. */
+enum { UNSUSPECTED, SUSPECTED, HELD_BACK, REQUESTED };
 
 #ifdef TINYMLAAS_WEIGHTS_ONLY
 #define slots_code(port) ((port)->code)
@@ -85,10 +87,15 @@ static inline const struct tinymlaas_image *slots_image(const struct tinymlaas_a
     return (const struct tinymlaas_image *)(const void *)agent->port->slots[slot];
 }
 
+static inline bool slots_is_on_trial(const struct tinymlaas_agent *agent)
+{
+    return (agent->flags & ON_TRIAL) != 0 && agent->suspension == 0;
+}
+
 /* 0: the running module is confirmed, or there is none; 1: a self-test is due; 2: the running module is on trial. */
 static inline uint8_t slots_phase(const struct tinymlaas_agent *agent)
 {
-    return agent->trial ? 1 : (agent->flags & ON_TRIAL) != 0 ? 2 : 0;
+    return agent->trial ? 1 : slots_is_on_trial(agent) ? 2 : 0;
 }
 
 /* Returns a bit for each tensor whose scale may change in an update (tinymlaas_scaled_bit). */

@@ -58,7 +58,7 @@ static uint8_t judged(const struct tinymlaas_agent *agent, const struct tinymlaa
     return 0;
 }
 
-static bool is_whole(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
+APART static bool is_whole(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
 {
     uint8_t digest[32];
 

@@ -70,7 +70,8 @@ static const uint8_t *signer_of(const struct tinymlaas_agent *agent, const struc
             return in_force.keys[i];
         }
     }
-    if (agent->key_list == 0 || image == &agent->unwritten.header) {
+    /* Only a list in its stored form has the slots' keys; a copy has signatures in their place. */
+    if (agent->key_list == 0 || agent->key_list->check == 0 || image == &agent->unwritten.header) {
         return 0;
     }
     key = agent->key_list->slot_keys[(const uint8_t *)image != port->slots[0]];
@@ -80,12 +81,12 @@ static const uint8_t *signer_of(const struct tinymlaas_agent *agent, const struc
 
 static uint32_t anchor_of(const struct tinymlaas_port *port)
 {
-    return tinymlaas_digest(TINYMLAAS_DIGEST, port->keys.root, KEY_BYTES);
+    return checksum(port->keys.root, KEY_BYTES);
 }
 
 static uint32_t check_of_list(const struct tinymlaas_key_list *list)
 {
-    return tinymlaas_digest(TINYMLAAS_DIGEST, list, offsetof(struct tinymlaas_key_list, check));
+    return checksum(list, offsetof(struct tinymlaas_key_list, check));
 }
 
 /* Finds the list that belongs to the latest record. A firmware overrules it by having another root than both the
@@ -112,10 +113,14 @@ static bool is_authorised(const struct tinymlaas_agent *agent, const struct tiny
 {
     static const char SIGNED[] = "DSSEv1 30 application/vnd.tinymlaas.keys 384 ";
     const struct tinymlaas_port *port = agent->port;
+    const uint8_t *root = trusted(agent).root;
     uint8_t digest[32];
+    bool is_second;
 
     port->hash(port->context, SIGNED, sizeof SIGNED - 1, &list->version, sizeof *list - sizeof list->signatures, digest);
-    return port->verify_with(trusted(agent).root, digest, list->signatures[0]) &&
+    /* A firmware may already have the root to which a copy hands over. The root in force has then signed second. */
+    is_second = list != &agent->unwritten.key_list && memcmp(root, list->root, KEY_BYTES) == 0;
+    return (is_second || port->verify_with(root, digest, list->signatures[0])) &&
            port->verify_with(list->root, digest, list->signatures[1]);
 }
 
@@ -132,19 +137,31 @@ static bool is_revoked(const struct tinymlaas_port *port, const struct tinymlaas
     return false;
 }
 
+/* Fills in the key that has signed each slot's image, where that is still unknown. */
+APART static void find_signers(const struct tinymlaas_agent *agent, const uint8_t *signers[2])
+{
+    for (uint32_t slot = 0; slot < 2; slot++) {
+        const struct tinymlaas_image *image = (const void *)agent->port->slots[slot];
+
+        if (signers[slot] == 0 && has_header(agent->port, image)) {
+            signers[slot] = signer_of(agent, image);
+        }
+    }
+}
+
 /* Turns a list that has arrived into the form that is stored. Returns the highest version that is known to be the
  * owner's: a thief may have installed a higher one, which would keep the device from ever taking another module. */
-static uint32_t prepare_for_journal(const struct tinymlaas_agent *agent, struct tinymlaas_key_list *list)
+static uint32_t prepare_for_journal(const struct tinymlaas_port *port, struct tinymlaas_key_list *list,
+                                    const uint8_t *const signers[2])
 {
-    const struct tinymlaas_port *port = agent->port;
     uint32_t newest = list->newest;
 
     memset(list->slot_keys, 0, sizeof list->slot_keys);
     for (uint32_t slot = 0; slot < 2; slot++) {
         const struct tinymlaas_image *image = (const void *)port->slots[slot];
-        const uint8_t *key = is_readable(port, image, sizeof *image) ? signer_of(agent, image) : 0;
-        if (key != 0 && !is_revoked(port, list, key)) {
-            memcpy(list->slot_keys[slot], key, KEY_BYTES);
+
+        if (signers[slot] != 0 && !is_revoked(port, list, signers[slot])) {
+            memcpy(list->slot_keys[slot], signers[slot], KEY_BYTES);
             newest = image->version > newest ? image->version : newest;
         }
     }

@@ -166,7 +166,7 @@ void tinymlaas_updater_status(const struct tinymlaas_agent *agent, struct tinyml
     status->received = received_bytes(agent);
     status->received_version = status->received >= slots_head_bytes(agent->port) ? agent->fault_version : 0;
     status->testing = agent->trial != 0;
-    status->on_trial = (agent->flags & ON_TRIAL) != 0;
+    status->on_trial = slots_is_on_trial(agent);
     status->fault = (enum tinymlaas_fault)slots_fault(agent, &status->fault_version);
 }
 
@@ -227,7 +227,7 @@ uint32_t tinymlaas_updater_report(struct tinymlaas_agent *agent, const uint8_t *
                                   uint8_t *report, uint32_t size)
 {
     const struct tinymlaas_port *port = agent->port;
-    const struct tinymlaas_image *module = agent->active == SLOT_NONE ? 0 : slots_image(agent, agent->active);
+    const struct tinymlaas_image *module = slots_running(agent);
     const char *const texts[] = {port->endpoint, port->maker, port->model,  port->serial,      port->firmware,
                                  port->board,    port->core,  port->system, port->peripherals, port->interface};
     struct report_head head = {

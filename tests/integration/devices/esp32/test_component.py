@@ -139,8 +139,9 @@ def test_only_crashes_count_against_weights_on_trial(
 ) -> None:
     chip = Chip(firmware, tmp_path)
     assert chip.start(*orders_for(image, VERSION), *ACTIVATE).status["on_trial"]
+    chip.start(*ACTIVATE, reason=SOFTWARE)
     for _ in range(3):
-        chip.start(reason=reason)
+        chip.start(*ACTIVATE, reason=reason)
     run = chip.start("infer", reason=SOFTWARE)
     assert run.outputs == answers[VERSION if stays else LINKED_VERSION]
     assert run.status["fault"] == (0 if stays else CRASHED)
