@@ -12,9 +12,24 @@ import pytest
 
 import tinymlaas
 from benchmarks.small_streams import write_classifier
-from tests.integration.devices.lives.device import HANG, Action, Device, build_firmware, list_chips
-from tests.integration.devices.lives.life import LINKED, NO_MODULE, BrokenProperty, Life
-from tests.integration.devices.lives.product import Product, with_wrong_last_answer
+from tests.integration.devices.lives.device import (
+    HANG,
+    NO_MODULE,
+    Action,
+    Device,
+    build_firmware,
+    list_chips,
+)
+from tests.integration.devices.lives.life import (
+    LINKED,
+    MAX_HANGS,
+    BrokenProperty,
+    Fault,
+    Result,
+    choose_board,
+)
+from tests.integration.devices.lives.product import Keyring, Product, with_wrong_last_answer
+from tests.integration.devices.lives.story import live
 from tests.unit.devices.bench import SIGNER
 from tests.unit.devices.images import signed
 from tinymlaas.client.fleet_images import ImageMaker
@@ -48,7 +63,7 @@ def infer(device: Device, reading: np.ndarray) -> tuple[int, np.ndarray]:
 
 def run_undisturbed(device: Device, weights: Image, readings: np.ndarray) -> list[np.ndarray]:
     """Return the scores for readings that repeat, once the start is forgotten."""
-    device.flash.fill(0xFF)
+    device.erase(0, device.flash.size)
     device.start()
     assert device.install(signed(weights, SIGNER, 2)) == 0
     return [infer(device, each)[1] for each in (*readings, *readings)][len(readings) :]
@@ -72,10 +87,10 @@ def products(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Produc
 @pytest.mark.parametrize(
     ("kind", "lives"),
     [
-        ("weights", 20),
-        ("code", 10),
-        pytest.param("weights", 300, marks=pytest.mark.slow),
-        pytest.param("code", 150, marks=pytest.mark.slow),
+        ("weights", 12),
+        ("code", 12),
+        pytest.param("weights", 180, marks=pytest.mark.slow),
+        pytest.param("code", 180, marks=pytest.mark.slow),
     ],
 )
 def test_device_comes_through_its_life(
@@ -83,7 +98,12 @@ def test_device_comes_through_its_life(
 ) -> None:
     product = products(kind)
     for seed in range(lives):
-        Life(product, product.firmware, seed).live()
+        live(product, product.firmware, seed)
+
+
+def test_each_layout_meets_odd_and_even_seeds_and_so_both_kinds_of_image() -> None:
+    for first_seed in (0, 1):
+        assert {choose_board(seed) for seed in range(first_seed, 100, 2)} == set(list_chips())
 
 
 @pytest.mark.parametrize(
@@ -92,6 +112,7 @@ def test_device_comes_through_its_life(
         ("blackpill-f401ce", False),
         ("blackpill-f401ce", True),
         ("blackpill-f401ce --bin-safe", False),
+        ("blackpill-f401ce --bin-safe", True),
         ("nucleo-f746zg", False),
         ("nucleo-f746zg", True),
     ],
@@ -102,72 +123,135 @@ def test_port_without_crashed_keeps_a_found_image_unless_it_hangs(
     chip = list_chips()[board]
     product = products("weights")
     image = product.sign_image(2)
-    is_bin_safe = "--bin-safe" in board
     for idle_starts in range(1, 8):
         device = Device(product.firmware, chip, hanging_version=2 * hangs)
         device.flash[chip.layout.slots :][: len(image)] = list(image)
         for _ in range(idle_starts):
             device.start()
         versions = [infer(device, np.float32([1013]))[0] for _ in range(20)]
-        # Every third start holds it back, if a firmware can have covered the journal.
-        assert (versions[0] == NO_MODULE) == (idle_starts % 3 == 0 and not is_bin_safe)
+        assert (versions[0] == NO_MODULE) == (idle_starts % 3 == 0)
         if hangs:
-            assert versions.count(HANG) <= 5
+            assert versions.count(HANG) <= MAX_HANGS
             assert versions[-10:] == [LINKED] * 10
         else:
             assert versions[1:] == [2] * 19
 
 
-class Fault(NamedTuple):
-    """A change of the agent's `file`, and a pattern for the property that is then `broken`."""
+def work(device: Device) -> int:
+    """Return the version that answers after a self-test and a trial, or else the error."""
+    return [infer(device, np.float32([1013]))[0] for _ in range(40)][-1]
 
-    file: str
+
+def write_firmware(device: Device, product: Product, keyring: Keyring) -> None:
+    """Write a file that is padded with 0xff up to the slots, and start."""
+    keys = [product.keys[key].public_key for key in keyring.trusted]
+    device.set_firmware_keys(keys, product.roots[keyring.root].public_key, keyring.version)
+    device.program(0, b"\xff" * device.chip.slots[0])
+    device.start()
+
+
+@pytest.mark.parametrize("board", ["blackpill-f401ce", "nucleo-l4r5zi", "nicla-vision"])
+@pytest.mark.parametrize("tears_padding", [False, True])
+@pytest.mark.parametrize(
+    ("last_keyring", "is_sent", "answer"),
+    [
+        pytest.param(Keyring(2, (1,)), True, 2, id="retired"),
+        pytest.param(Keyring(2, (1,)), False, 2, id="retired by the firmware"),
+        pytest.param(Keyring(2, (1,), revoked=(0,)), True, NO_MODULE, id="revoked"),
+    ],
+)
+def test_padded_file_after_a_rotation_keeps_a_module_unless_its_key_is_revoked(
+    products: Callable[[str], Product],
+    board: str,
+    *,
+    tears_padding: bool,
+    last_keyring: Keyring,
+    is_sent: bool,
+    answer: int,
+) -> None:
+    product = products("code")
+    device = Device(product.firmware, list_chips()[board], tears_padding=tears_padding)
+    device.program(0, b"\xff" * device.flash.size)
+    write_firmware(device, product, Keyring())
+    assert (device.install(product.sign_image(2)), work(device)) == (0, 2)
+    for keyring in (Keyring(1, (0, 1)), last_keyring)[: 1 + is_sent]:
+        assert device.act(Action.TRUST, product.sign_key_list(keyring, 2)) == 0
+    write_firmware(device, product, last_keyring)
+    assert work(device) == answer
+    assert device.install(product.sign_image(3, key=0)) == Result.NOT_SIGNED
+    assert (device.install(product.sign_image(3, key=1)), work(device)) == (0, 3)
+    assert not device.shared.broken_rule
+
+
+def test_module_whose_key_no_list_names_is_reported_and_kept(
+    products: Callable[[str], Product],
+) -> None:
+    product = products("code")
+    device = Device(product.firmware, list_chips()["blackpill-f401ce"])
+    write_firmware(device, product, Keyring())
+    assert (device.install(product.sign_image(2)), work(device)) == (0, 2)
+    assert device.act(Action.TRUST, product.sign_key_list(Keyring(1, (1,)), 2)) == 0
+    write_firmware(device, product, Keyring(1, (1,)))
+    assert work(device) == NO_MODULE
+    assert (device.shared.fault, device.shared.fault_version) == (Fault.DAMAGED, 2)
+    write_firmware(device, product, Keyring(1, (0, 1)))
+    assert work(device) == 2
+
+
+class Mutation(NamedTuple):
+    """A change of the agent's source, and a pattern for the property that is then `broken`."""
+
     right: str
     wrong: str
     broken: str
+    kind: str = "weights"
 
 
-_FAULTS = {
-    "no tombstone": Fault("slots_recovery.h", "write_tombstone(agent, slot);", "", "has returned"),
-    "no trial": Fault(
-        "slots_recovery.h",
-        "ON_TRIAL | FORMER_ON_TRIAL | IDLE_ON_TRIAL",
-        "0",
-        "hanging|returned|another",
+_MUTATIONS = {
+    "no tombstone": Mutation("write_tombstone(agent, slot);", "", "has returned|highest version"),
+    "no trial": Mutation(
+        "ON_TRIAL | FORMER_ON_TRIAL | IDLE_ON_TRIAL", "0", "hanging|returned|another"
     ),
-    "no key copies": Fault(
-        "slots_recovery.h", "restore_key_list(agent)", "UINT32_MAX", "revoked|returned"
+    "no key copies": Mutation("= restore_key_list(agent)", "= UINT32_MAX", "other keys|another"),
+    "no restart": Mutation("+= inference->version != 0", "= 0", "reports an event"),
+    "one page": Mutation("second + port->page_bytes", "second", "not the agent's"),
+    "a request is no evidence": Mutation("agent->suspicion = REQUESTED;", "", "keeps hanging"),
+    "weights for other code are erased": Mutation(
+        "!= TINYMLAAS_DAMAGED", "== 0", "has cost the module|has returned|not reported"
     ),
-    "no restart": Fault(
-        "slots_selftest.h", "+= inference->version != 0", "= 0", "reports an event"
+    "crashes of the firmware count": Mutation(
+        "has_inferred || agent->suspicion == REQUESTED", "true", "is lost|too early|has returned"
     ),
-    "one page": Fault("slots_overlap.h", "second + port->page_bytes", "second", "not the agent's"),
-    "idle starts count as crashes": Fault(
-        "slots_recovery.h", "INSTALLED | FOUND_BIT", "INSTALLED", "another module runs|has returned"
+    "the last module is erased": Mutation(
+        "decision == TINYMLAAS_CRASHED ||", "", "the last module", "code"
     ),
-    "found image is never given up": Fault(
-        "slots_trial.h", "agent->counters.crashes++;", "", "keeps hanging"
+    "lists that the firmware knows are skipped": Mutation(
+        "agent->key_list != 0 ? agent->key_list->version : 0;",
+        "keys_version(agent);",
+        "has returned|another module|is erased|cost the",
     ),
-    "weights for other code are erased": Fault(
-        "slots_recovery.h", "!= TINYMLAAS_DAMAGED", "== 0", "has cost the module|has returned"
+    "a padded journal is not erased": Mutation(
+        "!erase_flash(port, at, port->page_bytes)", "true", "refused|replayed|another|other keys"
+    ),
+    "a padded slot is not erased": Mutation(
+        "(void)erase_flash(port, page, page_bytes);", "", "other keys|has returned|another"
     ),
 }
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", _FAULTS)
+@pytest.mark.parametrize("name", _MUTATIONS)
 def test_lives_find_a_fault_that_is_put_back(
     products: Callable[[str], Product], name: str, tmp_path: Path
 ) -> None:
-    fault = _FAULTS[name]
-    product = products("weights")
+    mutation = _MUTATIONS[name]
+    product = products(mutation.kind)
     product.export(agent := tmp_path / "agent")
-    source = (agent / fault.file).read_text()
-    assert fault.right in source
-    (agent / fault.file).write_text(source.replace(fault.right, fault.wrong))
+    (file,) = (path for path in agent.glob("*.[ch]") if mutation.right in path.read_text())
+    file.write_text(file.read_text().replace(mutation.right, mutation.wrong))
     firmware = build_firmware(agent)
-    with pytest.raises(BrokenProperty, match=fault.broken):
-        [Life(product, firmware, seed).live() for seed in range(300)]
+    with pytest.raises(BrokenProperty, match=mutation.broken):
+        [live(product, firmware, seed) for seed in range(300)]
 
 
 @pytest.mark.parametrize(

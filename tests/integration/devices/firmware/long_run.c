@@ -1,9 +1,9 @@
-/* A device with a stream, as a shared library for lives/device.py. Its flash is strict about its rules. */
-#include <setjmp.h>
-#include <stdlib.h>
-
+/* A device with a stream, as a shared library for lives/device.py.
+ *
+ * The linker's --wrap puts this file between the agent and its modules, which can so be made to hang or fail. */
 #include "firmware_crypto.h"
 #include "keys.h"
+#include "strict_flash.h"
 #include "updater.h"
 
 static struct tinymlaas_inference inference;
@@ -23,97 +23,58 @@ static struct tinymlaas_inference inference;
 #define net_detect(...) (-1)
 #endif
 
-enum { START, WRITE, ACTIVATE, TRUST, RETURN, REPORT, TICK, TURN };
-enum { POWER_ON, CRASH, WAKE };
-enum { NO_MODULE = -2, POWER_CUT = -3, HANG = -4 };
+enum { STACK_BYTES = 1 << 16 };
 
-/* As `Shared` in device.py, which describes the fields. */
-struct {
-    uint8_t *flash, *torn;
-    uint32_t slot_0, slot_1, slot_bytes, erase_bytes, journal, page_bytes, write_bytes;
-    uint32_t has_ecc, has_small_arena, knows_crashes, follows_resets, bridges, trial_inferences, is_other_firmware;
-    uint32_t seconds, operations_left, noise, hanging_version, rejected_version;
-    uint32_t broken_rules, events, runs, answering_version, version, is_settled, fault, errors;
-    float scores[4];
-} shared;
-
-static _Alignas(64) uint8_t arena[ARENA_BYTES];
+static _Alignas(64) uint8_t arena[ARENA_BYTES], second_arena[ARENA_BYTES];
 static struct tinymlaas_agent agent;
-static struct tinymlaas_port port;
-static struct tinymlaas_retained_state retained;
+static struct tinymlaas_inference second_thread;
 static struct tinymlaas_bridge bridge;
 static net_detector detector;
 static uint32_t reset_cause, judged_version;
-static jmp_buf power_cut;
+static bool is_locked, is_fed;
+static struct {
+    struct tinymlaas_retained_state state;
+    struct tinymlaas_retained counters;
+    struct tinymlaas_retained_comparison comparison;
+    struct tinymlaas_retained_reports reports;
+} retained;
 
-static bool is_within(const uint8_t *at, uint32_t bytes, const uint8_t *start, uint32_t size, uint32_t unit)
+void feed_watchdog(void)
 {
-    return at >= start && at + bytes <= start + size && (at - start) % unit == 0 && bytes % unit == 0;
+    is_fed = true;
 }
 
-/* Writes, or erases if `data` is null. A cut leaves some bits unchanged: of one unit, or of the whole page. */
-static bool change(void *context, const uint8_t *at, const uint8_t *data, uint32_t bytes)
+static void lock(void *context)
 {
-    const bool is_cut = shared.operations_left > 0 && --shared.operations_left == 0;
-    const uint32_t unit = data != 0 ? port.write_bytes : bytes;
-    const uint32_t done = is_cut ? rand_r(&shared.noise) % (bytes / unit) * unit : bytes;
-    uint8_t *to = (uint8_t *)at;
-    uint8_t *torn = shared.torn + (at - shared.flash);
+    require(!is_locked, SHORT_LOCKS);
+    is_locked = true;
+}
 
-    if (!is_within(at, bytes, port.journal, 2 * port.page_bytes, data != 0 ? unit : port.page_bytes) &&
-        !is_within(at, bytes, port.slots[at >= port.slots[1]], port.slot_bytes, data != 0 ? unit : port.erase_bytes)) {
-        shared.broken_rules++;
-        return false;
-    }
-    if (data == 0) {
-        memset(to, 0xff, done);
-        memset(torn, 0, done);
-    }
-    for (uint32_t i = 0; data != 0 && i < done; i++) {
-        shared.broken_rules += to[i] != 0xff || torn[i];
-        to[i] &= data[i];
-    }
-    if (!is_cut) {
-        return true;
-    }
-    for (uint32_t i = done; i < done + unit; i++) {
-        const uint8_t bits = rand_r(&shared.noise) >> 8;
+static void unlock(void *context)
+{
+    require(is_locked, SHORT_LOCKS);
+    is_locked = false;
+}
 
-        to[i] = data != 0 ? to[i] & (data[i] | bits) : to[i] | bits;
-        torn[i] = shared.has_ecc;
-    }
-    longjmp(power_cut, 1);
+static void begin_long_work(void)
+{
+    require(!is_locked, SHORT_LOCKS);
+    require(is_fed, FED_WATCHDOG);
+    is_fed = false;
+}
+
+static bool write_flash(void *context, const uint8_t *at, const uint8_t *data, uint32_t bytes)
+{
+    const uint8_t *held = (const uint8_t *)second_thread.image;
+
+    begin_long_work();
+    require(held == 0 || at + bytes <= held || at >= held + second_thread.image->bytes, HELD_MODULE_STAYS);
+    return change_flash(at, data, bytes);
 }
 
 static bool erase(void *context, const uint8_t *at, uint32_t bytes)
 {
-    return change(context, at, 0, bytes);
-}
-
-static bool readable(void *context, const uint8_t *at, uint32_t bytes)
-{
-    return memchr(shared.torn + (at - shared.flash), 1, bytes) == 0;
-}
-
-/* Remembers the agent's own verdicts, since thousands of starts ask the same. */
-static bool verify(const uint8_t key[64], const uint8_t digest[32], const uint8_t signature[64])
-{
-    static struct {
-        uint8_t question[160];
-        bool answer;
-    } cache[1 << 14];
-    uint8_t question[160];
-    uint32_t row;
-
-    memcpy(question, key, 64);
-    memcpy(question + 64, digest, 32);
-    memcpy(question + 96, signature, 64);
-    row = tinymlaas_digest(TINYMLAAS_DIGEST, question, sizeof question) >> 18;
-    if (memcmp(cache[row].question, question, sizeof question) != 0) {
-        memcpy(cache[row].question, question, sizeof question);
-        cache[row].answer = tinymlaas_verify(key, digest, signature);
-    }
-    return cache[row].answer;
+    return write_flash(context, at, 0, bytes);
 }
 
 static bool crashed(void *context)
@@ -126,16 +87,37 @@ static bool woke(void *context)
     return reset_cause == WAKE;
 }
 
-static uint32_t seconds(void *context)
+/* Returns what a module's run should return instead of its own status, or 0. */
+static int32_t enter_module(const struct tinymlaas_image *image)
 {
-    return shared.seconds;
+    begin_long_work();
+    shared->runs++;
+    if (image->version == shared->hanging_version) {
+        longjmp(reset, HANG);
+    }
+    return image->version == shared->failing_version;
+}
+
+__typeof__(tinymlaas_selftest_step) __real_tinymlaas_selftest_step;
+
+enum tinymlaas_test_result __wrap_tinymlaas_selftest_step(const struct tinymlaas_code *code,
+                                                          const struct tinymlaas_image *image, uint8_t *at,
+                                                          struct tinymlaas_test_progress *progress)
+{
+    require(!is_locked, SHORT_LOCKS);
+    shared->runs++;
+    if (image->version == shared->hanging_version && shared->hangs_in_test) {
+        longjmp(reset, HANG);
+    }
+    return __real_tinymlaas_selftest_step(code, image, at, progress);
 }
 
 #ifdef TINYMLAAS_WEIGHTS_ONLY
-static int32_t count_run(uint8_t *at, const uint8_t *constants)
+__typeof__(tinymlaas_weights_run) __real_tinymlaas_weights_run;
+
+int32_t __wrap_tinymlaas_weights_run(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *at)
 {
-    shared.runs++;
-    return TINYMLAAS_CODE.run(at, constants);
+    return enter_module(image) != 0 ? 1 : __real_tinymlaas_weights_run(code, image, at);
 }
 
 /* The other firmware has another code id. */
@@ -145,22 +127,28 @@ static void describe_module(void)
     static struct tinymlaas_code code;
 
     code = TINYMLAAS_CODE;
-    code.run = count_run;
-    if (shared.is_other_firmware) {
+    if (shared->is_other_firmware) {
         memcpy(other, code.linked, code.linked->bytes);
         other[0] ^= 1;                   /* in the linked id */
         other[sizeof *code.linked] ^= 1; /* in the code id */
         code.linked = (const void *)other;
     }
     port.code = &code;
-    port.arena_bytes = shared.has_small_arena ? TINYMLAAS_CODE_MIN_ARENA_BYTES : sizeof arena;
+    port.arena_bytes = shared->has_small_arena ? TINYMLAAS_CODE_MIN_ARENA_BYTES : sizeof arena;
 }
 #else
+__typeof__(tinymlaas_module_run) __real_tinymlaas_module_run;
+
+int32_t __wrap_tinymlaas_module_run(const struct tinymlaas_image *image, uint8_t *at)
+{
+    return enter_module(image) != 0 ? 1 : __real_tinymlaas_module_run(image, at);
+}
+
 /* The other firmware is written for other tensors. */
 static void describe_module(void)
 {
-    port.interface = shared.is_other_firmware ? "int8[7]->int8[7]" : 0;
-    port.arena_bytes = shared.has_small_arena ? NET_ARENA_BYTES : sizeof arena;
+    port.interface = shared->is_other_firmware ? "int8[7]->int8[7]" : 0;
+    port.arena_bytes = shared->has_small_arena ? NET_ARENA_BYTES : sizeof arena;
 }
 #endif
 
@@ -171,29 +159,40 @@ static void start_detector(void)
 
 static void start(uint32_t cause)
 {
-    port = (struct tinymlaas_port){
-        .slots = {shared.flash + shared.slot_0, shared.flash + shared.slot_1},
-        .slot_bytes = shared.slot_bytes,
-        .erase_bytes = shared.erase_bytes,
-        .journal = shared.flash + shared.journal,
-        .page_bytes = shared.page_bytes,
-        .write_bytes = shared.write_bytes,
-        .erase = erase,
-        .write = change,
-        .readable = shared.has_ecc ? readable : 0,
-        .hash = tinymlaas_hash,
-        .keys = TINYMLAAS_KEYS,
-        .verify_with = verify,
-        .core = "host",
-        .fpu = 2,
-        .reads_scales = true,
-        .trial_inferences = shared.trial_inferences,
-        .crashed = shared.knows_crashes ? crashed : 0,
-        .seconds = seconds,
-        .woke = woke,
-        .retained_state = &retained,
-    };
+    describe_flash();
     describe_module();
+    port.erase_bytes = shared->erase_bytes;
+    port.erase = erase;
+    port.write = write_flash;
+    port.readable = shared->has_ecc ? readable : 0;
+    port.hash = tinymlaas_hash;
+    port.keys = (struct tinymlaas_keys)TINYMLAAS_KEYS;
+    if (shared->key_count != 0) {
+        port.keys = (struct tinymlaas_keys){shared->keys, shared->root, shared->key_count, shared->keys_version};
+    }
+    port.verify_with = verify_once;
+    port.lock = lock;
+    port.unlock = unlock;
+    port.endpoint = "barometer";
+    port.reads_scales = true;
+    port.stack_bytes = STACK_BYTES;
+    port.check_seconds = shared->check_seconds;
+    port.trial_inferences = shared->trial_inferences;
+    port.crashed = shared->knows_crashes ? crashed : 0;
+    if (shared->knows_wakes) {
+        port.woke = woke;
+        port.retained_state = &retained.state;
+    }
+    if (shared->retains) {
+        port.retained = &retained.counters;
+        port.retained_comparison = &retained.comparison;
+        port.retained_reports = &retained.reports;
+    }
+    if (cause == POWER_ON) {
+        memset(&retained, rand_r(&shared->noise) % 2 * 0xa5, sizeof retained);
+    }
+    is_locked = false;
+    second_thread = (struct tinymlaas_inference){.agent = &agent, .arena = second_arena, .arena_bytes = port.arena_bytes};
     reset_cause = cause;
     judged_version = 0;
     memset(arena, 0xff, sizeof arena);
@@ -208,30 +207,30 @@ static int turn(const float *readings, uint32_t count)
 {
     int status;
 
-    shared.runs = shared.answering_version = 0;
+    shared->runs = shared->answering_version = 0;
     if (!tinymlaas_begin(&inference)) {
         return NO_MODULE;
     }
-    shared.answering_version = inference.version;
-    if (inference.version == shared.hanging_version) {
-        return HANG;
+    shared->answering_version = inference.version;
+    if (inference.version == shared->confirmed_version) {
+        tinymlaas_confirm(&inference);
     }
-    if (inference.version != judged_version && inference.version == shared.rejected_version) {
+    if (inference.version != judged_version && inference.version == shared->rejected_version) {
         tinymlaas_reject(&inference);
     }
     judged_version = inference.version;
-    if (shared.follows_resets && inference.state_was_reset) {
+    if (shared->follows_resets && inference.state_was_reset) {
         start_detector();
     }
-    if (shared.bridges) {
+    if (shared->bridges) {
         status = tinymlaas_feed_readings(&inference, &bridge, 1, 0, readings, count);
     } else {
         status = tinymlaas_quantise(&inference, 0, 0, readings, count) ? 0 : -1;
     }
     status = status != 0 ? status : tinymlaas_run(&inference);
     if (status == 0) {
-        tinymlaas_dequantise(&inference, 0, 0, shared.scores, NET_OUTPUT0_ELEMENTS);
-        shared.events += net_detect(&detector, tinymlaas_output(&inference, 0)) >= 0;
+        tinymlaas_dequantise(&inference, 0, 0, shared->scores, NET_OUTPUT0_ELEMENTS);
+        shared->events += net_detect(&detector, tinymlaas_output(&inference, 0)) >= 0;
     }
     tinymlaas_end(&inference);
     return status;
@@ -239,22 +238,27 @@ static int turn(const float *readings, uint32_t count)
 
 static int dispatch(int action, const void *data, uint32_t size)
 {
-    static uint8_t report[TINYMLAAS_REPORT_BYTES];
+    static const uint8_t device_key[16];
 
     switch (action) {
     case START:
         start(size);
         return 0;
     case WRITE:
-        return tinymlaas_updater_write(&agent, 0, data, size, false);
+        return tinymlaas_updater_write(&agent, shared->offset, data, size, false);
     case ACTIVATE:
         return tinymlaas_updater_activate(&agent, false);
     case TRUST:
         return tinymlaas_updater_trust(&agent, data, size);
     case RETURN:
         return tinymlaas_updater_return(&agent);
-    case REPORT:
-        return tinymlaas_updater_report(&agent, report, 16, report, sizeof report);
+    case SEND_REPORT:
+        return tinymlaas_updater_report(&agent, device_key, sizeof device_key, shared->report, sizeof shared->report);
+    case HOLD:
+        return tinymlaas_begin(&second_thread) ? (int)second_thread.version : NO_MODULE;
+    case RELEASE:
+        tinymlaas_end(&second_thread);
+        return 0;
     case TICK:
         return tinymlaas_updater_tick(&agent);
     default:
@@ -267,14 +271,20 @@ int act(int action, const void *data, uint32_t size)
     struct tinymlaas_status status;
     int result;
 
-    if (setjmp(power_cut) != 0) {
+    switch (setjmp(reset)) {
+    case POWER_CUT:
         return POWER_CUT;
+    case HANG:
+        return HANG;
     }
     result = dispatch(action, data, size);
+    require(!is_locked, SHORT_LOCKS);
     tinymlaas_updater_status(&agent, &status);
-    shared.version = status.version;
-    shared.is_settled = !status.testing && !status.on_trial;
-    shared.fault = status.fault;
-    shared.errors = status.counters.errors + agent.comparison.failed;
+    shared->version = status.version;
+    shared->is_settled = !status.testing && !status.on_trial;
+    shared->fault = status.fault;
+    shared->fault_version = status.fault_version;
+    shared->received = status.received;
+    shared->errors = status.counters.errors + agent.comparison.failed;
     return result;
 }

@@ -10,8 +10,9 @@ from collections import Counter
 from pathlib import Path
 
 from tests.integration.devices.lives.device import list_chips
-from tests.integration.devices.lives.life import BrokenProperty, Life
+from tests.integration.devices.lives.life import BrokenProperty
 from tests.integration.devices.lives.product import Product
+from tests.integration.devices.lives.story import live
 
 
 def main() -> int:
@@ -26,9 +27,9 @@ def main() -> int:
         with_weights = Product(Path(tempfile.mkdtemp(dir=folder)), updatable=True)
         with_code = Product(Path(tempfile.mkdtemp(dir=folder)), updatable=False)
         for seed in range(arguments.seed, arguments.seed + arguments.lives):
-            product = with_weights if seed % 3 else with_code
+            product = with_weights if seed % 2 else with_code
             try:
-                Life(product, product.firmware, seed).live()
+                live(product, product.firmware, seed)
             except BrokenProperty as broken:
                 failures[str(broken)] += 1
                 print(*broken.__notes__, f"FAILED: {broken}\n", sep="\n", flush=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ctypes
 import mmap
 import subprocess
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from functools import cache
@@ -12,45 +13,73 @@ from pathlib import Path
 
 import numpy as np
 
+from tinymlaas.contract.fleets.device_report import DeviceReport, decode_report
 from tinymlaas.devices.flash_layout import Layout, find_firmware_room, layout_for_board
+from tinymlaas.signing.keys import PublicKey
 from tinymlaas.targets import catalog
 
-Action = IntEnum("Action", "START WRITE ACTIVATE TRUST RETURN REPORT TICK TURN", start=0)
+Action = IntEnum(
+    "Action", "START WRITE ACTIVATE TRUST RETURN REPORT TICK TURN HOLD RELEASE", start=0
+)
 Cause = IntEnum("Cause", "POWER_ON CRASH WAKE", start=0)
+Cell = IntEnum("Cell", "WRITABLE TORN PADDED WRITTEN", start=0)
+Rule = IntEnum(
+    "Rule", "OWN_FLASH_ONLY ERASED_FLASH_ONLY HELD_MODULE_STAYS SHORT_LOCKS FED_WATCHDOG"
+)
+NO_MODULE = -2
 POWER_CUT = -3
 HANG = -4
+FIRMWARE = Path(__file__).parents[1] / "firmware"
 
-_LAYOUT = "slot_0 slot_1 slot_bytes erase_bytes journal page_bytes write_bytes"
-_FIRMWARE = (
-    "has_ecc has_small_arena knows_crashes follows_resets bridges trial_inferences "
-    "is_other_firmware"
+_LAYOUT = "slot_0 slot_1 slot_bytes erase_bytes journal page_bytes write_bytes has_ecc"
+_PORT = (
+    "has_small_arena knows_crashes knows_wakes retains follows_resets bridges trial_inferences "
+    "check_seconds is_other_firmware key_count keys_version"
 )
-_WORLD = "seconds operations_left noise hanging_version rejected_version"
-_OBSERVED = "broken_rules events runs answering_version version is_settled fault errors"
+_WORLD = "tears_padding seconds operations_left operations_to_failure hides_failure noise offset"
+_MODULES = "hanging_version hangs_in_test failing_version rejected_version confirmed_version"
+_OBSERVED = "broken_rule operations events runs answering_version"
+_STATUS = "version is_settled fault fault_version received errors"
 
 
 class Shared(ctypes.Structure):
     """What a test and the firmware tell each other.
 
     Attributes:
-        torn: For each byte of `flash`, whether ECC makes it unreadable.
+        cells: A `Cell` for each byte of `flash`. Only ECC makes any but writable ones.
+        tears_padding: A write on padding succeeds and cannot be read; otherwise it is refused.
+        knows_crashes: The port has `crashed`.
+        knows_wakes: It has `woke` and `retained_state`.
+        retains: It has the other retained fields.
         follows_resets: The firmware reads `state_was_reset`; otherwise it starts its detector once.
         bridges: It uses `tinymlaas_feed_readings`.
         is_other_firmware: It can run none of the product's images.
+        key_count: How many `keys` it trusts; with 0, those of ``keys.h``.
         operations_left: The power is cut in the erase or write that brings this to 0.
-        noise: The seed for the bits that such a cut leaves.
-        broken_rules: Counts writes that are misaligned, on used flash, or outside the agent's.
-        runs: Inferences in the last turn; only those of weights are counted.
+        operations_to_failure: The erase or write that brings this to 0 is not done.
+        hides_failure: Such a write claims success.
+        noise: The seed for the bits that a cut leaves.
+        offset: Where in its image the next piece belongs.
+        hanging_version: This module hangs when it runs; with `hangs_in_test`, in its test too.
+        failing_version: This one returns errors.
+        rejected_version: The firmware rejects this one.
+        confirmed_version: It confirms this one.
+        broken_rule: A `Rule` that the agent has broken, or 0.
+        operations: Counts erases and writes.
+        runs: Inferences in the last turn, also those of a self-test.
     """
 
     _fields_ = (
         ("flash", ctypes.c_void_p),
-        ("torn", ctypes.c_void_p),
+        ("cells", ctypes.c_void_p),
         *(
             (name, ctypes.c_uint32)
-            for name in f"{_LAYOUT} {_FIRMWARE} {_WORLD} {_OBSERVED}".split()
+            for name in f"{_LAYOUT} {_PORT} {_WORLD} {_MODULES} {_OBSERVED} {_STATUS}".split()
         ),
         ("scores", ctypes.c_float * 4),
+        ("keys", ctypes.c_uint8 * 256),
+        ("root", ctypes.c_uint8 * 64),
+        ("report", ctypes.c_uint8 * 1024),
     )
 
 
@@ -64,6 +93,16 @@ class Chip:
     @property
     def firmware_room(self) -> list[range]:
         return find_firmware_room(self.layout, 0)
+
+    @property
+    def has_gap(self) -> bool:
+        """Whether the journal lies within the firmware, so that every .bin file covers it."""
+        return len(self.firmware_room) > 1
+
+    @property
+    def slots(self) -> tuple[int, int]:
+        layout = self.layout
+        return layout.slots, layout.slots + (layout.former_slot_bytes or layout.slot_bytes)
 
 
 @cache
@@ -82,31 +121,40 @@ def list_chips() -> dict[str, Chip]:
 def build_firmware(agent: Path) -> ctypes.CDLL:
     """Compile the folder that ``tinymlaas agent`` has written, and that has the module's header."""
     sources = [f"{name}.c" for name in ("module", "slots", "updater", "p256", "sha256")]
-    sources += [*agent.glob("updatable/*.c"), Path(__file__).parents[1] / "firmware/long_run.c"]
+    sources += [*agent.glob("updatable/*.c"), FIRMWARE / "long_run.c"]
     command = ["gcc", "-O1", "-shared", "-fPIC", "-DTINYMLAAS_WITHOUT_LWM2M", "-I.", "-Iupdatable"]
+    command.append("-DTINYMLAAS_FEED_WATCHDOG=feed_watchdog")
+    run = "weights_run" if (agent / "updatable").exists() else "module_run"
+    command += [f"-Wl,--wrap=tinymlaas_{name}" for name in (run, "selftest_step")]
     subprocess.run([*command, *sources, "-lm", "-o", "device.so"], cwd=agent, check=True)
     return ctypes.CDLL(str(agent / "device.so"))
 
 
 class Device:
-    """An erased chip. A firmware serves one device at a time."""
+    """An erased chip. A firmware serves one device at a time.
+
+    Attributes:
+        power_cuts: How often the power has failed during an erase or write.
+        hangs: How often a module has hung, and the watchdog has started the device again.
+        starts: Counts all starts, also those and the ones that were cut.
+    """
 
     def __init__(self, firmware: ctypes.CDLL, chip: Chip, **settings: int) -> None:
         layout = chip.layout
-        second_slot = layout.slots + (layout.former_slot_bytes or layout.slot_bytes)
-        self._firmware = firmware
+        self.chip = chip
         self.power_cuts = 0
+        self.hangs = 0
+        self.starts = 0
         access = mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC  # for images of code
-        memory = mmap.mmap(-1, second_slot + layout.slot_bytes, mmap.MAP_PRIVATE, access)
+        memory = mmap.mmap(-1, chip.slots[1] + layout.slot_bytes, mmap.MAP_PRIVATE, access)
         self.flash = np.frombuffer(memory, np.uint8)
         self.flash.fill(0xFF)
-        self._torn = np.zeros(self.flash.size, np.uint8)
-        self.shared = Shared.in_dll(firmware, "shared")
-        ctypes.pointer(self.shared)[0] = Shared(
+        self._cells = np.zeros(self.flash.size, np.uint8)
+        self.shared = Shared(
             flash=self.flash.ctypes.data,
-            torn=self._torn.ctypes.data,
-            slot_0=layout.slots,
-            slot_1=second_slot,
+            cells=self._cells.ctypes.data,
+            slot_0=chip.slots[0],
+            slot_1=chip.slots[1],
             slot_bytes=layout.slot_bytes,
             erase_bytes=layout.erase_bytes,
             journal=layout.journal,
@@ -115,9 +163,39 @@ class Device:
             has_ecc=chip.has_ecc,
             **settings,
         )
+        self.load_firmware(firmware)
+
+    def load_firmware(self, firmware: ctypes.CDLL) -> None:
+        """Choose the code that runs from the next start on."""
+        self._firmware = firmware
+        firmware.attach(ctypes.byref(self.shared))
+
+    def set_firmware_keys(self, keys: Sequence[PublicKey], root: PublicKey, version: int) -> None:
+        points = b"".join(key.point for key in keys)
+        self.shared.keys[: len(points)] = points
+        self.shared.root[:] = root.point
+        self.shared.key_count = len(keys)
+        self.shared.keys_version = version
+
+    def erase(self, start: int, stop: int) -> None:
+        """Erase as a programmer does."""
+        self.flash[start:stop] = 0xFF
+        self._cells[start:stop] = Cell.WRITABLE
+
+    def program(self, start: int, content: bytes) -> None:
+        """Erase and write as a programmer does: every byte, whatever its value."""
+        stop = start + len(content)
+        self.flash[start:stop] = np.frombuffer(content, np.uint8)
+        self._cells[start:stop] = Cell.PADDED if self.chip.has_ecc else Cell.WRITABLE
+
+    def find_image(self, image: bytes) -> int | None:
+        """Return the address of the slot that holds all of `image`."""
+        slots = self.chip.slots
+        return next((s for s in slots if self.flash[s : s + len(image)].tobytes() == image), None)
 
     def try_to_start(self, cause: Cause = Cause.POWER_ON) -> bool:
         """Start once; return False if the power is cut meanwhile."""
+        self.starts += 1
         is_cut = self._firmware.act(Action.START, None, cause) == POWER_CUT
         self.power_cuts += is_cut
         return not is_cut
@@ -133,10 +211,20 @@ class Device:
             self.power_cuts += 1
             self.start()
         elif result == HANG:
+            self.hangs += 1
             self.start(Cause.CRASH)
         return result
+
+    def insist(self, action: Action, data: bytes = b"") -> int:
+        """Act, and again after a power cut."""
+        result = self.act(action, data)
+        return self.insist(action, data) if result == POWER_CUT else result
 
     def install(self, image: bytes) -> int:
         """Send and activate an image, and again after a power cut."""
         result = self.act(Action.WRITE, image) or self.act(Action.ACTIVATE)
         return self.install(image) if result == POWER_CUT else result
+
+    def report(self) -> DeviceReport:
+        length = self.insist(Action.REPORT)
+        return decode_report(bytes(self.shared.report)[:length])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ctypes
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 
@@ -11,6 +11,7 @@ import numpy as np
 
 import tinymlaas
 from tests.integration.devices.lives.device import build_firmware
+from tests.integration.devices.lives.releases import RELEASES, Release
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.devices.images import signed
 from tinymlaas.client.new_weights import make_weights
@@ -20,10 +21,11 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.module.image import HEADER_BYTES, Image, encode_selftest_table
 from tinymlaas.signing import key_list
 from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.targets import catalog
 from tinymlaas.tools.module_tools.images import describe_image, link_image
 
 WINDOW = 12
-KEY_COUNT = 5
+KEY_COUNT = 6
 
 
 def write_jolt_model(path: Path, limit: float) -> Path:
@@ -49,8 +51,18 @@ def with_wrong_self_test(image: Image) -> Image:
     return replace(image, content=image.content[: image.selftest - HEADER_BYTES] + table)
 
 
+@dataclass(frozen=True)
+class Keyring:
+    """What a key list or a firmware says of the keys. The last `trusted` one signs new images."""
+
+    version: int = 0
+    trusted: tuple[int, ...] = (0,)
+    revoked: tuple[int, ...] = ()
+    root: int = 0
+
+
 class Product:
-    """Keys are named by their numbers. Every firmware trusts only key 0.
+    """Keys and roots are named by their numbers.
 
     Its updates are weights if it is `updatable`, and otherwise images of code.
     """
@@ -70,14 +82,19 @@ class Product:
         else:
             self._good = describe_image(link_image(self._module).image, self._module, None)
             self._wrong = with_wrong_self_test(self._good)
-        self._root = LocalSigner.generate()
-        self._keys = [LocalSigner.generate() for _ in range(KEY_COUNT)]
-        self._images: dict[tuple[int, int, bool], bytes] = {}
+        self.roots = [LocalSigner.generate() for _ in range(2)]
+        self.keys = [LocalSigner.generate() for _ in range(KEY_COUNT)]
+        self._images: dict[object, bytes] = {}
+        self._key_lists: dict[object, bytes] = {}
+
+    @property
+    def kind(self) -> str:
+        return "weights" if self.updatable else "code"
 
     def export(self, folder: Path) -> None:
-        trusted = [self._keys[0].public_key]
+        trusted = [self.keys[0].public_key]
         module = self._module if self.updatable else None
-        export_agent_sources(folder, None, trusted, root=self._root.public_key, module=module)
+        export_agent_sources(folder, None, trusted, root=self.roots[0].public_key, module=module)
         if not self.updatable:
             (folder / "net.h").write_bytes(self._module.members["include/net.h"])
 
@@ -86,16 +103,48 @@ class Product:
         self.export(self._folder / "agent")
         return build_firmware(self._folder / "agent")
 
-    def sign_image(self, version: int, key: int = 0, *, is_wrong: bool = False) -> bytes:
-        if (version, key, is_wrong) not in self._images:
-            image = self._wrong if is_wrong else self._good
-            self._images[version, key, is_wrong] = signed(image, self._keys[key], version)
-        return self._images[version, key, is_wrong]
+    @cached_property
+    def earlier_firmwares(self) -> dict[Release, ctypes.CDLL]:
+        """A firmware for each released agent that takes this kind of image."""
+        self.export(today := self._folder / "today")
+        releases = [release for release in RELEASES if release.takes_weights or not self.updatable]
+        firmwares = {release: release.build(today, self._folder) for release in releases}
+        return {release: firmware for release, firmware in firmwares.items() if firmware}
 
-    def sign_key_list(self, trusted: range, newest: int) -> bytes:
-        """Return a list that revokes the keys before the `trusted` ones."""
-        keys = tuple(self._keys[each].public_key for each in trusted)
-        revoked = tuple(each.public_key.fingerprint[:8] for each in self._keys[: trusted.start])
-        version = trusted.start + trusted.stop
-        listed = key_list.KeyList(version, self._root.public_key, keys, revoked, newest)
-        return key_list.sign_key_list(listed, self._root, None)
+    def sign_image(
+        self, version: int, key: int = 0, *, is_wrong: bool = False, **changes: object
+    ) -> bytes:
+        """Return an image; `changes` are to the fields of its header."""
+        name = (version, key, is_wrong, *changes.items())
+        if name not in self._images:
+            image = self._wrong if is_wrong else self._good
+            # What an earlier image has left in a slot must not complete this one.
+            fields = {"content": image.content + version.to_bytes(4, "big")} | changes
+            self._images[name] = signed(image, self.keys[key], version, **fields)
+        return self._images[name]
+
+    def sign_foreign_image(self, version: int, key: int) -> bytes:
+        """Return weights for other code, or code for another core."""
+        if self.updatable:
+            code_id = self._good.content[:31] + bytes([self._good.content[31] ^ 1])
+            content = code_id + self._good.content[32:]
+            return self.sign_image(version, key, content=content, code_id=code_id.hex())
+        other_core = catalog.get("nucleo-l4r5zi").capability_class()
+        return signed(self._good, self.keys[key], version, target=other_core)
+
+    def sign_large_image(self, version: int, key: int, size: int) -> bytes:
+        """Return the start of an image that has more than `size` bytes."""
+        content = self._good.content.ljust(size - HEADER_BYTES + 1, b"\0")
+        return signed(self._good, self.keys[key], version, content=content)[:1024]
+
+    def sign_key_list(self, keyring: Keyring, newest: int, former_root: int | None = None) -> bytes:
+        """Return the list of a keyring; the `former_root` signs one that hands over."""
+        name = (keyring, newest, former_root)
+        if name not in self._key_lists:
+            root = self.roots[keyring.root]
+            keys = tuple(self.keys[key].public_key for key in keyring.trusted)
+            revoked = tuple(self.keys[key].public_key.fingerprint[:8] for key in keyring.revoked)
+            content = key_list.KeyList(keyring.version, root.public_key, keys, revoked, newest)
+            former = None if former_root is None else self.roots[former_root]
+            self._key_lists[name] = key_list.sign_key_list(content, root, former)
+        return self._key_lists[name]
