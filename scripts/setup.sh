@@ -7,6 +7,7 @@
 #   scripts/setup.sh farm                       what a laptop takes, a farm's servers, and training
 #   scripts/setup.sh test                       what `make test` takes
 #   scripts/setup.sh motion                     only what examples/motion takes
+#   scripts/setup.sh containers                 only what `make images` and `make compose` take
 #   scripts/setup.sh torch                      all, PyTorch and MLflow, which only slow tests need
 #   PYTHON=python3.12 scripts/setup.sh          choose the interpreter
 #   SKIP_SYSTEM_PACKAGES=1 scripts/setup.sh     the toolchains and QEMU are there by other means
@@ -39,11 +40,13 @@ choose_part() {
       SYSTEM+=(cmake git g++ rabbitmq-server) ;;
     motion) EXTRAS=sklearn VENV_MB=800 SYSTEM_MB=1800
       SYSTEM=(motion) ;;
+    containers) EXTRAS=farm VENV_MB=700 SYSTEM_MB=0
+      SYSTEM=(none) ;;
     all) EXTRAS=laptop,iree,emx,ethos-u,gpu,fpga,quantize,farm,devices,probe,standalone,plot,examples,docs,deploy,dev
       VENV_MB=7000 SYSTEM_MB=6500 SYSTEM=(all) ;;
     demo) choose_part laptop ;;
     torch) choose_part all ;;
-    *) echo "setup.sh: unknown argument $ASKED (laptop, demo, quick, farm, test, motion, all, torch)" >&2
+    *) echo "setup.sh: unknown argument $ASKED (laptop, demo, quick, farm, test, motion, containers, all, torch)" >&2
       exit 2 ;;
   esac
 }

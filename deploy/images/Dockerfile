@@ -1,9 +1,13 @@
-# All images of a farm; IMAGE says which. Built by docker-bake.hcl, which gives the arguments and the
-# named contexts: wheel, cmsis-nn, tflm.
+# All images of a farm; IMAGE says which. Built by `make images` or docker-bake.hcl, which give the
+# arguments and the named contexts: wheel, cmsis-nn, tflm.
 # checkov:skip=CKV_DOCKER_2:Kubernetes ignores HEALTHCHECK; the pods have probes.
 # checkov:skip=CKV_DOCKER_7:The first step refuses a base without a digest.
 ARG BASE_IMAGE
 ARG IMAGE=scheduler
+# Empty: the image goes without that source tree. Otherwise any text, such as the tree's digest:
+# Buildah reuses a layer although a mounted context has changed, but not if an argument has.
+ARG CMSIS_NN_TREE=included
+ARG TFLM_TREE=included
 
 FROM ${BASE_IMAGE} AS debian
 ARG BASE_IMAGE
@@ -67,7 +71,9 @@ RUN apt-get update \
 ARG IMAGE
 COPY requirements/${IMAGE}.txt /tmp/requirements.txt
 COPY prune/python.sh /tmp/
-RUN pip --python /opt/tinymlaas install --no-cache-dir --no-compile --require-hashes --no-deps \
+# The secrets are optional: the builder's package index, and the CA certificates that lead to it.
+RUN --mount=type=secret,id=pip.conf,target=/etc/xdg/pip/pip.conf --mount=type=secret,id=pip-ca.crt \
+    pip --python /opt/tinymlaas install --no-cache-dir --no-compile --require-hashes --no-deps \
         --only-binary :all: --requirement /tmp/requirements.txt \
     && sh /tmp/python.sh
 
@@ -84,11 +90,15 @@ RUN [ "${IMAGE}" != scheduler ] || find /ours -regextype posix-extended \
 
 FROM debian AS cmsis-nn-sources
 COPY prune/sources.sh /tmp/
-RUN --mount=type=bind,from=cmsis-nn,target=/tree sh /tmp/sources.sh /tree /opt/cmsis-nn Include Source
+ARG CMSIS_NN_TREE
+RUN --mount=type=bind,from=cmsis-nn,target=/tree mkdir /opt/cmsis-nn \
+    && if [ -n "${CMSIS_NN_TREE}" ]; then sh /tmp/sources.sh /tree /opt/cmsis-nn Include Source; fi
 
 FROM debian AS tflm-sources
 COPY prune/sources.sh /tmp/
-RUN --mount=type=bind,from=tflm,target=/tree sh /tmp/sources.sh /tree /opt/tflm tensorflow signal third_party third_party_static
+ARG TFLM_TREE
+RUN --mount=type=bind,from=tflm,target=/tree mkdir /opt/tflm \
+    && if [ -n "${TFLM_TREE}" ]; then sh /tmp/sources.sh /tree /opt/tflm tensorflow signal third_party third_party_static; fi
 
 # It parses no model and runs no compiler.
 FROM system AS scheduler
@@ -142,7 +152,8 @@ FROM toolchains AS worker-cmsis-nn
 COPY --from=packages /opt/tinymlaas /opt/tinymlaas
 COPY --from=cmsis-nn-sources /opt/cmsis-nn /opt/cmsis-nn
 COPY --from=ours /ours/opt /opt
-ENV TINYMLAAS_CMSIS_NN_ROOT=/opt/cmsis-nn
+ARG CMSIS_NN_TREE
+ENV TINYMLAAS_CMSIS_NN_ROOT=${CMSIS_NN_TREE:+/opt/cmsis-nn}
 ENTRYPOINT ["python", "-m", "tinymlaas.workers", "--pool", "cmsis-nn"]
 
 # TFLM's target third_party_downloads fetches no CMSIS-NN, and its own kernels are several times slower.
@@ -151,10 +162,12 @@ COPY --from=packages /opt/tinymlaas /opt/tinymlaas
 COPY --from=cmsis-nn-sources /opt/cmsis-nn /opt/cmsis-nn
 COPY --from=tflm-sources /opt/tflm /opt/tflm
 COPY --from=ours /ours/opt /opt
-ENV TINYMLAAS_CMSIS_NN_ROOT=/opt/cmsis-nn \
-    TINYMLAAS_TFLM_ROOT=/opt/tflm
+ARG CMSIS_NN_TREE
+ARG TFLM_TREE
+ENV TINYMLAAS_CMSIS_NN_ROOT=${CMSIS_NN_TREE:+/opt/cmsis-nn} \
+    TINYMLAAS_TFLM_ROOT=${TFLM_TREE:+/opt/tflm}
 ARG TFLM_PREBUILD
-RUN python -B -m tinymlaas.workers.compilers.tflm.prebuild ${TFLM_PREBUILD}
+RUN [ -z "${TFLM_TREE}" ] || python -B -m tinymlaas.workers.compilers.tflm.prebuild ${TFLM_PREBUILD}
 ENTRYPOINT ["python", "-m", "tinymlaas.workers", "--pool", "tflm"]
 
 # A whole farm with its own RabbitMQ and S3 server, for one machine. Its state is in the volume /farm.

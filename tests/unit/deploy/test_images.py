@@ -47,7 +47,7 @@ def test_image_build_fetches_only_debian_and_locked_packages():
         for run in of(stage, "RUN"):
             assert not re.search(r"\b(curl|wget|git)\b|https?:", run)
             assert "apt-get install" not in run or "--no-install-recommends" in run
-            assert not run.startswith("pip") or re.search(
+            assert "pip --python" not in run or re.search(
                 "(require-hashes|no-index) --no-deps", run
             )
 
@@ -112,7 +112,7 @@ def test_image_contains_and_declares_its_compilers_source_trees(pool, variables)
     named = dict(each.split("=") for line in of(f"worker-{pool}", "ENV") for each in line.split())
     copied = {line.split()[-1] for line in of(f"worker-{pool}", "COPY")}
     assert sorted(named) == variables
-    assert set(named.values()) <= copied
+    assert {re.fullmatch(r"\$\{\w+_TREE:\+(.*)}", path)[1] for path in named.values()} <= copied
 
 
 def test_source_tree_is_copied_without_its_git_history(tmp_path):

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import shutil
 import subprocess
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
+
+from deploy.base_image import bootstrap_debian
 
 _BASE = "localhost/debian"
 
@@ -46,18 +47,11 @@ class Builder:
         return output("buildah", *storage, "--storage-driver", "overlay", *arguments)
 
     def base(self) -> str:
-        """Return a Debian 12 by digest, made of this machine's mirror as `debian:12` is made."""
+        """Return a Debian 12 by digest, made of this machine's mirror."""
         digest = self._folder / "base.digest"
         if not digest.exists():
-            sources = output("apt-get", "indextargets", "--format", "$(REPO_URI)")
-            mirror = re.findall(r"^\S+/debian/?$", sources, re.M)[:1]
             root = self._folder / "debian"
-            output("debootstrap", "--variant=minbase", "bookworm", root, *mirror)
-            output("find", root / "var/cache/apt", root / "var/lib/apt", "-type", "f", "-delete")
-            (root / "etc/dpkg/dpkg.cfg.d/speed").write_text("force-unsafe-io\n")
-            clean = 'DPkg::Post-Invoke { "rm -f /var/cache/apt/archives/*.deb"; };\n'
-            caches = 'Dir::Cache::pkgcache ""; Dir::Cache::srcpkgcache "";\n'
-            (root / "etc/apt/apt.conf.d/clean").write_text(clean + caches)
+            bootstrap_debian(root)
             container = self._buildah("from", "scratch")
             self._buildah("copy", container, root, "/")
             self._buildah("commit", "--rm", container, _BASE)
@@ -65,9 +59,10 @@ class Builder:
             shutil.rmtree(root)
         return f"{_BASE}@{digest.read_text().strip()}"
 
-    def _build(
+    def build_named(
         self, file: Path, contexts: Mapping[str, Path], arguments: Mapping[str, str], *options: str
     ) -> str:
+        """Build the Dockerfile `file` with Buildah's `options`; return the image's name."""
         name = f"localhost/{arguments['IMAGE']}"
         arguments = {**arguments, "BASE_IMAGE": self.base()}
         self._buildah(
@@ -84,7 +79,7 @@ class Builder:
         self, layout: Path, file: Path, contexts: Mapping[str, Path], **arguments: str
     ) -> str:
         """Build the Dockerfile `file` into the OCI layout `layout`; return the image's digest."""
-        name, digest = self._build(file, contexts, arguments), self._folder / "pushed.digest"
+        name, digest = self.build_named(file, contexts, arguments), self._folder / "pushed.digest"
         target = f"oci:{layout}:{arguments['IMAGE']}"
         self._buildah("push", "--disable-compression", "--digestfile", digest, name, target)
         return digest.read_text().strip()
@@ -93,7 +88,7 @@ class Builder:
         self, file: Path, contexts: Mapping[str, Path], *options: str, **arguments: str
     ) -> Image:
         """Build the Dockerfile `file` with Buildah's `options`; mount the result until `close`."""
-        name = self._build(file, contexts, arguments, *options)
+        name = self.build_named(file, contexts, arguments, *options)
         facts = json.loads(self._buildah("inspect", "--type", "image", name))
         self._mounted.append(self._buildah("from", "--pull-never", name))
         return Image(
