@@ -6,7 +6,7 @@ PYTHON_IN_VENV := .venv/bin/python
 ON_OWN_FILES = $(PYTHON_IN_VENV) scripts/allow_sandbox.py
 
 .DEFAULT_GOAL := help
-.PHONY: help setup laptop demo demo-farm motion words quick test test-full test-rest test-all durations coverage soak fuzz simulate lint tested-versions format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel clean
+.PHONY: help setup laptop demo demo-farm motion words quick test test-full test-rest test-all durations coverage soak fuzz simulate lint tested-versions format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel images compose clean
 
 help:  ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -104,6 +104,12 @@ deploy-check: setup  ## render deploy/k8s/ and hold every object against schemas
 
 wheel: setup  ## build the wheel into out/, in the place of older ones, which an image would take too
 	@rm -f out/tinymlaas-*.whl; $(PYTHON_IN_VENV) -m hatchling build -t wheel -d out
+
+images:  ## build a farm's container images with Docker, Podman or Buildah: docs/container-images.md
+	@scripts/setup.sh containers && $(PYTHON_IN_VENV) -m deploy.build_images $(IMAGES)
+
+compose:  ## start a whole farm in containers, and build its images if they are missing; TENANTS= adds tenants
+	@scripts/setup.sh containers && $(PYTHON_IN_VENV) -m deploy.compose $(TENANTS:%=--tenant %)
 
 clean:  ## remove caches and build output, keep .venv
 	@rm -rf out .cache .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis

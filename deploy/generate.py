@@ -1,4 +1,4 @@
-"""Generates files of ``deploy/k8s/`` and ``deploy/helm/``; ``--check`` reports outdated ones.
+"""Generates files of ``deploy/k8s/``, ``helm/`` and ``compose/``; ``--check`` reports stale ones.
 
 The component prometheus-operator contains the rules of ``deploy/prometheus/rules/``, because
 kustomize cannot copy a file into an object's field. The component rabbitmq-operator contains the
@@ -6,6 +6,7 @@ roles of ``deploy/roles.json``, and that of KEDA, as objects of RabbitMQ's opera
 more contain the seccomp profile of ``deploy/node/``, and the list of Secrets. The component keda
 has an autoscaler for each pool. The wheel gets a copy of that seccomp profile, for containers.
 Two pools and a device server are filled in from templates. The chart gets all of this as data.
+The Compose file is made from the overlay dev.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from typing import Any
 import yaml
 
 from deploy import chart_data, rabbitmq
+from deploy.compose import from_manifests
 from deploy.placeholders import DEVICES_TEMPLATE, IMAGE, POOL, POOL_TEMPLATE, TENANT
 from deploy.pool_objects import external_secret, scaled_object
 from deploy.secrets import OPERATOR, POOLS, SCALER, keys_made
@@ -64,6 +66,7 @@ def files() -> dict[Path, Callable[[], str]]:
             _fill, DEVICES_TEMPLATE, {TENANT: "acme"}
         ),
         **chart_data.files(),
+        **from_manifests.files(),
     }
 
 

@@ -24,7 +24,7 @@ from tinymlaas.system import files, guardian
 CACHE = Path(os.environ.get("TINYMLAAS_TEST_LAYERS") or ROOT / ".cache" / "image-layers")
 _LAYOUT = CACHE / "oci"
 _PORT = 5000  # in the node's network; containerd pulls from localhost without TLS
-_SERVERS = Path(__file__).with_name("servers")
+SERVERS = Path(__file__).with_name("servers")
 
 
 def our_images(checkout: Path) -> dict[str, str]:
@@ -60,9 +60,9 @@ def other_images() -> dict[str, str]:
     with guardian.scratch_folder("weed") as weed:
         shutil.copy(Path(sys.executable).with_name("weed"), weed)
         return {
-            "pause": _image("pause", _SERVERS, {}),
-            "rabbitmq": _image("rabbitmq", _SERVERS, {}),
-            "seaweedfs": _image("seaweedfs", _SERVERS, {"weed": weed}),
+            "pause": _image("pause", SERVERS, {}),
+            "rabbitmq": _image("rabbitmq", SERVERS, {}),
+            "seaweedfs": _image("seaweedfs", SERVERS, {"weed": weed}),
         }
 
 

@@ -17,9 +17,18 @@ RUN groupadd --system --gid 999 rabbitmq \
     && apt-get update \
     && apt-get install --yes --no-install-recommends rabbitmq-server \
     && mkdir -p /etc/rabbitmq/conf.d
+RUN chmod 1777 /var/lib/rabbitmq /var/log/rabbitmq
 # Erlang's idle threads would spin, on a machine with few cores for all these pods.
 ENV PATH=/usr/lib/rabbitmq/bin:/usr/bin:/bin HOME=/var/lib/rabbitmq LANG=C.UTF-8 \
     RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS="+sbwt none +sbwtdcpu none +sbwtdio none"
 CMD ["rabbitmq-server"]
+
+# As prometheus/prometheus, Dockerfile.
+FROM ${BASE_IMAGE} AS prometheus
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends prometheus \
+    && install --directory --owner nobody /prometheus
+USER nobody
+ENTRYPOINT ["prometheus"]
 
 FROM ${IMAGE}
