@@ -52,6 +52,7 @@ test-rest:  ## what test-full adds to test; CI runs test, and then this
 
 test-all:  ## test-full with the slow tests, for which it installs PyTorch too; AREA= or SHARD= for a part
 	@NEEDS_SANDBOX=true scripts/setup.sh torch && scripts/vendor-tools.sh && scripts/cluster-tools.sh
+	@scripts/container-engines.sh
 	@scripts/test-all.sh $(SHARD)
 
 durations:  ## record how long the last runs took for each test file, which orders later runs

@@ -55,11 +55,15 @@
 {{- $objects = compact $objects }}
 
 {{- /* 5. Images and checksums. */}}
+{{- /* A clone's names lead to no registry, unless the farm is for a kind node or already runs with them. */}}
+{{- $runningPod := lookup "apps/v1" "Deployment" .Release.Namespace "worker-prepare" | dig "spec" "template" dict | toJson }}
+{{- $hasLoadedImages := or (eq 1 (int .Values.scheduler.replicas)) (contains `"image":"tinymlaas/` $runningPod) }}
 {{- $images := dict }}
 {{- range $name, $image := $index.images }}
   {{- if and $.Values.tag (hasPrefix "tinymlaas/" $name) }}
     {{- $image = printf "%s:%s" (regexReplaceAll `(:[^/@]*)?(@.*)?$` $image "") $.Values.tag }}
   {{- end }}
+  {{- if and (hasPrefix "tinymlaas/" $image) (not $hasLoadedImages) }}{{ $image = print "localhost/" $image }}{{ end }}
   {{- with $.Values.registry }}{{ $image = printf "%s/%s" (trimSuffix "/" .) (base $image) }}{{ end }}
   {{- $_ := set $images $name (get $.Values.images (base $name) | default $image) }}
 {{- end }}

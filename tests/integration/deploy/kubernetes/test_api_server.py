@@ -5,6 +5,7 @@ import json
 import pytest
 import yaml
 
+from deploy.chart_data import CHART
 from deploy.check import render
 from deploy.check.model import title
 from tests.integration.deploy.kubernetes.api_server import api_server
@@ -104,3 +105,17 @@ def test_helm_installs_upgrades_and_rolls_back(tmp_path, chart):
         ask("kubectl", "scale", "deployment/worker-prepare", "--replicas", "6")
         ask("helm", "upgrade", "farm", chart)
         assert replicas("prepare") == 6
+
+
+def test_a_farm_from_a_clone_keeps_the_images_that_were_loaded_into_its_node(cluster):
+    def image_after(*arguments):
+        output("helm", "-n", "kind", *arguments, "--set=components.priorities=false", **access)
+        path = "jsonpath={.spec.template.spec.containers[0].image}"
+        return output("kubectl", "-n", "kind", "get", "deployment/worker-tvm", "-o", path, **access)
+
+    access = {"KUBECONFIG": cluster}
+    install = ("install", "farm", CHART, "--create-namespace", "-f", CHART / "examples/dev.yaml")
+    assert image_after(*install) == "tinymlaas/worker-tvm:dev"
+    upgrade = ("upgrade", "farm", CHART, "--reset-values")
+    assert image_after(*upgrade) == "tinymlaas/worker-tvm:dev"
+    assert image_after(*upgrade, "--set=registry=example.org") == "example.org/worker-tvm:dev"

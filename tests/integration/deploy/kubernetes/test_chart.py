@@ -298,9 +298,9 @@ def pull_policies(overlay: Overlay) -> dict[str, set[str | None]]:
 @pytest.mark.parametrize(
     ("values", "prefix"),
     [
-        ("", "tinymlaas/"),
+        ("", "localhost/tinymlaas/"),
         (VALUES["dev"], "tinymlaas/"),
-        ("tag: '7'", "tinymlaas/"),
+        ("tag: '7'", "localhost/tinymlaas/"),
         ("registry: docker.io/tinymlaas", "docker.io/tinymlaas/"),
     ],
 )
