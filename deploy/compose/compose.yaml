@@ -266,6 +266,7 @@ services:
     - farm
     stop_grace_period: 780s
     deploy:
+      mode: replicated
       replicas: 2
     depends_on:
     - rabbitmq

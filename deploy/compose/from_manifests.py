@@ -108,7 +108,7 @@ class _PodConverter:
         if name in _PORTS:
             service["ports"] = _PORTS[name]
         if (self.pod.replicas or 1) > 1:
-            service["deploy"] = {"replicas": self.pod.replicas}
+            service["deploy"] = {"mode": "replicated", "replicas": self.pod.replicas}
         if self.pod.kind == "StatefulSet":
             service["hostname"] = name  # RabbitMQ finds its data by this name
         else:
