@@ -36,7 +36,7 @@ from tinymlaas.toolchain import float_abi
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.tools import modules
 
-# Building all eleven images takes too long. node/test_node.py builds and runs three of them.
+# Building all eleven images takes too long. compose/test_compose.py builds and runs five of them.
 pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]
 
 INT8, FLOAT = trees.MODEL, DIGITS / "digits.onnx"
