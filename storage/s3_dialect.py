@@ -13,6 +13,7 @@ from enum import Enum
 from typing import Any
 
 from tinymlaas.storage.s3_client import http_status_of, is_missing, s3_error_code, translate_errors
+from tinymlaas.storage.s3_probe import create_object
 
 PROBE_FOLDER = ".probe/"
 _PROBE_TRIES = 3  # a conflict (409) may pass, and says nothing about the dialect
@@ -97,7 +98,8 @@ def learn_dialect(client: Any, bucket: str, folder: str) -> Dialect:
     """
     probe = TaggedObject(client, bucket, folder + secrets.token_hex(16))
     with translate_errors("probe", PROBE_FOLDER):
-        client.put_object(Bucket=bucket, Key=probe.path, Body=b"first")
+        # Conditional, or an attempt that arrives late would make the stale tag right again.
+        create_object(client, bucket, probe.path, b"first")
         try:
             verdicts = []
             for dialect in (Dialect.QUOTED_TAGS, Dialect.UNQUOTED_TAGS):

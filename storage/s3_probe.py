@@ -67,7 +67,7 @@ class AccessProbe:
         self._passed = False
         for path in (folder + _FOLDER for folder in folders):
             with translate_errors("write", path):
-                _put(self._client, self._bucket, self._prefix + path, b"")
+                create_object(self._client, self._bucket, self._prefix + path, b"")
             with translate_errors("read", path):
                 self._client.get_object(Bucket=self._bucket, Key=self._prefix + path)["Body"].read()
         self._folders.rotate(-1)
@@ -84,7 +84,7 @@ def check_record_passes(client: Any, bucket: str, prefix: str) -> None:
         StoreUnavailable: it does not answer.
     """
     with translate_errors("write", _RECORD_PATH):
-        _put(client, bucket, prefix + _RECORD_PATH, secrets.token_bytes(_RECORD_BYTES))
+        create_object(client, bucket, prefix + _RECORD_PATH, secrets.token_bytes(_RECORD_BYTES))
     with translate_errors("read", _RECORD_PATH):
         client.get_object(Bucket=bucket, Key=prefix + _RECORD_PATH)["Body"].read()
 
@@ -125,13 +125,13 @@ def _run_put_round(client: Any, bucket: str, prefix: str, pool: ThreadPoolExecut
 
     def write(number: int) -> bool:
         start_together.wait()
-        return _put(client, bucket, key, b"%d" % number)
+        return create_object(client, bucket, key, b"%d" % number)
 
     with translate_errors("probe", f"the bucket {bucket}"):
         try:
             won = [number for number, first in enumerate(pool.map(write, range(_WRITERS))) if first]
             stored = client.get_object(Bucket=bucket, Key=key)["Body"].read()
-            late = _put(client, bucket, key, b"late")
+            late = create_object(client, bucket, key, b"late")
         finally:
             client.delete_object(Bucket=bucket, Key=key)
     if not won and not late:  # the winner's answer was lost, and its retry met its own object
@@ -146,7 +146,8 @@ def _run_put_round(client: Any, bucket: str, prefix: str, pool: ThreadPoolExecut
     return True
 
 
-def _put(client: Any, bucket: str, key: str, data: bytes) -> bool:
+def create_object(client: Any, bucket: str, key: str, data: bytes) -> bool:
+    """Write an object unless it exists; return False if the server refuses that condition."""
     from botocore.exceptions import ClientError
 
     try:

@@ -152,6 +152,17 @@ def test_lost_answers_and_conflicts_do_not_mislead_the_probe(client: QuirkyClien
         assert open_with_old_record().dialect is Dialect.QUOTED_TAGS
 
 
+def test_late_copy_of_the_probes_first_write_does_not_mislead_it(client: QuirkyClient) -> None:
+    def repeat_first_write(request: S3Request, forward: Forward) -> Response:
+        response = forward(request)
+        if request.get("IfMatch"):
+            forward(next(sent for sent in client.requests if sent.get("Key") == request["Key"]))
+        return response
+
+    client.quirk = repeat_first_write
+    assert open_with_old_record().dialect is Dialect.QUOTED_TAGS
+
+
 def test_conflicts_that_pass_are_waited_out(client: QuirkyClient) -> None:
     store = open_with_old_record()
     client.quirk = refuse_if_match(409, "ConditionalRequestConflict", "jobs/", times=4)
