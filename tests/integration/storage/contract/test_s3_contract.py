@@ -337,6 +337,28 @@ def test_deleting_a_prefix_removes_odd_names_and_unfinished_uploads(store: S3Sto
     assert (list(store.paths("")), list_uploads(store)) == ([(RIVAL_RECORD.path, 2)], [])
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("server", REAL_SERVERS, indirect=True)  # the stand-in has no versions
+def test_bucket_with_versions_works_or_is_refused_at_the_start(
+    server: ServerUnderTest, store: S3Store
+) -> None:
+    store.client.create_bucket(Bucket="versions")
+    versioning = {"Status": "Enabled"}
+    store.client.put_bucket_versioning(Bucket="versions", VersioningConfiguration=versioning)
+    if server.kind == "ceph":  # it ignores If-None-Match there
+        with pytest.raises(StoreError, match="on Ceph 16 a bucket without versioning"):
+            server.open_store(location="versions")
+        return
+    versioned = server.open_store(location="versions")
+    assert versioned.dialect.is_conditional
+    assert versioned.put_if_absent(RECORD, b"old")
+    assert versioned.replace(RECORD, b"old", b"newer")
+    assert versioned.delete(RECORD)
+    sizes = [size for path, size in versioned.earlier_versions() if path == RECORD.path]
+    assert sorted(sizes) == [len(b"old"), len(b"newer")]
+    assert versioned.put_if_absent(RECORD, b"again")
+
+
 # Rights
 
 
