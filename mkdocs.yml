@@ -190,6 +190,7 @@ nav:
       - sign-in.md
       - network.md
       - observability.md
+      - compose.md
       - Kubernetes:
           - Install and operate: kubernetes.md
           - kubernetes-components.md
