@@ -29,16 +29,24 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.farm.connections import declare_all
 from tinymlaas.signing.own_keyring import add_folder_keys
 
-# The others need an autoscaler, a second version, or servers that fail single messages at will.
-PLAYABLE_KINDS = frozenset(Kind) - {
-    Kind.SLEEP,
-    Kind.UPGRADE,
-    Kind.REPEAT,
-    Kind.NACK,
-    Kind.FLAKY,
-    Kind.UNREADABLE,
-    Kind.NO_KEYRING,
-}
+# The others need an autoscaler, a second version, or servers and machines that fail at will.
+PLAYABLE_KINDS = frozenset(
+    {
+        Kind.RESET,
+        Kind.SILENT,
+        Kind.SLOW,
+        Kind.REFUSE,
+        Kind.NO_ANSWERS,
+        Kind.NO_REQUESTS,
+        Kind.LATE_WRITE,
+        Kind.SMALL_ONLY,
+        Kind.KILL,
+        Kind.FREEZE,
+        Kind.PARTITION,
+        Kind.NODE_DOWN,
+        Kind.ALARM,
+    }
+)
 PATIENCE_SECONDS = 180.0
 
 

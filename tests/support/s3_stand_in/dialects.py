@@ -20,7 +20,6 @@ class Dialect:
         names_refused_action: Whether a 403 says which right is missing.
         lists_milliseconds: Whether listings have finer times than a HEAD.
         lists_uploads_by_prefix: If not, the ``Prefix`` of ListMultipartUploads is a whole key.
-        min_part_bytes: The least size of all parts but the last.
         full_answer: The status and code of a write for which there is no room.
     """
 
@@ -33,7 +32,6 @@ class Dialect:
     names_refused_action: bool = False
     lists_milliseconds: bool = False
     lists_uploads_by_prefix: bool = True
-    min_part_bytes: int = 5 << 20
     full_answer: tuple[int, str] | None = None
 
 
@@ -45,7 +43,6 @@ DIALECTS = {
     "seaweedfs": Dialect(
         "SeaweedFS 30GB 4.48",
         if_match_of_missing_key=412,
-        min_part_bytes=0,
         full_answer=(500, "InternalError"),
     ),
     # cmd/object-handlers-common.go and cmd/api-errors.go of its release 2025-01-20.

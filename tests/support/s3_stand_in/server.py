@@ -19,6 +19,7 @@ from tests.support.s3_stand_in.dialects import Dialect
 
 OPERATOR = "operator"
 _MAX_PAGE_KEYS = 1000
+_MIN_PART_BYTES = 5 << 20  # of all parts but the last
 _ACTIONS = {
     "get_object": "s3:GetObject",
     "head_object": "s3:GetObject",
@@ -93,6 +94,7 @@ class S3Server:
         policies: The IAM policy of each user, as `storage.rights.aws_policy` makes it. A user
             whose policy is None may do everything.
         is_full: Whether writes fail for lack of room.
+        page_keys: The most keys in a page. A server may always list fewer than were asked for.
     """
 
     def __init__(
@@ -102,6 +104,7 @@ class S3Server:
         self.buckets: dict[str, dict[str, StoredObject]] = {}
         self.policies: dict[str, Mapping[str, Any] | None] = {OPERATOR: None}
         self.is_full = False
+        self.page_keys = _MAX_PAGE_KEYS
         self._now = now
         self._lock = threading.Lock()
         self._uploads: dict[str, _Upload] = {}
@@ -242,7 +245,7 @@ class S3Server:
     def _list_objects_v2(self, request: S3Request) -> Answer:
         after = bytes.fromhex(request.get("ContinuationToken", "")).decode()
         entries = self._list_entries(request, after or request.get("StartAfter", ""))
-        page = entries[: min(int(request.get("MaxKeys", _MAX_PAGE_KEYS)), _MAX_PAGE_KEYS)]
+        page = entries[: min(int(request.get("MaxKeys", _MAX_PAGE_KEYS)), self.page_keys)]
         answer: Answer = {"IsTruncated": len(entries) > len(page), "KeyCount": len(page)}
         if page:
             answer["Contents"] = page
@@ -290,7 +293,7 @@ class S3Server:
             if part is None or _hash(part) != entry["ETag"].strip('"'):
                 raise S3Error(400, "InvalidPart")
             parts.append(part)
-        if any(len(part) < self.dialect.min_part_bytes for part in parts[:-1]):
+        if any(len(part) < _MIN_PART_BYTES for part in parts[:-1]):
             raise S3Error(400, "EntityTooSmall")
         self._check_conditions(request)
         digests = bytes.fromhex("".join(map(_hash, parts)))

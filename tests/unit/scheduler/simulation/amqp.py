@@ -278,7 +278,8 @@ class Channel:
                 step()
             except _ChannelError as error:
                 code, text = error.args
-                if code != _RESOURCE_LOCKED and self.session.link != "declare":
+                is_deleted = code == _NOT_FOUND and self._host.has_lost_queue
+                if code != _RESOURCE_LOCKED and self.session.link != "declare" and not is_deleted:
                     self._world.fail(f"RabbitMQ closes a channel of {self.session.link}: {text}")
                 self._is_closing = True
                 self.release()
@@ -296,6 +297,12 @@ class Channel:
             queues[subscriber.queue] = None
         for queue in queues:
             self._host.deliver(queue)
+
+    def cancel(self, subscriber: Subscriber) -> None:
+        """End a subscription whose queue is gone."""
+        del self._subscribers[subscriber.tag]
+        cancellation = _encode_method(self._number, spec.Basic.Cancel, subscriber.tag, True)
+        self.session.send_from_majority(cancellation)
 
     def deliver(self, subscriber: Subscriber, queued: QueuedMessage) -> None:
         self._delivery_tag += 1

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from pika.spec import BasicProperties
 
 from tests.support.s3_stand_in.client import DirectClient
-from tests.unit.scheduler.simulation.compilers import CRASH
+from tests.unit.scheduler.simulation.compilers import CRASH, INTERRUPTED
 from tests.unit.scheduler.simulation.queues import AmqpMessage
 from tests.unit.scheduler.simulation.rabbitmq import NAMES
 from tests.unit.scheduler.simulation.s3 import BUCKET
@@ -22,9 +22,11 @@ if TYPE_CHECKING:
     from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
 
 REPLY_QUEUE = "reply.clients"
+FORGERY = b"forged"
 _BOARD = "nucleo-l4r5zi"
 _EXPIRATION_MILLISECONDS = "86400000"
 _BUSY_PAUSE_SECONDS = 8.0
+_REUSED = "reused"
 _REPEATABLE = ("failed", "quarantined")
 
 Event = dict[str, Any]
@@ -40,6 +42,7 @@ class Client:
         cancelled_at: When that try was cancelled.
         deadline_at: When that try's deadline passes, unless a takeover starts it again.
         refusals: How often the farm was too busy for it.
+        awaits_state: Whether it has asked a calm farm for the job's state.
         record_ids: The ids of all results that were ever stored for the job.
     """
 
@@ -51,6 +54,7 @@ class Client:
         self.cancelled_at = math.inf
         self.deadline_at = math.inf
         self.refusals = 0
+        self.awaits_state = False
         self.record_ids: set[str] = set()
         self._world = world
         self._bucket = world.s3.buckets[BUCKET]
@@ -63,10 +67,14 @@ class Client:
         self._stored_state = ""
         self._releases: set[str] = set()
         self._steps = [(job.at, self._send_anew)]
-        if job.cancel_at is not None:
-            self._steps.append((max(job.cancel_at, job.at), self._cancel))
-        if job.resend_at is not None:
-            self._steps.append((max(job.resend_at, job.at), self._resend))
+        for at, step in (
+            (job.cancel_at, self._cancel),
+            (job.resend_at, self._resend),
+            (job.query_at, self._query),
+            (job.forgery_at, self._forge_cancellation),
+        ):
+            if at is not None:
+                self._steps.append((max(at, job.at), step))
         self._steps.sort(key=lambda step: step[0])
         world.at(job.at, self._take_step)
 
@@ -77,7 +85,8 @@ class Client:
     @property
     def may_fail(self) -> bool:
         job = self.job
-        return job.fails_once or job.kills_worker or job.deadline is not None or self._is_too_long
+        is_unsound = job.fails_once or job.kills_worker or job.interruptions
+        return bool(is_unsound) or job.deadline is not None or self._is_too_long
 
     @property
     def _is_too_long(self) -> bool:
@@ -157,30 +166,49 @@ class Client:
         self._sendings += 1
         self._unanswered.add(self._correlation_id)
         self._world.admitted.add(self)
-        self._publish("compile", self._request)
+        self._publish("compile", self._request, self._correlation_id)
 
     def _cancel(self) -> None:
-        job = self.job
         self._steps = [step for step in self._steps if step[1] != self._send_anew]
         self.cancelled_at = min(self.cancelled_at, self._world.now)
-        name = {"tenant": job.tenant, "job_id": job.job_id}
-        event = {"type": "tinymlaas.job.cancel.v1", "id": f"cancel-{job.job_id}", "data": name}
-        self._cancellation = self._encode_event(event)
-        self._publish("cancel", self._cancellation)
+        self._cancellation = self._encode_about_job("cancel")
+        self._publish("cancel", self._cancellation, self._correlation_id)
+
+    def _query(self) -> None:
+        self.awaits_state = self._world.properties.is_calm
+        self._publish("status", self._encode_about_job("query"), self._correlation_id)
+
+    def _forge_cancellation(self) -> None:
+        body = self._encode_about_job("cancel", event_id=FORGERY.decode())
+        self._publish("cancel", body, self._correlation_id, sender="stranger")
+
+    def _reuse_id(self) -> None:
+        event = json.loads(self._request)
+        event["data"]["name"] = _REUSED
+        event["time"] = self._world.utc().isoformat()
+        correlation_id = f"{self.job.tenant} {self.job.job_id} {_REUSED}"
+        self._unanswered.add(correlation_id)
+        self._publish("compile", json.dumps(event).encode(), correlation_id)
+
+    def _encode_about_job(self, verb: str, event_id: str = "1") -> bytes:
+        name = {"tenant": self.job.tenant, "job_id": self.job.job_id}
+        return self._encode_event(
+            {"type": f"tinymlaas.job.{verb}.v1", "id": event_id, "data": name}
+        )
 
     @property
     def _correlation_id(self) -> str:
-        return f"{self.job.job_id} {self._sendings}"
+        return f"{self.job.tenant} {self.job.job_id} {self._sendings}"
 
-    def _publish(self, verb: str, body: bytes) -> None:
+    def _publish(self, verb: str, body: bytes, correlation_id: str, sender: str = "") -> None:
         job = self.job
-        self._world.note(f"client: {verb} {job.job_id} ({job.model})")
-        properties = BasicProperties(reply_to=REPLY_QUEUE, correlation_id=self._correlation_id)
+        self._world.note(f"{sender or 'client'}: {verb} {job.tenant}/{job.job_id} ({job.model})")
+        properties = BasicProperties(reply_to=REPLY_QUEUE, correlation_id=correlation_id)
         if job.expires and verb == "compile":
             properties.expiration = _EXPIRATION_MILLISECONDS
         encoded = b"".join(properties.encode())
         self._world.broker.host.publish(
-            AmqpMessage(NAMES.requests, f"{verb}.{job.tenant}", body, encoded)
+            AmqpMessage(NAMES.requests, f"{verb}.{sender or job.tenant}", body, encoded)
         )
 
     # What it observes
@@ -190,7 +218,7 @@ class Client:
         name = self.job.job_id
         if message.body == self._cancellation:
             self._cancellation_acked_at = min(self._cancellation_acked_at, self._world.now)
-        elif message.key.startswith("cancel"):
+        elif not message.key.startswith("compile"):
             return
         elif message.properties.expiration is None:
             assert self.ends or self.refusals, f"{name} is acknowledged before it has ended"
@@ -202,9 +230,18 @@ class Client:
     def on_reply(self, event: Event, correlation_id: str) -> None:
         """Check a result in the reply queue."""
         self._unanswered.discard(correlation_id)
-        if event.get("retryafter") is None:
+        if correlation_id.endswith(_REUSED):
+            assert event["data"]["state"] == "rejected", f"the id {self.job.job_id} is used again"
+        elif event.get("retryafter") is None:
             is_published = event["data"] == self.ends.get(event["id"], {}).get("data")
             assert is_published, f"{self.job.job_id} has a reply that was not published"
+
+    def on_state(self, standing: Event) -> None:
+        """Check a job's state in the reply queue."""
+        is_admitted = self.is_waiting and self.sent_at < self._world.now - 1
+        is_known = standing["state"] is not None or self._stored_state
+        assert is_known or not (self.awaits_state and is_admitted), f"{self.job.job_id} is unknown"
+        self.awaits_state = False
 
     def on_record_stored(self, record: Event | None) -> None:
         """Check a write to the job's record, or its deletion."""
@@ -222,7 +259,7 @@ class Client:
         end = event["data"]
         if event.get("retryafter") is not None:
             return self._on_refusal()
-        self._world.note(f"client: {name} is {end['state']}")
+        self._world.note(f"client: {self.job.tenant}/{name} is {end['state']}")
         if event["id"] in self.ends:
             assert end == self.ends[event["id"]]["data"], f"{name} has two results with one id"
             return False
@@ -241,6 +278,9 @@ class Client:
         self._stop_waiting()
         self._steps = [step for step in self._steps if step[1] != self._send_anew]
         self.check_stored_result()
+        if end["state"] == "done" and self.job.reuses_id:
+            self._steps.append((self._world.now, self._reuse_id))
+            self._world.after(1.0, self._take_step)
         return True
 
     def _stop_waiting(self) -> None:
@@ -278,6 +318,8 @@ class Client:
                 return self.deadline_at <= ended_at + 0.001
             case "failed" if "took longer than" in reasons:
                 return self._is_too_long
+            case "failed" if INTERRUPTED in reasons:
+                return self._world.properties.builds[job.model] > policy.retries
             case "failed":
                 return job.fails_once and CRASH in reasons
             case "quarantined":  # the documented limit: two of its workers have fallen silent

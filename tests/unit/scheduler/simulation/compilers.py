@@ -6,12 +6,14 @@ from types import SimpleNamespace
 from typing import Any
 
 from tests.unit.scheduler.simulation.keys import make_signer, sign_module
+from tests.unit.scheduler.simulation.machine import SimulatedSigner
 from tests.unit.scheduler.simulation.primitives import SimulatedQueue
 from tests.unit.scheduler.simulation.s3 import BUCKET
+from tests.unit.scheduler.simulation.schedule import Kind
 from tests.unit.scheduler.simulation.threads import GreenThread, Process, current_process, sleep
 from tests.unit.scheduler.world import MODEL, built
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import StoreError
+from tinymlaas.contract.errors import RetryableFailure, StoreError
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import (
     BuildTask,
@@ -25,6 +27,7 @@ from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.signing.authenticated_store import AuthenticatedStore
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import ObservedStore
+from tinymlaas.storage.port import ObjectUnusable
 from tinymlaas.storage.s3 import reopen_s3
 from tinymlaas.workers.tasks import task_process
 from tinymlaas.workers.tasks.observations import EventKind, TaskEvent
@@ -32,6 +35,7 @@ from tinymlaas.workers.tasks.task_end import make_end, retry_fields
 from tinymlaas.workers.tasks.task_process import Monitor, ToolsFactory
 
 CRASH = "the compiler crashed"
+INTERRUPTED = "the compiler was interrupted"
 _MODULE_BYTES = 4000
 
 
@@ -39,7 +43,7 @@ def run_task(
     task: PoolTask, worker: str, opener: ToolsFactory, watch: Monitor
 ) -> tuple[TaskEnd, bytes]:
     """Like `task_process.run_task`, whose loop watches the simulated process."""
-    child = _TaskProcess(task, store_latency=opener.argument)
+    child = _TaskProcess(task, store_latency=opener.argument.store_latency)
     receiver = SimpleNamespace(poll=child.pipe.wait, recv=child.pipe.get_nowait)
     try:
         return task_process._wait_for_task(task, worker, receiver, child, _NoLog(), watch), b""
@@ -81,11 +85,13 @@ class _TaskProcess(Process):
             begin=lambda: self._report(EventKind.STORE_CALL, "", None),
             unwritten=lambda key, size: self._report(EventKind.STORE_WRITE_FAILED, key.path, size),
         )
-        self._store = AuthenticatedStore(store, make_signer(task.pool))
+        self._store = AuthenticatedStore(store, SimulatedSigner())
         perform = {BuildTask: self._build, FinishTask: self._finish}.get(type(task.work))
         try:
             facts = (perform or self._inspect)()
-        except StoreError as error:
+        except ObjectUnusable as error:
+            facts = {"status": TaskStatus.FAILED, "reasons": error.reasons}
+        except (StoreError, RetryableFailure) as error:
             facts = retry_fields(error, task.pool)
         self.pipe.put(make_end(task, self._worker.name, **facts))
 
@@ -114,6 +120,10 @@ class _TaskProcess(Process):
         if client.job.kills_worker:
             self.world.crash(self._worker)
             sleep(0.0)
+        if self.world.properties.builds[model] <= client.job.interruptions:
+            return {"status": TaskStatus.RETRY, "reasons": (INTERRUPTED,)}
+        if self.world.has_fault(self.slot, Kind.FULL_DISK):
+            return {"status": TaskStatus.FAILED, "reasons": ("the linker cannot write its output",)}
         if client.job.fails_once and not client.ends:
             return {"status": TaskStatus.FAILED, "reasons": (CRASH,)}
         module = f"{model} {task.service}".encode().ljust(_MODULE_BYTES)

@@ -12,7 +12,7 @@ from pathlib import Path
 from tests.support.s3_stand_in.dialects import DIALECTS
 from tests.support.s3_stand_in.server import S3Server
 from tests.unit.scheduler.simulation.amqp import Session
-from tests.unit.scheduler.simulation.clients import REPLY_QUEUE, Client
+from tests.unit.scheduler.simulation.clients import FORGERY, REPLY_QUEUE, Client
 from tests.unit.scheduler.simulation.keys import make_signer
 from tests.unit.scheduler.simulation.processes import FarmProcess, find_rights, mount_keyring
 from tests.unit.scheduler.simulation.properties import Properties
@@ -37,8 +37,7 @@ _NEXT_RELEASE = "service-2"
 _MAX_SECONDS = 3000.0
 _UPTIME_SECONDS = 10_000.0  # of the machines, when the run begins
 _RESET_SECONDS = 0.2
-_QUIET_SECONDS = 15  # longer than any late message or write
-_CALM_QUIET_SECONDS = 3
+_QUIET_SECONDS = 3  # after the latest message or write that a fault has delayed
 _MAX_CATCH_UP_SECONDS = 150  # a new scheduler reads what the history lacks, record by record
 _STOPPING = (Kind.KILL, Kind.UPGRADE, Kind.SLEEP)
 _TRACE_LINES = 40
@@ -49,7 +48,7 @@ class FaultyWorld(Agenda):
     """Plays one schedule.
 
     Attributes:
-        clients: By their jobs' ids.
+        clients: By tenant and job id.
         waiting: The clients that wait for a result.
         admitted: The clients whose requests are still in the broker.
         faults: The faults that are in effect.
@@ -84,7 +83,7 @@ class FaultyWorld(Agenda):
         self._is_at_rest = False
         self._start_servers()
         self.properties = Properties(self)
-        self.clients = {job.job_id: Client(self, job) for job in schedule.jobs}
+        self.clients = {(job.tenant, job.job_id): Client(self, job) for job in schedule.jobs}
         for fault in schedule.faults:
             self.at(fault.at, partial(self._begin_fault, fault))
         for slot in schedule.processes:
@@ -93,6 +92,7 @@ class FaultyWorld(Agenda):
 
     def _start_servers(self) -> None:
         self.s3 = S3Server(DIALECTS[self.schedule.dialect], self.utc)
+        self.s3.page_keys = self.schedule.page_keys
         self.s3.buckets[BUCKET] = {}
         for role in ("scheduler", *POOLS):
             self.s3.policies[role] = aws_policy(find_rights(role).bucket, BUCKET)
@@ -136,7 +136,8 @@ class FaultyWorld(Agenda):
             if fault.seconds == math.inf or is_clean:
                 self._end_fault(fault)
         self._quiet_seconds = self._quiet_seconds + 1 if is_clean else 0
-        if self._quiet_seconds < (_QUIET_SECONDS if self.schedule.faults else _CALM_QUIET_SECONDS):
+        delay = max((fault.delay for fault in self.schedule.faults), default=0.0)
+        if self._quiet_seconds < delay + _QUIET_SECONDS:
             return
         if self._quiet_seconds > _MAX_CATCH_UP_SECONDS or not any(
             self.properties.find_wrong_usage()
@@ -170,17 +171,20 @@ class FaultyWorld(Agenda):
 
     def on_routed(self, message: AmqpMessage) -> None:
         is_for_clients = message.exchange == NAMES.results or message.key == REPLY_QUEUE
-        if message.exchange == NAMES.dead_exchange:
+        if message.exchange == NAMES.dead_exchange and FORGERY not in message.body:
             self.fail(f"a dead letter from {message.key}: {message.properties.headers}")
         elif message.exchange == NAMES.workers_exchange and message.key.startswith("outcome"):
             self.properties.on_outcome_published(message)
         elif is_for_clients and _RESULT_TYPE in message.body:
             self._on_result(message)
+        elif message.key == REPLY_QUEUE:
+            tenant, job_id, _ = message.properties.correlation_id.split()
+            self.clients[tenant, job_id].on_state(json.loads(message.body)["data"])
 
     def _on_result(self, message: AmqpMessage) -> None:
         event = json.loads(message.body)
         end = event["data"]
-        client = self.clients[end["job_id"]]
+        client = self.clients[end["tenant"], end["job_id"]]
         if message.key == REPLY_QUEUE:
             client.on_reply(event, message.properties.correlation_id)
             return
@@ -190,8 +194,8 @@ class FaultyWorld(Agenda):
 
     def on_acknowledged(self, subscriber: Subscriber, message: AmqpMessage) -> None:
         if subscriber.queue.name in (NAMES.compile_queue, NAMES.control_queue):
-            job_id, _ = message.properties.correlation_id.split()
-            self.clients[job_id].on_acknowledged(message)
+            tenant, job_id, _ = message.properties.correlation_id.split()
+            self.clients[tenant, job_id].on_acknowledged(message)
         elif subscriber.queue.name in map(NAMES.pool_queue, POOLS):
             self.properties.on_task_acknowledged(subscriber.channel.session.process, message)
 
@@ -200,7 +204,8 @@ class FaultyWorld(Agenda):
             process = subscriber.channel.session.process
             self.note(f"{process.name} gets the lock")
             self.lock_holders.append((self.now, process))
-            assert len(subscriber.queue.subscribers) == 1, "two schedulers have the lock"
+            is_alone = len(subscriber.queue.subscribers) == 1
+            assert is_alone or self.broker.host.has_lost_queue, "two schedulers have the lock"
 
     def on_session_closed(self, session: Session) -> None:
         self.properties.on_session_closed(session)
@@ -208,7 +213,8 @@ class FaultyWorld(Agenda):
     def on_stored(self, key: str, body: bytes | None) -> None:
         """Observe a write, or a deletion if there is no `body`."""
         if key.startswith("jobs/") and key.endswith("/result.json"):
-            self.clients[key.split("/")[2]].on_record_stored(body and json.loads(body))
+            _, tenant, job_id, _ = key.split("/")
+            self.clients[tenant, job_id].on_record_stored(body and json.loads(body))
 
     # Processes
 
@@ -219,8 +225,12 @@ class FaultyWorld(Agenda):
         """Return the releases that run, or would be started."""
         return {*self._releases.values(), *(p.release for p in self.processes if p.is_alive)}
 
+    def find_queue(self, name: str) -> BrokerQueue:
+        """Return a queue, or an empty one in place of one that was deleted."""
+        return self.broker.host.queues.get(name) or BrokerQueue(name, {})
+
     def find_active_scheduler(self) -> FarmProcess | None:
-        holders = self.broker.host.queues[NAMES.outcome_queue].subscribers
+        holders = self.find_queue(NAMES.outcome_queue).subscribers
         process = holders[0].channel.session.process if holders else None
         return process if process and process.is_alive else None
 
@@ -242,11 +252,10 @@ class FaultyWorld(Agenda):
 
     def _replace_processes(self) -> None:
         """Start what is missing, as Kubernetes does, with an autoscaler on the pools' queues."""
-        queues = self.broker.host.queues
         for pool in POOLS:
-            if any(fault.kind is Kind.SLEEP for fault in self.find_faults(pool)):
+            if self.has_fault(pool, Kind.SLEEP):
                 self.sleeping.add(pool)
-            elif pool in self.sleeping and queues[NAMES.pool_queue(pool)].count():
+            elif pool in self.sleeping and self.find_queue(NAMES.pool_queue(pool)).count():
                 self.sleeping.remove(pool)
                 self.properties.on_faults_changed()
         self.processes = [process for process in self.processes if process.is_alive]
@@ -271,6 +280,9 @@ class FaultyWorld(Agenda):
         names = ("store",) if link == "store" else ("broker", link)
         return {f.kind: f.delay for f in self.faults if f.link in names and self.affects(f, slot)}
 
+    def has_fault(self, slot: str, kind: Kind) -> bool:
+        return any(fault.kind is kind and self.affects(fault, slot) for fault in self.faults)
+
     def has_only_slow_store(self, slot: str) -> bool:
         return self.find_link_faults(slot, "store").keys() == {Kind.SLOW}
 
@@ -280,6 +292,8 @@ class FaultyWorld(Agenda):
         seconds = _RESET_SECONDS if fault.kind is Kind.RESET else fault.seconds
         if seconds < math.inf:
             self.after(seconds, partial(self._end_fault, fault))
+        if fault.kind is Kind.QUEUE_DELETED and fault.folder in self.broker.host.queues:
+            self.broker.host.delete_queue(fault.folder)
         for slot in self._releases:
             if fault.kind is Kind.UPGRADE and self.affects(fault, slot):
                 self._releases[slot] = _NEXT_RELEASE
@@ -317,8 +331,8 @@ class FaultyWorld(Agenda):
 
     def _mount_keyrings(self) -> None:
         for slot in self.schedule.processes:
-            is_broken = any(fault.kind is Kind.NO_KEYRING for fault in self.find_faults(slot))
-            if role_of(slot) not in POOLS and self._broken_volumes.get(slot) != is_broken:
+            is_broken = self.has_fault(slot, Kind.NO_KEYRING)
+            if self._broken_volumes.get(slot) != is_broken:
                 self._broken_volumes[slot] = is_broken
                 mount_keyring(self, slot, is_broken=is_broken)
 
@@ -327,7 +341,7 @@ def _is_mild(fault: Fault) -> bool:
     """Return whether a process with this fault must still get its work done."""
     is_of_one_tenant = fault.folder.count("/") > 1
     is_late = fault.link == "store" and fault.delay > 0
-    return is_late or is_of_one_tenant or fault.kind in (Kind.REPEAT, Kind.NACK)
+    return is_late or is_of_one_tenant or fault.kind in (Kind.REPEAT, Kind.NACK, Kind.DAMAGE)
 
 
 def _describe(fault: Fault) -> str:

@@ -2,7 +2,7 @@
 
     python -m tests.unit.scheduler.simulation.known_faults [NAME]...
 
-The source is changed only in memory, as it is imported. No schedule was written for any of these.
+The source is changed only in memory, as it is imported.
 Each gets other seeds. The seed that finds it must pass without the fault.
 """
 
@@ -12,76 +12,100 @@ import multiprocessing
 import sys
 from importlib.machinery import SourceFileLoader
 from types import CodeType
+from typing import NamedTuple
 from unittest.mock import patch
 
 _SEEDS = 300
-_MIN_FOUND = 8
 
-# By name: a module of tinymlaas, and the texts that are replaced in it.
-KNOWN_FAULTS: dict[str, tuple[str, dict[str, str]]] = {
-    "stays-with-cut-off-node": ("broker.health", {"return Verdict.RECONNECT": "pass"}),
-    "doubled-task-goes-on": (
-        "scheduler.dispatch.task_copies",
-        {
-            "if len(workers) < 2:": "if True:",
-            'worker in self._ended_by.get(task_id or "", ())': "task_id in self._ended_by",
-        },
-    ),
+
+class Change(NamedTuple):
+    module: str  # of tinymlaas
+    old: str
+    new: str
+
+
+KNOWN_FAULTS: dict[str, list[Change]] = {
+    "stays-with-cut-off-node": [Change("broker.health", "return Verdict.RECONNECT", "pass")],
+    "doubled-task-goes-on": [
+        Change("scheduler.dispatch.task_copies", "if len(workers) < 2:", "if True:"),
+        Change(
+            "scheduler.dispatch.task_copies",
+            'worker in self._ended_by.get(task_id or "", ())',
+            "task_id in self._ended_by",
+        ),
+    ],
     # As once botocore's quota of retries is used up.
-    "slow-store-counts-as-dead": (
-        "storage.attempts",
-        {
-            "(3.0, 6.0, 10.0, 15.0)": "(3.0,)",
-            "MAX_ANSWER_SECONDS = 30.0": "MAX_ANSWER_SECONDS = 3.0",
-        },
-    ),
-    "refused-scheduler-keeps-lead": ("storage.health", {'_REFUSED = "refused"': '_REFUSED = ""'}),
-    "late-delete-removes-result": (
-        "scheduler.runtime.final_records",
-        {
-            "return self._save(replaces=kept)": (
-                "from tinymlaas.storage.keys import job_result; "
-                "self._store._store.delete(job_result(*self._effect.key)); return self._save()"
-            )
-        },
-    ),
-    "wake-up-call-outlives-job": (
-        "scheduler.dispatch.actions",
-        {"is_wanted = self._has_orphaned": "is_wanted |= self._has_orphaned"},
-    ),
-    # Drawn at random from sixteen earlier fixes, before the generator was written.
-    "former-leader-keeps-jobs": (
-        "scheduler.core",
-        {
-            "dropped()\n        self._term = self._begin_term()": "dropped()",
-            "self.known = self.known.copy_without_descriptions()": "pass",
-        },
-    ),
-    "late-cancellation-ends-retry": (
-        "scheduler.intake",
-        {"self._cancellations.drop_if_late(job, record, self._active_since)": "pass"},
-    ),
-    "old-heartbeat-confirms-pool": (
-        "scheduler.core",
-        {"elif self._may_predate_upgrade(heartbeat, now):": "elif False:"},
-    ),
-    "slow-store-pauses-again": (
-        "storage.health",
-        {"min(max(2 * took, _PROBE_SECONDS), _MAX_PROBE_SECONDS)": "_PROBE_SECONDS"},
-    ),
+    "slow-store-counts-as-dead": [
+        Change("storage.attempts", "(3.0, 6.0, 10.0, 15.0)", "(3.0,)"),
+        Change("storage.attempts", "MAX_ANSWER_SECONDS = 30.0", "MAX_ANSWER_SECONDS = 3.0"),
+    ],
+    "refused-scheduler-keeps-lead": [
+        Change("storage.health", '_REFUSED = "refused"', '_REFUSED = ""')
+    ],
+    "late-delete-removes-result": [
+        Change(
+            "scheduler.runtime.final_records",
+            "return self._save(replaces=kept)",
+            "from tinymlaas.storage.keys import job_result; "
+            "self._store._store.delete(job_result(*self._effect.key)); return self._save()",
+        )
+    ],
+    "wake-up-call-outlives-job": [
+        Change(
+            "scheduler.dispatch.actions",
+            "is_wanted = self._has_orphaned",
+            "is_wanted |= self._has_orphaned",
+        )
+    ],
+    "former-leader-keeps-jobs": [
+        Change("scheduler.core", "self._term = self._begin_term(saved_cancellations)", "pass"),
+        Change("scheduler.core", "self.known = self.known.copy_without_descriptions()", "pass"),
+    ],
+    "late-cancellation-ends-retry": [
+        Change("scheduler.intake", "self._cancellations.drop_if_late(job, record)", "pass")
+    ],
+    "old-heartbeat-confirms-pool": [
+        Change("scheduler.core", "elif self._may_predate_upgrade(heartbeat, now):", "elif False:")
+    ],
+    "slow-store-pauses-again": [
+        Change(
+            "storage.health",
+            "min(max(2 * took, _PROBE_SECONDS), _MAX_PROBE_SECONDS)",
+            "_PROBE_SECONDS",
+        )
+    ],
+    # Those of 0.5.0, which trials on real servers found.
+    "retry-never-ends-on-ceph": [
+        Change("storage.s3", "dialect = self.dialect", "dialect = Dialect.QUOTED_TAGS"),
+        Change("storage.s3", "if self._read_tag(key, expected=old) is None:", "if True:"),
+    ],
+    "backlog-costs-the-lead": [
+        Change("broker.scheduler_source", "[dead, wanted]", "[wanted, dead]"),
+        Change("broker.link", "self.is_ready or self._has_done_work", "self.is_ready"),
+    ],
+    "restart-loses-cancellation": [
+        Change("scheduler.core", "self._begin_term(saved_cancellations)", "self._begin_term()")
+    ],
+    "unreadable-folder-keeps-lead": [
+        Change("farm.suspect_reads", "if path is not None and fault in _FAILURES:", "if False:")
+    ],
+    "unreadable-keyring-keeps-lead": [Change("farm.suspect_reads", "self._read_keyring()", "pass")],
+    "stuck-jobs-take-all-room": [
+        Change("scheduler.core", "self._term.turns.mark_stuck(job)", "pass")
+    ],
 }
 
 
 def search_with(name: str) -> list[int]:
     """Return the seed that finds a known fault, if any. The product must not be imported yet."""
-    module, changes = KNOWN_FAULTS[name]
     get_code = SourceFileLoader.get_code
 
     def get_faulty_code(loader: SourceFileLoader, imported: str) -> CodeType:
-        if imported != f"tinymlaas.{module}":
+        changes = [c for c in KNOWN_FAULTS[name] if imported == f"tinymlaas.{c.module}"]
+        if not changes:
             return get_code(loader, imported)
         source = loader.get_source(imported)
-        for old, new in changes.items():
+        for module, old, new in changes:
             assert source.count(old) == 1, f"{name}: {module} has changed at {old!r}"
             source = source.replace(old, new)
         return loader.source_to_code(source, loader.path)
@@ -104,7 +128,7 @@ def main() -> int:
             for seed in seeds:
                 found += not search(range(seed, seed + 1), max_failures=1)
     print(f"found {found} of {len(names)} within {_SEEDS} seeds")
-    return int(found < min(_MIN_FOUND, len(names)))
+    return int(found < len(names))
 
 
 if __name__ == "__main__":

@@ -4,31 +4,25 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from functools import cache, partial
-from types import SimpleNamespace
+from functools import cache
 from typing import TYPE_CHECKING
 
-from tests.unit.scheduler.facts import compiler
-from tests.unit.scheduler.simulation.keys import make_keyring, make_signer
+from tests.unit.scheduler.simulation.keys import make_keyring
 from tests.unit.scheduler.simulation.primitives import SimulatedEvent
 from tests.unit.scheduler.simulation.rabbitmq import BALANCER, NAMES
 from tests.unit.scheduler.simulation.s3 import BUCKET
 from tests.unit.scheduler.simulation.schedule import NODES, POOLS, role_of
 from tests.unit.scheduler.simulation.threads import GreenThread, Process, current_process, sleep
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolTask, TaskEnd
+from tinymlaas.contract.job.pool_messages import PoolTask, TaskEnd
 from tinymlaas.farm import roles
-from tinymlaas.farm.connections import Services, StartupInterrupted
+from tinymlaas.farm.connections import StartupInterrupted
 from tinymlaas.farm.environment import Environment
 from tinymlaas.farm.health import ProcessHealth
 from tinymlaas.farm.scheduler import _Scheduler
-from tinymlaas.farm.self_checks import check_store_writable
-from tinymlaas.farm.worker_process import LIMITS, WorkerProcess
+from tinymlaas.farm.worker import _CompilingWorker
 from tinymlaas.settings import FarmSettings, Settings
-from tinymlaas.signing.authenticated_store import AuthenticatedStore
 from tinymlaas.web.status.application import Pages
-from tinymlaas.workers.tasks.pool_worker import Outbox, PoolWorker, WorkerIdentity
-from tinymlaas.workers.tasks.task_process import ToolsFactory
 
 if TYPE_CHECKING:
     from tests.unit.scheduler.simulation.amqp import Session
@@ -85,7 +79,7 @@ class FarmProcess(Process):
         self.rights = find_rights(self.role)
         self.release = release
         self.stop = SimulatedStop()
-        self.program: _Scheduler | _SimulatedWorker | None = None
+        self.program: _Scheduler | _ObservedWorker | None = None
         self.pages: Pages | None = None
         self.building: PoolTask | None = None
         self.lacks_store_answer = False
@@ -114,7 +108,7 @@ class FarmProcess(Process):
         try:
             environment = self._make_environment()
             if self.role in POOLS:
-                self.program = _SimulatedWorker(environment, self.role, self.stop)
+                self.program = _ObservedWorker(environment, self.role, self.stop)
             else:
                 self.program = _Scheduler(environment, self.stop, self.name)
             self.world.note(f"{self.name} starts with {self.release}")
@@ -135,7 +129,7 @@ class FarmProcess(Process):
 
 
 def mount_keyring(world: FaultyWorld, slot: str, *, is_broken: bool) -> None:
-    """Give a scheduler its volume with the keyring, or a file in its place."""
+    """Give a process its volume with the keyring, or a file in its place."""
     keyring = world.folder / "keyring.json"
     if not keyring.exists():
         keyring.write_bytes(make_keyring())
@@ -143,38 +137,7 @@ def mount_keyring(world: FaultyWorld, slot: str, *, is_broken: bool) -> None:
     (world.folder / slot).symlink_to(keyring if is_broken else world.folder)
 
 
-class _SimulatedWorker(WorkerProcess):
-    """Like `farm.worker`'s, without its sandbox, signer's process and checks of the machine."""
-
-    def __init__(self, environment: Environment, pool: str, stop: SimulatedStop) -> None:
-        super().__init__(environment, pool, stop)
-        self._connect(roles.bucket_rights(pool))
-        self._worker.fetch_signer_fingerprint()
-        self._worker.update_description_signature(make_signer(pool))
-
-    def _make_pool_worker(self, services: Services, outbox: Outbox) -> PoolWorker:
-        pool = self._pool_name
-        signer = make_signer(pool)
-        description = None if pool == PREPARE_POOL else compiler(pool)
-        return PoolWorker(
-            WorkerIdentity(pool, self._name, self._version, description),
-            lambda: ToolsFactory(print, services.store.attempts.latency),
-            self._store,
-            outbox,
-            LIMITS,
-            signer=None if description is None else lambda: signer.public_key,
-            try_write=partial(check_store_writable, services.store, roles.bucket_rights(pool)),
-            health=SimpleNamespace(fault=None, check=lambda **_: None),
-            authenticate=lambda store: AuthenticatedStore(store, signer),
-            store_health=self._store_health,
-        )
-
+class _ObservedWorker(_CompilingWorker):
     def _record_task_metrics(self, end: TaskEnd) -> None:
         super()._record_task_metrics(end)
         current_process().world.properties.on_task_handled(end)
-
-    def _do_maintenance(self, *, heartbeat: bool) -> None:
-        pass
-
-    def _close(self) -> None:
-        pass

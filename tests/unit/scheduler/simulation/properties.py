@@ -34,6 +34,8 @@ _MAX_UNWANTED_SECONDS = 50
 _MAX_UNNOTICED_SECONDS = 45
 _MAX_UNNOTICED_REFUSAL_SECONDS = 130  # an idle process checks its rights every two minutes
 _MAX_LEFTOVER_SECONDS = 100
+_MAX_STOP_SECONDS = 15
+_STOPPING = (Kind.KILL, Kind.UPGRADE, Kind.SLEEP)
 _MAX_PAUSES = 3
 _MAX_DEATHS = 2  # that one task may cause, if no other worker dies
 _RECOVERY_SECONDS = 60.0
@@ -69,7 +71,7 @@ class Properties:
         self._admitted_before: deque[set[Client]] = deque(maxlen=int(_RECOVERY_SECONDS))
 
     @property
-    def _is_calm(self) -> bool:
+    def is_calm(self) -> bool:
         world = self._world
         return not world.faults and not world.sleeping and world.now > self._calm_from
 
@@ -114,8 +116,13 @@ class Properties:
         )
         self.builds[job.model] += 1
         is_plain = len(world.list_releases()) == 1 and "lookahead" not in world.schedule.policy
-        self._shares.on_build_begun(job.model, must_be_fair=self._is_calm and is_plain)
+        self._shares.on_build_begun(job.model, must_be_fair=self.is_calm and is_plain)
         if world.schedule.faults or self.builds[job.model] == 1:
+            return
+        if job.interruptions:
+            # One more for each worker that has not tried it yet.
+            limit = world.policy.retries + len(world.schedule.processes)
+            assert self.builds[job.model] <= 2 * limit, f"{job.model} is tried without end"
             return
         if job.kills_worker:
             assert self.builds[job.model] <= _MAX_DEATHS, f"{job.model} kills worker after worker"
@@ -152,7 +159,7 @@ class Properties:
 
     def list_recently_admitted(self) -> set[Client]:
         """Return the clients whose jobs a scheduler may have counted when it refused another."""
-        seconds = 2 if self._is_calm else len(self._admitted_before)
+        seconds = 2 if self.is_calm else len(self._admitted_before)
         return self._world.admitted.union(*list(self._admitted_before)[-seconds:])
 
     # What takes time
@@ -171,9 +178,13 @@ class Properties:
             complaints.update(self._find_wasted_builds(running))
             if all(fault.kind in (Kind.SLEEP, Kind.KILL) for fault in world.faults):
                 complaints.update(self._find_overdue_jobs())
-                limit = _MAX_CALM_SECONDS if self._is_calm else _MAX_LEFTOVER_SECONDS
+                limit = _MAX_CALM_SECONDS if self.is_calm else _MAX_LEFTOVER_SECONDS
                 complaints.update((leftover, limit) for leftover in self.find_leftovers())
-        if self._is_calm:
+        if self.is_calm:
+            unanswered = (c.job.job_id for c in world.clients.values() if c.awaits_state)
+            complaints.update(
+                (f"a query of {x} is unanswered", _MAX_CALM_SECONDS) for x in unanswered
+            )
             complaints.update(self._find_misused_room(running))
         self._lasting = {text: self._lasting.get(text, 0) + 1 for text in complaints}
         for text, seconds in self._lasting.items():
@@ -195,7 +206,7 @@ class Properties:
 
     def _find_stall_limit(self) -> int:
         world = self._world
-        if self._is_calm:
+        if self.is_calm:
             return _MAX_CALM_SECONDS
         faults = [*world.faults, *world.ended_faults]
         is_single = len(faults) == 1 and faults[0].target in world.schedule.processes
@@ -246,23 +257,23 @@ class Properties:
                     tasks = sorted(process.building.task_id[:4] for process in (worker, other))
                     yield f"{model} is built twice at once, by {tasks}", _MAX_DOUBLED_SECONDS
             if not any(client.job.model == model for client in world.waiting):
-                limit = _MAX_CALM_SECONDS if self._is_calm else _MAX_UNWANTED_SECONDS
+                limit = _MAX_CALM_SECONDS if self.is_calm else _MAX_UNWANTED_SECONDS
                 yield f"{worker.name} builds {model} for nobody", limit
 
     def _find_overdue_jobs(self) -> Iterator[Complaint]:
         world = self._world
         if len(world.waiting) > _BACKLOG_JOBS:
             return
-        limit = _MAX_CALM_SECONDS if self._is_calm else _MAX_UNWANTED_SECONDS
+        limit = _MAX_CALM_SECONDS if self.is_calm else _MAX_UNWANTED_SECONDS
         for client in world.waiting:
             job = client.job
             if max(client.cancelled_at, client.sent_at) < world.now and not client.refusals:
-                yield f"{job.job_id} goes on after its cancellation", limit
+                yield f"{job.tenant}/{job.job_id} goes on after its cancellation", limit
             deadline_at = client.deadline_at
             if deadline_at < math.inf and not job.has_fixed_deadline:
                 deadline_at = max(deadline_at, world.lock_holders[-1][0] + job.deadline)
             if max(deadline_at, client.sent_at) < world.now:
-                yield f"{job.job_id} goes on after its deadline", limit
+                yield f"{job.tenant}/{job.job_id} goes on after its deadline", limit
 
     def _find_misused_room(self, running: list[FarmProcess]) -> Iterator[Complaint]:
         """No worker idles while a build waits, and the limits of jobs are kept."""
@@ -298,10 +309,13 @@ class Properties:
                     yield f"{name} does not say it is refused", _MAX_UNNOTICED_REFUSAL_SECONDS
             elif not (world.faults or process.stop.is_set() or self._has_excuse(process)):
                 yield f"{name} says without cause: {text}", _MAX_UNNOTICED_SECONDS
+            is_free = all(fault.kind in _STOPPING for fault in (*world.faults, *world.ended_faults))
+            if process.stop.is_set() and is_free and not process.building:
+                yield f"{name} does not stop", _MAX_STOP_SECONDS
             if not process.pages.alive().good and not self._has_excuse(process):
                 yield f"{name} asks to be restarted", 0
         if leaders > 1:
-            limit = 0 if self._is_calm else _MAX_UNNOTICED_SECONDS
+            limit = 0 if self.is_calm else _MAX_UNNOTICED_SECONDS
             yield "two schedulers say that they are active", limit
 
     # The end
@@ -311,15 +325,14 @@ class Properties:
         world = self._world
         if world.waiting:
             return
-        queues = world.broker.host.queues
         for name in _WORK_QUEUES:
-            if queues[name].count():
+            if world.find_queue(name).count():
                 yield f"a message is left in {name}"
         running = world.list_running()
         for process in running:
             is_ready, text = process.read_readiness()
             if process.role in POOLS:
-                subscribers = queues[NAMES.pool_queue(process.role)].subscribers
+                subscribers = world.find_queue(NAMES.pool_queue(process.role)).subscribers
                 is_ready &= any(s.channel.session.process is process for s in subscribers)
             if not is_ready or "waiting for" in text or not process.health.may_take_work:
                 yield f"{process.name} does not work again"
@@ -375,4 +388,4 @@ def _is_shared_by_all(fault: Fault) -> bool:
 def _is_harmless(fault: Fault) -> bool:
     """Return whether a process that is running must not even stumble over this fault."""
     is_distant_store = fault.link == "store" and 0 < fault.delay <= _MAX_HARMLESS_DELAY
-    return is_distant_store or fault.kind in (Kind.REPEAT, Kind.KILL, Kind.UPGRADE, Kind.SLEEP)
+    return is_distant_store or fault.kind in (Kind.REPEAT, Kind.NACK, Kind.DAMAGE, *_STOPPING)

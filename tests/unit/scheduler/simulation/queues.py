@@ -80,6 +80,7 @@ class VirtualHost:
     def __init__(self, world: FaultyWorld, on_routed: Callable[[AmqpMessage], None]) -> None:
         self.exchanges = {""}
         self.queues: dict[str, BrokerQueue] = {}
+        self.has_lost_queue = False
         self._world = world
         self._on_routed = on_routed
         self._bindings: dict[str, dict[tuple[str, str], None]] = {}  # patterns with their queues
@@ -91,7 +92,11 @@ class VirtualHost:
         self._bindings.get(exchange, {}).pop((pattern, queue), None)
 
     def delete_queue(self, name: str) -> None:
-        del self.queues[name]
+        queue = self.queues.pop(name)
+        self.has_lost_queue |= queue.owner is None
+        while queue.subscribers:
+            subscriber = queue.subscribers.pop()
+            subscriber.channel.cancel(subscriber)
         for exchange, bindings in self._bindings.items():
             self._bindings[exchange] = {key: None for key in bindings if key[1] != name}
 

@@ -8,6 +8,7 @@ still waits.
 from __future__ import annotations
 
 import itertools
+import re
 from functools import partial
 
 from botocore.exceptions import ReadTimeoutError
@@ -22,6 +23,7 @@ BUCKET = "farm"
 _READS = ("get_object", "head_object")
 _WRITES = ("put_object", "delete_object")
 _PACKET_BYTES = 1400
+_DIGEST_IN_KEY = re.compile(r"(blobs/[0-9a-f]{64}|\.zip)$")
 _NO_ANSWER = S3Error(0, "no answer")
 
 
@@ -46,6 +48,7 @@ class SimulatedClient(DirectClient):
         self._process = current_process()
         self._world = self._process.world
         self._attempts = attempts
+        self._damaged_keys: set[str] = set()
         super().__init__(self._world.s3, self._process.role)
 
     def exchange(self, request: S3Request) -> tuple[Response, int]:
@@ -120,7 +123,16 @@ class SimulatedClient(DirectClient):
             return error
         if request.operation in _WRITES:
             world.on_stored(request["Key"], request.get("Body"))
+        elif "Body" in answer and _DIGEST_IN_KEY.search(request["Key"]):
+            answer["Body"] = self._damage_at_times(request["Key"], answer["Body"])
         return answer
+
+    def _damage_at_times(self, key: str, body: bytes) -> bytes:
+        """Change a byte, once for each key: else the object itself would count as damaged."""
+        if self._world.has_fault(self._process.slot, Kind.DAMAGE) and key not in self._damaged_keys:
+            self._damaged_keys.add(key)
+            return b"?" + body[1:]
+        return body
 
     def _find_refusal(self, fault: Fault, request: S3Request) -> S3Error | None:
         is_in_folder = request.get("Key", "").startswith(fault.folder)
@@ -131,6 +143,9 @@ class SimulatedClient(DirectClient):
         if fault.kind is Kind.UNREADABLE and is_in_folder and request.operation in _READS:
             # A refusal that names no action could also mean that the object is missing.
             return S3Error(403, "AccessDenied", "User is not authorized to perform: s3:GetObject")
-        if fault.kind is Kind.FLAKY and self._world.rng.random() < 0.2:
+        if fault.kind is Kind.FULL and len(request.get("Body", b"")) > _PACKET_BYTES:
+            return S3Error(*self.server.dialect.full_answer or (507, "InsufficientStorage"))
+        is_throttled = fault.kind is Kind.FLAKY and self._world.rng.random() < 0.2
+        if is_throttled or fault.kind is Kind.OVERLOADED:
             return S3Error(503, "SlowDown", "Reduce your request rate")
         return None

@@ -6,6 +6,7 @@ fault has no excuse, so its properties are much stricter.
 
 from __future__ import annotations
 
+import itertools
 import math
 import random
 from collections.abc import Callable
@@ -36,10 +37,11 @@ def make_scenario(seed: int, theme: Theme | None = None) -> Schedule:
     schedule = replace(
         make_schedule(seed),
         dialect=rng.choice(list(DIALECTS)),
+        page_keys=rng.choice((1000, 3)),
         has_balancer=rng.random() < 0.6,
         drain_seconds=rng.choice((None, None, 10.0)),
     )
-    if rng.random() < 0.85:
+    if rng.random() < 0.92:
         schedule = _shorten(schedule)
     (drawn_theme,) = rng.choices(list(THEMES), weights=list(THEMES.values()))
     return (theme or drawn_theme)(rng, schedule)
@@ -83,12 +85,25 @@ def vary_requests(rng: random.Random, schedule: Schedule) -> Schedule:
     if rng.random() < 0.15:
         killer = Job(rng.choice(jobs).at, "a", "killer", "killer", 2.0, kills_worker=True)
         jobs.append(killer)
+    if rng.random() < 0.2:
+        interruptions = rng.choice((1, 3, 5, 1000))
+        jobs.append(
+            Job(rng.choice(jobs).at, "b", "shaky", "shaky", 0.5, interruptions=interruptions)
+        )
+    if rng.random() < 0.5:
+        jobs = _number_by_tenant(jobs)
     policy = {}
     if rng.random() < 0.3:
         policy |= {"planning": rng.randint(1, 4), "lookahead": rng.randint(1, 4)}
     if rng.random() < 0.2:
         policy["build_seconds"] = rng.choice((10.0, 30.0))
     return replace(schedule, jobs=tuple(jobs), policy=policy)
+
+
+def _number_by_tenant(jobs: list[Job]) -> list[Job]:
+    """Let all tenants use the same job ids."""
+    numbers = {tenant: itertools.count() for tenant in TENANTS}
+    return [replace(job, job_id=f"job-{next(numbers[job.tenant])}") for job in jobs]
 
 
 def _add_deadline(rng: random.Random, job: Job) -> Job:
@@ -118,7 +133,20 @@ def _add_expiration(_: random.Random, job: Job) -> Job:
     return replace(job, expires=not job.fails_once and job.deadline is None and job.seconds < 5)
 
 
-_OPTIONS = (_add_deadline, _cancel_before_arrival, _set_priority, _send_inline, _add_expiration)
+def _add_other_messages(rng: random.Random, job: Job) -> Job:
+    query_at = round(job.at + draw_seconds(rng, 0.1, 10), 2)
+    forgery_at = rng.choice((None, job.at + 0.5))
+    return replace(job, query_at=query_at, forgery_at=forgery_at, reuses_id=rng.random() < 0.5)
+
+
+_OPTIONS = (
+    _add_other_messages,
+    _add_deadline,
+    _cancel_before_arrival,
+    _set_priority,
+    _send_inline,
+    _add_expiration,
+)
 
 
 def remove_faults(rng: random.Random, schedule: Schedule) -> Schedule:
@@ -131,7 +159,8 @@ def break_one_process(rng: random.Random, schedule: Schedule) -> Schedule:
     victim = rng.choice(("scheduler-0", "scheduler-0", "scheduler-0", "cc-0", "prepare-0"))
     at = rng.choice(schedule.jobs[: len(schedule.jobs) // 2]).at + rng.uniform(0, 3)
     while True:
-        fault = make_fault(rng, rng.choice(list(Kind)), (victim,), round(at, 2), math.inf)
+        processes = (victim, "cc-1")  # some kinds need a worker
+        fault = make_fault(rng, rng.choice(list(Kind)), processes, round(at, 2), math.inf)
         if fault.target == victim:
             return replace(schedule, faults=(fault,))
 
@@ -195,7 +224,7 @@ def fill_the_memory(rng: random.Random, schedule: Schedule) -> Schedule:
     ]
     backlog = [replace(job, deadline=3.0) if rng.random() < 0.9 else job for job in backlog]
     distance = Fault(0.0, math.inf, Kind.SLOW, EVERYBODY, "store", round(rng.uniform(0.3, 1), 2))
-    schedule = replace(schedule, has_small_buffers=True)
+    schedule = replace(schedule, has_small_buffers=True, page_keys=1000)
     return _send_while_no_scheduler_runs(rng, schedule, backlog, distance)
 
 
@@ -205,7 +234,7 @@ def send_thousands(rng: random.Random, schedule: Schedule) -> Schedule:
         Job(1.0, rng.choice(TENANTS), f"job-{number}", f"m{rng.randrange(3)}", 1.0)
         for number in range(rng.randint(2000, 3000))
     ]
-    return _send_while_no_scheduler_runs(rng, schedule, backlog)
+    return _send_while_no_scheduler_runs(rng, replace(schedule, page_keys=1000), backlog)
 
 
 THEMES: dict[Theme, float] = {

@@ -25,6 +25,7 @@ _WRITTEN_FOLDERS = {
     "prepare": ("models/",),
     "cc": ("modules/", "actions/"),
 }
+_DELETED_QUEUES = ("pool.cc", "scheduler.outcomes", "scheduler.heartbeats", "scheduler.token")
 _READ_FOLDERS = {
     "scheduler": ("actions/", "models/", "modules/", "jobs/"),
     "prepare": ("blobs/",),
@@ -47,18 +48,24 @@ class Kind(StrEnum):
     REPEAT = "repeat"  # confirmed messages arrive again after `delay`
     NACK = "nack"  # the farm's queues refuse half of the messages
     FLAKY = "flaky"  # the store answers some requests with 503, and loses some answers
+    OVERLOADED = "overloaded"  # it answers all with 503
+    FULL = "full"  # it has no room for large objects
+    DAMAGE = "damage"  # it changes a byte in some answers
     UNREADABLE = "unreadable"  # the store denies the right to read `folder`
     # Of a process, which is replaced or goes on when the fault ends
     KILL = "kill"
     FREEZE = "freeze"
     UPGRADE = "upgrade"
     NO_KEYRING = "no keyring"  # a scheduler's volume with the keyring is broken
+    NO_SIGNER = "no signer"
+    FULL_DISK = "full disk"
     # Of a pool: its workers stop, and after the fault they start once its queue has a message
     SLEEP = "sleep"
     # Of the broker
     PARTITION = "partition"  # a node is cut off from the others, but keeps its clients
     NODE_DOWN = "node down"
     ALARM = "alarm"
+    QUEUE_DELETED = "queue deleted"  # once; `folder` is the queue's name
 
 
 @dataclass(frozen=True)
@@ -69,12 +76,16 @@ class Job:
         resend_at: When the client tries it again if it has failed, or else repeats it.
         fails_once: The compiler crashes until the client has heard of the failure.
         kills_worker: The build always ends with its worker's death.
+        interruptions: How many of its builds ask to be tried again.
         request_delay: The client cancels the job at once, and the request arrives so much later.
         retry_delay: The same for its retry.
         deadline: The seconds that the first try may take.
         has_fixed_deadline: The deadline is sent as a time, and so outlasts a takeover.
         inline_bytes: The size of a model that is inside the request; 0 for an upload.
         expires: The request has an expiration, which is never reached.
+        query_at: When the client asks for its state.
+        forgery_at: When another tenant tries to cancel it.
+        reuses_id: Whether the client sends another order with the same id, once this one is done.
     """
 
     at: float
@@ -87,12 +98,16 @@ class Job:
     fails_once: bool = False
     retry_delay: float = 0.0
     kills_worker: bool = False
+    interruptions: int = 0
     request_delay: float = 0.0
     deadline: float | None = None
     has_fixed_deadline: bool = False
     priority: int = 4
     inline_bytes: int = 0
     expires: bool = False
+    query_at: float | None = None
+    forgery_at: float | None = None
+    reuses_id: bool = False
 
 
 @dataclass(frozen=True)
@@ -120,6 +135,7 @@ class Schedule:
         healthy: If it names processes and nodes, the faults of all others have infinite `seconds`.
             They stay until every job has ended, since faults that always heal would hide a stall.
         dialect: That of the S3 server.
+        page_keys: The most keys in a page of its listings.
         policy: Where the scheduler's `Policy` differs from its defaults.
         has_balancer: Whether one address leads to all nodes; else each has its own.
         has_small_buffers: Whether a hundred requests fill a scheduler's memory, as thousands do.
@@ -132,6 +148,7 @@ class Schedule:
     faults: tuple[Fault, ...]
     healthy: frozenset[str] = frozenset()
     dialect: str = "seaweedfs"
+    page_keys: int = 1000
     policy: Mapping[str, Any] = field(default_factory=dict)
     has_balancer: bool = True
     has_small_buffers: bool = False
@@ -252,6 +269,13 @@ def make_fault(
         return replace(fault, target=rng.choice((*POOLS, EVERYBODY)))
     if kind is Kind.NO_KEYRING:
         return replace(fault, target=rng.choice(("scheduler-0", "scheduler-1", "scheduler")))
+    if kind in (Kind.NO_SIGNER, Kind.FULL_DISK):
+        workers = [slot for slot in processes if role_of(slot) in POOLS]
+        return replace(fault, target=rng.choice((*workers, "cc")))
+    if kind is Kind.QUEUE_DELETED:
+        return replace(fault, target=EVERYBODY, seconds=1.0, folder=rng.choice(_DELETED_QUEUES))
+    if kind is Kind.FULL:
+        return replace(fault, target=EVERYBODY, link="store")
     if kind is Kind.UNREADABLE:
         role = "scheduler" if fault.target == EVERYBODY else role_of(fault.target)
         return replace(fault, link="store", folder=rng.choice(_READ_FOLDERS[role]))
@@ -259,7 +283,7 @@ def make_fault(
         return replace(fault, target=EVERYBODY)
     connections = SCHEDULER_LINKS if role_of(fault.target) == "scheduler" else WORKER_LINKS
     link = rng.choice(("store", "broker", rng.choice(connections)))
-    if kind in (Kind.LATE_WRITE, Kind.SMALL_ONLY, Kind.FLAKY):
+    if kind in (Kind.LATE_WRITE, Kind.SMALL_ONLY, Kind.FLAKY, Kind.OVERLOADED, Kind.DAMAGE):
         link = "store"
     elif kind in (Kind.REPEAT, Kind.NACK):
         link = "publisher"

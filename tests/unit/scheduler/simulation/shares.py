@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING
+
+from tests.unit.scheduler.simulation.schedule import Job, role_of
 
 if TYPE_CHECKING:
     from tests.unit.scheduler.simulation.clients import Client
@@ -23,6 +26,7 @@ class Shares:
         self._world = world
         self._inspected_at: dict[str, float] = {}
         self._begun_models: set[str] = set()
+        self._overtaken: Counter[Job] = Counter()
         # For each pair, the largest left side of any interval that ends now.
         self._leads: dict[tuple[str, str], float] = {}
 
@@ -51,9 +55,11 @@ class Shares:
             return
         (job,) = served
         queued = [client.job for client in self.list_queued()]
+        workers = sum(role_of(slot) == "cc" for slot in self._world.schedule.processes)
         for other in queued:
-            is_overtaken = other.tenant == job.tenant and other.priority > job.priority
-            assert not is_overtaken, f"{job.job_id} overtakes {other.job_id}, of a higher priority"
+            if other.tenant == job.tenant and other.priority > job.priority:
+                self._overtaken[other] += 1  # builds that are sent together begin in any order
+                assert self._overtaken[other] < workers, f"{other.job_id} does not get its priority"
         tenants = {other.tenant for other in queued} - {job.tenant}
         weight = self._world.schedule.policy.get("weights", {}).get
         cost = 1 / weight(job.tenant, 1.0)

@@ -27,17 +27,17 @@ from pika.adapters import select_connection
 from pika.adapters.utils import connection_workflow
 from prometheus_client.metrics import MetricWrapperBase
 
-from tests.unit.scheduler.simulation import network, primitives, processes
+from tests.unit.scheduler.simulation import machine, network, primitives, processes
 from tests.unit.scheduler.simulation.compilers import run_task
 from tests.unit.scheduler.simulation.s3 import SimulatedClientFactory
 from tests.unit.scheduler.simulation.threads import current_process, current_thread
 from tinymlaas.broker import consumer, nodes, publisher
-from tinymlaas.farm import scheduler, worker_process
+from tinymlaas.farm import scheduler, worker, worker_process
 from tinymlaas.farm.policy import TenantClasses
 from tinymlaas.scheduler.dispatch import actions
 from tinymlaas.scheduler.runtime import inbox
 from tinymlaas.storage import s3
-from tinymlaas.workers.tasks import pool_worker
+from tinymlaas.workers.tasks import health, pool_worker
 
 if TYPE_CHECKING:
     from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
@@ -135,15 +135,32 @@ def _replace_library(world: FaultyWorld) -> Iterator[Replacement]:
 
 
 def _replace_other_sides(world: FaultyWorld) -> Iterator[Replacement]:
-    """Replace pika's sockets, boto3's client, the HTTP server and a task's process."""
+    """Replace pika's sockets, boto3's client and the HTTP server."""
     yield pika.compat, "time_now", world.read_monotonic_clock
     yield select_connection, "IOLoop", network.SimulatedLoop
     yield select_connection, "SelectorIOServicesAdapter", lambda loop: loop
     yield s3, "S3ClientFactory", SimulatedClientFactory
     yield scheduler, "HttpServer", processes.PageServer
     yield worker_process, "serve", lambda *arguments: processes.PageServer(*arguments).url
+
+
+def _replace_machine(_: FaultyWorld) -> Iterator[Replacement]:
+    """Replace a worker's programs and disk."""
     yield pool_worker, "run_task", run_task
-    yield pool_worker, "fork_server", SimpleNamespace(preload=lambda *_: None)
+    yield worker, "_open_pool_compiler", machine.open_compiler
+    yield worker, "_open_signer", machine.open_signer
+    yield worker, "RemoteSigner", machine.SimulatedSigner
+    yield health, "_check_temporary_folder", machine.check_disk
+    for module in (worker, pool_worker):
+        yield module, "fork_server", SimpleNamespace(preload=_find_nothing, warm_up=_find_nothing)
+    for name in ("_set_up_sandbox", "_list_missing_extras", "resume_stopped_children"):
+        yield worker, name, _find_nothing
+    for name in ("_list_tool_names", "_check_processes"):
+        yield health, name, _find_nothing
+
+
+def _find_nothing(*_: object) -> tuple[()]:
+    return ()
 
 
 def _speed_up_libraries(_: FaultyWorld) -> Iterator[Replacement]:
@@ -225,6 +242,7 @@ def replace_system(world: FaultyWorld) -> Iterator[None]:
     sources: tuple[Callable[[FaultyWorld], Iterator[Replacement]], ...] = (
         _replace_library,
         _replace_other_sides,
+        _replace_machine,
         _speed_up_libraries,
         _replace_process_state,
         _replace_logging,

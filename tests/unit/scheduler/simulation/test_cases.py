@@ -6,6 +6,8 @@ import math
 from dataclasses import replace
 from typing import Any
 
+import pytest
+
 from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
 from tests.unit.scheduler.simulation.schedule import EVERYBODY, Fault, Job, Kind, Schedule
 
@@ -27,7 +29,7 @@ def play(jobs: list[Job], faults: list[Fault], **settings: Any) -> FaultyWorld:
 
 
 def list_states(world: FaultyWorld, job: Job) -> list[str]:
-    return [end["data"]["state"] for end in world.clients[job.job_id].ends.values()]
+    return [end["data"]["state"] for end in world.clients[job.tenant, job.job_id].ends.values()]
 
 
 def list_leaders(world: FaultyWorld) -> list[str]:
@@ -41,7 +43,7 @@ def sum_metric(world: FaultyWorld, name: str) -> float:
 def test_a_worker_gives_up_its_copy_without_ending_the_task() -> None:
     world = play([LONG_JOB], [*CONNECTIONS_CLOSE])
     assert sum_metric(world, "tinymlaas_tasks_doubled_total") == 1
-    (end,) = world.clients["long"].ends.values()
+    (end,) = world.clients["a", "long"].ends.values()
     assert end["milliseconds"] < 64_000, "the first copy was not kept"
 
 
@@ -88,3 +90,44 @@ def test_a_draining_worker_does_not_confirm_its_pool_for_the_next_release() -> N
     upgrade = Fault(at=20, seconds=1, kind=Kind.UPGRADE, target=EVERYBODY)
     world = play([built, draining, later], [sleeps, upgrade])
     assert world.properties.builds["m1"] == 2
+
+
+def test_a_retry_replaces_its_failure_on_ceph() -> None:
+    job = replace(SHORT_JOB, fails_once=True, resend_at=6)
+    world = play([job], [], dialect="ceph")
+    assert list_states(world, job) == ["failed", "done"]
+
+
+def test_a_scheduler_keeps_the_lead_while_it_reads_a_backlog() -> None:
+    large_job = replace(SHORT_JOB, at=1, inline_bytes=30_000, deadline=3)
+    backlog = [replace(large_job, job_id=f"job-{n}", model=f"m{n}") for n in range(60)]
+    distance = Fault(0, math.inf, Kind.SLOW, EVERYBODY, "store", delay=1)
+    world = play(backlog, [distance], has_small_buffers=True)
+    assert len(list_leaders(world)) == 1
+
+
+def test_a_cancellation_that_precedes_its_request_outlasts_a_restart() -> None:
+    job = replace(SHORT_JOB, request_delay=10)
+    world = play([job], [Fault(at=8, seconds=1, kind=Kind.KILL, target="scheduler")])
+    assert list_states(world, job) == ["cancelled"]
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        Fault(4.5, math.inf, Kind.UNREADABLE, "scheduler-0", "store", folder="actions/"),
+        Fault(4.5, math.inf, Kind.NO_KEYRING, "scheduler-0"),
+    ],
+    ids=["folder", "keyring"],
+)
+def test_a_scheduler_hands_over_what_only_it_cannot_read(fault: Fault) -> None:
+    world = play([SHORT_JOB], [fault])
+    assert list_leaders(world) == ["scheduler-0", "scheduler-1"]
+
+
+def test_jobs_that_cannot_end_leave_room_for_others() -> None:
+    stuck_jobs = [replace(SHORT_JOB, tenant="z", job_id=f"job-{n}") for n in range(4)]
+    later_job = replace(SHORT_JOB, at=15, model="m1")
+    refusal = Fault(0, math.inf, Kind.REFUSE, EVERYBODY, "store", folder="jobs/z/")
+    world = play([*stuck_jobs, later_job], [refusal], policy={"planning": 2})
+    assert list_states(world, later_job) == ["done"]

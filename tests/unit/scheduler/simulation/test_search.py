@@ -25,6 +25,8 @@ from tinymlaas.scheduler.core import Core
         (4, scenarios.remove_faults),
         (5, scenarios.crowd_the_workers),
         (6, scenarios.limit_tenants),
+        pytest.param(8, scenarios.block_one_tenant, marks=pytest.mark.slow),
+        pytest.param(9, scenarios.fill_the_memory, marks=pytest.mark.slow),
         pytest.param(7, scenarios.send_thousands, marks=pytest.mark.slow),
     ],
 )
