@@ -265,6 +265,8 @@ def _accuracy_rows(result: CompileResult, chosen: CandidateReport) -> Iterator[t
             yield "accuracy", figures
     elif chosen.checked:
         yield "accuracy", "not measured: add --data FILE with labelled samples"
+    elif report_text.calls_users_cmsis_nn(chosen):
+        yield "accuracy", "not measured, since the module cannot run here"
     evaluation = None
     if chosen.loss is not None:
         yield "loss", _compression_loss(chosen.loss)

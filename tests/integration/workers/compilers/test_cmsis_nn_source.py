@@ -49,6 +49,7 @@ def test_the_module_is_only_built_and_states_no_time_or_flash(user: Cli, result:
     summary = " ".join(compile_source(user, INT8).out.split())
     assert summary.startswith("compiler cmsis-nn/source")
     assert "Arm's code has not run" in summary
+    assert "accuracy not measured" in summary
 
 
 def test_the_module_has_no_stand_ins(user: Cli, result: dict) -> None:
