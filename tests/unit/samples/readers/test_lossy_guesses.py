@@ -31,6 +31,23 @@ def test_the_rate_of_packets_is_that_of_their_count(size, apart_ms, heading, tmp
     assert any(f"packets of {size} readings" in note for note in data.notes)
 
 
+def test_packets_may_come_unevenly(tmp_path):
+    sizes = np.random.default_rng(0).integers(8, 40, 60)
+    places = np.concatenate([np.arange(size) for size in sizes])
+    stamps = 10 * sizes.cumsum().repeat(sizes) + 0.25 * places
+    data = read(
+        write(tmp_path / "log.csv", "time_ms,x,y,z", *to_lines(stamps, noise(0, len(stamps))))
+    )
+    assert data.rate == pytest.approx(100, rel=0.02)
+    assert list_lengths(data) == [sizes.sum()]
+
+
+def test_a_rate_that_disagrees_with_the_count_is_said(tmp_path):
+    log = write_packets(tmp_path / "log.csv", 20, 4, 200)
+    assert any("a higher rate than the count of readings" in note for note in read(log).notes)
+    np.testing.assert_array_equal(read(log, rate=100).recordings[0].readings, noise(0, 400))
+
+
 def test_a_logger_that_stalls_has_no_packets(tmp_path):
     data = read(write_packets(tmp_path / "log.csv", 50, 10, 600))
     assert (data.rate, list_lengths(data)) == (100, [1000])

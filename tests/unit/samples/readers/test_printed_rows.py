@@ -56,7 +56,16 @@ def test_a_style_is_read_by_its_numbers(style, tmp_path):
 
 
 @pytest.mark.parametrize(
-    "style", ["[{}, {}, {}]", "X{}Y{}Z{}", "Accel: {},{},{}", "{}mg {}mg {}mg"]
+    "style",
+    [
+        "[{}, {}, {}]",
+        "X{}Y{}Z{}",
+        "Accel: {},{},{}",
+        "Accel {}, {}, {}",
+        "{}:{}:{}",
+        "It is at {} and {} and {} mg",
+        "{}mg {}mg {}mg",
+    ],
 )
 def test_whole_numbers_are_read_for_a_model_too(style):
     counts = (X * 8).astype(int)
@@ -121,6 +130,12 @@ def test_headings_name_printed_values(tmp_path):
         (["x,y,z,link"], "{},{},{},rssi=-4{time}"),
         (["x,y,z,weight"], "{},{},{},1.5 kg"),
         ([], "{},{},{},3.7 V"),
+        ([], "{},{},{},rpm=900"),
+        ([], "{},{},{},speed 1.5"),
+        ([], "AA:BB:1C:2D:33:4F,{},{},{}"),
+        ([], "2026-03-04T10:07:{second:06.3f}+01:00,{},{},{}"),
+        ([], "Jogging,{},{},{};"),
+        ([], "row {time},{},{},{}"),
         ([], "user 1,{},{},{},12.png"),
     ],
 )

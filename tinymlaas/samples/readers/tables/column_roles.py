@@ -16,6 +16,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.quoting import quote_argument
+from tinymlaas.contract.requests.option_parsers import write_columns
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import to_key
 from tinymlaas.samples.readers.naming import GROUPS, LABELS, is_label, name_list
@@ -500,7 +501,7 @@ def _roles_for_readings(
     example = [at for each in triples for at in each] if 3 * len(triples) > width else data
     raise UnfitLog(
         f"{name}: {has}, but the model takes {width}: choose them, as in --columns "
-        + quote_argument(",".join(names[at][:40] for at in example[:width][:12]))
+        + quote_argument(write_columns(names[at][:40] for at in example[:width][:12]))
     )
 
 

@@ -15,6 +15,7 @@ import numpy as np
 from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.front_ends.sensor import RATE_TOLERANCE
 from tinymlaas.contract.quoting import quote_argument
+from tinymlaas.contract.requests.option_parsers import write_columns
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import to_key
 from tinymlaas.samples.readers.naming import name_list
@@ -116,7 +117,7 @@ def describe_column_use(table: Table, found: ColumnRoles, signal: ColumnSelectio
         taken = [table.columns[at] for at in found.data]
         remarks += describe_use_by_position(taken, signal.known_headings)
     if is_moved and not signal.columns and not found.by_name:
-        as_written = ",".join(names[at] for at in sorted(found.data)[:12])
+        as_written = write_columns(names[at] for at in sorted(found.data)[:12])
         remarks.append(
             "the axes were put in the order x, y, z; if the model was trained on the file's order, "
             f"give --columns {quote_argument(as_written)}"

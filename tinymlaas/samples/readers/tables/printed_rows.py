@@ -7,14 +7,18 @@ values. A reading may also be printed as several such lines, which then repeat i
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
 
+import numpy as np
+
 from tinymlaas.samples.readers.tables import headings
+from tinymlaas.samples.readers.tables.clocks import is_stamp
 from tinymlaas.samples.readers.tables.number_notation import is_number
-from tinymlaas.samples.readers.tables.table_dialect import CONTINUED, EMPTY, is_message
+from tinymlaas.samples.readers.tables.table_dialect import CONTINUED, EMPTY, SEPARATORS, is_message
 from tinymlaas.samples.readers.tables.table_text import HEAD_LINES
 
 _MAX_LINES_PER_ROW = 24
@@ -42,12 +46,21 @@ _VALUES = tuple(
 _DECIMAL_COMMA = re.compile(r"(?<=\d),(?=\d)")
 _NO_DECIMAL_COMMA = re.compile(r"\d\.\d|\d,-\d|\d,\d+,\d")
 _NAMED_NUMBER = re.compile(r"""[^\W\d][^:=,;|\t]{0,40}[:=][ \t"'\[({<]{0,12}[-+]?\.?\d""")
+# A first cell such as "Accel: 12" or "Accel 0.5", but not "user 1".
+_PREFIXED = re.compile(
+    r"""[^,;|\t]{0,80}?[^\W\d][^:=,;|\t]{0,40}?(?:[:=][\s"'\[({<]*[-+]?[\d.]+| [-+]?\d+\.\d+)"""
+    r"(?:[eE][-+]?\d+)?(?:[\s,;|]|$)"
+)
+_DECIMAL_WITH_UNIT = re.compile(r"[-+]?\d+\.\d+ ?([^\d\s._,][^\d\s]{0,7}[23]?)")
+_LONE_DIGIT = re.compile(r"(?<![\w.])\d|\d\.\d")
+_FILE_NAME = re.compile(r"\d_|_\d|\d\.[^\W\d]")
 _BRACKETED = re.compile(r"[\[({<] *[-+]?\.?\d.*\d *[\])}>]")
 # A number with words or signs around it, but not a name such as 0_NoGas, 12.png or 3rd floor.
-_ADORNED = re.compile(r"(\D*?)[-+]?\d+(\.\d+)?( ?[^\d\s._,][^\d\s]{0,7}[23]?)?")
+_ADORNED = re.compile(r"\D*?[-+]?\d+(\.\d+)?( ?[^\d\s._,][^\d\s]{0,7}[23]?)?")
 _NAME = re.compile(r"""([^\W\d][^:=,;|\t\n"'{}>]{0,40})["']? *[:=][\s"'\[({<]*$""")
 _BARE_NAME = re.compile(r"([^\W\d]\w{0,40}) *$")
 _WORD = re.compile(r"[^\W\d]\w*")
+_BETWEEN_CELLS = " ".join(SEPARATORS)
 _SPACING = str.maketrans("", "", EMPTY)
 _Shape = tuple[int, str]
 """The count of a line's values, and the text around them without separators."""
@@ -114,21 +127,67 @@ def _list_probes(lines: Sequence[str]) -> list[str]:
 
 
 def _may_be_printed(line: str) -> bool:
-    return bool(line.strip(EMPTY + "0123456789.-+")) and (line.endswith(":") or _is_printed(line))
+    if not line.strip(EMPTY + "0123456789.-+"):
+        return False
+    if ":" in line and not _list_stamps(line):
+        return True
+    cells = _split_cells(line)
+    return any(map(_hides_number, cells)) or _is_printed(line) or _is_sentence(line, cells)
 
 
 def _split_cells(line: str) -> list[str]:
-    separator = next((each for each in "\t;|," if each in line), None)
-    return [cell.strip(" \"'") for cell in line.split(separator)]
+    """Split a line at the separator that gives the most numbers, or else at spaces."""
+    line = line.rstrip(_BETWEEN_CELLS)
+    separators: list[str | None] = [each for each in SEPARATORS if each in line]
+    rows = [[cell.strip(" \"'") for cell in line.split(each)] for each in separators or [None]]
+    return max(rows, key=lambda cells: sum(map(is_number, cells)))
+
+
+def _list_stamps(line: str) -> list[str]:
+    return [cell for cell in _split_cells(line) if ":" in cell and is_stamp(cell)]
+
+
+def _hides_number(cell: str) -> bool:
+    """Return whether a cell has a number among other text, and is no time or name of a file."""
+    if is_number(cell) or not _LONE_DIGIT.search(cell):
+        return False
+    return not (is_stamp(cell) or _FILE_NAME.search(cell))
+
+
+def _is_sentence(line: str, cells: Sequence[str]) -> bool:
+    """Return whether spaces divide a line into numbers and more words than a table has."""
+    return cells == line.split() and 0 < 2 * sum(map(is_number, cells)) < len(cells)
 
 
 def _is_printed(line: str) -> bool:
-    """Return whether a line has readings that are not cells of their own."""
-    if _NAMED_NUMBER.search(line) or _is_mostly_printed(line):
+    """Return whether one line shows that its readings are not cells of their own.
+
+    A table may have a column such as ``3.7 V``, ``user 1`` or ``rpm=900`` beside its numbers.
+    """
+    for stamp in _list_stamps(line):
+        line = line.replace(stamp, "0")
+    cells = _split_cells(line)
+    named_count = len(_NAMED_NUMBER.findall(line))
+    if _PREFIXED.match(line) or 0 < named_count >= sum(map(is_number, cells)):
         return True
-    # A table may have a column for the battery, and one for names such as "user 1".
-    adorned = (_ADORNED.fullmatch(cell) for cell in _split_cells(line) if not is_number(cell))
-    return any(x and x[2] and (x[3] or "").strip() not in ("%", "V") for x in adorned)
+    unit = _DECIMAL_WITH_UNIT.fullmatch(cells[-1]) if cells else None
+    return bool(unit and unit[1] not in ("%", "V")) or _is_mostly_printed(line)
+
+
+def _hides_readings(lines: Sequence[str], pattern: re.Pattern[str]) -> bool:
+    """Return whether, a number among the text of alike `lines` goes up and down."""
+    rows = [_split_cells(line) for line in lines]
+    is_sentence = _is_sentence(lines[0], rows[0])
+    hidden = [
+        [x for cell in row if is_sentence or _hides_number(cell) for x in pattern.findall(cell)]
+        for row in rows
+    ]
+    for texts in zip(*filter(None, hidden), strict=False):
+        with suppress(ValueError):  # a time or a word
+            steps = np.diff([*map(float, texts)])
+            if min((steps > 0).sum(), (steps < 0).sum()) > max(len(steps) / 10, 1):
+                return True
+    return False
 
 
 def _is_mostly_printed(line: str) -> bool:
@@ -160,20 +219,28 @@ def _find_style(sample: Sequence[str]) -> _Style | None:
     for pattern in _VALUES:
         parts = [pattern.split(line) for line in sample]
         shapes = [*map(_get_shape, parts)]
-        examples = dict(zip(shapes, zip(sample, parts, strict=True), strict=True))
-        counts = Counter(shapes)
-        # Boot text may be the majority, but it has fewer numbers.
-        weights = {
-            shape: counts[shape] * sum(map(is_number, own[1::2]))
-            for shape, (line, own) in examples.items()
-            if _is_printed(line) or any(map(is_number, _split_cells(line)))
+        values = {shape: own[1::2] for shape, own in zip(shapes, parts, strict=True)}
+        lines = defaultdict[_Shape, list[str]](list)
+        for shape, line in zip(shapes, sample, strict=True):
+            lines[shape].append(line)
+        printed = {
+            shape
+            for shape, own in lines.items()
+            if _is_printed(own[0]) or _hides_readings(own, pattern)
         }
+        numeric = [
+            x for x in lines if x in printed or any(map(is_number, _split_cells(lines[x][0])))
+        ]
+        # Boot text may be the majority, but it has fewer numbers.
+        weights = {x: len(lines[x]) * sum(map(is_number, values[x])) for x in numeric}
         if not any(weights.values()):
             continue
-        usual = max(weights, key=weights.__getitem__)
-        cycle, count = _find_cycle(shapes, usual)
-        is_printed = _is_printed(" ".join(examples[shape][0] for shape in cycle))
-        if count > best_count:
+        cycle, count = _find_cycle(shapes, max(weights, key=weights.__getitem__))
+        row = " ".join(lines[shape][0] for shape in cycle)
+        is_printed = not printed.isdisjoint(cycle) or _is_printed(row)
+        # A table with a column of free text has many shapes, each with as many numbers.
+        rivals = [x for x in numeric if x not in cycle and x[0] >= cycle[0][0]]
+        if count > best_count and count > sum(len(lines[shape]) for shape in rivals):
             best = _Style(pattern, cycle) if is_printed else None
             best_count = count
         if count >= _MIN_CYCLE_SHARE * len(sample):

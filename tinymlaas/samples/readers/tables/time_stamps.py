@@ -93,6 +93,11 @@ def check_timing(
             f"{line_before(int(gaps[0])):,}: the missing readings, about {missing:,.0f} in all, "
             "were not filled in"
         )
+        if len(gaps) >= _MIN_PACKETS and missing > len(stamps) / 2:
+            remarks.append(
+                f"{column} shows a higher rate than the count of readings does; if they came in "
+                "packets and none was lost, give their --rate"
+            )
     changes_once = repeats and len(ticks) < 2
     if wanted is None or changes_once:
         why = f"{column} changes only once" if wanted else "the model does not state one"
@@ -181,38 +186,43 @@ def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> A
 def spread_packets(stamps: Array, unit: str | None, rate: float | None) -> tuple[Array, int] | None:
     """Return even stamps and the size of a packet, if the `stamps` come in packets; or else None.
 
-    Packets come at even times, and most of the time passes between them. Takes have longer pauses,
-    and a logger that stalls has shorter ones. Steps that suit a known `rate` are the sensor's own.
+    Most of the time passes between packets. Takes have longer pauses, and a logger that stalls has
+    shorter ones. A known `rate` decides if it suits the steps within packets, or the count.
     """
     steps = stamps[1:] - stamps[:-1]
     if len(steps) < _MIN_PACKETS or not steps.max() > 3 * abs(steps.mean()) > 0:
         return None
-    usual = _find_usual_step(steps, 0.8)
-    is_pause = steps > _PACKET_STEP_FACTOR * usual
+    is_pause = steps > _PACKET_STEP_FACTOR * _find_usual_step(steps, 0.8)
     if is_pause.sum() < _MIN_PACKETS:
         return None
     firsts = np.flatnonzero(is_pause) + 1
     periods = np.diff(stamps[firsts])
     period = float(np.median(periods))
-    if np.median(np.abs(periods - period)) >= period / 4:
-        return None
     size = float(np.median(np.diff(firsts)))
-    starts = np.flatnonzero(np.r_[True, is_pause | (steps < 0)])
+    if period <= 0:
+        return None
+    # On a steady link, a late packet shows a loss. On any other, only a very late one does.
+    is_steady = np.quantile(np.abs(periods - period), 0.8) < period / 4
+    is_gap = steps > (1.5 if is_steady else _PACKET_STEP_FACTOR) * period
+    starts = np.flatnonzero(np.r_[True, is_gap | (steps < -period)])
+    is_whole_period = ~is_gap[firsts[1:] - 1] & (periods > 0)
+    if not is_whole_period.any():
+        return None
+    step = periods[is_whole_period].sum() / np.diff(firsts)[is_whole_period].sum()
     sizes = np.diff(starts, append=len(stamps))
-    # The readings fill the time until the next packet, unless packets were lost or the log ends.
-    own_steps = np.diff(stamps[starts], append=np.inf) / sizes
-    own_steps[(own_steps <= 0) | (own_steps > _GAP_FACTOR * period / size)] = period / size
-    places = np.arange(len(stamps)) - starts.repeat(sizes)
-    even = stamps[starts].repeat(sizes) + places * own_steps.repeat(sizes)
+    even = stamps[starts].repeat(sizes) + (np.arange(len(stamps)) - starts.repeat(sizes)) * step
     if (measured := measure_rate(even, unit)) is None:
         return None
     seconds = period * SECONDS_IN[measured[1]]
     pause_share = float(np.median(steps[is_pause])) / period
-    if rate and abs(rate * seconds * (1 - pause_share) / max(size - 1, 1) - 1) < 0.1:
-        return None
     is_fast_link = seconds <= _MIN_PAUSE_SECONDS and pause_share >= 2 / 3
-    is_slow_link = seconds <= _MAX_PACKET_SECONDS and size <= _MAX_PACKET_READINGS
-    return (even, round(size)) if is_fast_link or (is_slow_link and pause_share >= 0.9) else None
+    is_slow_link = is_steady and size <= _MAX_PACKET_READINGS and pause_share >= 0.9
+    is_packed = is_fast_link or is_slow_link
+    if rate and abs(rate * seconds * (1 - pause_share) / max(size - 1, 1) - 1) < 0.1:
+        is_packed = False
+    elif rate and abs(rate / measured[0] - 1) <= RATE_TOLERANCE:
+        is_packed = is_packed or pause_share > 1 / 3
+    return (even, round(size)) if is_packed and seconds <= _MAX_PACKET_SECONDS else None
 
 
 def runs_backwards(stamps: Array) -> bool:
