@@ -161,6 +161,8 @@ def test_a_file_for_each_sensor_stops_until_the_index_chooses(form, pattern, tmp
     with pytest.raises(UsageError, match=r"different sensors.*--index"):
         read(tmp_path, file_pattern=pattern)
     assert len(read(tmp_path, file_pattern=pattern, drafts_index=True).index) == 8
+    index = IndexFile("index.csv", "\n".join(["file", *names]).encode())
+    assert "different sensors" in read(tmp_path, index=index).notes[0]
     index = IndexFile("index.csv", "\n".join(["file", *names[::2]]).encode())
     assert len(read(tmp_path, file_pattern=pattern, index=index).recordings) == 4
 

@@ -18,12 +18,19 @@ import numpy as np
 from tinymlaas.samples.readers.tables import headings
 from tinymlaas.samples.readers.tables.clocks import is_stamp
 from tinymlaas.samples.readers.tables.number_notation import is_number
-from tinymlaas.samples.readers.tables.table_dialect import CONTINUED, EMPTY, SEPARATORS, is_message
+from tinymlaas.samples.readers.tables.table_dialect import (
+    CONTINUED,
+    EMPTY,
+    SEPARATORS,
+    is_message,
+    split_line,
+)
 from tinymlaas.samples.readers.tables.table_text import HEAD_LINES
 
 _MAX_LINES_PER_ROW = 24
 _MAX_LINE_CHARS = 2000
 _MIN_CYCLE_SHARE = 0.6  # of the lines that are looked at
+_MAX_PLAIN_SHARE = 0.2  # lines of plain numbers, for each printed one
 _STAMP = (
     r"(?:\d{4}-\d\d-\d\d[T ]|\d\d?[/.]\d\d?[/.]\d{4} )?\d\d:\d\d:\d\d(?:\.\d+)?|\d{4}-\d\d-\d\d"
 )
@@ -138,8 +145,8 @@ def _may_be_printed(line: str) -> bool:
 def _split_cells(line: str) -> list[str]:
     """Split a line at the separator that gives the most numbers, or else at spaces."""
     line = line.rstrip(_BETWEEN_CELLS)
-    separators: list[str | None] = [each for each in SEPARATORS if each in line]
-    rows = [[cell.strip(" \"'") for cell in line.split(each)] for each in separators or [None]]
+    splittings = [split_line(line, each) for each in SEPARATORS if each in line] or [line.split()]
+    rows = [[cell.strip(" \"'") for cell in cells] for cells in splittings]
     return max(rows, key=lambda cells: sum(map(is_number, cells)))
 
 
@@ -240,8 +247,13 @@ def _find_style(sample: Sequence[str]) -> _Style | None:
         is_printed = not printed.isdisjoint(cycle) or _is_printed(row)
         # A table with a column of free text has many shapes, each with as many numbers.
         rivals = [x for x in numeric if x not in cycle and x[0] >= cycle[0][0]]
+        # In another, only some of the labels have numbers.
+        plain_count = sum(
+            len(lines[x]) for x in numeric if x not in (*printed, *cycle) and x[0] > 1
+        )
         if count > best_count and count > sum(len(lines[shape]) for shape in rivals):
-            best = _Style(pattern, cycle) if is_printed else None
+            is_capture = is_printed and plain_count <= _MAX_PLAIN_SHARE * count
+            best = _Style(pattern, cycle) if is_capture else None
             best_count = count
         if count >= _MIN_CYCLE_SHARE * len(sample):
             break

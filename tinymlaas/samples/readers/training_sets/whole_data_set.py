@@ -340,6 +340,8 @@ def _list_files(
         index_notes = list[str]()
         rows = data_set_files.read_index_rows(options.index, FileFinder(root, names), index_notes)
         files = data_set_files.apply_index(files, paths, rows)
+        # The index may mean to mix sensors, but it may also have been left as it was written.
+        index_notes += find_sensor_doubts(files, has_pattern=True)
         files = replace(files, notes=index_notes, is_exact=True)
         return data_set_files.name_unused_files(files, paths, used_lists, "not in the index")
     if any(isinstance(own, PictureFolder) for _, own in splits):
