@@ -68,6 +68,10 @@ def connection_class() -> Any:
             """End an open connection without waiting for the node."""
             self._terminate_stream(pika.exceptions.AMQPConnectionError(reason))
 
+        def finish_closing(self) -> None:
+            """End a connection that is closing, as if the node had agreed."""
+            self._terminate_stream(None)
+
         def _proto_connection_lost(self, error: BaseException | None) -> None:
             self._socket_error = error
             super()._proto_connection_lost(error)

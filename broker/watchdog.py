@@ -106,6 +106,9 @@ class Watchdog:
         connection = self._connection
         if connection.is_closed or connection._transport is None:
             return
+        if connection.is_closing and self._has_only_queue_probe():
+            connection.finish_closing()  # its channel may hang for as long as its queue does
+            return
         verdict = self.health.tick(self._measure_traffic())
         if verdict is Verdict.RECONNECT:
             connection.abort("it accepts the login but does not respond")
@@ -140,6 +143,10 @@ class Watchdog:
         self._unsent_bytes = unsent_bytes
         self._received_bytes = connection.bytes_received
         return traffic
+
+    def _has_only_queue_probe(self) -> bool:
+        channels = list(self._connection._channels.values())
+        return self._queue_probe is not None and channels == [self._queue_probe.channel]
 
     def _has_open_request(self) -> bool:
         own_channels = (self._channel, self._queue_probe and self._queue_probe.channel)

@@ -98,6 +98,17 @@ def test_the_metadata_store_is_asked_if_the_probe_queue_fails(
     connection.abort.assert_not_called()
 
 
+def test_a_queue_probe_that_hangs_does_not_delay_closing(connection: Mock) -> None:
+    probed = ProbedConnection(connection)
+    connection.is_closing = True
+    connection._channels = {1: Mock(), 2: probed.queue_channel}
+    tick(connection)
+    connection.finish_closing.assert_not_called()
+    del connection._channels[1]
+    tick(connection)
+    connection.finish_closing.assert_called_once()
+
+
 def find_reconnection(traffic: Traffic, probe_seconds: int) -> int | None:
     """Return after how many seconds a connection whose probes take so long is given up."""
     health = ConnectionHealth(PATIENT)
