@@ -3,32 +3,29 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.integration.storage.contract.servers import REAL_SERVERS, ServerUnderTest
 from tests.support.fixtures import s3_store  # noqa: F401
 from tests.support.minio import minio, minio_store  # noqa: F401
-from tests.unit.project.project import ROOT
-from tinymlaas.farm.services.seaweedfs import SeaweedFS
-from tinymlaas.farm.services.weed_program import PROGRAM_VARIABLE
-from tinymlaas.storage.s3 import S3Store, open_s3
-from tinymlaas.system import guardian
+from tinymlaas.storage.s3 import S3Store
 
 
 @pytest.fixture(scope="module")
-def conda_seaweedfs() -> Iterator[SeaweedFS]:
-    """A private S3 server that runs conda-forge's `weed`, as a user would name it."""
-    program = ROOT / ".cache/seaweedfs/bin/weed"
-    if not program.exists():
-        pytest.skip("no SeaweedFS from conda-forge: scripts/cluster-tools.sh")
-    with guardian.scratch_folder("test-weed") as folder:
-        server = SeaweedFS(folder)
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setenv(PROGRAM_VARIABLE, str(program))
-            server.start()
+def conda_seaweedfs() -> Iterator[ServerUnderTest]:
+    with REAL_SERVERS["conda-seaweedfs"]() as server:
         yield server
-        server.stop()
+
+
+@pytest.fixture(scope="module")
+def ceph() -> Iterator[ServerUnderTest]:
+    with REAL_SERVERS["ceph"]() as server:
+        yield server
 
 
 @pytest.fixture
-def conda_store(conda_seaweedfs: SeaweedFS, monkeypatch: pytest.MonkeyPatch) -> S3Store:
-    for name, value in conda_seaweedfs.environment.items():
-        monkeypatch.setenv(name, value)
-    return open_s3(f"test-{secrets.token_hex(8)}", endpoint=conda_seaweedfs.endpoint)
+def conda_store(conda_seaweedfs: ServerUnderTest) -> S3Store:
+    return conda_seaweedfs.open_store(location=f"test-{secrets.token_hex(8)}")
+
+
+@pytest.fixture
+def ceph_store(ceph: ServerUnderTest) -> S3Store:
+    return ceph.open_store(location=f"test-{secrets.token_hex(8)}")

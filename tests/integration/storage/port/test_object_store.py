@@ -1,6 +1,6 @@
 """What every object store must do: the shipped fake and the real adapters, one suite.
 
-S3 is three real servers: SeaweedFS from PyPI and from conda-forge, and MinIO.
+S3 is four real servers: SeaweedFS from PyPI and from conda-forge, MinIO and Ceph.
 """
 
 from __future__ import annotations
@@ -31,8 +31,11 @@ STORES: dict[str, Callable[[Path, Request], ObjectStore]] = {
     "s3": lambda _path, request: request.getfixturevalue("s3_store"),
     "minio": lambda _path, request: request.getfixturevalue("minio_store"),
     "conda-weed": lambda _path, request: request.getfixturevalue("conda_store"),
+    "ceph": lambda _path, request: request.getfixturevalue("ceph_store"),
 }
-SLOW_STORES = [pytest.param(name, marks=pytest.mark.slow) for name in ("minio", "conda-weed")]
+SLOW_STORES = [
+    pytest.param(name, marks=pytest.mark.slow) for name in ("minio", "conda-weed", "ceph")
+]
 OUTCOME = keys.action_outcome("cc", "0" * 64)
 BLOB = keys.blob_of(b"data")
 
