@@ -440,4 +440,6 @@ def _files_for_workers(order: CompileOrder, *, inspected: bool) -> list[Payload]
         found.append(order.data)
     if order.student is not None:
         found.append(order.student)
+    if order.index is not None:
+        found.append(order.index)
     return found

@@ -125,6 +125,10 @@ def affected(
         ),
     ] = None,
     file_pattern: GivenPattern = None,
+    index: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE.csv", readable=False, help="With --from: the training's index."),
+    ] = None,
 ) -> None:
     """List the stored modules that a faulty compiler, model or data set has made."""
     from tinymlaas.tools.audit.affected import keep_made_from, write_modules
@@ -134,7 +138,7 @@ def affected(
         raise UsageError("give --compiler NAME, or --from FILE with a model or samples")
     store, found = _search_stored_modules(local, compiler, version, build)
     if source is not None:
-        found = keep_made_from(found, source, file_pattern)
+        found = keep_made_from(found, source, file_pattern, index)
     if directory is not None:
         write_modules(store, found.modules, directory)
     if as_json:

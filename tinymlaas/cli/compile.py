@@ -357,15 +357,19 @@ def write_report(
     done: CompileOutcome,
     farm: HttpClient | None,
     given: tuple[Path, str, Options],
+    index: Path | None = None,
 ) -> None:
-    """Write a job's HTML report, if a `file` is named; `given` are model, board and options."""
+    """Write a job's HTML report, if a `file` is named.
+
+    `given` are model, board and options, and `index` is that of a training.
+    """
     if file is None or done.order is None:
         return
     from tinymlaas.client.compiled_model import JobRecord
     from tinymlaas.reports.reproduction import find_typed_values
     from tinymlaas.tools.outputs.delivery import write_file
 
-    typed = find_typed_values(*given)
+    typed = find_typed_values(*given) | ({"index": index} if index else {})
     job = JobRecord(done.result, done.order, typed, done.layer_names, farm, done.job_id)
     write_file(file, job.render_report())
     if not output.as_json:

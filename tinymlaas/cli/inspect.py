@@ -44,10 +44,18 @@ def inspect(
     regression: Annotated[
         str | None, typer.Option(metavar="COLUMN", help="The column of values to predict.")
     ] = None,
+    index: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE.csv",
+            readable=False,
+            help="Write a table of the takes, to correct; if it exists, read the data as it says.",
+        ),
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
     """Show a model's operators and size, or what a data set holds."""
-    from tinymlaas.tools.inputs.data_set_summary import inspect_data, is_data_set
+    from tinymlaas.tools.inputs.data_set_summary import inspect_data, is_data_set, is_new_index
     from tinymlaas.tools.python_interface import with_cli_flags
 
     output = Output(as_json)
@@ -56,16 +64,21 @@ def inspect(
         return
     reading = {name: options[name] for name in READING} | {"rate": rate, "axes": axes}
     reading |= {"classes": options.classes, "classes_encoding": options.classes_encoding}
-    reading |= {"table": is_table, "regression": regression}
+    reading |= {"table": is_table, "regression": regression, "index": index}
     if not any(reading.values()) and not is_data_set(model):
         _inspect_model(model, options, output)
         return
+    writes_index = index is not None and is_new_index(index)
     found = with_cli_flags(inspect_data)(model, **reading)
     if as_json:
         output.json(found)
     else:
         show_data_set(output, found)
     output.notices(found.notes)
+    if writes_index:
+        output.notices([f"wrote {index}: correct it, and give it to 'train' with --index"])
+    elif index is not None:
+        output.notices([f"the data was read as {index} says; to write a new index, delete it"])
 
 
 def show_data_set(output: Output, found: DataSetSummary) -> None:

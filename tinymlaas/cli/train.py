@@ -79,6 +79,14 @@ def train(
     regression: Annotated[
         str | None, typer.Option(metavar="COLUMN", help="Predict this column's values.")
     ] = None,
+    index: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE.csv",
+            readable=False,
+            help="Read the data as this table says; 'inspect --index' writes one.",
+        ),
+    ] = None,
     effort: Annotated[float, typer.Option(metavar="N", help="Search N times as long.")] = 1.0,
     seed: Annotated[
         int, typer.Option(metavar="N", help="The random seed of the data split and the training.")
@@ -125,7 +133,9 @@ def train(
     asked = {"window": window, "normal": normal, "effort": effort, "seed": seed}
     asked |= {"stream": stream, "background": ",".join(background) if background else None}
     asked |= {"table": is_table, "regression": regression}
-    job = prepare_training(data, board, options, asked, axes, earlier, directory, data_notes.extend)
+    job = prepare_training(
+        data, board, options, asked, axes, earlier, directory, data_notes.extend, index=index
+    )
     device = catalog.get(job.board, Overrides.of(job.options))
     systems = resolve_build_systems(export or (), device.core)
     if job.data_set is not None and not as_json:
@@ -152,7 +162,7 @@ def train(
         job.board,
         lambda: _show_files(output, result.model, result.image, report),
         lambda: _draw(plot, report, device),
-        lambda: write_report(output, report_file, done, farm, (data, job.board, options)),
+        lambda: write_report(output, report_file, done, farm, (data, job.board, options), index),
         lambda: exports.show(output),
         lambda: output.notices(notes),
         device=device,

@@ -244,6 +244,8 @@ def _collect_input_files(model: Source, options: Options, *, for_farm: bool) -> 
         files.append(samples(options.data, DATA, True, options))
     if options.student is not None:
         files.append(load_job_model(options.student, options))
+    if files[0].index is not None:
+        files.append(_load_input_file(files[0].index, "index"))
     return files
 
 
@@ -276,8 +278,11 @@ def _build_order(
         fields["classes"] = classes_of(options.classes, options.classes_encoding)
     if isinstance(options.deadline, timedelta):
         fields["deadline"] = datetime.now(UTC) + options.deadline
+    # The files are taken from the end; their order is that of `_collect_input_files`.
+    if model.index is not None:
+        index = samples.pop()
+        fields["index"] = payload(index, _safe_name(index.name, "index.csv"))
     if options.student is not None:
-        # The files are taken from the end; their order is that of `_collect_input_files`.
         student = samples.pop()
         fields["student"] = payload(student, _safe_name(student.name, "student"))
     if options.data is not None:

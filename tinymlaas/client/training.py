@@ -52,7 +52,7 @@ from tinymlaas.system import guardian, sandbox_choice
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 from tinymlaas.tools.inputs.class_files import classes_of
-from tinymlaas.tools.inputs.data_set_summary import to_read_options
+from tinymlaas.tools.inputs.data_set_summary import load_index, to_read_options
 from tinymlaas.tools.outputs.delivery import check_directory, move_module, write_file
 from tinymlaas.tools.python_interface import python_interface, warn
 
@@ -106,6 +106,7 @@ def train(
     background: Sequence[str | int] | str | int | None = None,
     table: bool = False,
     regression: str | int | bool | None = None,
+    index: Path | str | None = None,
     effort: float = 1.0,
     seed: int = 0,
     for_module: CompiledModel | Path | str | None = None,
@@ -131,6 +132,7 @@ def train(
         background: With `stream`, the classes that are no events.
         table: Each row is a sample, and not a reading of a signal.
         regression: The column whose values the model predicts; True for those of `y`.
+        index: A CSV file that describes the takes; `inspect_data` writes one.
         effort: Multiplies the work of the search.
         seed: Another one gives another split and model.
         for_module: A trained module whose architecture is kept. If it is updatable,
@@ -161,7 +163,9 @@ def train(
         problems.extend(notes)
         warn(problems, stacklevel=6)
 
-    job = prepare_training(recordings, board, given, asked, axes, earlier, Path(directory), tell)
+    job = prepare_training(
+        recordings, board, given, asked, axes, earlier, Path(directory), tell, index=index
+    )
     with open_progress(progress) as shown:
         done = train_anywhere(client, job, shown)
     result = done.result
@@ -173,7 +177,7 @@ def train(
     warn(result.reasons, stacklevel=4)
     # Multiplying by a bool keeps the note or drops it.
     notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
-    typed = find_typed_values(recordings, job.board, given)
+    typed = find_typed_values(recordings, job.board, given) | {"index": index}
     record = JobRecord(result, done.order, typed, {}, client, done.job_id)
     remarks = dict.fromkeys((*result.reasons, *notes, *problems, *done.remarks))
     return load_compiled_model(record, done.board, tuple(remarks))
@@ -188,12 +192,14 @@ def prepare_training(
     earlier: Path | str | None,
     directory: Path,
     tell: Callable[[Iterable[str]], None],
+    *,
+    index: Path | str | None = None,
 ) -> TrainingJob:
     """Read, check and pack the recordings in `source`, and return a job that is ready to submit.
 
     `asked` has fields of `Training`. `axes` is the number of values in a reading, if each row is a
     window. The architecture of the module `earlier` is kept. `tell` is called with notes on the
-    recordings' problems and on how they were read.
+    recordings' problems and on how they were read. `index` is the table that describes them.
 
     Raises:
         UsageError: the recordings or an argument are not acceptable.
@@ -235,6 +241,7 @@ def prepare_training(
     reading = replace(
         to_read_options(options, axes),
         kept_columns=earlier_report.columns if earlier_report else (),
+        index=load_index(index),
     )
     data = read_for_training(source, options.groups, reading, training)
     if options.classes is not None:

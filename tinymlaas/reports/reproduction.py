@@ -74,6 +74,8 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
         )
         if order.training.background:
             training_options["background"] = ",".join(order.training.background)
+        if index := values.pop("index", order.index and order.index.filename):
+            training_options["index"] = str(index)
     if any(each is ... for each in typed.values()):
         return _write_call(verb, values, training_options), files
     model = str(values.pop("model"))

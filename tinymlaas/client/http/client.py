@@ -53,7 +53,10 @@ _JOB_ERRORS: Errors = {HTTPStatus.NOT_FOUND: UnknownJob, HTTPStatus.CONFLICT: No
 _FILE_ERRORS: Errors = {HTTPStatus.NOT_FOUND: ObjectNotFound, HTTPStatus.CONFLICT: NoModule}
 _MAX_DEADLINE_SECONDS = 999_999  # the longest duration that the API takes
 # The API takes all other fields of an order as they are.
-_NOT_PLAIN_FIELDS = {"tenant", "model", "calibration", "data", "student", "deadline", "reply"}
+_NOT_PLAIN_FIELDS = {
+    *("model", "calibration", "data", "student", "index"),
+    *("tenant", "deadline", "reply"),
+}
 
 
 class HttpClient(JobClient):
@@ -386,6 +389,8 @@ def _encode(order: CompileOrder, contents: list[bytes], job_id: str, seconds: fl
         names.append("data")
     if order.student is not None:
         names.append("student")
+    if order.index is not None:
+        names.append("index")
     if seconds is not None and seconds < _MAX_DEADLINE_SECONDS:  # counted by the farm's clock
         values["deadline"] = f"{ceil(seconds)}s"
     elif order.deadline is not None:

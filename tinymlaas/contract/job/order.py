@@ -228,6 +228,7 @@ class CompileOrder(OrderOptions):
     - `prepared` has facts about the files for the module's record. Older schedulers ignore it.
     - `training` says that `model` holds recordings to train on. Older schedulers refuse it.
       They may be a ZIP file, a table, a WAV or a NumPy file; `rate` is then that of their readings.
+    - `index` is the table that describes those recordings. Older schedulers refuse it.
     """
 
     tenant: TenantName
@@ -264,6 +265,7 @@ class CompileOrder(OrderOptions):
     student: Payload | None = omittable(None)
     prepared: Prepared | None = omittable(None)
     training: Training | None = omittable(None)
+    index: Payload | None = omittable(None)
 
     @model_validator(mode="after")
     def _move_training_accuracy(self) -> CompileOrder:
@@ -286,7 +288,10 @@ class CompileOrder(OrderOptions):
     def _check_consistency(self) -> CompileOrder:
         if (self.board is None) == (self.device is None):
             raise ValueError("give either board or device: a board's name, or a whole profile")
-        if self.training is not None and (self.payloads()[1:] or self.features or self.shapes):
+        if self.training is None and self.index is not None:
+            raise ValueError("an index describes recordings to train on: add the field training")
+        model_options = (self.calibration, self.data, self.student, self.features, self.shapes)
+        if self.training is not None and any(model_options):
             raise ValueError("a training takes only its recordings: no samples, features or shapes")
         if refusal := find_refusal(self.given_options(), "order"):
             raise ValueError(refusal)
@@ -389,9 +394,9 @@ class CompileOrder(OrderOptions):
         return self.calibration is not None or self.wants_int8_weights
 
     def payloads(self) -> tuple[Payload, ...]:
-        """Return the order's files: the model, any calibration and test samples, any student."""
+        """Return the order's files: model, calibration and test samples, student and index."""
         samples = self.calibration.samples if self.calibration else None
-        return tuple(filter(None, (self.model, samples, self.data, self.student)))
+        return tuple(filter(None, (self.model, samples, self.data, self.student, self.index)))
 
     def by_reference(self) -> CompileOrder:
         """Return the order with its embedded files replaced by references to the store.
@@ -408,6 +413,8 @@ class CompileOrder(OrderOptions):
             changes["data"] = self._payload_as_reference(self.data)
         if self.student is not None:
             changes["student"] = self._payload_as_reference(self.student)
+        if self.index is not None:
+            changes["index"] = self._payload_as_reference(self.index)
         return self.model_copy(update=changes)
 
     def mark(self) -> str:

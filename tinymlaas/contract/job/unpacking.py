@@ -26,6 +26,8 @@ class UnpackTask(Model):
         file_pattern: As ``--file-pattern``.
         sensor: The columns and the rate of recordings.
         training: The training's settings, some of which say how to read recordings.
+        index: The table that describes recordings.
+        must_understand: The fields that an older worker may not ignore.
     """
 
     file: ModelFile
@@ -35,6 +37,8 @@ class UnpackTask(Model):
     file_pattern: str | None = None
     sensor: Sensor | None = None
     training: Training | None = None
+    index: ModelFile | None = omittable(None)
+    must_understand: tuple[str, ...] = omittable(())
 
 
 class UnpackedFile(CodedModel):

@@ -167,6 +167,7 @@ class UserFile:
         changed: The modification time of a file on disk, in nanoseconds, to notice a later change.
         prepared: Facts about the file's origin, such as the model that it was converted from.
         training: The settings of a training, if the file holds recordings to train on.
+        index: The table that describes those recordings, if they are yet to be read.
     """
 
     name: str
@@ -177,6 +178,7 @@ class UserFile:
     changed: int = 0
     prepared: Prepared | None = None
     training: Training | None = None
+    index: UserFile | None = None
 
     def __post_init__(self) -> None:
         # The name goes into messages and digests, where bytes that are not UTF-8 cannot.

@@ -7,6 +7,7 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
@@ -25,7 +26,7 @@ from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
-from tinymlaas.tools.inputs.data_set_summary import is_data_set
+from tinymlaas.tools.inputs.data_set_summary import is_data_set, load_index
 from tinymlaas.tools.outputs.delivery import check_directory, write_file, write_module
 
 _READER_THREADS = 8
@@ -190,24 +191,30 @@ def _list_digests_of(
     return digests
 
 
-def _list_training_digests(path: Path, pattern: str | None) -> set[str]:
-    """Return the digest of the recordings at `path` as `train` packs them without other options."""
+def _list_training_digests(path: Path, pattern: str | None, index: Path | None) -> set[str]:
+    """Return the digests of the recordings at `path` as `train` packs them, and as 0.5 did."""
     from tinymlaas.contract.job.training import Training
     from tinymlaas.samples.readers.training_sets.given_recordings import read_for_training
     from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
     from tinymlaas.training.packing import pack_data_set
 
-    try:
-        data = read_for_training(path, None, ReadOptions(file_pattern=pattern), Training())
-    except UsageError:  # it holds no recordings
-        return set()
-    return {sha256(pack_data_set(data))}
+    def digest_reading(options: ReadOptions) -> str:
+        return sha256(pack_data_set(read_for_training(path, None, options, Training())))
+
+    plain = ReadOptions(file_pattern=pattern)
+    digests = set() if index is None else {digest_reading(replace(plain, index=load_index(index)))}
+    for options in (plain, replace(plain, as_in_0_5=True)):
+        with contextlib.suppress(UsageError):  # it holds no recordings
+            digests.add(digest_reading(options))
+    return digests
 
 
-def keep_made_from(found: Affected, path: Path, file_pattern: str | None = None) -> Affected:
+def keep_made_from(
+    found: Affected, path: Path, file_pattern: str | None = None, index: Path | None = None
+) -> Affected:
     """Return those of the `found` modules that were made from the model or samples at `path`.
 
-    `file_pattern` is that of their jobs.
+    `file_pattern` and `index` are those of their jobs.
 
     Raises:
         UsageError: it cannot be read.
@@ -215,7 +222,7 @@ def keep_made_from(found: Affected, path: Path, file_pattern: str | None = None)
     class_lists = {m.classes for m in found.modules if "data" in m.sources}
     digests = _list_digests_of(path, class_lists, file_pattern)
     if is_data_set(path) and any("converted-from" in m.sources for m in found.modules):
-        digests |= _list_training_digests(path, file_pattern)
+        digests |= _list_training_digests(path, file_pattern, index)
     kept = tuple(m for m in found.modules if digests & {m.model_digest, *m.sources.values()})
     unknown = sum(m.without_record for m in found.modules) - sum(m.without_record for m in kept)
     return found.model_copy(update={"modules": kept, "sources_unknown": unknown})

@@ -15,9 +15,11 @@ from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.contract.text import path_text
 from tinymlaas.samples import file_types
+from tinymlaas.system import files
 from tinymlaas.tools.python_interface import python_interface
 
 if TYPE_CHECKING:
+    from tinymlaas.samples.readers.folders.index_files import IndexFile
     from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 
 _DATA_SUFFIXES = file_types.ARRAY_SUFFIXES + file_types.list_suffixes(
@@ -94,6 +96,39 @@ def to_read_options(options: Options, axes: int | str | None = None) -> ReadOpti
     )
 
 
+def load_index(path: str | PathLike[str] | None) -> IndexFile | None:
+    """Return the user's index at `path`, if one is named.
+
+    Raises:
+        UsageError: it cannot be read, or is too large.
+    """
+    from tinymlaas.samples.readers.folders.index_files import MAX_INDEX_BYTES, IndexFile
+    from tinymlaas.system.inputs import read_input
+
+    if path is None:
+        return None
+    if not isinstance(path, str | PathLike):
+        raise UsageError("`index` is the path of a CSV file: save your table as one")
+    return IndexFile(path_text(Path(path).name), read_input(Path(path), "index", MAX_INDEX_BYTES))
+
+
+def is_new_index(path: str | PathLike[str]) -> bool:
+    """Return whether `inspect` writes the index at `path`. It reads one that has content."""
+    try:
+        return not Path(path).stat().st_size and Path(path).is_file()
+    except OSError:  # writing it says why
+        return True
+
+
+def _save_index(path: Path, content: bytes) -> None:
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        files.replace(path, content, path.parent)
+        path.chmod(0o644)
+    except OSError as error:
+        raise UsageError(f"cannot write {path}: {error.strerror or error}") from None
+
+
 @python_interface
 def inspect_data(
     path: str | PathLike[str],
@@ -108,11 +143,13 @@ def inspect_data(
     regression: str | int | None = None,
     classes: Sequence[str] | str | Path | None = None,
     classes_encoding: str | None = None,
+    index: str | PathLike[str] | None = None,
 ) -> DataSetSummary:
     """Read a folder, ZIP file or single file of samples, and return what was found in it.
 
-    `rate` is the rate in hertz to resample to, and `axes` the number of values in a reading. The
-    other options are as for `train`.
+    `rate` is the rate in hertz to resample to, and `axes` the number of values in a reading.
+    `index` is a CSV file with a row for each take. It is written if it does not exist; otherwise
+    the data is read as it says, so no correction is lost. Other options are as for `train`.
 
     Raises:
         UsageError: it cannot be read, or could be read in several ways.
@@ -121,6 +158,7 @@ def inspect_data(
     from tinymlaas.samples.readers.training_sets.given_recordings import name_classes
     from tinymlaas.samples.readers.training_sets.summary import summarise_recordings
     from tinymlaas.samples.readers.training_sets.whole_data_set import HasPictures, read_data_set
+    from tinymlaas.samples.readers.training_sets.written_index import write_index
     from tinymlaas.tools.inputs.class_files import classes_of
 
     given = Options(
@@ -132,14 +170,24 @@ def inspect_data(
     )
     column = None if regression is None else str(regression)
     options = replace(to_read_options(given, axes), table=table, regression=column)
+    if isinstance(index, str | PathLike) and is_new_index(index):
+        new_index = Path(index)
+        options = replace(options, drafts_index=True)
+    else:
+        new_index = None
+        options = replace(options, index=load_index(index))
     try:
         found = read_data_set(Path(path), options)
     except HasPictures:
+        if index is not None:
+            raise UsageError(f"{path} has pictures, and --index is only for recordings") from None
         return _summarise_pictures(Path(path), options)
     try:
         found = remove_copies(found)
     except UsageError as error:  # it stops a training, but the data can still be shown
         found = replace(found, notes=(*error.reasons, *found.notes))
+    if new_index is not None:
+        _save_index(new_index, write_index(found))
     if classes is not None:
         found = name_classes(found, classes_of(classes, classes_encoding))
     return summarise_recordings(found)

@@ -24,7 +24,7 @@ from tinymlaas.web.api.job_routes import Id, NewJob, submit_without_waiting
 from tinymlaas.web.api.routing import Call, as_json, make_router
 from tinymlaas.web.status.http import Busy
 
-FileField = Literal["model", "calibration", "data", "student"]
+FileField = Literal["model", "calibration", "data", "student", "index"]
 _WAIT_SECONDS = 10.0
 _copying = threading.Lock()  # so that TMPDIR holds the files of only one repeated job
 router = make_router("jobs")
@@ -131,6 +131,7 @@ def _list_files(order: CompileOrder) -> dict[FileField, Payload]:
         "calibration": order.calibration.samples if order.calibration else None,
         "data": order.data,
         "student": order.student,
+        "index": order.index,
     }
     return {field: payload for field, payload in files.items() if payload}
 

@@ -51,7 +51,8 @@ class FormField:
     Attributes:
         id: that of its element.
         name: its name in the API; ``training.window`` is a member of the field `training`.
-        control: the type of an input, ``select`` or ``textarea``; ``files`` also takes a folder.
+        control: the type of an input, ``select`` or ``textarea``; ``files`` also takes a folder,
+            and ``upload`` one file that a repeated job can keep.
         flag: what messages call it, without the dashes.
         task: ``compile`` or ``train``, if only one of them has the field.
     """
@@ -84,6 +85,16 @@ _TRAINING_FIELDS = {
         ),
         _training_field(
             "table", "checkbox", "Table", "Each row is a separate sample, not part of a signal."
+        ),
+        FormField(
+            id="index",
+            name="index",
+            control="upload",
+            label="Index",
+            help="A CSV file with each take's file, class and group. The command "
+            "“tinymlaas inspect” can write one for you to correct.",
+            flag="index",
+            task="train",
         ),
     ),
     "Training": (

@@ -58,13 +58,17 @@ def unpack_upload(task: UnpackTask, tools: BuildTools) -> UnpackedFile:
         return UnpackedFile()
     data = tools.store.get(keys.blob(task.file.digest))
     if not needs_unpacking(data, task.role, task.file.filename):
+        if task.index is not None:
+            raise UsageError("the index describes original files: send the recordings again")
         return UnpackedFile()
+    index = tools.store.get(keys.blob(task.index.digest)) if task.index else b""
     step = "model" if task.role in _MODEL_ROLES else "samples"
     tools.progress.stage(step, "unpacking")
     found = sandbox.call(
         read_upload,
         data,
         task,
+        index,
         step=sandbox.WorkKind.INSPECT,
         what=f"unpacking {task.file.filename}",
         files=_SCRATCH_BYTES,
@@ -80,8 +84,10 @@ def unpack_upload(task: UnpackTask, tools: BuildTools) -> UnpackedFile:
     )
 
 
-def read_upload(data: bytes, task: UnpackTask) -> _Content:
+def read_upload(data: bytes, task: UnpackTask, index: bytes = b"") -> _Content:
     """Unpack an upload into the working folder; return its model or samples as one file's bytes.
+
+    `index` is the content of the task's index, if it has one.
 
     Raises:
         UsageError: it cannot be read, or the result is too large for a farm.
@@ -95,7 +101,7 @@ def read_upload(data: bytes, task: UnpackTask) -> _Content:
     if task.role in _MODEL_ROLES:
         found = _read_model(path, name)
     elif task.role == "recordings":
-        found = _read_recordings(path, task)
+        found = _read_recordings(path, task, index)
     else:
         found = _read_samples(path, task)
     if len(found.data) > MAX_FILE_BYTES:
@@ -150,7 +156,8 @@ def _read_samples(folder: Path, task: UnpackTask) -> _Content:
     return _Content(packed.data or b"")
 
 
-def _read_recordings(path: Path, task: UnpackTask) -> _Content:
+def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:
+    from tinymlaas.samples.readers.folders.index_files import IndexFile
     from tinymlaas.samples.readers.training_sets import given_recordings
     from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
     from tinymlaas.training.packing import pack_data_set
@@ -165,6 +172,7 @@ def _read_recordings(path: Path, task: UnpackTask) -> _Content:
         file_pattern=task.file_pattern,
         rate=sensor.rate,
         axes=training.axes,
+        index=IndexFile(task.index.filename, index) if task.index else None,
     )
     data = given_recordings.read_for_training(path, None, options, training)
     if task.classes is not None:

@@ -9,9 +9,11 @@ import sys
 from pathlib import Path
 
 import pytest
+from requests import Response
 
 from tests.integration.cli.runner import Cli
 from tests.integration.cli.test_train import BOARD, MODULE, QUICK, write_tones
+from tests.integration.cli.test_train_index import CLASSES, correct_index, write_unsorted_takes
 from tests.integration.client.remote.conftest import TOKEN
 from tests.portable.tour import digests
 from tests.support.http_api import Http
@@ -68,3 +70,29 @@ def test_a_module_that_was_trained_over_http_holds_nothing_of_the_data(
     for part, path in zip(parts, downloads, strict=True):
         path.write_bytes(http("GET", f"/v1/jobs/{job_id}/{part}", 200).content)
     assert find_leaks(downloads, signals) == {}
+
+
+@pytest.mark.slow
+def test_a_farm_reads_an_upload_through_its_index(user: Cli, url: str) -> None:
+    takes = write_unsorted_takes(user.home)
+    index = user.home / "index.csv"
+    user("inspect", takes, "--index", index)
+    correct_index(index)
+    zipped = Path(shutil.make_archive(str(takes), "zip", user.home, takes.name))
+    http = Http(url, TOKEN)
+    farm = HttpClient(url, TOKEN)
+    fields = {"board": BOARD, "compiler": "native", "training": '{"effort": 0.1}'}
+
+    def submit(index_content: bytes, status: int = 202, **changes: str | None) -> Response:
+        files = {"model": (zipped.name, zipped.read_bytes()), "index": (index.name, index_content)}
+        return http("POST", "/v1/jobs", status, files=files, data=fields | changes)
+
+    job = farm.result(submit(index.read_bytes()).json()["job_id"], 300)
+    assert (list(job.training.classes), job.data_set.recordings) == (CLASSES, 23)
+    assert http("GET", f"/v1/jobs/{job.job_id}/form", 200).json()["files"]["index"] == index.name
+    by_client = user("train", takes, "--index", index, *QUICK, "--farm", url, "--json")
+    assert by_client.json["training"] == job.training.model_dump(mode="json")
+
+    refused = farm.result(submit(b"file,class\nnone.csv,slow\n").json()["job_id"], 300)
+    assert "index.csv, line 2" in refused.reasons[0]
+    assert "add the field training" in submit(index.read_bytes(), 400, training=None).text

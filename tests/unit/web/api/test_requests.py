@@ -80,6 +80,7 @@ def test_an_order_has_all_arguments_of_the_python_client() -> None:
     assert set(NewJob.model_fields) == arguments | {
         "prepared",
         "training",
+        "index",
     }  # a client fills these in
 
 
