@@ -8,6 +8,7 @@ from pydantic import Field
 
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.digest import Sha256
+from tinymlaas.contract.front_ends.sensor import TrainedWindows
 from tinymlaas.contract.requests.race import Share
 
 MAX_HEADINGS_BYTES = 6000  # as JSON; a farm takes orders of 16 KiB
@@ -24,9 +25,11 @@ class Prepared(Model):
     - `headings`: the column names of a DataFrame that was sent as an array.
     - `min_accuracy`: the limit that the client applies to a training.
     - `address`: where the client downloaded the model.
+    - `trained_windows`: how its training cut recordings, if the model is from a trained module.
     """
 
     converted_from: Sha256 | None = omittable(None)
     headings: Annotated[tuple[str, ...], Field(max_length=MAX_HEADINGS_BYTES)] = omittable(())
     min_accuracy: Share | None = omittable(None)
     address: ModelAddress | None = omittable(None)
+    trained_windows: TrainedWindows | None = omittable(None)

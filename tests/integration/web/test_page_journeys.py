@@ -20,8 +20,10 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.select import Select
 
+import tinymlaas
 from examples.motion.recordings import write_logs
 from tests.integration.cli.runner import Cli
+from tests.integration.cli.test_train_index import correct_index, write_unsorted_takes
 from tests.integration.web.test_page_for_people import (
     COMPILE_SECONDS,
     downloaded,
@@ -80,7 +82,7 @@ def type_into(page: Any, id: str, *keys: str) -> None:
     raise AssertionError(f"{id} is not reached by Tab")
 
 
-def choose(page: Any, button: str, *paths: Path) -> None:
+def choose(page: Any, button: str, *paths: Path, into: str = "order") -> None:
     """Open the system's dialog by keyboard, and answer it with `paths`."""
 
     def find_dialogs() -> list[dict[str, Any]]:
@@ -91,7 +93,7 @@ def choose(page: Any, button: str, *paths: Path) -> None:
     (dialog,) = until(find_dialogs)
     answer = {"backendNodeId": dialog["backendNodeId"], "files": [*map(str, paths)]}
     page.execute_cdp_cmd("DOM.setFileInputFiles", answer)
-    until(lambda: paths[0].stem in shown(page, "order"))
+    until(lambda: paths[0].stem in shown(page, into))
 
 
 def await_result(page: Any) -> None:
@@ -222,6 +224,39 @@ def test_the_reading_comes_first_and_a_role_can_be_corrected(page, tmp_path):
     assert report.columns == ("x", "y", "z")
     assert report.doubt  # no people are named
     assert all(doubt in shown(page, "figures") for doubt in describe_doubts(report))
+
+
+def test_an_index_gives_the_classes_and_new_recordings_test_the_module(page, tmp_path):
+    takes = write_unsorted_takes(tmp_path)
+    tinymlaas.inspect_data(takes, index=tmp_path / "corrected.csv")
+    correct_index(tmp_path / "corrected.csv")
+    for take in range(20):  # on the next day, 14 of 20 takes have the other class
+        path = tmp_path / "tuesday" / ("slow", "fast")[(take + (take < 14)) % 2] / f"{take}.csv"
+        write(path, *(takes / path.name).read_text().splitlines())
+
+    type_into(page, "task-compile", Keys.ARROW_RIGHT)
+    choose(page, "Choose a folder", takes)
+    type_into(page, "board-search", "nano 33 ble")
+    activate(page, "summary Training")
+    type_into(page, "training-effort", "0.05")
+    activate(page, "summary Layout of the data")
+    choose(page, "Choose a file", tmp_path / "corrected.csv")
+    activate(page, "button Train")
+    await_result(page)
+    assert shown(page, "data-set-facts").startswith("23 takes")
+
+    choose(page, "Choose a folder", tmp_path / "tuesday", into="new-test")
+    activate(page, "button Test the module")
+    figures = until(lambda: shown(page, "test-figures"), seconds=COMPILE_SECONDS)
+    assert "100.0%\naccuracy, as stated by the training" in figures
+    assert "30.0%\naccuracy on 20 samples of tuesday.zip" in figures
+    assert "worse than stated" in figures
+    assert_presentable(page)
+    page.refresh()
+    until(lambda: shown(page, "test-figures") == figures)
+    emulate(page, 1280, 1700)
+    page.save_screenshot(tmp_path / "tested.png")
+    emulate(page, WIDTH, 740)
 
 
 def test_one_model_is_compared_on_three_boards_and_repeated(page, tmp_path):

@@ -21,26 +21,45 @@ _Float32 = Annotated[float, Field(ge=-3.4e38, le=3.4e38)]
 Columns = Annotated[tuple[Column, ...], Field(min_length=1, max_length=MAX_COLUMNS)]
 
 
+class TrainedWindows(Model):
+    """How recordings are cut for a model that `train` has made.
+
+    Attributes:
+        is_raw: It takes windows of [readings, axes], and has no front end to say so.
+        rate: The rate of those readings in hertz, if it is known.
+        min_take_share: The share of a window that a take needs; its last reading fills the rest.
+    """
+
+    is_raw: bool = False
+    rate: Rate | None = None
+    min_take_share: Annotated[float, Field(ge=0, le=1)] = 1
+
+
 class Sensor(Model):
     """The table `columns` that the model takes, in order, and their sample `rate` in hertz.
 
     A column is given by its heading, or by its number from 1. `label` and `group` are the
-    columns with each row's class, and with its person, machine or recording.
+    columns with each row's class, and with its person, machine or recording. `windows` is set
+    if a trained model is tested on new recordings.
     """
 
     columns: Columns | None = omittable(None)
     rate: Rate | None = omittable(None)
     label: Column | None = omittable(None)
     group: Column | None = omittable(None)
+    windows: TrainedWindows | None = omittable(None)
 
     @staticmethod
-    def of(options: Any, rate: float | None = None) -> Sensor | None:
+    def of(
+        options: Any, rate: float | None = None, windows: TrainedWindows | None = None
+    ) -> Sensor | None:
         """Return the sensor settings in checked `options` or in an order, or None."""
         found = Sensor(
             columns=options.columns,
             rate=rate,
             label=options.label_column,
             group=options.group_column,
+            windows=windows,
         )
         return None if found == Sensor() else found
 

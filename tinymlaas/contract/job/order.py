@@ -376,7 +376,7 @@ class CompileOrder(OrderOptions):
         The rate is left out for an order with features, since these state their own.
         """
         rate = self.rate if self.streaming is not None and self.features is None else None
-        return Sensor.of(self, rate)
+        return Sensor.of(self, rate, self.prepared.trained_windows if self.prepared else None)
 
     @property
     def float_races(self) -> bool:

@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 from pydantic import Field, JsonValue
 
 from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.front_ends.sensor import TrainedWindows
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Interval
 
@@ -192,6 +193,20 @@ class TrainingReport(Model):
         if self.stream is not None:
             recalls = [(x.found / x.events, x.name) for x in self.stream.classes if x.events]
         return min(recalls, default=None)
+
+    @property
+    def windows(self) -> TrainedWindows | None:
+        """How recordings are cut for the model; None for a table's rows."""
+        if self.is_table:
+            return None
+        if self.stream:
+            return TrainedWindows()
+        is_raw = self.design.get("features") is None
+        # As in training, less than half a window is an aborted take. Padding would seem an anomaly.
+        is_padded = self.padding == "last" and self.false_alarms is None
+        min_take_share = 0 if self.whole_takes else 0.5 if is_padded else 1
+        rate = self.rate if is_raw else None
+        return TrainedWindows(is_raw=is_raw, rate=rate, min_take_share=min_take_share)
 
     @property
     def is_table(self) -> bool:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from tinymlaas.contract.front_ends.features import AnyFrontEnd, FrontEnd
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
-from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.sensor import Sensor, TrainedWindows
 from tinymlaas.contract.models.heads import Head
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import TensorSpec
@@ -83,10 +83,22 @@ class ModelTensors:
         first = outputs[0]
         further = outputs[1:]
         tensors = cls(inputs, first, beside_float, quantised, further, classes, None, gaps, sensor)
-        tensors = replace(tensors, columns=columns)
+        tensors = replace(tensors, columns=columns).with_windows(sensor.windows if sensor else None)
         if isinstance(front_end, ImageFrontEnd):
             return replace(tensors, camera=front_end)
         return replace(tensors, front_end=front_end)
+
+    def with_windows(self, windows: TrainedWindows | None) -> ModelTensors:
+        """Return a copy that cuts recordings as the model's training did, if that is known."""
+        if windows is None:
+            return self
+        return replace(
+            self,
+            gaps=False,  # a forest takes NaN, but in a log that is a damaged line
+            is_raw_window=windows.is_raw,
+            trained_rate=windows.rate,
+            min_take_share=windows.min_take_share,
+        )
 
     def with_columns(
         self, columns: Sequence[str] | None, known: Sequence[str] = ()

@@ -26,6 +26,7 @@ from tinymlaas.web.api import (
     job_routes,
     pin_routes,
     repeat_routes,
+    testing_routes,
     webhook_routes,
 )
 from tinymlaas.web.api.access_log import Entry
@@ -46,6 +47,7 @@ ROUTERS = (
     job_routes.router,
     export_routes.router,
     repeat_routes.router,
+    testing_routes.router,
     pin_routes.router,
     catalog_routes.router,
     fleet_routes.devices,

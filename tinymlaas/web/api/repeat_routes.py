@@ -51,7 +51,7 @@ class RepeatedJob(NewJob):
 @router.get("/v1/jobs/{id}/form", response_model=JobForm)
 def get_form(call: Call, id: Id) -> Response:
     """Show the fields with which a job can be sent again."""
-    order = _find_order(call, id)
+    order = find_order(call, id)
     files = {field: payload.filename for field, payload in _list_files(order).items()}
     return as_json(JobForm(fields=write_form_fields(order), files=files))
 
@@ -62,7 +62,7 @@ def repeat_job(call: Call, id: Id, order: RepeatedJob) -> Response:
 
     No option is taken from the earlier job: send the fields of its `form`, with your changes.
     """
-    earlier = _find_order(call, id)
+    earlier = find_order(call, id)
     files = _list_files(earlier)
     for field in order.keep:
         if field not in files:
@@ -118,7 +118,8 @@ def _check_same_reading(order: RepeatedJob, earlier: CompileOrder) -> None:
         )
 
 
-def _find_order(call: Call, job_id: str) -> CompileOrder:
+def find_order(call: Call, job_id: str) -> CompileOrder:
+    """Return the order of a job. Raises HttpError if it is not known."""
     order, _ = call.client.order_and_candidates(job_id)
     if order is None:
         raise HttpError(HTTPStatus.NOT_FOUND, f"the request of job {job_id} is not known")

@@ -3,9 +3,10 @@
 import { call, get, jobPath } from "./api.js";
 import { addBoard, awaitBoard, BOARD_FIELDS, chooseBoard, chosenBoards, clearAddedBoards } from "./boards.js";
 import { $, setFile } from "./dom.js";
-import { choiceOf, packChoice, pickers, setChoice, singleFile } from "./pickers.js";
+import { choiceOf, packChoice, setChoice, singleFile } from "./pickers.js";
 
 const TRAINING = "training.";
+const pickers = [...$("order").querySelectorAll(".picker")];
 let earlierName; // of the job that is being repeated
 let exampleValues = {}; // what an example has put into the controls, by their names
 

@@ -11,7 +11,7 @@ const MODEL_FILE = /\.(onnx|tflite|keras|h5|cc|cpp|c)$/i;
 // By the field's name: { name, entries } of the user's files, or { name, job } of a file on the farm.
 const choices = new Map();
 
-export const pickers = [...document.querySelectorAll(".picker")];
+const pickers = [...document.querySelectorAll(".picker")];
 export const choiceOf = (field) => choices.get(field);
 
 const totalBytes = (entries) => entries.reduce((sum, each) => sum + each.file.size, 0);

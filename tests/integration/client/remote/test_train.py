@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import numpy as np
 import pytest
 from requests import Response
 
@@ -19,6 +20,7 @@ from tests.portable.tour import digests
 from tests.support.http_api import Http
 from tests.support.marked_data import MARKER, find_leaks, write_takes
 from tinymlaas import HttpClient
+from tinymlaas.contract.models.evaluation import Evaluation
 
 
 @pytest.mark.slow
@@ -96,3 +98,56 @@ def test_a_farm_reads_an_upload_through_its_index(user: Cli, url: str) -> None:
     refused = farm.result(submit(b"file,class\nnone.csv,slow\n").json()["job_id"], 300)
     assert "index.csv, line 2" in refused.reasons[0]
     assert "add the field training" in submit(index.read_bytes(), 400, training=None).text
+
+
+def write_noisy_logs(folder: Path, classes: tuple[str, str], noise: float, length: int) -> Path:
+    """Write logs of two tones, with their class as ``level``; return them as a ZIP file."""
+    random = np.random.default_rng(length)
+    for take in range(24):
+        path = folder / classes[take % 2] / f"{take}.csv"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        steps = np.arange(length)[:, None]
+        tone = np.sin((0.3 + 0.3 * (take % 2)) * steps + random.uniform(0, 1, 2)) + take % 2
+        rows = np.c_[20 * steps, random.normal(tone, noise), np.full(length, take % 2)]
+        np.savetxt(path, rows, "%.3f", ",", header="time_ms,ax,ay,level", comments="")
+    return Path(shutil.make_archive(str(folder), "zip", folder.parent, folder.name))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("options", "metric"),
+    [
+        ((), "accuracy"),
+        (("--window", "4"), "accuracy"),
+        (("--table",), "accuracy"),
+        (("--regression", "level"), "r2"),
+        (("--normal", "normal"), "false-alarms"),
+    ],
+    ids=["short takes", "raw windows", "table", "regression", "anomalies"],
+)
+def test_a_test_on_new_recordings_gives_the_figure_of_run(
+    user: Cli, url: str, options: tuple[str, ...], metric: str
+) -> None:
+    classes = ("normal", "anomaly") if "--normal" in options else ("slow", "fast")
+    takes = write_noisy_logs(user.home / "takes", classes, noise=0.2, length=48)
+    later = write_noisy_logs(user.home / "later", classes, noise=1.5, length=48 if options else 40)
+    label = f"training={user.home.parent.name}"
+    words = ("train", takes, *options, "--columns", "ax,ay", *QUICK, "--label", label)
+    trained = user(*words, "--farm", url, "--json")
+    assert trained.json["module"], trained.err
+    farm = HttpClient(url, TOKEN)
+    (training,) = farm.jobs(labels=label).ended
+
+    files = {"data": (later.name, later.read_bytes())}
+    sent = Http(url, TOKEN)("POST", f"/v1/jobs/{training.job_id}/test", 202, files=files)
+    test = farm.result(sent.json()["job_id"], 300)
+    assert test.chosen is not None, test.reasons
+    ran = user("run", trained.json["module"], later, "--json")
+    assert ran.status == 0, ran.err
+    by_run = Evaluation.model_validate(ran.json["evaluation"])
+    ours, theirs = (
+        next(x for x in evaluation.all_metrics if x.name == metric and x.part is None)
+        for evaluation in (test.candidates[test.chosen].evaluation, by_run)
+    )
+    assert ours.samples == theirs.samples
+    assert ours.module.value == pytest.approx(theirs.module.value, abs=1e-4)

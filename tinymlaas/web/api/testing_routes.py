@@ -1,0 +1,91 @@
+"""The route that tests a trained module on new recordings, as `tinymlaas run` does."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Annotated
+
+from fastapi import Response
+from pydantic import Field
+
+from tinymlaas.client.jobs.module_download import module_digest
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.prepared import Prepared
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.archive_layout import TRAINED_MODEL_PATH
+from tinymlaas.module.record import read_record
+from tinymlaas.storage import keys
+from tinymlaas.storage.port import ObjectNotFound
+from tinymlaas.web.api.bodies import File
+from tinymlaas.web.api.errors import HttpError
+from tinymlaas.web.api.export_routes import MAX_BYTES
+from tinymlaas.web.api.job_routes import Id, NewJob, submit_without_waiting
+from tinymlaas.web.api.repeat_routes import find_order
+from tinymlaas.web.api.routing import Call, make_router
+
+_ON_YOUR_MACHINE = "download the module, and use 'tinymlaas {command}'"
+router = make_router("jobs")
+
+
+class NewTest(Model):
+    """Labelled recordings in `data`: a table, a NumPy file, or a folder as a ZIP file.
+
+    `file_pattern` says where the folder's paths have the class.
+    """
+
+    data: File
+    file_pattern: Annotated[str, Field(max_length=200)] | None = None
+
+
+@router.post("/v1/jobs/{id}/test", response_model=JobStatus, status_code=HTTPStatus.ACCEPTED)
+def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
+    """Send a job that tests this job's trained model on new recordings.
+
+    The new job has the label ``tests`` with this job's id. Its winner has the `evaluation`.
+    """
+    archive = _load_module(call, id)
+    record = read_record(archive)
+    if (report := record.training) is None:
+        raise Rejection(f"job {id} has trained no model: repeat it with the samples as data")
+    if report.stream is not None:
+        advice = _ON_YOUR_MACHINE.format(command="detect")
+        raise Rejection(f"a detector of events is tested on a long recording: {advice}")
+    training_order = find_order(call, id)
+    sensor = record.sensor or Sensor()
+    fields = {
+        "model": File(filename="trained", content=archive.members[TRAINED_MODEL_PATH]),
+        "name": archive.manifest.name,
+        "board": training_order.board,
+        "device": training_order.device,
+        "compiler": archive.manifest.compiler.name,
+        "first": True,
+        "features": report.design.get("features"),
+        "classes": report.classes or None,
+        "meanings": record.meanings,
+        "columns": sensor.columns or report.columns or None,
+        "label_column": sensor.label,
+        "prepared": Prepared(trained_windows=report.windows),
+        "data": test.data,
+        "file_pattern": test.file_pattern,
+        "labels": {"tests": id},
+    }
+    order = NewJob.model_validate({name: x for name, x in fields.items() if x is not None})
+    return submit_without_waiting(call, order)
+
+
+def _load_module(call: Call, job_id: str) -> Archive:
+    """Return a job's module. It needs no signature: its model is sent as any upload would be."""
+    job = call.client.status(job_id)
+    key = keys.tenant_copy(job.tenant, keys.module_archive(module_digest(job)))
+    try:
+        content = call.records.read(key, MAX_BYTES)
+    except ObjectNotFound:
+        reason = f"the module of job {job_id} is no longer in the store: train it again"
+        raise HttpError(HTTPStatus.NOT_FOUND, reason) from None
+    if content is None:
+        advice = _ON_YOUR_MACHINE.format(command="run")
+        raise Rejection(f"the module has more than {MAX_BYTES >> 20} MiB: {advice}")
+    return read_archive(content)
