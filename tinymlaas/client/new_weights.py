@@ -110,7 +110,7 @@ def write_weights_image(
     check_directory(target.parent)
     stated = images.parse_stated_meaning(meaning)
     new = make_weights(model, module.archive, options, progress=progress, is_tested=is_tested)
-    of_old_weights = list_training_shortfalls(module.archive)
+    of_old_weights = (*list_training_shortfalls(module.archive), Code.MODULE_HOLDS_DATA())
     notes = (*(x for x in module.remarks if x not in of_old_weights), *new.notes)
     report = images.sign_and_write(new.image, new.ran, target, version, stated, sign_with, notes)
     return report.model_copy(update={"accuracy": new.accuracy})
