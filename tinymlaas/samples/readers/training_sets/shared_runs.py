@@ -49,8 +49,13 @@ def hash_rows(readings: Array) -> Array:
 
 def find_runs(signals: Sequence[Array]) -> list[Runs]:
     """Return the runs of each of the `signals`, which have the shape [readings, axes]."""
+    smallest_steps = np.array([_find_smallest_steps(signal) for signal in signals])
+    usual_resolution = _measure_resolution(smallest_steps)
     hasher = _RunHasher(signals)
-    hashed = [hasher.hash_signal(each) for each in signals]
+    hashed = [
+        hasher.hash_signal(signal, _adapt_resolution(usual_resolution, signal, smallest))
+        for signal, smallest in zip(signals, smallest_steps, strict=True)
+    ]
     ids = np.unique(np.concatenate([each.ids for each in hashed]), return_inverse=True)[1]
     parts = np.split(ids, np.cumsum([len(each.ids) for each in hashed[:-1]], dtype=int))
     return [Runs(own, x.starts, x.ends) for own, x in zip(parts, hashed, strict=True)]
@@ -60,14 +65,12 @@ class _RunHasher:
     """Computes polynomial hashes from prefix sums, as in Karp and Rabin's search."""
 
     def __init__(self, signals: Sequence[Array]) -> None:
-        self._resolution = _measure_resolution(signals)
         self._stride = sum(map(len, signals)) // _MAX_RUNS + 1
         size = min(max(map(len, signals)), _CHUNK_READINGS + _MAX_RUN_READINGS)
         self._powers = np.full(size, _BASE, np.uint64).cumprod()
         self._inverses = np.full(size, pow(_BASE, -1, 1 << 64), np.uint64).cumprod()
 
-    def hash_signal(self, signal: Array) -> Runs:
-        resolution = _adapt_resolution(self._resolution, signal)
+    def hash_signal(self, signal: Array, resolution: Array) -> Runs:
         firsts = range(0, len(signal), _CHUNK_READINGS)
         chunks = [self._hash_chunk(signal, first, resolution) for first in firsts]
         hashes = np.concatenate([each.ids for each in chunks])
@@ -101,27 +104,36 @@ class _RunHasher:
         return Runs(hashes[kept], starts[kept] + first, ends[kept] + first)
 
 
-def _measure_resolution(signals: Sequence[Array]) -> Array:
-    """Return each axis's usual smallest difference of values; infinity if it never moves."""
-    smallest = []
-    for each in signals:
-        steps = np.diff(np.sort(each[:_CHUNK_READINGS].astype(np.float32), axis=0), axis=0)
-        smallest.append(steps.min(axis=0, where=steps > 0, initial=np.inf))
-    moving = (axis[np.isfinite(axis)] for axis in np.transpose(smallest))
+def _list_steps(signal: Array) -> Array:
+    """Return the differences between each axis's sorted values."""
+    values = np.sort(signal[:_CHUNK_READINGS].astype(np.float32), axis=0)
+    return np.asarray(values[1:] - values[:-1])
+
+
+def _find_smallest_steps(signal: Array) -> Array:
+    """Return each axis's smallest difference of values; infinity if it never moves."""
+    steps = _list_steps(signal)
+    return np.asarray(np.where(steps > 0, steps, np.float32("inf")).min(axis=0, initial=np.inf))
+
+
+def _measure_resolution(smallest_steps: Array) -> Array:
+    """Return each axis's usual smallest step, given that of each signal."""
+    moving = (axis[np.isfinite(axis)] for axis in smallest_steps.T)
     return np.array([np.quantile(axis, 0.1) if len(axis) else np.inf for axis in moving])
 
 
-def _adapt_resolution(usual: Array, signal: Array) -> Array:
+def _adapt_resolution(usual: Array, signal: Array, smallest: Array) -> Array:
     """Raise the `usual` resolution for a coarse `signal`, such as 8-bit sound among 16-bit sounds.
 
     The flicker of its last bit would otherwise count as lively. The factor is a power of two, so
-    that a copy gets the same one.
+    that a copy gets the same one. `smallest` has the signal's smallest steps.
     """
-    steps = np.diff(np.sort(signal[:_CHUNK_READINGS].astype(np.float32), axis=0), axis=0)
-    smallest = steps.min(axis=0, where=steps > 0, initial=np.inf)
+    is_coarse = smallest > _MIN_COARSE_FACTOR * usual
+    if not is_coarse.any():
+        return usual
+    steps = _list_steps(signal)
     on_grid = np.count_nonzero((steps > 0) & (steps < 1.5 * smallest), axis=0)
-    is_coarse = on_grid >= np.maximum(np.count_nonzero(steps, axis=0) / 2, _MIN_GRID_STEPS)
-    is_coarse &= smallest > _MIN_COARSE_FACTOR * usual
+    is_coarse &= on_grid >= np.maximum(np.count_nonzero(steps, axis=0) / 2, _MIN_GRID_STEPS)
     resolution = usual.copy()
     resolution[is_coarse] *= 2 ** np.rint(np.log2(smallest[is_coarse] / usual[is_coarse]))
     return resolution
@@ -129,8 +141,10 @@ def _adapt_resolution(usual: Array, signal: Array) -> Array:
 
 def _is_periodic(hashes: Array, starts: Array) -> Array:
     """Mark the runs that come again soon or often within their recording."""
+    ranked = np.sort(hashes)
+    if not (ranked[1:] == ranked[:-1]).any():  # the usual case; a stable sort is far slower
+        return np.zeros(len(hashes), bool)
     order = np.argsort(hashes, kind="stable")
-    ranked = hashes[order]
     soon = ranked[1:][(ranked[1:] == ranked[:-1]) & (np.diff(starts[order]) < _MAX_RUN_READINGS)]
     often = ranked[_MAX_REPEATS:][ranked[_MAX_REPEATS:] == ranked[:-_MAX_REPEATS]]
     return np.isin(hashes, np.concatenate([soon, often]))
