@@ -123,7 +123,8 @@ class Lifecycle:
             shared.meter.record_queue_time(job.tenant, job.waited_seconds)
         job.since = now
         order = read_order(job.order)
-        job.plan = Plan(order, unpacks=job.has_packed_file or has_zipped_samples(order))
+        unpacks = job.has_packed_file or has_zipped_samples(order) or order.index is not None
+        job.plan = Plan(order, unpacks=unpacks)
         shared.turns.mark_planned(job)
         if (traceparent := shared.observer.on_planning_started(job)) is not None:
             job.traceparent = traceparent

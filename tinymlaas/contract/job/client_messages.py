@@ -64,7 +64,7 @@ _NEWER_LIMITS = dict.fromkeys(("loss", "metrics", "accept_loss", "seconds"), Tru
 _NEWER_IN_ANSWERED_ORDER: Fields = {
     "race": {"limits": _NEWER_LIMITS},
     **dict.fromkeys(("meanings", "anomaly_score", "columns", "detector", "measure"), True),
-    **dict.fromkeys(("student", "training"), True),
+    **dict.fromkeys(("student", "training", "index"), True),
     **dict.fromkeys(ORDER_OPTIONS, True),
 }
 _NEWER_IN_REPORT = dict.fromkeys(

@@ -81,20 +81,7 @@ def get_io_tensors(archive: Archive, *, quantised: bool | None = None) -> ModelT
     # One score is evaluated as the header splits it.
     head = Head.SIGNED if record.logit else Head.OTHER
     tensors = replace(tensors, head=head, known_headings=record.known_headings)
-    if (training := record.training) is None or training.is_table:
-        return tensors
-    tensors = replace(
-        tensors, gaps=False
-    )  # a forest takes NaN, but in a log that is a damaged line
-    if training.stream:
-        return tensors
-    if tensors.front_end is None:
-        tensors = replace(tensors, is_raw_window=True, trained_rate=training.rate)
-    if training.whole_takes:
-        return replace(tensors, min_take_share=0)
-    # As in training, less than half a window is an aborted take. Padding would seem an anomaly.
-    is_padded = training.padding == "last" and training.false_alarms is None
-    return replace(tensors, min_take_share=0.5) if is_padded else tensors
+    return tensors.with_windows(record.training.windows if record.training else None)
 
 
 def run_archive(

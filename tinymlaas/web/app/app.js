@@ -10,6 +10,7 @@ import { $ } from "./dom.js";
 import { runExample } from "./examples.js";
 import { boardOf, draw, isFinal } from "./job.js";
 import { compareMarkedJobs, listJobs, listLatestJobs } from "./job_list.js";
+import { offerTest } from "./new_test.js";
 import { clearForm, fillInJob, readForm, send } from "./order.js";
 import { guarded, say } from "./problems.js";
 
@@ -103,6 +104,7 @@ async function follow() {
   if (!ids.length) $("welcome-title").focus();
   $("report").open = $("log").open = false;
   $("charts").replaceChildren();
+  offerTest();
   document.title = TITLE;
   const start = performance.now();
   let views = [];
@@ -123,6 +125,7 @@ async function follow() {
       if (isNew) $(ids.length > 1 && !isSameComparison ? "comparison-title" : "job-title").focus();
       if (isFinal(job) && !hasResult) {
         offerExports(race);
+        offerTest(job).catch((error) => say(error.message));
         const report = job.candidates.length ? await loadReport() : "";
         if (mine !== turn) return;
         drawCharts(report);
