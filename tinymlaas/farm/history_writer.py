@@ -221,14 +221,8 @@ class HistoryWriter:
             StoreError: it is to be called again.
         """
         with self._changed:
-            if not self._active():  # the active one finds these jobs, and would count them again
-                self._waiting.clear()
-                self._batches.clear()
-                self._doubtful.clear()
-                self._claimed.clear()
-                self._written = self._added
-                self._needs_scan = True
-                self._scan = None
+            if not self._active():
+                self._drop_unwritten_jobs()
                 return False
             if self._needs_scan:
                 self._needs_scan, self._scan = False, self._missing_from_history()
@@ -256,6 +250,17 @@ class HistoryWriter:
         self._batches.append(batch)
         self._write_batches()
         return True
+
+    def _drop_unwritten_jobs(self) -> None:
+        """Leave all queued jobs to the active scheduler, whose scan would count them again."""
+        with self._changed:
+            self._waiting.clear()
+            self._batches.clear()
+            self._doubtful.clear()
+            self._claimed.clear()
+            self._written = self._added
+            self._needs_scan = True
+            self._scan = None
 
     @property
     def _is_catching_up(self) -> bool:
@@ -293,6 +298,9 @@ class HistoryWriter:
             # A ledger names the last batch that it counts, so a retry counts nothing twice.
             # If another writer has taken the next version, the batch is added on top of that.
             while ledger.batch != batch.name:
+                if not self._active():  # that writer may be a successor, which counts these jobs
+                    self._drop_unwritten_jobs()
+                    return
                 months = {m: ledger.months.get(m, Amounts()) + more for m, more in counted.items()}
                 ledger = UsageLedger(
                     number=ledger.number + 1,

@@ -134,6 +134,22 @@ def test_record_that_a_finisher_stores_after_the_takeover_is_counted_once() -> N
     assert (listed(store), counted(store).jobs) == (["a done"], 1)
 
 
+def test_batch_whose_slow_write_outlasts_the_lock_is_counted_once() -> None:
+    store = Flaky()
+    successors: list[HistoryWriter] = []
+
+    def write_after_takeover(work: Work) -> Receipt:
+        if work.segments and not successors:
+            successors.append(settled(HistoryWriter(store)))
+        return StoreWriter(store).perform(work)
+
+    former = HistoryWriter(store, active=lambda: not successors, finish=write_after_takeover)
+    FarmStore(store, recorded=settled(former).add).save_final(record("a"))
+    settled(former)
+    assert successors
+    assert (listed(store), counted(store).jobs) == (["a done"], 1)
+
+
 @pytest.mark.parametrize("earlier_writes", range(3))
 def test_batch_that_a_finisher_stores_during_the_takeover_is_counted_once(
     earlier_writes: int,
