@@ -30,6 +30,7 @@ from tinymlaas.samples.readers import folder_samples, loading
 from tinymlaas.samples.readers.formats import file_formats, picture_files
 from tinymlaas.samples.readers.tables import table_text
 from tinymlaas.samples.user_files import excerpts, unzipping
+from tinymlaas.scheduler.jobs import cancellations
 from tinymlaas.signing import dsse, keyring, trust
 from tinymlaas.storage import s3_download
 from tinymlaas.targets import check
@@ -140,6 +141,9 @@ def _requests() -> Rows:
         "message over AMQP": (
             f"{_size(wire.MAX_BYTES)} from clients, {_size(wire.MAX_TRUSTED_BYTES)} between "
             f"scheduler and workers; {wire.MAX_DEPTH} levels"
+        ),
+        "cancellations that wait for their requests": (
+            f"the latest {cancellations.MAX_CANCELLATIONS:,}, for a week"
         ),
         "values in a client's message or HTTP body": (
             f"{wire.MAX_VALUES:,}, of which {wire.MAX_OBJECTS} objects; a list of devices may "
