@@ -46,7 +46,7 @@ _SILENCE_SECONDS = 25
 _CAPABILITIES = ("basic.nack", "connection.blocked", "consumer_cancel_notify", "publisher_confirms")
 _SERVER = {
     "product": "RabbitMQ",
-    "version": "4.2.5",
+    "version": "4.2.6",
     "capabilities": dict.fromkeys(_CAPABILITIES, True),
 }
 _WITHOUT_MAJORITY = (spec.Basic.Qos, spec.Confirm.Select, spec.Channel.Close, spec.Channel.CloseOk)

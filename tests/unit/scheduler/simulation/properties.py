@@ -36,6 +36,7 @@ _MAX_UNNOTICED_REFUSAL_SECONDS = 130  # an idle process checks its rights every 
 _MAX_LEFTOVER_SECONDS = 100
 _MAX_STOP_SECONDS = 15
 _STOPPING = (Kind.KILL, Kind.UPGRADE, Kind.SLEEP)
+_MAX_RETRY_PAUSE_SECONDS = 32
 _MAX_PAUSES = 3
 _MAX_DEATHS = 2  # that one task may cause, if no other worker dies
 _RECOVERY_SECONDS = 60.0
@@ -61,6 +62,7 @@ class Properties:
         self.builds: Counter[str] = Counter()  # by model
         self._world = world
         self._shares = Shares(world)
+        self._begun_at: dict[str, float] = {}  # by model
         self._stalled_seconds = 0
         self._calm_from = _START_SECONDS
         self._lasting: dict[str, int] = {}
@@ -115,6 +117,7 @@ class Properties:
             f"{worker.name}: task {task.task_id[:4]} of {task.action[:4]} builds {job.model}"
         )
         self.builds[job.model] += 1
+        self._begun_at[job.model] = world.now
         is_plain = len(world.list_releases()) == 1 and "lookahead" not in world.schedule.policy
         self._shares.on_build_begun(job.model, must_be_fair=self.is_calm and is_plain)
         if world.schedule.faults or self.builds[job.model] == 1:
@@ -193,8 +196,7 @@ class Properties:
     def _check_flow(self, running: list[FarmProcess]) -> None:
         """Jobs flow while the broker has a majority, and each role has a healthy process."""
         world = self._world
-        can_end = (c.sent_at < world.now and not world.is_blocked(c) for c in world.waiting)
-        if not world.can_work or not any(can_end):
+        if not world.can_work or not any(map(self._should_move, world.waiting)):
             self._stalled_seconds = 0
         elif not any(process.building for process in running):
             self._stalled_seconds += 1
@@ -203,6 +205,12 @@ class Properties:
                 self.longest_stall = max(self.longest_stall, self._stalled_seconds)
             limit = self._find_stall_limit() + MAX_REQUESTS_IN_A_ROW * delay
             assert self._stalled_seconds <= limit, f"no job has moved for {self._stalled_seconds} s"
+
+    def _should_move(self, client: Client) -> bool:
+        world = self._world
+        begun_at = self._begun_at.get(client.job.model, -math.inf)
+        is_pausing = client.job.interruptions and world.now < begun_at + _MAX_RETRY_PAUSE_SECONDS
+        return client.sent_at < world.now and not (is_pausing or world.is_blocked(client))
 
     def _find_stall_limit(self) -> int:
         world = self._world
