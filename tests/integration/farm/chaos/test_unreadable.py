@@ -113,7 +113,7 @@ def test_a_job_ends_beside_a_standby_that_can_read(pair: Pair, fault: str) -> No
 @pytest.mark.parametrize("fault", ["denied", "keyring"])
 def test_a_fault_that_all_share_moves_no_work(pair: Pair, fault: str) -> None:
     pair.mend()
-    job_id = f"shared-{fault}"
+    job_id = f"shared_{fault}"
     connections = pair.count_connections()
     for scheduler in pair.schedulers:
         scheduler.set_fault(fault)
