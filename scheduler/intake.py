@@ -78,6 +78,8 @@ class RequestIntake:
         self._admission = Admission(shared.policy, quota)
         self._backlog = TakeoverBacklog(shared.clock)
         self._awaiting_record: dict[AckToken, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
+        # Retries that wait until the failure of their job's earlier try is published.
+        self._deferred_retries: dict[JobKey, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
         self._doubtful_cancellations: dict[AckToken, _CancelOrder] = {}
         self._held_cancellations: dict[AckToken, JobKey] = {}  # some may be acknowledged by now
         # The latest jobs that were told to try later, each with the reasons and its submission id.
@@ -137,12 +139,29 @@ class RequestIntake:
             self._admit(delivery, job, files, has_read_record=has_read_record)
         elif known.saved and known.end is not None and retries_failure(job, known.end):
             self.release(known.key, known.end.data.state)  # its client has heard of the failure
-            self._admit(delivery, job, files, has_read_record=has_read_record)
+            self._add_or_merge_job(delivery, job, files, has_read_record=has_read_record)
+        elif (
+            _may_retry(job, known) and _is_failing(known) and job.key not in self._deferred_retries
+        ):
+            self._deferred_retries[job.key] = delivery, job, files
         else:
+            if _may_retry(job, known):
+                self._extend_deadline(known, job.deadline)
             is_cancelled = self._cancellations.pop_if_meant_for(job, known)
             known.merge_redelivery(job)
             if is_cancelled:
                 self._end_as_cancelled(known)
+
+    def _extend_deadline(self, job: FarmJob, deadline: float | None) -> None:
+        """Keep a retry that joins `job` from failing by the deadline of the try before it."""
+        if job.deadline is not None and (deadline is None or deadline > job.deadline):
+            job.deadline = deadline
+            if deadline is not None:
+                self._deadlines.add(deadline, job.key)
+
+    def _resume_deferred_retry(self, key: JobKey) -> None:
+        if key not in self._shared.jobs and key in self._deferred_retries:
+            self._add_or_merge_job(*self._deferred_retries.pop(key))
 
     def _refuse_request(self, delivery: Delivery, reasons: tuple[str, ...]) -> None:
         self._shared.meter.count_invalid_request()
@@ -169,6 +188,7 @@ class RequestIntake:
                 self._emit(Refuse(token, reply, refused_event(job, (reason,))))
             else:
                 self._emit(DeadLetter(token, reason))
+        self._resume_deferred_retry(job.key)
 
     def _reject_as_busy(self, delivery: Delivery, job: FarmJob, busy: FarmBusy) -> None:
         """Tell the client that the farm is busy. Nothing is stored, so the job id stays free."""
@@ -273,7 +293,12 @@ class RequestIntake:
     def _apply_cancellation(self, order: _CancelOrder, record: JobEnded | None) -> None:
         """Cancel a job, unless its stored `record` shows that another try is meant."""
         job = self._shared.jobs.get(order.key)
-        if job is None or _has_failed(job) or (record and not retries_failure(job, record)):
+        if (
+            job is None
+            or _has_failed(job)
+            or order.key in self._deferred_retries
+            or (record and not retries_failure(job, record))
+        ):
             self._remember_cancellation(order)
         elif record is not None and job.was_sent_after(order.sent):
             if order.token is not None:
@@ -309,6 +334,7 @@ class RequestIntake:
     def release(self, key: JobKey, state: JobState) -> None:
         """Forget a job whose end is stored and published, which makes room for another."""
         self._shared.ending.forget_finished_job(key, state, self._admission)
+        self._resume_deferred_retry(key)
 
     def _emit(self, effect: Effect) -> None:
         self._shared.effects.append(effect)
@@ -317,6 +343,16 @@ class RequestIntake:
 def _has_failed(job: FarmJob) -> bool:
     """Return whether the job's failure is stored, so that a retry may be on its way."""
     return job.saved and job.end is not None and job.end.data.state.repeatable
+
+
+def _is_failing(job: FarmJob) -> bool:
+    """Return whether the job's failure is being stored."""
+    return not job.saved and job.end is not None and job.end.data.state.repeatable
+
+
+def _may_retry(job: FarmJob, known: FarmJob) -> bool:
+    """Return whether `job` may be a retry, as an earlier scheduler may have failed `known`."""
+    return known.redelivered and job.sendings[0] not in known.sendings
 
 
 def _may_mean_another_try(job: FarmJob, sent: float) -> bool:

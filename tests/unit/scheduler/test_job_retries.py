@@ -299,6 +299,29 @@ def test_a_retry_that_comes_while_the_old_failure_is_repeated_runs() -> None:
     assert world.records["a", "1"].data.state is JobState.DONE
 
 
+@pytest.mark.parametrize("is_cancelled", [False, True])
+@pytest.mark.parametrize("takeover_second", [2, 6])
+def test_a_retry_does_not_fail_by_the_deadline_of_a_try_that_is_delivered_again(
+    takeover_second: int, is_cancelled: bool
+) -> None:
+    world = World(seconds_of=lambda _: 10.0)
+    first_try = sent(0, deadline=START + timedelta(seconds=5))
+    world.submit(first_try)
+    unacked = dict(world.unacked)
+    failed(world, first_try)
+    world.unacked.update(unacked)
+    world.now = takeover_second
+    world.kill_scheduler()
+    world.submit(sent(2))
+    if is_cancelled:
+        cancel(world, 3)
+    world.beats(30, every=1)
+    world.run()
+    state = JobState.CANCELLED if is_cancelled else JobState.DONE
+    assert world.records["a", "1"].data.state is state
+    assert not world.unacked
+
+
 def test_a_repeated_failure_does_not_replace_the_record_of_its_retry() -> None:
     world = World()
     fail_without_acknowledgement(world)
