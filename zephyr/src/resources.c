@@ -39,9 +39,9 @@ static struct value *value_of(uint16_t object, uint16_t resource)
 
     memset(&value, 0, sizeof value);
     if (object == MODULE) {
-        module_value(AGENT, resource, &value);
+        read_module_resource(AGENT, resource, &value);
     } else {
-        software_value(AGENT, resource, &value);
+        read_software_resource(AGENT, resource, &value);
     }
     return &value;
 }
@@ -69,7 +69,7 @@ enum tinymlaas_resource_kind tinymlaas_resource_kind(uint16_t object, uint16_t r
         return TINYMLAAS_ABSENT;
     }
     switch (value_of(object, resource)->kind) {
-    case WORDS:
+    case CHARACTERS:
         return TINYMLAAS_READ_STRING;
     case BYTES:
         return TINYMLAAS_READ_OPAQUE;
@@ -83,7 +83,7 @@ void *tinymlaas_resource_read(uint16_t object, uint16_t resource, size_t *bytes)
     struct value *value = value_of(object, resource);
 
     switch (value->kind) {
-    case WORDS: /* the engine counts a final zero, which it does not read */
+    case CHARACTERS: /* the engine counts a final zero, which it does not read */
         *bytes = value->bytes > 0 ? value->bytes + 1 : 0;
         return (void *)value->at;
     case BYTES:

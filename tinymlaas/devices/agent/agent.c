@@ -37,7 +37,7 @@ void tinymlaas_agent_receive(struct tinymlaas_agent *agent, const uint8_t *datag
     uint32_t kind = message.code >> 5;
 
     if (valid && message.code == COAP_EMPTY && message.type >= COAP_ACKNOWLEDGEMENT) {
-        take_empty(agent, &message);
+        take_empty_message(agent, &message);
     } else if (valid && kind == 0 && message.code != COAP_EMPTY &&
                (confirmable || (message.type == COAP_NON_CONFIRMABLE && message.understood))) {
         take_request(agent, &message, name);
@@ -52,7 +52,7 @@ void tinymlaas_agent_receive(struct tinymlaas_agent *agent, const uint8_t *datag
             send_empty(port, valid && name == agent->last_response ? COAP_ACKNOWLEDGEMENT : COAP_RESET, datagram);
         }
         if (ours) {
-            heard(agent, &message);
+            take_response(agent, &message);
         }
     }
     slots_retain(agent);
@@ -72,17 +72,17 @@ uint32_t tinymlaas_agent_tick(struct tinymlaas_agent *agent)
     }
     slots_tick(agent);
     if (agent->exchange.kind != IDLE) {
-        repeat(agent, now);
+        retransmit(agent, now);
     } else if (!agent->registered) {
         if (now - agent->registered_at >= agent->pause) {
-            report(agent);
+            send_registration(agent);
         }
     } else if (is_fetching(agent)) {
-        fetch(agent);
+        request_next_block(agent);
     } else if (agent->changed || now - agent->registered_at >= agent->lifetime - agent->lifetime / 4) {
-        report(agent);
+        send_registration(agent);
     } else {
-        notify(agent, now);
+        send_notifications(agent, now);
         pause = slots_phase(agent) != 0 || agent->lifetime < 80 ? 1 : 10;
     }
     slots_retain(agent);

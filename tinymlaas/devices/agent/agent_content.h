@@ -13,7 +13,7 @@ struct sink {
     uint32_t begin, end, bytes, digest;
 };
 
-static void pour(struct sink *sink, const void *data, uint32_t bytes)
+static void write_to_sink(struct sink *sink, const void *data, uint32_t bytes)
 {
     sink->digest = tinymlaas_digest(sink->digest, data, bytes);
     for (uint32_t i = 0; i < bytes; i++, sink->bytes++) {
@@ -27,7 +27,7 @@ static void put_number(struct sink *sink, uint32_t number)
 {
     char text[10];
 
-    pour(sink, text, decimal(text, number));
+    write_to_sink(sink, text, format_decimal(text, number));
 }
 
 static void put_plain(struct sink *sink, const struct value *value)
@@ -37,13 +37,13 @@ static void put_plain(struct sink *sink, const struct value *value)
     } else if (value->kind == THOUSANDTHS) {
         uint32_t negative = value->number >> 31, size = negative ? 0 - value->number : value->number;
         char fraction[10];
-        pour(sink, "-", negative);
+        write_to_sink(sink, "-", negative);
         put_number(sink, size / 1000);
-        (void)decimal(fraction, 1000 + size % 1000);
+        (void)format_decimal(fraction, 1000 + size % 1000);
         fraction[0] = '.';
-        pour(sink, fraction, 4);
+        write_to_sink(sink, fraction, 4);
     } else {
-        pour(sink, value->at, value->bytes);
+        write_to_sink(sink, value->at, value->bytes);
     }
 }
 
@@ -53,11 +53,11 @@ static void put_tlv_head(struct sink *sink, uint8_t type, uint16_t id, uint32_t 
     uint8_t first = (uint8_t)(type | (id > 0xff ? 0x20 : 0) | (bytes < 8 ? bytes : bytes <= 0xff ? 8 : 16));
     uint8_t rest[4] = {(uint8_t)(id >> 8), (uint8_t)id, (uint8_t)(bytes >> 8), (uint8_t)bytes};
 
-    pour(sink, &first, 1);
-    pour(sink, rest, id > 0xff);
-    pour(sink, rest + 1, 1);
-    pour(sink, rest + 2, bytes > 0xff);
-    pour(sink, rest + 3, bytes >= 8);
+    write_to_sink(sink, &first, 1);
+    write_to_sink(sink, rest, id > 0xff);
+    write_to_sink(sink, rest + 1, 1);
+    write_to_sink(sink, rest + 2, bytes > 0xff);
+    write_to_sink(sink, rest + 3, bytes >= 8);
 }
 
 static void put_tlv(struct sink *sink, uint16_t resource, const struct value *value)
@@ -67,7 +67,7 @@ static void put_tlv(struct sink *sink, uint16_t resource, const struct value *va
     uint32_t bytes = value->bytes, word = value->number;
 
     if (value->kind == NO_ERRORS) { /* a list of one error code, which says that there is none */
-        pour(sink, "\203\13\101\0\0", 5);
+        write_to_sink(sink, "\203\13\101\0\0", 5);
         return;
     }
     if (value->kind <= THOUSANDTHS) {
@@ -82,19 +82,19 @@ static void put_tlv(struct sink *sink, uint16_t resource, const struct value *va
         content = number + 8 - bytes;
     }
     put_tlv_head(sink, 0xc0, resource, bytes);
-    pour(sink, content, bytes);
+    write_to_sink(sink, content, bytes);
 }
 
 /* Writes a link, after a comma unless it is the first. */
 static void put_link(struct sink *sink, const uint16_t *path, uint32_t segments)
 {
-    pour(sink, ",", sink->bytes > 0);
-    pour(sink, "<", 1);
+    write_to_sink(sink, ",", sink->bytes > 0);
+    write_to_sink(sink, "<", 1);
     for (uint32_t i = 0; i < segments; i++) {
-        pour(sink, "/", 1);
+        write_to_sink(sink, "/", 1);
         put_number(sink, path[i]);
     }
-    pour(sink, ">", 1);
+    write_to_sink(sink, ">", 1);
 }
 
 /* Writes those resources of an instance that `mask` has. */
@@ -107,7 +107,7 @@ static void put_resources(const struct tinymlaas_agent *agent, struct sink *sink
         if ((mask & 1) != 0 && format == LINKS) {
             put_link(sink, path, 3);
         } else if ((mask & 1) != 0) {
-            value_of(agent, instance, resource, &value);
+            read_resource(agent, instance, resource, &value);
             if (format == TLV) {
                 put_tlv(sink, resource, &value);
             } else {
@@ -124,15 +124,15 @@ static uint8_t read_path(const struct tinymlaas_agent *agent, struct sink *sink,
     struct instance instance;
     uint16_t natural = TLV;
 
-    if (!find(agent->port, path, segments, &instance)) {
+    if (!find_instance(agent->port, path, segments, &instance)) {
         return COAP_NOT_FOUND;
     }
     if (segments == 3 && *format != LINKS) {
         struct value value;
-        if ((instance.readable & bit_of(&instance, path[2])) == 0) {
+        if ((instance.readable & resource_bit(&instance, path[2])) == 0) {
             return COAP_NOT_ALLOWED;
         }
-        value_of(agent, &instance, path[2], &value);
+        read_resource(agent, &instance, path[2], &value);
         natural = value.kind == BYTES ? OPAQUE : value.kind == NO_ERRORS ? TLV : TEXT;
     }
     *format = *format == COAP_ABSENT ? natural : *format;
@@ -142,7 +142,7 @@ static uint8_t read_path(const struct tinymlaas_agent *agent, struct sink *sink,
     if (*format == LINKS && segments < 3) {
         put_link(sink, path, segments);
     }
-    for (uint32_t i = 0; instance_at(agent->port, i, &instance); i++) {
+    for (uint32_t i = 0; find_instance_by_index(agent->port, i, &instance); i++) {
         /* The report repeats other resources, so it is sent only when it is asked for by its number. */
         uint32_t mask = *format == LINKS ? instance.readable | instance.others : instance.readable & ~BIT(REPORT);
         if (instance.object != path[0] || (segments > 1 && instance.number != path[1])) {
@@ -153,7 +153,7 @@ static uint8_t read_path(const struct tinymlaas_agent *agent, struct sink *sink,
             put_resources(agent, &measure, &instance, mask, TLV);
             put_tlv_head(sink, 0, instance.number, measure.bytes);
         }
-        put_resources(agent, sink, &instance, segments == 3 ? bit_of(&instance, path[2]) : mask, *format);
+        put_resources(agent, sink, &instance, segments == 3 ? resource_bit(&instance, path[2]) : mask, *format);
     }
     return COAP_CONTENT;
 }
@@ -188,27 +188,27 @@ static uint8_t put_content(const struct tinymlaas_agent *agent, struct coap_writ
 }
 
 /* Finds the bytes of a single value, written as text or as TLV. */
-static const uint8_t *written(const struct coap_message *message, uint32_t *bytes)
+static const uint8_t *find_single_value(const struct coap_message *message, uint32_t *bytes)
 {
-    const uint8_t *at = message->payload;
+    const uint8_t *cursor = message->payload;
     uint32_t rest = message->payload_bytes, lengths, length = 0;
 
     *bytes = rest;
     if (message->content_format != TLV || rest < 2) {
-        return at;
+        return cursor;
     }
-    lengths = at[0] >> 3 & 3;
-    rest -= at[0] & 0x20 ? 3 : 2;
+    lengths = cursor[0] >> 3 & 3;
+    rest -= cursor[0] & 0x20 ? 3 : 2;
     if (rest > message->payload_bytes || rest < lengths) {
         return 0;
     }
-    length = lengths == 0 ? at[0] & 7 : 0;
-    at += at[0] & 0x20 ? 3 : 2;
+    length = lengths == 0 ? cursor[0] & 7 : 0;
+    cursor += cursor[0] & 0x20 ? 3 : 2;
     for (uint32_t i = 0; i < lengths; i++) {
-        length = length << 8 | *at++;
+        length = length << 8 | *cursor++;
     }
     *bytes = length;
-    return length == rest - lengths ? at : 0;
+    return length == rest - lengths ? cursor : 0;
 }
 
 #endif

@@ -4,10 +4,10 @@
 
 #include "agent_requests.h"
 
-enum { MOST_TRIES = 4, LONGEST_PAUSE = 600, DAY = 86400 };
+enum { MAX_RETRANSMISSIONS = 4, MAX_PAUSE_SECONDS = 600, SECONDS_A_DAY = 86400 };
 
 /* Begins a request of ours. */
-static struct coap_writer begin(struct tinymlaas_agent *agent, uint8_t kind, uint8_t code)
+static struct coap_writer begin_request(struct tinymlaas_agent *agent, uint8_t kind, uint8_t code)
 {
     struct tinymlaas_exchange *exchange = &agent->exchange;
     struct coap_writer writer = {.bytes = agent->request, .size = sizeof agent->request};
@@ -20,7 +20,7 @@ static struct coap_writer begin(struct tinymlaas_agent *agent, uint8_t kind, uin
     return writer;
 }
 
-static void send(struct tinymlaas_agent *agent, const struct coap_writer *writer)
+static void send_request(struct tinymlaas_agent *agent, const struct coap_writer *writer)
 {
     struct tinymlaas_exchange *exchange = &agent->exchange;
 
@@ -33,14 +33,14 @@ static void send(struct tinymlaas_agent *agent, const struct coap_writer *writer
 
 static void put_segments(struct coap_writer *writer, const uint8_t *segments, uint32_t bytes)
 {
-    for (uint32_t at = 0; at < bytes; at += 1u + segments[at]) {
-        coap_option(writer, COAP_URI_PATH, segments + at + 1, segments[at]);
+    for (uint32_t offset = 0; offset < bytes; offset += 1u + segments[offset]) {
+        coap_option(writer, COAP_URI_PATH, segments + offset + 1, segments[offset]);
     }
 }
 
 static void put_query(struct coap_writer *writer, const char name[3], const char *text, uint32_t bytes)
 {
-    char query[8 + LONGEST_TEXT];
+    char query[8 + MAX_TEXT_BYTES];
 
     bytes = bytes < sizeof query - 3 ? bytes : sizeof query - 3;
     memcpy(query, name, 3);
@@ -55,11 +55,11 @@ static void put_objects(const struct tinymlaas_port *port, struct coap_writer *w
     struct instance instance;
 
     coap_payload(writer);
-    pour(&sink, "</>;rt=\"oma.lwm2m\";ct=11542", 27);
-    for (uint32_t i = 0; instance_at(port, i, &instance) && !writer->overflow; i++) {
+    write_to_sink(&sink, "</>;rt=\"oma.lwm2m\";ct=11542", 27);
+    for (uint32_t i = 0; find_instance_by_index(port, i, &instance) && !writer->overflow; i++) {
         uint16_t path[2] = {instance.object, instance.number}, before = writer->used;
         if (instance.object == MODULE) {
-            pour(&sink, ",</26241>;ver=1.1", 17);
+            write_to_sink(&sink, ",</26241>;ver=1.1", 17);
         }
         put_link(&sink, path, 2);
         writer->used = writer->overflow ? before : writer->used;
@@ -67,10 +67,10 @@ static void put_objects(const struct tinymlaas_port *port, struct coap_writer *w
 }
 
 /* Registers, or says that we are still there. */
-static void report(struct tinymlaas_agent *agent)
+static void send_registration(struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
-    struct coap_writer writer = begin(agent, agent->registered ? UPDATE : REGISTER, COAP_POST);
+    struct coap_writer writer = begin_request(agent, agent->registered ? UPDATE : REGISTER, COAP_POST);
     char lifetime[10];
 
     agent->changed = false;
@@ -82,7 +82,7 @@ static void report(struct tinymlaas_agent *agent)
         put_query(&writer, "ep=", port->endpoint, (uint32_t)strlen(port->endpoint));
     }
     if (!agent->registered || agent->lifetime != agent->told_lifetime) { /* an update has only what has changed */
-        put_query(&writer, "lt=", lifetime, decimal(lifetime, agent->lifetime));
+        put_query(&writer, "lt=", lifetime, format_decimal(lifetime, agent->lifetime));
     }
     agent->told_lifetime = agent->lifetime;
     if (!agent->registered) {
@@ -93,41 +93,41 @@ static void report(struct tinymlaas_agent *agent)
         }
         put_objects(port, &writer);
     }
-    send(agent, &writer);
+    send_request(agent, &writer);
 }
 
-static void fetch(struct tinymlaas_agent *agent)
+static void request_next_block(struct tinymlaas_agent *agent)
 {
     struct coap_block block = {agent->fetched / agent->block_bytes, agent->block_bytes, false};
-    struct coap_writer writer = begin(agent, FETCH, COAP_GET);
+    struct coap_writer writer = begin_request(agent, FETCH, COAP_GET);
 
     agent->changed = true; /* the server hears how it has ended */
     put_segments(&writer, agent->uri, agent->uri_bytes);
     coap_block_option(&writer, COAP_BLOCK2, &block);
-    send(agent, &writer);
+    send_request(agent, &writer);
 }
 
 /* Ends the observation whose last notification had this id. */
-static void forget(struct tinymlaas_agent *agent, uint16_t id)
+static void cancel_observation(struct tinymlaas_agent *agent, uint16_t id)
 {
-    for (struct tinymlaas_observation *at = agent->observed; at < agent->observed + TINYMLAAS_OBSERVATIONS; at++) {
-        at->watched = at->watched && at->id != id;
+    for (struct tinymlaas_observation *observation = agent->observed; observation < agent->observed + TINYMLAAS_OBSERVATIONS; observation++) {
+        observation->watched = observation->watched && observation->id != id;
     }
 }
 
 /* Says that the server did not answer, or refused. */
-static void give_up(struct tinymlaas_agent *agent)
+static void abort_exchange(struct tinymlaas_agent *agent)
 {
     uint8_t kind = agent->exchange.kind;
 
     agent->exchange.kind = IDLE;
     if (kind == NOTIFY) {
-        forget(agent, agent->exchange.id);
+        cancel_observation(agent, agent->exchange.id);
     } else if (kind != FETCH) {
         agent->registered = false;
         agent->registered_at = agent->port->seconds(agent->port->context);
         agent->pause = agent->pause * 2 + 1 + agent->port->random(agent->port->context) % 4;
-        agent->pause = agent->pause < LONGEST_PAUSE ? agent->pause : LONGEST_PAUSE;
+        agent->pause = agent->pause < MAX_PAUSE_SECONDS ? agent->pause : MAX_PAUSE_SECONDS;
     } else if (is_fetching_module(agent)) {
         slots_fail(agent, CONNECTION_LOST);
     } else if (is_fetching_firmware(agent)) {
@@ -135,7 +135,7 @@ static void give_up(struct tinymlaas_agent *agent)
     }
 }
 
-static void keep_location(struct tinymlaas_agent *agent, const struct coap_message *message)
+static void store_location(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     agent->location_bytes = 0;
     for (uint32_t i = 0; i < message->locations; i++) {
@@ -150,7 +150,7 @@ static void keep_location(struct tinymlaas_agent *agent, const struct coap_messa
 }
 
 /* Takes the answer to a request of ours. */
-static void heard(struct tinymlaas_agent *agent, const struct coap_message *message)
+static void take_response(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     uint8_t kind = agent->exchange.kind;
 
@@ -159,10 +159,10 @@ static void heard(struct tinymlaas_agent *agent, const struct coap_message *mess
         struct piece piece = {agent->fetched, message->payload, message->payload_bytes, block->more};
 
         if (!is_fetching(agent) || message->code != COAP_CONTENT || block->number * block->bytes != agent->fetched ||
-            !is_full(message, block) ||
+            !is_block_complete(message, block) ||
             (is_fetching_module(agent) ? write_package(agent, FROM_URI, &piece)
                                        : write_firmware(agent, FROM_URI, &piece)) != COAP_CONTINUE) {
-            give_up(agent); /* which leaves alone a package that is complete, or has been refused */
+            abort_exchange(agent); /* which leaves alone a package that is complete, or has been refused */
             return;
         }
         agent->exchange.kind = IDLE;
@@ -172,13 +172,13 @@ static void heard(struct tinymlaas_agent *agent, const struct coap_message *mess
     }
     if (message->code != (kind == REGISTER ? COAP_CREATED : COAP_CHANGED)) {
         bool forgotten = kind == UPDATE && message->code == COAP_NOT_FOUND;
-        give_up(agent);
+        abort_exchange(agent);
         agent->pause = forgotten ? 0 : agent->pause;
         return;
     }
     agent->exchange.kind = IDLE;
     if (kind == REGISTER) {
-        keep_location(agent, message);
+        store_location(agent, message);
         memset(agent->observed, 0, sizeof agent->observed);
     }
     agent->registered = true;
@@ -187,15 +187,15 @@ static void heard(struct tinymlaas_agent *agent, const struct coap_message *mess
 }
 
 /* Takes an empty acknowledgement or a reset (RFC 7252, 4.2; RFC 7641, 3.6). */
-static void take_empty(struct tinymlaas_agent *agent, const struct coap_message *message)
+static void take_empty_message(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     struct tinymlaas_exchange *exchange = &agent->exchange;
     bool ours = exchange->kind != IDLE && message->id == exchange->id;
 
     if (message->type == COAP_RESET && ours) {
-        give_up(agent);
+        abort_exchange(agent);
     } else if (message->type == COAP_RESET) {
-        forget(agent, message->id);
+        cancel_observation(agent, message->id);
     } else if (ours && exchange->kind == NOTIFY) {
         exchange->kind = IDLE;
     } else if (ours) { /* the answer is awaited for as long as the request would have been repeated */
@@ -205,39 +205,39 @@ static void take_empty(struct tinymlaas_agent *agent, const struct coap_message 
 
 /* Sends what the server observes, if it has changed or is due. Once a day the server must confirm that it still
  * listens (RFC 7641, 4.5). */
-static void notify(struct tinymlaas_agent *agent, uint32_t now)
+static void send_notifications(struct tinymlaas_agent *agent, uint32_t now)
 {
     struct tinymlaas_exchange *exchange = &agent->exchange;
 
-    for (struct tinymlaas_observation *at = agent->observed; at < agent->observed + TINYMLAAS_OBSERVATIONS; at++) {
+    for (struct tinymlaas_observation *observation = agent->observed; observation < agent->observed + TINYMLAAS_OBSERVATIONS; observation++) {
         struct coap_writer writer = {.bytes = agent->request, .size = sizeof agent->request};
         struct sink whole = {.digest = TINYMLAAS_DIGEST};
-        uint32_t silence = now - at->sent_at;
-        bool confirmable = now - at->confirmed_at >= DAY;
+        uint32_t silence = now - observation->sent_at;
+        bool confirmable = now - observation->confirmed_at >= SECONDS_A_DAY;
 
-        if (!at->watched || silence < at->periods[0] || exchange->kind != IDLE) {
+        if (!observation->watched || silence < observation->periods[0] || exchange->kind != IDLE) {
             continue;
         }
-        (void)read_path(agent, &whole, at->path, at->segments, &at->accept);
-        if (whole.digest == at->content && (at->periods[1] == 0 || silence < at->periods[1])) {
+        (void)read_path(agent, &whole, observation->path, observation->segments, &observation->accept);
+        if (whole.digest == observation->content && (observation->periods[1] == 0 || silence < observation->periods[1])) {
             continue;
         }
-        at->content = whole.digest;
-        at->sent_at = now;
-        at->id = exchange->id = ++agent->id;
-        coap_begin(&writer, confirmable ? COAP_CONFIRMABLE : COAP_NON_CONFIRMABLE, COAP_CONTENT, at->id, at->token,
-                   at->token_bytes);
+        observation->content = whole.digest;
+        observation->sent_at = now;
+        observation->id = exchange->id = ++agent->id;
+        coap_begin(&writer, confirmable ? COAP_CONFIRMABLE : COAP_NON_CONFIRMABLE, COAP_CONTENT, observation->id, observation->token,
+                   observation->token_bytes);
         put_observe(agent, &writer);
-        (void)put_content(agent, &writer, at->path, at->segments, at->accept, whole.bytes, (struct coap_block){0});
+        (void)put_content(agent, &writer, observation->path, observation->segments, observation->accept, whole.bytes, (struct coap_block){0});
         if (confirmable) {
-            at->confirmed_at = now;
+            observation->confirmed_at = now;
             exchange->kind = NOTIFY;
         }
-        send(agent, &writer);
+        send_request(agent, &writer);
     }
 }
 
-static void repeat(struct tinymlaas_agent *agent, uint32_t now)
+static void retransmit(struct tinymlaas_agent *agent, uint32_t now)
 {
     const struct tinymlaas_port *port = agent->port;
     struct tinymlaas_exchange *exchange = &agent->exchange;
@@ -246,8 +246,8 @@ static void repeat(struct tinymlaas_agent *agent, uint32_t now)
         return;
     }
     exchange->since = now;
-    if (++exchange->tries > MOST_TRIES) {
-        give_up(agent);
+    if (++exchange->tries > MAX_RETRANSMISSIONS) {
+        abort_exchange(agent);
         if (port->reconnect != 0) {
             port->reconnect(port->context);
         }

@@ -11,16 +11,16 @@ enum { FETCHED_BYTES = 512 };
 static bool write_uri(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     uint32_t bytes, slashes = 0, length = 0;
-    const uint8_t *at = written(message, &bytes);
+    const uint8_t *text = find_single_value(message, &bytes);
 
     agent->uri_bytes = 0;
     agent->fetched = 0;
     agent->block_bytes = FETCHED_BYTES;
-    if (at == 0 || bytes < 8 || memcmp(at, "coap", 4) != 0) {
+    if (text == 0 || bytes < 8 || memcmp(text, "coap", 4) != 0) {
         return false;
     }
     for (uint32_t i = 0; i < bytes; i++) {
-        if (at[i] == '/' && ++slashes >= 3) {
+        if (text[i] == '/' && ++slashes >= 3) {
             length = agent->uri_bytes++;
             if (length >= sizeof agent->uri) {
                 return false;
@@ -30,14 +30,14 @@ static bool write_uri(struct tinymlaas_agent *agent, const struct coap_message *
             if (agent->uri_bytes == sizeof agent->uri) {
                 return false;
             }
-            agent->uri[agent->uri_bytes++] = at[i];
+            agent->uri[agent->uri_bytes++] = text[i];
             agent->uri[length]++;
         }
     }
     return agent->uri_bytes > 1;
 }
 
-APART static bool is_fetching_module(const struct tinymlaas_agent *agent)
+NOINLINE static bool is_fetching_module(const struct tinymlaas_agent *agent)
 {
     return agent->state == DOWNLOAD_STARTED && agent->source == FROM_URI;
 }
@@ -53,12 +53,12 @@ static bool is_fetching(const struct tinymlaas_agent *agent)
 }
 
 /* Whether a block that is not the last is as long as it says (RFC 7959, 2.2). */
-static bool is_full(const struct coap_message *message, const struct coap_block *block)
+static bool is_block_complete(const struct coap_message *message, const struct coap_block *block)
 {
     return !block->more || message->payload_bytes == block->bytes;
 }
 
-static uint8_t push(struct tinymlaas_agent *agent, const struct coap_message *message, const struct piece *piece)
+static uint8_t take_pushed_piece(struct tinymlaas_agent *agent, const struct coap_message *message, const struct piece *piece)
 {
     if (piece->offset == 0 && agent->exchange.kind == FETCH) {
         return COAP_UNAVAILABLE;
@@ -87,7 +87,7 @@ static void open_firmware(struct tinymlaas_agent *agent, uint8_t source, bool ke
 static uint8_t write_firmware(struct tinymlaas_agent *agent, uint8_t source, struct piece *piece)
 {
     const struct tinymlaas_port *port = agent->port;
-    bool first = piece->offset == 0, rest = resume_place(&agent->firmware, piece);
+    bool first = piece->offset == 0, rest = resume_adjust_offset(&agent->firmware, piece);
 
     if (first) {
         open_firmware(agent, source, rest);
@@ -113,12 +113,12 @@ static uint8_t write_firmware(struct tinymlaas_agent *agent, uint8_t source, str
 static uint8_t put_firmware(struct tinymlaas_agent *agent, const struct coap_message *message, struct piece *piece)
 {
     uint32_t bytes;
-    const uint8_t *at = written(message, &bytes);
+    const uint8_t *text = find_single_value(message, &bytes);
 
     if (agent->firmware_state >= FIRMWARE_UPDATING) {
         return COAP_NOT_ALLOWED;
     }
-    if (message->block1.number == 0 && (bytes == 0 || (bytes == 1 && at != 0 && *at == 0))) { /* cancels */
+    if (message->block1.number == 0 && (bytes == 0 || (bytes == 1 && text != 0 && *text == 0))) { /* cancels */
         set_firmware(agent, FIRMWARE_IDLE, 0);
         return COAP_CHANGED;
     }

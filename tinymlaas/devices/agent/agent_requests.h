@@ -7,16 +7,16 @@
 static bool write_lifetime(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     uint32_t bytes, number = 0;
-    const uint8_t *at = written(message, &bytes);
+    const uint8_t *cursor = find_single_value(message, &bytes);
 
-    if (at == 0 || bytes == 0 || bytes > 9) {
+    if (cursor == 0 || bytes == 0 || bytes > 9) {
         return false;
     }
     for (uint32_t i = 0; i < bytes; i++) {
         if (message->content_format == TLV) {
-            number = number << 8 | at[i];
-        } else if (at[i] >= '0' && at[i] <= '9') {
-            number = number * 10 + at[i] - '0';
+            number = number << 8 | cursor[i];
+        } else if (cursor[i] >= '0' && cursor[i] <= '9') {
+            number = number * 10 + cursor[i] - '0';
         } else {
             return false;
         }
@@ -28,13 +28,13 @@ static bool write_lifetime(struct tinymlaas_agent *agent, const struct coap_mess
     return number != 0;
 }
 
-APART static uint8_t put(struct tinymlaas_agent *agent, const struct coap_message *message)
+NOINLINE static uint8_t handle_put(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     uint16_t format = message->content_format;
     struct piece piece = {message->block1.number * message->block1.bytes, message->payload, message->payload_bytes,
                           message->block1.more};
 
-    if (!is_full(message, &message->block1)) {
+    if (!is_block_complete(message, &message->block1)) {
         return COAP_BAD_REQUEST;
     }
     if (message->path[0] == FIRMWARE && message->path[2] < 2) {
@@ -53,7 +53,7 @@ APART static uint8_t put(struct tinymlaas_agent *agent, const struct coap_messag
         if (format != COAP_ABSENT && format != OPAQUE && format != DELTA) {
             return COAP_WRONG_FORMAT;
         }
-        return push(agent, message, &piece);
+        return take_pushed_piece(agent, message, &piece);
     case SOFTWARE << 8 | 3:
         if (agent->exchange.kind == FETCH || is_fetching_firmware(agent) || agent->trial) {
             return COAP_UNAVAILABLE;
@@ -70,7 +70,7 @@ APART static uint8_t put(struct tinymlaas_agent *agent, const struct coap_messag
     }
 }
 
-static uint8_t execute(struct tinymlaas_agent *agent, const struct coap_message *message)
+static uint8_t handle_execute(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     bool with_one = message->payload_bytes > 0 && message->payload[0] == '1';
 
@@ -96,16 +96,16 @@ static uint8_t execute(struct tinymlaas_agent *agent, const struct coap_message 
 }
 
 /* Returns the entry of a message's path, or makes one; null if all are in use. */
-static struct tinymlaas_observation *observation_of(struct tinymlaas_agent *agent, const struct coap_message *message)
+static struct tinymlaas_observation *find_observation(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     struct tinymlaas_observation *free = 0;
 
-    for (struct tinymlaas_observation *at = agent->observed; at < agent->observed + TINYMLAAS_OBSERVATIONS; at++) {
-        if (at->segments == message->segments && memcmp(at->path, message->path, sizeof at->path) == 0) {
-            return at;
+    for (struct tinymlaas_observation *observation = agent->observed; observation < agent->observed + TINYMLAAS_OBSERVATIONS; observation++) {
+        if (observation->segments == message->segments && memcmp(observation->path, message->path, sizeof observation->path) == 0) {
+            return observation;
         }
-        if (!at->watched && (free == 0 || at->segments == 0)) {
-            free = at;
+        if (!observation->watched && (free == 0 || observation->segments == 0)) {
+            free = observation;
         }
     }
     if (free != 0) {
@@ -118,7 +118,7 @@ static struct tinymlaas_observation *observation_of(struct tinymlaas_agent *agen
 
 static uint8_t write_attributes(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
-    struct tinymlaas_observation *observation = observation_of(agent, message);
+    struct tinymlaas_observation *observation = find_observation(agent, message);
 
     for (uint32_t i = 0; observation != 0 && i < 2; i++) {
         observation->periods[i] = message->periods[i] != 0 ? message->periods[i] - 1 : observation->periods[i];
@@ -131,7 +131,7 @@ static void put_observe(struct tinymlaas_agent *agent, struct coap_writer *write
     coap_number_option(writer, COAP_OBSERVE, ++agent->notified & 0xffffff); /* RFC 7641, 4.4 */
 }
 
-static uint8_t get(struct tinymlaas_agent *agent, struct coap_writer *writer, const struct coap_message *message)
+static uint8_t handle_get(struct tinymlaas_agent *agent, struct coap_writer *writer, const struct coap_message *message)
 {
     struct sink whole = {.digest = TINYMLAAS_DIGEST};
     uint16_t format = message->accept;
@@ -141,7 +141,7 @@ static uint8_t get(struct tinymlaas_agent *agent, struct coap_writer *writer, co
     if (code != COAP_CONTENT) {
         return code;
     }
-    observation = message->observe == COAP_ABSENT ? 0 : observation_of(agent, message);
+    observation = message->observe == COAP_ABSENT ? 0 : find_observation(agent, message);
     if (observation != 0) {
         observation->watched = message->observe == 0;
         memcpy(observation->token, message->token, message->token_bytes);
@@ -157,7 +157,7 @@ static uint8_t get(struct tinymlaas_agent *agent, struct coap_writer *writer, co
 }
 
 /* Answers a request of the server. */
-APART static void answer(struct tinymlaas_agent *agent, const struct coap_message *message)
+NOINLINE static void answer_request(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     struct coap_writer writer = {.bytes = agent->reply, .size = sizeof agent->reply};
     bool confirmable = message->type == COAP_CONFIRMABLE;
@@ -168,14 +168,14 @@ APART static void answer(struct tinymlaas_agent *agent, const struct coap_messag
     coap_begin(&writer, type, COAP_CONTENT, id, message->token, message->token_bytes);
     if (!message->understood) {
         code = COAP_BAD_OPTION;
-    } else if (message->foreign || !find(agent->port, message->path, message->segments, &instance)) {
+    } else if (message->foreign || !find_instance(agent->port, message->path, message->segments, &instance)) {
         code = message->code > COAP_PUT + 1 ? COAP_NOT_ALLOWED : COAP_NOT_FOUND; /* unknown methods: RFC 7252, 5.8 */
     } else if (message->code == COAP_GET) {
-        code = get(agent, &writer, message);
+        code = handle_get(agent, &writer, message);
     } else if (message->code == COAP_PUT && message->has_query && message->payload_bytes == 0) {
         code = write_attributes(agent, message);
     } else if (message->segments == 3 && instance.sensor == 0 && message->code <= COAP_PUT) {
-        code = message->code == COAP_PUT ? put(agent, message) : execute(agent, message);
+        code = message->code == COAP_PUT ? handle_put(agent, message) : handle_execute(agent, message);
     }
     code = writer.overflow ? COAP_INTERNAL_ERROR : code;
     if (code >= COAP_BAD_REQUEST) { /* with no Block1: on 4.13 that asks for smaller blocks (RFC 7959, 2.9.3) */
@@ -191,7 +191,7 @@ APART static void answer(struct tinymlaas_agent *agent, const struct coap_messag
 /* Does a request once, however often it comes (RFC 7252, 4.5). `name` tells it from others. */
 static void take_request(struct tinymlaas_agent *agent, const struct coap_message *message, uint32_t name)
 {
-    enum { KEPT = sizeof agent->done / sizeof *agent->done };
+    enum { REMEMBERED_REQUESTS = sizeof agent->done / sizeof *agent->done };
 
     if (agent->reply_bytes != 0 && name == agent->last_request) {
         if (message->type == COAP_CONFIRMABLE) {
@@ -200,7 +200,7 @@ static void take_request(struct tinymlaas_agent *agent, const struct coap_messag
         return;
     }
     if (message->code != COAP_GET) {
-        for (uint32_t i = 0; i < KEPT; i++) {
+        for (uint32_t i = 0; i < REMEMBERED_REQUESTS; i++) {
             if (agent->done[i] == name) {
                 return; /* a late copy: the server has gone on to other requests */
             }
@@ -209,7 +209,7 @@ static void take_request(struct tinymlaas_agent *agent, const struct coap_messag
         agent->done[0] = name;
     }
     agent->last_request = name;
-    answer(agent, message);
+    answer_request(agent, message);
 }
 
 #endif

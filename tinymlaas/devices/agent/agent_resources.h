@@ -22,7 +22,7 @@ static const struct instance INSTANCES[] = {
 };
 
 /* Finds the instance with that index among all that the device has; false after the last. */
-static bool instance_at(const struct tinymlaas_port *port, uint32_t index, struct instance *instance)
+static bool find_instance_by_index(const struct tinymlaas_port *port, uint32_t index, struct instance *instance)
 {
     bool updates = port->firmware_write != 0;
     uint32_t own = sizeof INSTANCES / sizeof *INSTANCES - (!updates && port->firmware_update == 0);
@@ -49,7 +49,7 @@ static bool instance_at(const struct tinymlaas_port *port, uint32_t index, struc
     return true;
 }
 
-static uint32_t bit_of(const struct instance *instance, uint16_t resource)
+static uint32_t resource_bit(const struct instance *instance, uint16_t resource)
 {
     uint32_t place = (uint32_t)resource - instance->first;
 
@@ -57,18 +57,18 @@ static uint32_t bit_of(const struct instance *instance, uint16_t resource)
 }
 
 /* Finds the first instance that a path leads to; false if there is no such object, instance or resource. */
-static bool find(const struct tinymlaas_port *port, const uint16_t *path, uint8_t segments, struct instance *instance)
+static bool find_instance(const struct tinymlaas_port *port, const uint16_t *path, uint8_t segments, struct instance *instance)
 {
-    for (uint32_t i = 0; segments >= 1 && segments <= 3 && instance_at(port, i, instance); i++) {
+    for (uint32_t i = 0; segments >= 1 && segments <= 3 && find_instance_by_index(port, i, instance); i++) {
         if (instance->object == path[0] && (segments == 1 || instance->number == path[1])) {
-            return segments < 3 || ((instance->readable | instance->others) & bit_of(instance, path[2])) != 0;
+            return segments < 3 || ((instance->readable | instance->others) & resource_bit(instance, path[2])) != 0;
         }
     }
     return false;
 }
 
 /* What a resource holds. */
-static void value_of(const struct tinymlaas_agent *agent, const struct instance *instance, uint16_t resource,
+static void read_resource(const struct tinymlaas_agent *agent, const struct instance *instance, uint16_t resource,
                      struct value *value)
 {
     const struct tinymlaas_port *port = agent->port;
@@ -76,7 +76,7 @@ static void value_of(const struct tinymlaas_agent *agent, const struct instance 
 
     memset(value, 0, sizeof *value);
     if (instance->sensor != 0 && resource == SENSOR_UNITS) {
-        say(value, instance->sensor->units, LONGEST_TEXT);
+        set_text(value, instance->sensor->units, MAX_TEXT_BYTES);
         return;
     }
     if (instance->sensor != 0) {
@@ -86,11 +86,11 @@ static void value_of(const struct tinymlaas_agent *agent, const struct instance 
         return;
     }
     if (instance->object == MODULE) {
-        module_value(agent, resource, value);
+        read_module_resource(agent, resource, value);
         return;
     }
     if (instance->object == SOFTWARE) {
-        software_value(agent, resource, value);
+        read_software_resource(agent, resource, value);
         return;
     }
     switch (instance->object << 8 | resource) {
@@ -102,13 +102,13 @@ static void value_of(const struct tinymlaas_agent *agent, const struct instance 
         break;
     case SERVER << 8 | 7:
     case DEVICE << 8 | 16:
-        say(value, "U", 1);
+        set_text(value, "U", 1);
         break;
     case DEVICE << 8 | 11:
         value->kind = NO_ERRORS;
         break;
     case FIRMWARE << 8 | 1: /* only the path of a URI is kept */
-        say(value, 0, 0);
+        set_text(value, 0, 0);
         break;
     case FIRMWARE << 8 | 3:
     case FIRMWARE << 8 | 5:
@@ -122,7 +122,7 @@ static void value_of(const struct tinymlaas_agent *agent, const struct instance 
         value->number = 2;
         break;
     default:
-        field_of(port, instance->object, resource, value);
+        read_port_field(port, instance->object, resource, value);
     }
 }
 

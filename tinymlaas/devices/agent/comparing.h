@@ -18,17 +18,17 @@
 #include "slots_lock.h"
 #include "slots_verify.h"
 
-enum { USUAL_COMPARISONS = 1024, COMPARISONS_A_GAP = 32, GAP_SECONDS = 4, FIRST_REPORTED = 16 };
+enum { DEFAULT_COMPARISONS = 1024, COMPARISONS_A_GAP = 32, GAP_SECONDS = 4, FIRST_REPORTED = 16 };
 
 _Static_assert(sizeof(struct tinymlaas_comparison) == 196, "no compiler pads a comparison");
 
-static uint32_t check_of_comparison(const struct tinymlaas_retained_comparison *copy)
+static uint32_t comparison_checksum(const struct tinymlaas_retained_comparison *copy)
 {
     return checksum(copy, offsetof(struct tinymlaas_retained_comparison, check));
 }
 
 /* Has inferences compare the active module with the former one, if that is whole and takes the same inputs. */
-APART static void compare_with_former(struct tinymlaas_agent *agent, bool is_verified)
+NOINLINE static void compare_with_former(struct tinymlaas_agent *agent, bool is_verified)
 {
     uint8_t obstacle = TINYMLAAS_NO_OBSTACLE;
 
@@ -38,7 +38,7 @@ APART static void compare_with_former(struct tinymlaas_agent *agent, bool is_ver
                (!is_verified && slots_former(agent) == SLOT_NONE)) {
         obstacle = TINYMLAAS_OBSTACLE_NO_FORMER;
     } else if (slots_code(agent->port) == 0 && /* the code fixes the inputs and outputs */
-               interface_of(slots_image(agent, 0)) != interface_of(slots_image(agent, 1))) {
+               interface_digest(slots_image(agent, 0)) != interface_digest(slots_image(agent, 1))) {
         obstacle = TINYMLAAS_OBSTACLE_INTERFACE;
     } else if (agent->comparison.former == 0) {
         agent->comparison.former = agent->former;
@@ -55,7 +55,7 @@ static void resume_comparing(struct tinymlaas_agent *agent, bool has_ended)
 {
     const struct tinymlaas_retained_comparison *copy = agent->port->retained_comparison;
 
-    if (copy != 0 && copy->check == check_of_comparison(copy) && copy->version == agent->counters.version &&
+    if (copy != 0 && copy->check == comparison_checksum(copy) && copy->version == agent->counters.version &&
         copy->comparison.former == agent->former) {
         agent->comparison = copy->comparison;
     }
@@ -70,7 +70,7 @@ static void resume_comparing(struct tinymlaas_agent *agent, bool has_ended)
     }
 }
 
-APART static void stop_comparing(struct tinymlaas_agent *agent, uint8_t obstacle)
+NOINLINE static void stop_comparing(struct tinymlaas_agent *agent, uint8_t obstacle)
 {
     if (agent->comparing) {
         agent->comparing = false;
@@ -79,10 +79,10 @@ APART static void stop_comparing(struct tinymlaas_agent *agent, uint8_t obstacle
 }
 
 /* Whether the former module has been run as often as the port allows. */
-APART static bool has_compared_enough(const struct tinymlaas_agent *agent)
+NOINLINE static bool has_compared_enough(const struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
-    uint32_t enough = port->compared_inferences != 0 ? port->compared_inferences : USUAL_COMPARISONS;
+    uint32_t enough = port->compared_inferences != 0 ? port->compared_inferences : DEFAULT_COMPARISONS;
 
     return ((uint32_t)agent->comparison.compared + agent->comparison.failed >= enough ||
             agent->comparison.skipped == UINT16_MAX) &&
@@ -90,7 +90,7 @@ APART static bool has_compared_enough(const struct tinymlaas_agent *agent)
 }
 
 /* The sums are only statistics, so a count that two threads lose between them does no harm. */
-APART static void count_skipped(struct tinymlaas_comparison *comparison)
+NOINLINE static void count_skipped(struct tinymlaas_comparison *comparison)
 {
     comparison->skipped = (uint16_t)(comparison->skipped + (comparison->skipped < UINT16_MAX));
 }
@@ -130,7 +130,7 @@ static bool needs_every_input(const struct tinymlaas_inference *inference)
 
 /* Holds the former module's slot if this inference is one to compare. Successive inputs are alike, so the time
  * between two grows with the count, and 1,024 cover most of a day. */
-APART static bool hold_former(struct tinymlaas_inference *inference)
+NOINLINE static bool hold_former(struct tinymlaas_inference *inference)
 {
     struct tinymlaas_agent *agent = inference->agent;
     uint32_t gap = (uint32_t)agent->comparison.compared / COMPARISONS_A_GAP * GAP_SECONDS;
@@ -202,15 +202,15 @@ static inline uint32_t copied_input_bytes(const struct tinymlaas_inference *infe
 
 /* Runs the former module, which is held, and leaves the active one ready to run. Returns the copy of inputs and
  * outputs, which `finish_comparison` must then be given, or null. `counts`: the two answers belong in the sums. */
-APART static uint8_t *run_former(struct tinymlaas_inference *inference, bool *counts)
+NOINLINE static uint8_t *run_former(struct tinymlaas_inference *inference, bool *counts)
 {
     struct tinymlaas_agent *agent = inference->agent;
     struct tinymlaas_comparison *comparison = &agent->comparison;
     const struct tinymlaas_image *image = inference->image, *former = slots_image(agent, former_slot(inference));
     bool may_feed = tinymlaas_module_may_feed_back(image), has_outputs, answered = false;
     const uint8_t *frame = frame_of(inference);
-    const uint32_t own_bytes = needed_arena(inference, image);
-    const uint32_t former_bytes = needed_arena(inference, former);
+    const uint32_t own_bytes = needed_arena_bytes(inference, image);
+    const uint32_t former_bytes = needed_arena_bytes(inference, former);
     uint32_t input_bytes = copied_input_bytes(inference);
     uint32_t output_bytes = tinymlaas_module_pack(image, true, 0, 0) << may_feed, copied = input_bytes + output_bytes;
     uint32_t beside = (own_bytes + former->arena_alignment - 1) & ~(former->arena_alignment - 1), digest;
@@ -266,7 +266,7 @@ APART static uint8_t *run_former(struct tinymlaas_inference *inference, bool *co
 }
 
 /* Gives the firmware the former module's `outputs` if it wants those, and keeps both if it may feed them back. */
-static void keep_outputs(const struct tinymlaas_inference *inference, uint8_t *outputs)
+static void store_outputs(const struct tinymlaas_inference *inference, uint8_t *outputs)
 {
     struct tinymlaas_agent *agent = inference->agent;
     const struct tinymlaas_image *image = inference->image;
@@ -289,7 +289,7 @@ static void keep_outputs(const struct tinymlaas_inference *inference, uint8_t *o
 
 /* Counts the two answers; returns the inference's status, which is the former module's if its answer is used.
  * The sums take too long for the lock, so they are added in a copy. */
-APART static int32_t finish_comparison(struct tinymlaas_inference *inference, uint8_t *copy, bool counts,
+NOINLINE static int32_t finish_comparison(struct tinymlaas_inference *inference, uint8_t *copy, bool counts,
                                        int32_t status)
 {
     struct tinymlaas_agent *agent = inference->agent;
@@ -312,7 +312,7 @@ APART static int32_t finish_comparison(struct tinymlaas_inference *inference, ui
         tinymlaas_module_compare(&sums.comparison, inputs, former, outputs, image, inference->arena);
     }
     sums.version = image->version;
-    sums.check = check_of_comparison(&sums);
+    sums.check = comparison_checksum(&sums);
     lock(agent);
     if (agent->active == inference->slot) {
         agent->comparison = sums.comparison;
@@ -324,7 +324,7 @@ APART static int32_t finish_comparison(struct tinymlaas_inference *inference, ui
         }
     }
     unlock(agent);
-    keep_outputs(inference, outputs);
+    store_outputs(inference, outputs);
     release_former(inference);
     return agent->port->answers_with_former ? 0 : status;
 }

@@ -13,12 +13,12 @@ _Static_assert(sizeof(struct tinymlaas_counters) == 84, "no compiler pads the co
 enum { FIRST_DIGEST = 1 }; /* not 0, or RAM that is all zeros would be whole */
 
 /* Like tinymlaas_digest, but by words, since it runs after each inference. */
-APART static uint32_t digest_words(uint32_t digest, const void *data, uint32_t bytes)
+NOINLINE static uint32_t digest_words(uint32_t digest, const void *data, uint32_t bytes)
 {
-    for (const uint8_t *at = data; bytes > 0; at += sizeof digest, bytes -= (uint32_t)sizeof digest) {
+    for (const uint8_t *cursor = data; bytes > 0; cursor += sizeof digest, bytes -= (uint32_t)sizeof digest) {
         uint32_t word;
 
-        memcpy(&word, at, sizeof word);
+        memcpy(&word, cursor, sizeof word);
         digest = ((digest << 5 | digest >> 27) + word) * 16777619u;
     }
     return digest;
@@ -33,7 +33,7 @@ static inline uint32_t first_digest(const struct tinymlaas_port *port)
 }
 
 /* Tells a copy from what RAM holds after a loss of power. */
-APART static uint32_t check_of_copy(const struct tinymlaas_port *port, const struct tinymlaas_retained *copy)
+NOINLINE static uint32_t counters_checksum(const struct tinymlaas_port *port, const struct tinymlaas_retained *copy)
 {
     return digest_words(first_digest(port), copy, offsetof(struct tinymlaas_retained, check));
 }
@@ -46,7 +46,7 @@ static void counters_retain(const struct tinymlaas_agent *agent)
         copy->counters = agent->counters;
         copy->timed = agent->timed;
         copy->timed_microseconds = agent->timed_microseconds;
-        copy->check = check_of_copy(agent->port, copy);
+        copy->check = counters_checksum(agent->port, copy);
     }
 }
 
@@ -74,7 +74,7 @@ static uint32_t own_mean_microseconds(const struct tinymlaas_agent *agent)
 }
 
 /* Begins at 0 for a module, or for none. */
-APART static void counters_begin(struct tinymlaas_agent *agent, const struct tinymlaas_image *image, uint32_t series)
+NOINLINE static void counters_begin(struct tinymlaas_agent *agent, const struct tinymlaas_image *image, uint32_t series)
 {
     memset(&agent->counters, 0, sizeof agent->counters);
     agent->timed = agent->timed_microseconds = agent->comparing_microseconds = 0;
@@ -88,11 +88,11 @@ APART static void counters_begin(struct tinymlaas_agent *agent, const struct tin
 }
 
 /* After a start, goes on from the retained copy if that is whole and about this module. */
-APART static void counters_resume(struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
+NOINLINE static void counters_resume(struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
 {
     const struct tinymlaas_retained *copy = agent->port->retained;
 
-    if (copy != 0 && copy->check == check_of_copy(agent->port, copy) && copy->counters.version == image->version) {
+    if (copy != 0 && copy->check == counters_checksum(agent->port, copy) && copy->counters.version == image->version) {
         agent->counters = copy->counters;
         agent->timed = copy->timed;
         agent->timed_microseconds = copy->timed_microseconds;
@@ -103,7 +103,7 @@ APART static void counters_resume(struct tinymlaas_agent *agent, const struct ti
     }
 }
 
-static void add_to(uint16_t *bins, uint32_t count, uint32_t bin)
+static void add_to_histogram(uint16_t *bins, uint32_t count, uint32_t bin)
 {
     if (bins[bin] == UINT16_MAX) {
         for (uint32_t i = 0; i < count; i++) {
@@ -113,23 +113,23 @@ static void add_to(uint16_t *bins, uint32_t count, uint32_t bin)
     bins[bin]++;
 }
 
-/* Adds an inference that `took` so long in all, and `own` in the active module. */
-APART static void add_time(struct tinymlaas_agent *agent, uint32_t took, uint32_t own)
+/* Adds an inference that `total_microseconds` so long in all, and `own_microseconds` in the active module. */
+NOINLINE static void add_time(struct tinymlaas_agent *agent, uint32_t total_microseconds, uint32_t own_microseconds)
 {
     struct tinymlaas_counters *counters = &agent->counters;
     uint32_t all, comparing;
 
-    while (took > ~(agent->timed_microseconds + agent->comparing_microseconds) || agent->timed == UINT32_MAX) {
+    while (total_microseconds > ~(agent->timed_microseconds + agent->comparing_microseconds) || agent->timed == UINT32_MAX) {
         uint32_t own_mean = own_mean_microseconds(agent);
 
         agent->timed /= 2;
         agent->timed_microseconds = agent->timed * own_mean;
         agent->comparing_microseconds /= 2;
     }
-    comparing = agent->comparing_microseconds += took - own;
-    all = comparing + (agent->timed_microseconds += own);
+    comparing = agent->comparing_microseconds += total_microseconds - own_microseconds;
+    all = comparing + (agent->timed_microseconds += own_microseconds);
     counters->mean_microseconds = all / ++agent->timed;
-    counters->most_microseconds = took > counters->most_microseconds ? took : counters->most_microseconds;
+    counters->most_microseconds = total_microseconds > counters->most_microseconds ? total_microseconds : counters->most_microseconds;
     set_comparing_share(agent, all >> 24 != 0 ? comparing / ((all >> 8) + 1) : (comparing << 8) / (all + 1));
 }
 

@@ -12,7 +12,7 @@
  *
  * With TINYMLAAS_COMPRESSED_IMAGES, version 0 starts from nothing: each bit of a byte has a chance for all that
  * the bits before it may be. */
-enum { HALF = 1024, SHIFT = 5, MOST_INPUT = 11 /* bytes that a single output byte can take */, HEAD = 12 };
+enum { HALF = 1024, SHIFT = 5, MAX_INPUT_BYTES = 11 /* bytes that a single output byte can take */, HEAD = 12 };
 enum { IS_SMALL = 8, IS_LESS = 9 };
 
 struct input {
@@ -20,12 +20,12 @@ struct input {
     const uint8_t *at, *end;
 };
 
-static uint32_t left(const struct input *input)
+static uint32_t bytes_left(const struct input *input)
 {
     return input->delta->kept + (uint32_t)(input->end - input->at);
 }
 
-static uint8_t next(struct input *input)
+static uint8_t next_byte(struct input *input)
 {
     struct tinymlaas_delta *delta = input->delta;
 
@@ -36,7 +36,7 @@ static uint8_t next(struct input *input)
 }
 
 /* Decodes a bit whose chance to be 0 is `*chance`, or a half. */
-static bool decoded(struct input *input, uint16_t *chance)
+static bool decode_bit(struct input *input, uint16_t *chance)
 {
     struct tinymlaas_delta *delta = input->delta;
     uint32_t bound = chance != 0 ? (delta->range >> 11) * *chance : delta->range >> 1;
@@ -56,43 +56,43 @@ static bool decoded(struct input *input, uint16_t *chance)
     }
     if (delta->range < 1u << 24) {
         delta->range <<= 8;
-        delta->code = delta->code << 8 | next(input);
+        delta->code = delta->code << 8 | next_byte(input);
     }
     return bit;
 }
 
-static uint8_t difference(struct input *input)
+static uint8_t decode_difference(struct input *input)
 {
     struct tinymlaas_delta *delta = input->delta;
-    bool differs = decoded(input, delta->chances + (delta->history & 7));
+    bool differs = decode_bit(input, delta->chances + (delta->history & 7));
     uint8_t value = 0;
 
     delta->history = (uint8_t)(delta->history << 1 | differs);
     if (!differs) {
         return 0;
     }
-    if (decoded(input, delta->chances + IS_SMALL)) {
-        return decoded(input, delta->chances + IS_LESS) ? 0xff : 1;
+    if (decode_bit(input, delta->chances + IS_SMALL)) {
+        return decode_bit(input, delta->chances + IS_LESS) ? 0xff : 1;
     }
     for (uint32_t i = 0; i < 8; i++) {
-        value = (uint8_t)(value << 1 | decoded(input, 0));
+        value = (uint8_t)(value << 1 | decode_bit(input, 0));
     }
     return value;
 }
 
-static uint8_t byte_at(struct input *input, const struct tinymlaas_image *old, uint32_t place)
+static uint8_t decode_byte(struct input *input, const struct tinymlaas_image *old, uint32_t place)
 {
 #ifdef TINYMLAAS_COMPRESSED_IMAGES
     if (input->delta->base == 0) {
         uint32_t bits = 1;
         while (bits < 256) {
-            bits = bits << 1 | decoded(input, input->delta->chances + bits);
+            bits = bits << 1 | decode_bit(input, input->delta->chances + bits);
         }
         return (uint8_t)bits;
     }
 #endif
     uint8_t before = place < old->bytes ? ((const uint8_t *)old)[place] : 0;
-    return (uint8_t)(before + difference(input));
+    return (uint8_t)(before + decode_difference(input));
 }
 
 static bool can_start(const struct tinymlaas_image *old, uint32_t base)
@@ -138,14 +138,14 @@ bool delta_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t byt
     while (agent->received < delta->total) {
         uint32_t wanted = delta->total - agent->received;
         wanted = wanted < sizeof made ? wanted : sizeof made;
-        while (delta->made < wanted && (!more || left(&input) >= MOST_INPUT)) {
-            uint8_t byte = byte_at(&input, old, agent->received + delta->made);
+        while (delta->made < wanted && (!more || bytes_left(&input) >= MAX_INPUT_BYTES)) {
+            uint8_t byte = decode_byte(&input, old, agent->received + delta->made);
             delta->output[delta->made++] = byte;
         }
         if (delta->made < wanted) { /* the rest comes with the next block */
-            uint32_t rest = left(&input);
+            uint32_t rest = bytes_left(&input);
             for (uint32_t i = 0; i < rest; i++) {
-                made[i] = next(&input);
+                made[i] = next_byte(&input);
             }
             memcpy(delta->rest + sizeof delta->rest - rest, made, rest);
             delta->kept = (uint8_t)rest;

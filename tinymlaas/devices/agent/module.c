@@ -8,7 +8,7 @@ typedef int32_t function(uint8_t *arena);
 
 static const uint8_t SIZES[] = {4, 1, 1, 2, 4, 8, 2, 1}; /* by enum tinymlaas_type */
 
-static int32_t call(const struct tinymlaas_image *image, uint32_t offset, uint8_t *arena)
+static int32_t call_entry(const struct tinymlaas_image *image, uint32_t offset, uint8_t *arena)
 {
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     if (image->format == TINYMLAAS_FORMAT_OF_WEIGHTS) {
@@ -20,12 +20,12 @@ static int32_t call(const struct tinymlaas_image *image, uint32_t offset, uint8_
 
 int32_t tinymlaas_module_setup(const struct tinymlaas_image *image, uint8_t *arena)
 {
-    return call(image, image->setup, arena);
+    return call_entry(image, image->setup, arena);
 }
 
 int32_t tinymlaas_module_run(const struct tinymlaas_image *image, uint8_t *arena)
 {
-    return call(image, image->run, arena);
+    return call_entry(image, image->run, arena);
 }
 
 #ifdef TINYMLAAS_WEIGHTS_ONLY
@@ -60,7 +60,7 @@ int32_t tinymlaas_run_on_frame(const struct tinymlaas_code *code, const struct t
 #endif
 
 /* Fills a tensor with what the seed gives (`generate_self_test_inputs` in workers/build/delivery/image_self_test.py). */
-static uint32_t draw(const struct tinymlaas_tensor *tensor, uint8_t *to, uint32_t word)
+static uint32_t generate_input(const struct tinymlaas_tensor *tensor, uint8_t *to, uint32_t word)
 {
     const uint8_t *end = to + tensor->bytes;
 
@@ -99,7 +99,7 @@ static uint32_t draw(const struct tinymlaas_tensor *tensor, uint8_t *to, uint32_
 }
 
 /* Returns the width of the range that holds some floats and 0. */
-static float range_of(const uint8_t *floats, uint32_t bytes)
+static float float_range(const uint8_t *floats, uint32_t bytes)
 {
     float least = 0, most = 0;
 
@@ -113,7 +113,7 @@ static float range_of(const uint8_t *floats, uint32_t bytes)
 }
 
 /* Returns an integer element, or the bits of a float; the low half of an int64. */
-static int32_t element(uint32_t type, const uint8_t *at)
+static int32_t read_integer(uint32_t type, const uint8_t *at)
 {
     int32_t word;
 
@@ -144,7 +144,7 @@ static bool is_within(const struct tinymlaas_tensor *tensor, const uint8_t *foun
         union {
             int32_t integer;
             float real;
-        } a = {element(type, found + at)}, b = {element(type, expected + at)};
+        } a = {read_integer(type, found + at)}, b = {read_integer(type, expected + at)};
         float off = type == TINYMLAAS_FLOAT32 ? a.real - b.real : (float)a.integer - (float)b.integer;
         if (type > TINYMLAAS_INT16 || !(off <= bound && -off <= bound)) {
             return false;
@@ -168,7 +168,7 @@ static const uint8_t *find_sequence(const uint8_t *end)
 static float tolerated_range(const struct tinymlaas_tensor *tensor, const uint8_t *expected, bool is_of_weights)
 {
     if (tensor->type == TINYMLAAS_FLOAT32) {
-        return range_of(expected, tensor->bytes);
+        return float_range(expected, tensor->bytes);
     }
     return !is_of_weights ? 0.0f : tensor->type == TINYMLAAS_INT16 ? 65536.0f : 256.0f;
 }
@@ -199,7 +199,7 @@ static enum tinymlaas_test_result run_test_step(const struct tinymlaas_code *cod
         uint8_t *input = frame != 0 ? frame : arena + tensor->offset;
 
         if (done < seeded) {
-            progress->seed = draw(tensor, input, progress->seed);
+            progress->seed = generate_input(tensor, input, progress->seed);
         } else {
             memcpy(input, at, tensor->bytes);
             at += tensor->bytes;
@@ -323,7 +323,7 @@ static bool are_below(const struct tinymlaas_tensor *tensor, uint32_t count, con
         int32_t exponent = type == TINYMLAAS_FLOAT32 ? INFINITE_BITS : type == TINYMLAAS_FLOAT16 ? 0x7c00 : 0;
 
         for (uint32_t at = 0; exponent != 0 && at < tensor->bytes; at += SIZES[type]) {
-            if ((element(type, arena + tensor->offset + at) & exponent) >= (limit < exponent ? limit : exponent)) {
+            if ((read_integer(type, arena + tensor->offset + at) & exponent) >= (limit < exponent ? limit : exponent)) {
                 return false;
             }
         }
@@ -341,7 +341,7 @@ bool tinymlaas_is_clipped(const struct tinymlaas_tensor *tensor, const uint8_t *
     int32_t least = type == TINYMLAAS_UINT8 ? 0 : -most - 1;
 
     for (uint32_t at = 0; type >= TINYMLAAS_INT8 && type <= TINYMLAAS_INT16 && at < tensor->bytes; at += size) {
-        int32_t value = element(type, elements + at);
+        int32_t value = read_integer(type, elements + at);
         clipped += (value == least || value == most) && value != tensor->zero_point;
     }
     return clipped > tensor->bytes / size / 16;
@@ -369,9 +369,9 @@ bool tinymlaas_module_has_bad_input(const struct tinymlaas_image *image, const u
 }
 
 /* Returns what an element of a tensor stands for. */
-static float real(const struct tinymlaas_tensor *tensor, const uint8_t *at)
+static float read_real(const struct tinymlaas_tensor *tensor, const uint8_t *at)
 {
-    int32_t value = element(tensor->type, at);
+    int32_t value = read_integer(tensor->type, at);
     uint32_t bits = (uint32_t)value;
     float number;
 
@@ -401,10 +401,10 @@ static uint32_t class_at(const struct tinymlaas_image *image, const uint8_t *at,
     const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image) + image->inputs;
     uint32_t size = SIZES[tensor->type & 7], count = tensor->bytes / size, best = 0;
     uint32_t meaning = tinymlaas_meaning_of(image);
-    float top = count > 0 ? real(tensor, at) : 0.0f;
+    float top = count > 0 ? read_real(tensor, at) : 0.0f;
 
     for (uint32_t i = 1; i < count; i++) {
-        float score = real(tensor, at + i * size);
+        float score = read_real(tensor, at + i * size);
         if (score > top) {
             top = score;
             best = i;
@@ -418,7 +418,7 @@ static uint32_t class_at(const struct tinymlaas_image *image, const uint8_t *at,
             sum = exponential(-top);
         }
         for (uint32_t i = 0; i < count; i++) {
-            sum += exponential(real(tensor, at + i * size) - top);
+            sum += exponential(read_real(tensor, at + i * size) - top);
         }
         top = 1.0f / sum;
     } else if (count == 1 && (meaning == TINYMLAAS_CLASS || tensor->type == TINYMLAAS_INT32 ||
@@ -461,7 +461,7 @@ static int32_t requantise(const struct tinymlaas_tensor *from, const uint8_t *at
 {
     int32_t most = to->type == TINYMLAAS_INT8 ? INT8_MAX : to->type == TINYMLAAS_UINT8 ? UINT8_MAX : INT16_MAX;
     int32_t least = to->type == TINYMLAAS_UINT8 ? 0 : -most - 1;
-    float steps = real(from, at) / to->scale + (float)(to->zero_point - least) + 0.5f;
+    float steps = read_real(from, at) / to->scale + (float)(to->zero_point - least) + 0.5f;
 
     return steps >= (float)(most - least) ? most : steps > 0.0f ? least + (int32_t)steps : least;
 }
@@ -492,13 +492,13 @@ void tinymlaas_module_unpack(const struct tinymlaas_image *source, bool outputs,
 }
 
 /* Whether an input has an output's bytes, or its real numbers within a step: firmware rounds in its own way. */
-static bool repeats(const struct tinymlaas_tensor *input, const uint8_t *given, const struct tinymlaas_tensor *output,
+static bool repeats_output(const struct tinymlaas_tensor *input, const uint8_t *given, const struct tinymlaas_tensor *output,
                     const uint8_t *seen)
 {
     uint32_t at = 0;
 
     while (is_quantised(input) && at < input->bytes &&
-           (uint32_t)(requantise(output, seen + at, input) - element(input->type, given + at) + 1) <= 2) {
+           (uint32_t)(requantise(output, seen + at, input) - read_integer(input->type, given + at) + 1) <= 2) {
         at += SIZES[input->type];
     }
     return at >= input->bytes || memcmp(given, seen, input->bytes) == 0;
@@ -519,7 +519,7 @@ bool tinymlaas_module_feed_back(const struct tinymlaas_image *image, uint8_t *in
             if (inputs == 0) { /* only the pair is asked for */
                 return true;
             }
-            if (repeats(tensors + in, inputs + in_at, tensors + out, seen + out_at)) {
+            if (repeats_output(tensors + in, inputs + in_at, tensors + out, seen + out_at)) {
                 convert(others + out, own + out_at, others + in,
                         arena != 0 ? arena + others[in].offset : inputs + in_at);
                 found = true;
@@ -573,11 +573,11 @@ void tinymlaas_module_compare(struct tinymlaas_comparison *comparison, const uin
         comparison->kept[was % 16] = (uint16_t)(comparison->kept[was % 16] + (found == was));
     }
     for (uint32_t i = 0; i < count; i++) {
-        float before = real(former_output, outputs + i * size), value = real(output, at + i * size);
+        float before = read_real(former_output, outputs + i * size), value = read_real(output, at + i * size);
         uint32_t in_row = (count - i % 4 + 3) / 4;
 
         if (reconstructs) {
-            float given = real(input, inputs + i * input_size);
+            float given = read_real(input, inputs + i * input_size);
             former_error += (before - given) * (before - given);
             error += (value - given) * (value - given);
         } else {

@@ -14,7 +14,7 @@
 #include "slots.h"
 
 enum { SERVER = 1, DEVICE = 3, FIRMWARE = 5, SOFTWARE = 9, MODULE = 26241 }; /* object.xml describes the last */
-enum { LONGEST_TEXT = 120, REPORT = 28 /* a resource of MODULE */ };
+enum { MAX_TEXT_BYTES = 120, REPORT = 28 /* a resource of MODULE */ };
 /* State and Update Result of object 5, version 1.0. */
 enum { FIRMWARE_IDLE, FIRMWARE_DOWNLOADING, FIRMWARE_DOWNLOADED, FIRMWARE_UPDATING, FIRMWARE_APPLIED };
 enum { FIRMWARE_CONNECTION_LOST = 4, FIRMWARE_INVALID_URI = 7 };
@@ -46,11 +46,11 @@ enum { NAMES_CODE = 0 };
 
 /* What a resource holds. It starts as zeros, and its kind never depends on the state of the device. */
 struct value {
-    enum { NUMBER, THOUSANDTHS, WORDS, BYTES, NO_ERRORS } kind;
+    enum { NUMBER, THOUSANDTHS, CHARACTERS, BYTES, NO_ERRORS } kind;
     uint32_t number, bytes;
     const void *at;
     union {
-        char text[LONGEST_TEXT];
+        char text[MAX_TEXT_BYTES];
         struct tinymlaas_counters counters;
         struct slots_report report;
     } own;
@@ -71,7 +71,7 @@ static const struct field {
     FIELD(MODULE, 18, WORD, stack_bytes),
 };
 
-static uint32_t decimal(char text[10], uint32_t number)
+static uint32_t format_decimal(char text[10], uint32_t number)
 {
     uint32_t count = 1;
 
@@ -84,16 +84,16 @@ static uint32_t decimal(char text[10], uint32_t number)
     return count;
 }
 
-static void say(struct value *value, const char *text, uint32_t most)
+static void set_text(struct value *value, const char *text, uint32_t max_bytes)
 {
-    value->kind = WORDS;
+    value->kind = CHARACTERS;
     value->at = text;
-    while (text != 0 && value->bytes < most && text[value->bytes] != 0) {
+    while (text != 0 && value->bytes < max_bytes && text[value->bytes] != 0) {
         value->bytes++;
     }
 }
 
-static void field_of(const struct tinymlaas_port *port, uint16_t object, uint16_t resource, struct value *value)
+static void read_port_field(const struct tinymlaas_port *port, uint16_t object, uint16_t resource, struct value *value)
 {
     for (const struct field *field = FIELDS; field < FIELDS + sizeof FIELDS / sizeof *FIELDS; field++) {
         const void *at = (const uint8_t *)port + field->offset;
@@ -101,7 +101,7 @@ static void field_of(const struct tinymlaas_port *port, uint16_t object, uint16_
             continue;
         }
         if (field->kind == STRING) {
-            say(value, *(const char *const *)at, LONGEST_TEXT);
+            set_text(value, *(const char *const *)at, MAX_TEXT_BYTES);
         } else {
             value->number = field->kind == BYTE ? *(const uint8_t *)at : *(const uint32_t *)at;
         }
@@ -113,7 +113,7 @@ static bool is_firmware_unfinished(const struct tinymlaas_agent *agent)
     return agent->firmware_state == FIRMWARE_DOWNLOADING || agent->firmware_result == FIRMWARE_CONNECTION_LOST;
 }
 
-APART static void module_value(const struct tinymlaas_agent *agent, uint16_t resource, struct value *value)
+NOINLINE static void read_module_resource(const struct tinymlaas_agent *agent, uint16_t resource, struct value *value)
 {
     const struct tinymlaas_image *module = slots_running(agent);
     uint32_t version;
@@ -137,13 +137,13 @@ APART static void module_value(const struct tinymlaas_agent *agent, uint16_t res
         value->number = sizeof agent->port->slots / sizeof *agent->port->slots;
         break;
     case 15:
-        say(value, module != 0 ? module->name : 0, sizeof module->name);
+        set_text(value, module != 0 ? module->name : 0, sizeof module->name);
         break;
     case 17:
         if (module != 0) {
-            (void)tinymlaas_module_interface(module, value->own.text, LONGEST_TEXT, 0);
+            (void)tinymlaas_module_interface(module, value->own.text, MAX_TEXT_BYTES, 0);
         }
-        say(value, value->own.text, LONGEST_TEXT);
+        set_text(value, value->own.text, MAX_TEXT_BYTES);
         break;
     case 19:
         value->number = slots_phase(agent);
@@ -190,21 +190,21 @@ APART static void module_value(const struct tinymlaas_agent *agent, uint16_t res
         value->bytes = 16;
         break;
     default:
-        field_of(agent->port, MODULE, resource, value);
+        read_port_field(agent->port, MODULE, resource, value);
     }
 }
 
-static void software_value(const struct tinymlaas_agent *agent, uint16_t resource, struct value *value)
+static void read_software_resource(const struct tinymlaas_agent *agent, uint16_t resource, struct value *value)
 {
     uint8_t slot = agent->state >= DELIVERED ? agent->receiving : agent->active;
     const struct tinymlaas_image *package = slot == SLOT_NONE ? 0 : slots_image(agent, slot);
 
     switch (resource) {
     case 0:
-        say(value, package != 0 ? package->name : 0, sizeof package->name);
+        set_text(value, package != 0 ? package->name : 0, sizeof package->name);
         break;
     case 1: /* a string, by the object's definition */
-        say(value, value->own.text, package != 0 ? decimal(value->own.text, package->version) : 0);
+        set_text(value, value->own.text, package != 0 ? format_decimal(value->own.text, package->version) : 0);
         break;
     case 7:
         value->number = agent->state;
@@ -221,7 +221,7 @@ static void software_value(const struct tinymlaas_agent *agent, uint16_t resourc
 static uint8_t write_package(struct tinymlaas_agent *agent, uint8_t source, const struct piece *written)
 {
     struct piece piece = *written;
-    bool taken, rest = resume_place(&agent->package, &piece);
+    bool taken, rest = resume_adjust_offset(&agent->package, &piece);
 
     if (written->offset == 0 && !(rest ? slots_reopen : slots_open)(agent, source)) {
         return COAP_UNAVAILABLE;
@@ -254,38 +254,38 @@ static uint8_t write_resource(struct tinymlaas_agent *agent, uint16_t resource, 
     return result == KEYS_BUSY ? COAP_UNAVAILABLE : result == INSTALLATION_FAILURE ? COAP_INTERNAL_ERROR : COAP_BAD_REQUEST;
 }
 
-static uint8_t code_of(const struct tinymlaas_agent *agent, bool done)
+static uint8_t to_coap_code(const struct tinymlaas_agent *agent, bool done)
 {
     return done ? COAP_CHANGED : agent->fault == TINYMLAAS_FLASH_ERROR ? COAP_INTERNAL_ERROR : COAP_BAD_REQUEST;
 }
 
 /* Executes a resource, `with_one` if its argument is 1; returns the CoAP code of the answer. */
-APART static uint8_t execute_resource(struct tinymlaas_agent *agent, uint16_t object, uint16_t resource, bool with_one)
+NOINLINE static uint8_t execute_resource(struct tinymlaas_agent *agent, uint16_t object, uint16_t resource, bool with_one)
 {
     uint8_t slot;
 
     switch (object << 8 | resource) {
     case SOFTWARE << 8 | 4: /* install; with the argument 1 also a module with other inputs or outputs */
-        return agent->state != DELIVERED ? COAP_NOT_ALLOWED : code_of(agent, slots_install(agent, with_one));
+        return agent->state != DELIVERED ? COAP_NOT_ALLOWED : to_coap_code(agent, slots_install(agent, with_one));
     case SOFTWARE << 8 | 6: /* uninstall; with the argument 1 only to make room for an update */
         if (agent->trial) {
             return COAP_UNAVAILABLE;
         }
         slots_fail(agent, RESULT_INITIAL);
-        return code_of(agent, with_one || slots_stop(agent));
+        return to_coap_code(agent, with_one || slots_stop(agent));
     case SOFTWARE << 8 | 10: /* activate */
         if (agent->state != INSTALLED) {
             return COAP_NOT_ALLOWED;
         }
-        return code_of(agent, agent->trial || agent->active == agent->receiving || slots_try(agent, agent->receiving));
+        return to_coap_code(agent, agent->trial || agent->active == agent->receiving || slots_try(agent, agent->receiving));
     case SOFTWARE << 8 | 11: /* deactivate */
-        return agent->state != INSTALLED || agent->trial ? COAP_NOT_ALLOWED : code_of(agent, slots_stop(agent));
+        return agent->state != INSTALLED || agent->trial ? COAP_NOT_ALLOWED : to_coap_code(agent, slots_stop(agent));
     case MODULE << 8 | 20: /* back to the former module, which is tested again */
         if (agent->trial) {
             return COAP_UNAVAILABLE;
         }
         slot = slots_former(agent);
-        return slot == SLOT_NONE ? COAP_NOT_ALLOWED : code_of(agent, slots_try(agent, slot));
+        return slot == SLOT_NONE ? COAP_NOT_ALLOWED : to_coap_code(agent, slots_try(agent, slot));
     case MODULE << 8 | 21: /* confirm, unless the firmware has rejected it just now */
         if (agent->trial) {
             return COAP_UNAVAILABLE;

@@ -19,7 +19,7 @@ struct piece {
 };
 
 /* Makes the offset of a piece count from the start of the whole package. Returns true if it begins a rest. */
-static inline bool resume_place(struct tinymlaas_transfer *transfer, struct piece *piece)
+static inline bool resume_adjust_offset(struct tinymlaas_transfer *transfer, struct piece *piece)
 {
     enum { HEAD_BYTES = 8 };
 

@@ -20,11 +20,11 @@ static inline uint32_t tinymlaas_scaled_bit(uint32_t tensor)
 static inline uint32_t tinymlaas_scaled_size(struct tinymlaas_inference *inference, uint32_t tensor, uint32_t first,
                                              uint32_t count)
 {
-    const struct tinymlaas_tensor *found = tinymlaas_tensors(inference->image) + tensor;
-    uint32_t type = found->type, size = type == TINYMLAAS_INT8 || type == TINYMLAAS_UINT8 ? 1 : 4;
+    const struct tinymlaas_tensor *description = tinymlaas_tensors(inference->image) + tensor;
+    uint32_t type = description->type, size = type == TINYMLAAS_INT8 || type == TINYMLAAS_UINT8 ? 1 : 4;
 
     size = type == TINYMLAAS_INT16 ? 2 : size;
-    if (type > TINYMLAAS_INT32 || first > found->bytes / size || count > found->bytes / size - first) {
+    if (type > TINYMLAAS_INT32 || first > description->bytes / size || count > description->bytes / size - first) {
         return 0;
     }
     /* If two threads do this at once and one bit is lost, the next inference sets it again. */
@@ -43,7 +43,7 @@ static inline bool tinymlaas_quantise(struct tinymlaas_inference *inference, uin
 {
     const struct tinymlaas_tensor *tensor;
     uint32_t size;
-    int32_t most, least;
+    int32_t max_element, min_element;
     uint8_t *to;
 
     if (index >= inference->image->inputs) {
@@ -59,24 +59,24 @@ static inline bool tinymlaas_quantise(struct tinymlaas_inference *inference, uin
         memcpy(to, values, count * size);
         return true;
     }
-    most = tensor->type == TINYMLAAS_INT8 ? INT8_MAX : tensor->type == TINYMLAAS_UINT8 ? UINT8_MAX : INT16_MAX;
-    least = tensor->type == TINYMLAAS_UINT8 ? 0 : -most - 1;
+    max_element = tensor->type == TINYMLAAS_INT8 ? INT8_MAX : tensor->type == TINYMLAAS_UINT8 ? UINT8_MAX : INT16_MAX;
+    min_element = tensor->type == TINYMLAAS_UINT8 ? 0 : -max_element - 1;
     for (; count > 0; count--, values++, to += size) {
         float steps = tensor->scale > 0.0f ? *values / tensor->scale : *values;
         int32_t element = tensor->zero_point;
 #if defined(__FINITE_MATH_ONLY__) && __FINITE_MATH_ONLY__ /* only its bits then show a NaN */
-        volatile union { float real; uint32_t bits; } given = {*values};
+        volatile union { float real; uint32_t bits; } number = {*values};
 
-        steps = (given.bits & 0x7fffffffu) > 0x7f800000u ? 0.0f : steps;
+        steps = (number.bits & 0x7fffffffu) > 0x7f800000u ? 0.0f : steps;
 #endif
 
-        if (steps >= (float)(most - tensor->zero_point)) {
-            element = most;
-        } else if (steps > (float)(least - tensor->zero_point)) {
+        if (steps >= (float)(max_element - tensor->zero_point)) {
+            element = max_element;
+        } else if (steps > (float)(min_element - tensor->zero_point)) {
             float rest = steps - (float)(int32_t)steps;
             element += (int32_t)steps + (rest >= 0.5f) - (rest <= -0.5f);
-        } else if (steps <= (float)(least - tensor->zero_point)) {
-            element = least;
+        } else if (steps <= (float)(min_element - tensor->zero_point)) {
+            element = min_element;
         }
         memcpy(to, &element, size); /* its low bytes, as the cores are little-endian */
     }

@@ -32,7 +32,7 @@ volatile uint32_t tinymlaas_resets_by_updates;
 
 /* Without a clock, each tick counts as a second. Comparisons count so too while the clock reads 0: firmware without
  * LwM2M may never have filled in the one of the port's template. */
-APART static uint32_t read_clock(struct tinymlaas_agent *agent)
+NOINLINE static uint32_t read_clock(struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
     uint32_t seconds = port->seconds != 0 ? port->seconds(port->context) : agent->now + 1;
@@ -58,12 +58,12 @@ static void default_to_linked(struct record *latest)
 static bool drop_downloads(const struct tinymlaas_agent *agent, struct record *latest)
 {
     const uint8_t slot = latest->marks & 1;
-    const struct tinymlaas_image *coming = slots_image(agent, slot);
+    const struct tinymlaas_image *incoming = slots_image(agent, slot);
     uint32_t newest = latest->wanted, floor = latest->floor;
 
-    if (latest->state != INITIAL && is_readable(agent->port, coming, slots_head_bytes(agent->port)) &&
-        judged(agent, coming, slot) == 0 && coming->version > floor) {
-        newest = floor = coming->version; /* so that their rollout cannot send them again */
+    if (latest->state != INITIAL && is_readable(agent->port, incoming, slots_head_bytes(agent->port)) &&
+        check_header(agent, incoming, slot) == 0 && incoming->version > floor) {
+        newest = floor = incoming->version; /* so that their rollout cannot send them again */
     }
     if (newest <= TINYMLAAS_LINKED) {
         return false;
@@ -80,7 +80,7 @@ static bool drop_downloads(const struct tinymlaas_agent *agent, struct record *l
 #endif
 
 /* Finds out from the journal how things stand. */
-APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
+NOINLINE static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
 {
     const struct tinymlaas_port *port = agent->port;
     struct record latest = {.active = SLOT_NONE};
@@ -138,7 +138,7 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
         find_unfinished(agent, latest.subject);
     }
     if (latest.state == INSTALLED &&
-        (agent->receiving == agent->active || holds(agent, agent->receiving, latest.subject))) {
+        (agent->receiving == agent->active || slot_has_version(agent, agent->receiving, latest.subject))) {
         agent->state = INSTALLED;
         agent->result = latest.result;
         agent->trial = latest.trial;
@@ -167,9 +167,9 @@ static void start_after_sleep(struct tinymlaas_agent *agent)
     }
     agent->has_written_slot = false;
     slots_check(agent);
-    fault = agent->state >= DELIVERED && agent->receiving != agent->active ? examined(agent, agent->receiving) : 0;
+    fault = agent->state >= DELIVERED && agent->receiving != agent->active ? verify_slot(agent, agent->receiving) : 0;
     if (fault != 0) {
-        (void)blame(agent, fault, agent->fault_version);
+        (void)report_fault(agent, fault, agent->fault_version);
     }
 }
 
@@ -208,7 +208,7 @@ void slots_tick(struct tinymlaas_agent *agent)
             agent->test.has_verified_active &= !is_check_due(agent, now);
             activate(agent);
         } else if (verdict == FAILED) {
-            blame_and_save(agent, TINYMLAAS_FAILED_SELFTEST, slots_image(agent, agent->receiving)->version);
+            report_fault_and_save(agent, TINYMLAAS_FAILED_SELFTEST, slots_image(agent, agent->receiving)->version);
         }
     } else if (is_check_due(agent, now)) {
         agent->checked_at = now;
@@ -222,7 +222,7 @@ void slots_tick(struct tinymlaas_agent *agent)
     } else if (agent->comparing && has_compared_enough(agent)) {
         agent->comparing = false;
         agent->changed = true;
-        (void)save(agent);
+        (void)save_state(agent);
     }
     erase_dropped_images(agent);
 }

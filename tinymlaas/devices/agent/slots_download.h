@@ -28,9 +28,9 @@ void slots_count(struct tinymlaas_transfer *transfer, const uint8_t *data, uint3
 static uint32_t checkpoint_bytes(const struct tinymlaas_agent *agent)
 {
     uint32_t step = slot_page_bytes(agent->port);
-    uint32_t least = slots_image(agent, agent->receiving)->bytes / 16;
+    uint32_t min_step = slots_image(agent, agent->receiving)->bytes / 16;
 
-    while (step % TINYMLAAS_WRITE_BYTES != 0 || step < 2048 || step < least) {
+    while (step % TINYMLAAS_WRITE_BYTES != 0 || step < 2048 || step < min_step) {
         step *= 2;
     }
     return step;
@@ -48,7 +48,7 @@ static void find_unfinished(struct tinymlaas_agent *agent, uint32_t written)
     if (slots_code(agent->port) != 0) {
         memcpy(agent->unwritten.bytes, image, slots_head_bytes(agent->port));
     }
-    if (judged(agent, &agent->unwritten.header, agent->receiving) == 0) {
+    if (check_header(agent, &agent->unwritten.header, agent->receiving) == 0) {
         agent->received = written - written % checkpoint_bytes(agent);
         agent->result = agent->received != 0 ? CONNECTION_LOST : RESULT_INITIAL;
         agent->fault_version = image->version;
@@ -88,9 +88,9 @@ bool slots_reopen(struct tinymlaas_agent *agent, uint8_t source)
 }
 
 /* Records that a slot's image is no longer needed, and rescues its key lists. */
-APART static bool prepare_to_erase(struct tinymlaas_agent *agent, uint8_t slot)
+NOINLINE static bool prepare_to_erase(struct tinymlaas_agent *agent, uint8_t slot)
 {
-    if (!save(agent)) {
+    if (!save_state(agent)) {
         return false;
     }
     if (agent->key_list != 0) {
@@ -100,36 +100,36 @@ APART static bool prepare_to_erase(struct tinymlaas_agent *agent, uint8_t slot)
 }
 
 /* Judges the header while it is still in RAM, so that a package that is refused costs no former module. */
-static bool admit(struct tinymlaas_agent *agent)
+static bool admit_header(struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_image *image = &agent->unwritten.header;
-    uint8_t wrong = judged(agent, image, agent->receiving);
+    uint8_t refusal = check_header(agent, image, agent->receiving);
 
     agent->fault = 0;
-    if (slots_code(agent->port) != 0 && wrong == FOR_OTHER_CODE) {
-        blame_and_save(agent, TINYMLAAS_OTHER_CODE, image->version);
+    if (slots_code(agent->port) != 0 && refusal == FOR_OTHER_CODE) {
+        report_fault_and_save(agent, TINYMLAAS_OTHER_CODE, image->version);
         return false;
     }
-    if (wrong == 0 && image->version <= agent->floor &&
+    if (refusal == 0 && image->version <= agent->floor &&
         (image->version != agent->wanted || agent->wanted == agent->counters.version || image->version == 0)) {
-        wrong = OLDER_VERSION; /* but what was lost to damage may come again */
+        refusal = OLDER_VERSION; /* but what was lost to damage may come again */
     }
-    if (wrong != 0) {
-        slots_fail(agent, wrong);
-        (void)save(agent); /* what was installed before stays withdrawn after a reset */
+    if (refusal != 0) {
+        slots_fail(agent, refusal);
+        (void)save_state(agent); /* what was installed before stays withdrawn after a reset */
         return false;
     }
     agent->fault_version = image->version;
     if (needs_more_stack(agent->port, image)) {
-        return blame(agent, TINYMLAAS_TOO_MUCH_STACK, image->version);
+        return report_fault(agent, TINYMLAAS_TOO_MUCH_STACK, image->version);
     }
     agent->former = has_replaced_linked(agent) ? TINYMLAAS_LINKED : 0; /* no package overwrites those */
     stop_comparing(agent, TINYMLAAS_OBSTACLE_UPDATE);
-    return prepare_to_erase(agent, agent->receiving) || blame(agent, TINYMLAAS_FLASH_ERROR, image->version);
+    return prepare_to_erase(agent, agent->receiving) || report_fault(agent, TINYMLAAS_FLASH_ERROR, image->version);
 }
 
 /* Writes the first `bytes` of a buffer, after erasing the pages that they are the first to reach. */
-APART static bool write_to_slot(struct tinymlaas_agent *agent, uint8_t slot, uint32_t offset, uint8_t *buffer,
+NOINLINE static bool write_to_slot(struct tinymlaas_agent *agent, uint8_t slot, uint32_t offset, uint8_t *buffer,
                                 uint32_t bytes)
 {
     const struct tinymlaas_port *port = agent->port;
@@ -141,12 +141,12 @@ APART static bool write_to_slot(struct tinymlaas_agent *agent, uint8_t slot, uin
     }
     agent->has_written_slot = true;
     agent->has_tombstone[slot] = false;
-    for (uint32_t at = (offset + page - 1) / page * page; at < end; at += page) {
-        if (!erase_flash(port, port->slots[slot] + at, page)) {
+    for (uint32_t page_offset = (offset + page - 1) / page * page; page_offset < end; page_offset += page) {
+        if (!erase_flash(port, port->slots[slot] + page_offset, page)) {
             return false;
         }
     }
-    return program(port, port->slots[slot] + offset, buffer, bytes);
+    return write_and_verify(port, port->slots[slot] + offset, buffer, bytes);
 }
 
 bool slots_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t bytes, bool more)
@@ -162,24 +162,24 @@ bool slots_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t byt
         if (bytes > 0) {
             agent->unwritten.bytes[held++] = *data++;
             bytes--;
-            if (++agent->received == head && !admit(agent)) {
+            if (++agent->received == head && !admit_header(agent)) {
                 return false;
             }
         }
         if (held == TINYMLAAS_WRITE_BYTES || (!more && bytes == 0 && held > 0 && agent->received >= head)) {
             if (!write_to_slot(agent, agent->receiving, agent->received - held, agent->unwritten.bytes, held)) {
-                return blame(agent, TINYMLAAS_FLASH_ERROR, agent->fault_version);
+                return report_fault(agent, TINYMLAAS_FLASH_ERROR, agent->fault_version);
             }
             held = 0;
             if (agent->received % checkpoint_bytes(agent) == 0 && agent->received < image->bytes) {
-                (void)save(agent); /* if this fails, more is sent again after a reset */
+                (void)save_state(agent); /* if this fails, more is sent again after a reset */
             }
         }
     } while (bytes > 0);
     if (more) {
         return true;
     }
-    if (agent->received < head || agent->received != image->bytes || !is_whole(agent, image)) {
+    if (agent->received < head || agent->received != image->bytes || !has_valid_digest(agent, image)) {
         slots_fail(agent, INTEGRITY_FAILURE);
         return false;
     }

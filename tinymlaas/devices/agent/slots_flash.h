@@ -9,20 +9,20 @@
 enum { RECORD_BYTES = 32 }; /* what every agent writes of a journal's record */
 
 /* Tells whether stored bytes are whole, and proves nothing. */
-APART static uint32_t checksum(const void *data, uint32_t bytes)
+NOINLINE static uint32_t checksum(const void *data, uint32_t bytes)
 {
     return tinymlaas_digest(TINYMLAAS_DIGEST, data, bytes);
 }
 
-static bool is_readable(const struct tinymlaas_port *port, const void *at, uint32_t bytes)
+static bool is_readable(const struct tinymlaas_port *port, const void *address, uint32_t bytes)
 {
-    return port->readable == 0 || port->readable(port->context, at, bytes);
+    return port->readable == 0 || port->readable(port->context, address, bytes);
 }
 
-static bool erase_flash(const struct tinymlaas_port *port, const uint8_t *at, uint32_t bytes)
+static bool erase_flash(const struct tinymlaas_port *port, const uint8_t *address, uint32_t bytes)
 {
     tinymlaas_show_progress();
-    return port->erase(port->context, at, bytes);
+    return port->erase(port->context, address, bytes);
 }
 
 static uint32_t round_to_units(const struct tinymlaas_port *port, uint32_t bytes)
@@ -31,17 +31,17 @@ static uint32_t round_to_units(const struct tinymlaas_port *port, uint32_t bytes
 }
 
 /* Writes `bytes` of a buffer that has room to fill up the last unit, and reads them back: worn flash may not tell. */
-static bool program(const struct tinymlaas_port *port, const uint8_t *at, uint8_t *buffer, uint32_t bytes)
+static bool write_and_verify(const struct tinymlaas_port *port, const uint8_t *address, uint8_t *buffer, uint32_t bytes)
 {
-    uint32_t whole = round_to_units(port, bytes);
+    uint32_t padded_bytes = round_to_units(port, bytes);
 
-    if (whole > TINYMLAAS_WRITE_BYTES) {
+    if (padded_bytes > TINYMLAAS_WRITE_BYTES) {
         return false;
     }
-    memset(buffer + bytes, 0xff, whole - bytes);
+    memset(buffer + bytes, 0xff, padded_bytes - bytes);
     tinymlaas_show_progress();
-    return port->write(port->context, at, buffer, whole) && is_readable(port, at, whole) &&
-           memcmp(at, buffer, bytes) == 0;
+    return port->write(port->context, address, buffer, padded_bytes) && is_readable(port, address, padded_bytes) &&
+           memcmp(address, buffer, bytes) == 0;
 }
 
 /* Returns how much of a slot is erased at once. */
@@ -51,47 +51,47 @@ static uint32_t slot_page_bytes(const struct tinymlaas_port *port)
 }
 
 /* Returns the distance between two records. */
-static uint32_t place_bytes(const struct tinymlaas_port *port)
+static uint32_t record_stride(const struct tinymlaas_port *port)
 {
     return port->write_bytes > RECORD_BYTES ? port->write_bytes : RECORD_BYTES;
 }
 
 /* What cannot be read counts as used: it may be a write that was cut short. */
-APART static bool is_erased(const struct tinymlaas_port *port, const uint8_t *at, uint32_t bytes)
+NOINLINE static bool is_erased(const struct tinymlaas_port *port, const uint8_t *address, uint32_t bytes)
 {
-    bool erased = is_readable(port, at, bytes);
+    bool erased = is_readable(port, address, bytes);
 
 #ifdef TINYMLAAS_ENCRYPTED_FLASH
     if (port->erased != 0) {
-        return erased && port->erased(port->context, at, bytes);
+        return erased && port->erased(port->context, address, bytes);
     }
 #endif
     for (uint32_t i = 0; erased && i < bytes; i++) {
-        erased = at[i] == 0xff;
+        erased = address[i] == 0xff;
     }
     return erased;
 }
 
 /* Whether a record can be written here. */
-static bool is_blank(const struct tinymlaas_port *port, const uint8_t *at)
+static bool is_blank(const struct tinymlaas_port *port, const uint8_t *address)
 {
-    return is_erased(port, at, place_bytes(port));
+    return is_erased(port, address, record_stride(port));
 }
 
 /* Writes a key list, which may lie in flash itself. Returns the address behind it, or null after a failure. */
-APART static const uint8_t *program_key_list(const struct tinymlaas_port *port, const uint8_t *at, const void *list,
+NOINLINE static const uint8_t *program_key_list(const struct tinymlaas_port *port, const uint8_t *address, const void *list,
                                              uint8_t buffer[TINYMLAAS_WRITE_BYTES])
 {
     enum { STEP = TINYMLAAS_WRITE_BYTES < TINYMLAAS_KEY_LIST_BYTES ? TINYMLAAS_WRITE_BYTES : TINYMLAAS_KEY_LIST_BYTES };
 
     for (uint32_t done = 0; done < TINYMLAAS_KEY_LIST_BYTES; done += STEP) {
         memcpy(buffer, (const uint8_t *)list + done, STEP);
-        if (!program(port, at, buffer, STEP)) {
+        if (!write_and_verify(port, address, buffer, STEP)) {
             return 0;
         }
-        at += TINYMLAAS_WRITE_BYTES > STEP && port->write_bytes > STEP ? port->write_bytes : STEP;
+        address += TINYMLAAS_WRITE_BYTES > STEP && port->write_bytes > STEP ? port->write_bytes : STEP;
     }
-    return at;
+    return address;
 }
 
 static inline bool has_magic(const struct tinymlaas_image *image)
@@ -103,7 +103,7 @@ static inline bool has_magic(const struct tinymlaas_image *image)
 }
 
 /* Whether a slot begins like an image. Nothing is verified. */
-APART static bool has_header(const struct tinymlaas_port *port, const struct tinymlaas_image *image)
+NOINLINE static bool has_header(const struct tinymlaas_port *port, const struct tinymlaas_image *image)
 {
     return is_readable(port, image, sizeof *image) && has_magic(image);
 }

@@ -9,7 +9,7 @@
 #include "slots_selftest.h"
 #include "slots_sleep.h"
 
-APART static void succeed(struct tinymlaas_agent *agent)
+NOINLINE static void count_success(struct tinymlaas_agent *agent)
 {
     agent->successes = (uint16_t)(agent->successes + (agent->successes < UINT16_MAX));
     agent->has_succeeded = true;
@@ -48,7 +48,7 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     slot = choose_slot(agent);
     if (slot != SLOT_NONE) {
         agent->holders[slot]++;
-        void_state(agent);
+        invalidate_state(agent);
     }
     unlock(agent);
     if (slot == SLOT_NONE) {
@@ -61,7 +61,7 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
         discard_state(inference);
     }
 #ifdef TINYMLAAS_CAMERA_FRAMES /* what the arena must hold may differ from call to call */
-    if (needed_arena(inference, inference->image) > inference->arena_bytes) {
+    if (needed_arena_bytes(inference, inference->image) > inference->arena_bytes) {
         agent->has_run = true; /* or tinymlaas_end would count a good inference */
         tinymlaas_end(inference);
         return false;
@@ -71,7 +71,7 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
         inference->version = 0;
         inference->state_was_reset = true;
         inference->has_former = inference->has_bad_reading = inference->needs_setup = false;
-        if (needed_arena(inference, inference->image) > inference->arena_bytes || !test_active_module(inference) ||
+        if (needed_arena_bytes(inference, inference->image) > inference->arena_bytes || !test_active_module(inference) ||
             setup_module(agent, inference->image, inference->arena) != 0) {
             tinymlaas_end(inference);
             return false;
@@ -108,7 +108,7 @@ static bool has_saturated_input(const struct tinymlaas_inference *inference)
     return tinymlaas_module_saturated(inference->image, inference->arena);
 }
 
-APART static uint32_t microseconds(const struct tinymlaas_port *port)
+NOINLINE static uint32_t read_microseconds(const struct tinymlaas_port *port)
 {
     return port->microseconds != 0 ? port->microseconds(port->context) : 0;
 }
@@ -121,11 +121,11 @@ int32_t tinymlaas_run(struct tinymlaas_inference *inference)
     bool is_bad = !tinymlaas_is_stateless(inference->image) &&
                   tinymlaas_module_has_bad_input(inference->image, inference->arena);
     bool compares = hold_former(inference), counts = false, is_refused, is_excused;
-    uint32_t began = microseconds(agent->port);
+    uint32_t began = read_microseconds(agent->port);
     uint8_t *copy = compares ? run_former(inference, &counts) : 0;
-    uint32_t own_began = compares ? microseconds(agent->port) : began;
+    uint32_t own_began = compares ? read_microseconds(agent->port) : began;
     int32_t status = run_module(inference, inference->image, inference->arena), answer;
-    uint32_t own = microseconds(agent->port) - own_began, took, found = 0, eighths = 0;
+    uint32_t own = read_microseconds(agent->port) - own_began, took, top_class = 0, eighths = 0;
 
     /* A module that refuses a reading keeps its state. One that takes it may fail only some inferences later: that
      * failure is excused, and both modules begin anew, so that the next one counts. */
@@ -134,7 +134,7 @@ int32_t tinymlaas_run(struct tinymlaas_inference *inference)
     if (status == 0 && !tinymlaas_module_finite(inference->image, inference->arena)) {
         status = TINYMLAAS_NOT_FINITE;
     } else if (status == 0) {
-        found = tinymlaas_module_class(inference->image, inference->arena, &eighths);
+        top_class = tinymlaas_module_class(inference->image, inference->arena, &eighths);
     }
     is_excused = status == TINYMLAAS_NOT_FINITE && (saturated || inference->has_bad_reading);
     inference->needs_setup |= is_excused && inference->has_bad_reading && !is_refused;
@@ -144,7 +144,7 @@ int32_t tinymlaas_run(struct tinymlaas_inference *inference)
     /* Without state, a failure counts wherever the former module has answered: NaN may be a missing value. */
     counts &= !(inference->needs_setup | is_bad); /* with branches, gcc repeats the code below */
     answer = copy != 0 ? finish_comparison(inference, copy, counts, status) : status;
-    took = compares ? microseconds(agent->port) - began : own;
+    took = compares ? read_microseconds(agent->port) - began : own;
     lock(agent);
     agent->has_run = true;
     inference->is_idle = false;
@@ -154,10 +154,10 @@ int32_t tinymlaas_run(struct tinymlaas_inference *inference)
         if (status != 0) { /* a broken sensor that delivers NaN is not the module's fault */
             counters->errors += !is_excused;
         } else {
-            succeed(agent);
+            count_success(agent);
             add_time(agent, took, own);
-            add_to(counters->classes, 16, found % 16);
-            add_to(counters->confidence, 8, eighths);
+            add_to_histogram(counters->classes, 16, top_class % 16);
+            add_to_histogram(counters->confidence, 8, eighths);
         }
         counters_retain(agent);
     }
@@ -174,7 +174,7 @@ void tinymlaas_end(struct tinymlaas_inference *inference)
     agent->has_succeeded |= agent->is_found; /* it does not hang; a production line may have no sensor for it */
     /* Firmware that knows nothing of trials may call the module itself, and would stay on trial for ever. */
     if (!agent->has_run && agent->port->trial_inferences == 0 && agent->counters.version == inference->version) {
-        succeed(agent);
+        count_success(agent);
     }
     unlock(agent);
     /* A begin and end with no run between them ask for the whole test, unless this firmware often calls so. */
@@ -192,7 +192,7 @@ void tinymlaas_end(struct tinymlaas_inference *inference)
     retain_state(agent);
 }
 
-static void decide(const struct tinymlaas_inference *inference, uint8_t decision)
+static void set_decision(const struct tinymlaas_inference *inference, uint8_t decision)
 {
     struct tinymlaas_agent *agent;
 
@@ -212,12 +212,12 @@ static void decide(const struct tinymlaas_inference *inference, uint8_t decision
 
 void tinymlaas_confirm(const struct tinymlaas_inference *inference)
 {
-    decide(inference, CONFIRMED);
+    set_decision(inference, CONFIRMED);
 }
 
 void tinymlaas_reject(const struct tinymlaas_inference *inference)
 {
-    decide(inference, TINYMLAAS_REJECTED);
+    set_decision(inference, TINYMLAAS_REJECTED);
 }
 
 #endif

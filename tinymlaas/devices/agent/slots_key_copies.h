@@ -12,11 +12,11 @@ static const struct tinymlaas_key_list *end_of_slot(const struct tinymlaas_port 
     return (const void *)(port->slots[slot] + port->slot_bytes);
 }
 
-/* Whether a copy may lie `at` this address of a slot: behind its image, or behind a tombstone. */
-APART static bool is_place_for_copy(const struct tinymlaas_port *port, uint32_t slot, const void *at)
+/* Whether a copy may lie `address` this address of a slot: behind its image, or behind a tombstone. */
+NOINLINE static bool is_place_for_copy(const struct tinymlaas_port *port, uint32_t slot, const void *address)
 {
     const struct tinymlaas_image *image = (const void *)port->slots[slot];
-    const ptrdiff_t offset = (const uint8_t *)at - port->slots[slot];
+    const ptrdiff_t offset = (const uint8_t *)address - port->slots[slot];
 
     tinymlaas_show_progress();
     if (TINYMLAAS_WRITE_BYTES > TINYMLAAS_KEY_LIST_BYTES && port->write_bytes > TINYMLAAS_KEY_LIST_BYTES) {
@@ -27,7 +27,7 @@ APART static bool is_place_for_copy(const struct tinymlaas_port *port, uint32_t 
 }
 
 /* Returns the copy that follows `copy` in a slot, or null. Nothing is verified. Begin with end_of_slot. */
-APART static const struct tinymlaas_key_list *next_copy(const struct tinymlaas_port *port, uint32_t slot,
+NOINLINE static const struct tinymlaas_key_list *next_copy(const struct tinymlaas_port *port, uint32_t slot,
                                                         const struct tinymlaas_key_list *copy)
 {
     while (is_place_for_copy(port, slot, --copy)) {
@@ -42,7 +42,7 @@ APART static const struct tinymlaas_key_list *next_copy(const struct tinymlaas_p
  *
  * With ECC, 0xff that a programmer has written looks erased, but cannot be written. So a page that holds nothing is
  * erased first. One that holds an image or other copies cannot be, and a failure there leads to the next place. */
-APART static void copy_key_list(const struct tinymlaas_port *port, uint32_t slot, const struct tinymlaas_key_list *list)
+NOINLINE static void copy_key_list(const struct tinymlaas_port *port, uint32_t slot, const struct tinymlaas_key_list *list)
 {
     const uint32_t page_bytes = slot_page_bytes(port);
     const struct tinymlaas_key_list *copy = end_of_slot(port, slot);
@@ -104,10 +104,10 @@ static uint32_t restore_key_list(struct tinymlaas_agent *agent)
     const struct tinymlaas_key_list *copy;
     const uint8_t *signers[2] = {0, 0};
 
-    find_signers(agent, signers);
+    find_slot_signers(agent, signers);
     while (takes_key_lists(port) && (copy = find_successor(agent)) != 0) {
         agent->key_list = copy;
-        find_signers(agent, signers);
+        find_slot_signers(agent, signers);
     }
     if (agent->key_list == 0) {
         return UINT32_MAX;

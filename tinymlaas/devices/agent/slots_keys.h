@@ -8,20 +8,20 @@
 
 uint32_t slots_keys(const struct tinymlaas_agent *agent, uint8_t report[TINYMLAAS_KEY_REPORT_BYTES])
 {
-    enum { HEAD = sizeof(uint32_t) + FINGERPRINT_BYTES, MOST = (TINYMLAAS_KEY_REPORT_BYTES - HEAD) / FINGERPRINT_BYTES };
+    enum { HEAD = sizeof(uint32_t) + FINGERPRINT_BYTES, MAX_KEYS = (TINYMLAAS_KEY_REPORT_BYTES - HEAD) / FINGERPRINT_BYTES };
     const struct tinymlaas_port *port = agent->port;
-    struct tinymlaas_keys in_force = trusted(agent);
+    struct tinymlaas_keys in_force = keys_in_force(agent);
 
-    if (port->verify_with == 0 || in_force.count > MOST) { /* a part of them would pass for all */
+    if (port->verify_with == 0 || in_force.count > MAX_KEYS) { /* a part of them would pass for all */
         return 0;
     }
     memset(report, 0, HEAD);
     memcpy(report, &in_force.version, sizeof in_force.version);
     if (takes_key_lists(port)) {
-        fingerprint(port, in_force.root, report + sizeof in_force.version);
+        compute_fingerprint(port, in_force.root, report + sizeof in_force.version);
     }
     for (uint32_t i = 0; i < in_force.count; i++) {
-        fingerprint(port, in_force.keys[i], report + HEAD + i * FINGERPRINT_BYTES);
+        compute_fingerprint(port, in_force.keys[i], report + HEAD + i * FINGERPRINT_BYTES);
     }
     return HEAD + in_force.count * FINGERPRINT_BYTES;
 }
@@ -34,23 +34,23 @@ static bool adopt_key_list(struct tinymlaas_agent *agent, struct tinymlaas_key_l
     const uint8_t *signers[2] = {0, 0};
     uint32_t newest;
 
-    if (agent->sequence == 0 && !save(agent)) { /* without a record, a cut list might pass for foreign data */
+    if (agent->sequence == 0 && !save_state(agent)) { /* without a record, a cut list might pass for foreign data */
         return false;
     }
     if (begin_writing(agent)) {
         copy_key_list(agent->port, 0, list);
         copy_key_list(agent->port, 1, list);
     }
-    find_signers(agent, signers);
+    find_slot_signers(agent, signers);
     newest = prepare_for_journal(agent->port, list, signers);
     stop_comparing(agent, TINYMLAAS_OBSTACLE_UPDATE); /* the list may revoke the former module's key */
     agent->floor = newest < floor ? newest : floor;
     agent->key_list = list;
     if (agent->active != SLOT_NONE && !slots_is_linked(agent, agent->active) &&
-        signer_of(agent, slots_image(agent, agent->active)) == 0) {
+        find_signer(agent, slots_image(agent, agent->active)) == 0) {
         end_trial(agent, TINYMLAAS_REVOKED);
     } else {
-        (void)save(agent);
+        (void)save_state(agent);
     }
     if (agent->key_list != list) { /* the journal has it */
         agent->changed = true; /* not after a failure: the server would answer that report with the list again */

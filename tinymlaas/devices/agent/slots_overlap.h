@@ -8,7 +8,7 @@
 
 /* A partition table gives the agent its flash, or the content cannot be judged. */
 #define has_foreign_bytes(agent) false
-#define write_claim(port, at, buffer) (at)
+#define write_claim(port, place, buffer) (place)
 
 #else
 
@@ -17,43 +17,43 @@
 #define CLAIM 0x4a4c4d55u
 
 /* Whether these bytes are erased, or the zeros that fill a gap in a .bin file. */
-static bool is_filling(const uint8_t *at, const uint8_t *end)
+static bool is_padding(const uint8_t *place, const uint8_t *end)
 {
-    while (at < end && (*at == 0 || *at == 0xff)) {
-        at++;
+    while (place < end && (*place == 0 || *place == 0xff)) {
+        place++;
     }
-    return at == end;
+    return place == end;
 }
 
 /* Whether a journal without any record holds something that no agent has written. */
 static bool has_foreign_bytes(const struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
-    const uint32_t step = place_bytes(port);
+    const uint32_t step = record_stride(port);
     const uint8_t *second = port->journal + port->page_bytes;
     bool follows_blank = false;
 
-    for (const uint8_t *at = port->journal; at < second + port->page_bytes; at += step) {
+    for (const uint8_t *place = port->journal; place < second + port->page_bytes; place += step) {
         uint32_t word;
         uint32_t excused = 0; /* bytes of a write that was cut short */
 
         tinymlaas_show_progress();
-        if (!is_readable(port, at, step)) {
+        if (!is_readable(port, place, step)) {
             continue;
         }
-        memcpy(&word, at, sizeof word);
+        memcpy(&word, place, sizeof word);
         if (word == CLAIM) {
             return false;
         }
         if (!follows_blank) { /* a first record has the sequence 1, and a cut write leaves bits set */
-            excused = word == 1 || (at == second && (word & 1) != 0) ? RECORD_BYTES : sizeof word;
+            excused = word == 1 || (place == second && (word & 1) != 0) ? RECORD_BYTES : sizeof word;
         }
-        if (!is_filling(at + excused, at + step)) {
+        if (!is_padding(place + excused, place + step)) {
             return true;
         }
-        follows_blank |= is_blank(port, at);
+        follows_blank |= is_blank(port, place);
         /* Without room for a claim, the agent erases the second page and begins it with its key list, if any. */
-        if (!follows_blank && at + step == second && (agent->key_list != 0 || !is_blank(port, at + port->page_bytes))) {
+        if (!follows_blank && place + step == second && (agent->key_list != 0 || !is_blank(port, place + port->page_bytes))) {
             return false;
         }
     }
@@ -62,19 +62,19 @@ static bool has_foreign_bytes(const struct tinymlaas_agent *agent)
 
 /* Writes the claim to a blank place of the first page, which must hold nothing foreign. Returns the next place, or null
  * after a failure. With ECC, 0xff that a programmer has written looks blank, but needs an erase. */
-static const uint8_t *write_claim(const struct tinymlaas_port *port, const uint8_t *at,
+static const uint8_t *write_claim(const struct tinymlaas_port *port, const uint8_t *place,
                                   uint8_t buffer[TINYMLAAS_WRITE_BYTES])
 {
     const uint32_t claim = CLAIM;
 
     memcpy(buffer, &claim, sizeof claim);
-    if (!program(port, at, buffer, sizeof claim)) {
-        at = port->journal;
-        if (!erase_flash(port, at, port->page_bytes) || !program(port, at, buffer, sizeof claim)) {
+    if (!write_and_verify(port, place, buffer, sizeof claim)) {
+        place = port->journal;
+        if (!erase_flash(port, place, port->page_bytes) || !write_and_verify(port, place, buffer, sizeof claim)) {
             return 0;
         }
     }
-    return at + place_bytes(port);
+    return place + record_stride(port);
 }
 
 #endif
@@ -113,7 +113,7 @@ static bool overlaps_firmware(const struct tinymlaas_port *port)
 {
     static const uint8_t own_constant = 1;
     const uintptr_t used[] = {
-        (uintptr_t)program,
+        (uintptr_t)write_and_verify,
         (uintptr_t)&own_constant,
         (uintptr_t)text_end - 1,
         end_of_data((uintptr_t)st_data_in_flash, (uintptr_t)st_data_start, (uintptr_t)st_data_end) - 1,

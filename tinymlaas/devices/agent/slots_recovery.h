@@ -14,7 +14,7 @@ struct tombstone {
     uint32_t check;
 };
 
-static uint32_t check_of_tombstone(const struct tombstone *tombstone)
+static uint32_t tombstone_checksum(const struct tombstone *tombstone)
 {
     return checksum(tombstone, offsetof(struct tombstone, check));
 }
@@ -28,7 +28,7 @@ static bool has_dropped_image(const struct tinymlaas_agent *agent, uint8_t slot)
            has_header(agent->port, image) && image->version != agent->former;
 }
 
-APART static void write_tombstone(struct tinymlaas_agent *agent, uint8_t slot)
+NOINLINE static void write_tombstone(struct tinymlaas_agent *agent, uint8_t slot)
 {
     union {
         _Alignas(8) uint8_t bytes[TINYMLAAS_WRITE_BYTES];
@@ -38,7 +38,7 @@ APART static void write_tombstone(struct tinymlaas_agent *agent, uint8_t slot)
     memset(buffer.bytes, 0, HEADER_BYTES); /* with small pages, fewer bytes would leave a part of the header */
     buffer.tombstone.floor = agent->floor;
     buffer.tombstone.keys_version = keys_version(agent);
-    buffer.tombstone.check = check_of_tombstone(&buffer.tombstone);
+    buffer.tombstone.check = tombstone_checksum(&buffer.tombstone);
     (void)write_to_slot(agent, slot, 0, buffer.bytes, HEADER_BYTES);
 }
 
@@ -73,7 +73,7 @@ static void rebuild_record(struct tinymlaas_agent *agent, struct record *record)
         const struct tombstone *tombstone = (const void *)image;
         uint32_t floor = 0;
 
-        if (examined(agent, slot) != TINYMLAAS_DAMAGED) {
+        if (verify_slot(agent, slot) != TINYMLAAS_DAMAGED) {
             floor = record->former = image->version;
             if (floor > record->wanted) {
                 record->former = record->wanted;
@@ -84,13 +84,13 @@ static void rebuild_record(struct tinymlaas_agent *agent, struct record *record)
                 record->result = SUCCESSFULLY_INSTALLED;
             }
         } else if (has_header(agent->port, image)) { /* it may be unfinished, and come again */
-            if (signer_of(agent, image) == 0) {
+            if (find_signer(agent, image) == 0) {
                 unknown_version = image->version;
             } else if (image->version != 0) {
                 floor = image->version - 1;
             }
         } else if (is_readable(agent->port, tombstone, sizeof *tombstone) &&
-                   tombstone->check == check_of_tombstone(tombstone)) {
+                   tombstone->check == tombstone_checksum(tombstone)) {
             floor = tombstone->floor;
             if (floor > owners_newest && tombstone->keys_version < keys_version(agent)) {
                 floor = owners_newest;
@@ -106,7 +106,7 @@ static void rebuild_record(struct tinymlaas_agent *agent, struct record *record)
 
 /* Rebuilds a record and writes it, unless there is neither a module nor a key list: the slots then still tell the
  * floor, and a later firmware may trust an image that this one does not. */
-APART static void begin_journal(struct tinymlaas_agent *agent, struct record *record)
+NOINLINE static void begin_journal(struct tinymlaas_agent *agent, struct record *record)
 {
     rebuild_record(agent, record);
     check_unused_journal(agent);

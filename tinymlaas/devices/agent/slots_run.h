@@ -13,7 +13,7 @@
 #define spoil_frame(inference) ((inference)->has_spoiled_frame = true)
 
 /* Returns how much of an inference's arena an image needs: more than all of it, if it cannot take the frame. */
-static uint32_t needed_arena(const struct tinymlaas_inference *inference, const struct tinymlaas_image *image)
+static uint32_t needed_arena_bytes(const struct tinymlaas_inference *inference, const struct tinymlaas_image *image)
 {
     const struct tinymlaas_code *code = slots_code(inference->agent->port);
     const struct tinymlaas_tensor *input = tinymlaas_tensors(image);
@@ -33,12 +33,12 @@ static inline bool lacks_frame(const struct tinymlaas_inference *inference, cons
     const struct tinymlaas_code *code = slots_code(inference->agent->port);
 
     return tinymlaas_takes_frame(code != 0 ? code->linked : image) && (code != 0 || inference->frame == 0) &&
-           needed_arena(inference, image) > inference->arena_bytes;
+           needed_arena_bytes(inference, image) > inference->arena_bytes;
 }
 #else
 #define frame_of(inference) ((uint8_t *)0)
 #define spoil_frame(inference) ((void)0)
-#define needed_arena(inference, image) ((image)->arena_bytes)
+#define needed_arena_bytes(inference, image) ((image)->arena_bytes)
 #define lacks_frame(inference, image) false
 #endif
 

@@ -38,13 +38,13 @@ static uint32_t find_test_offset(const struct tinymlaas_inference *inference, co
 }
 
 /* Has an inference set its module up again, because of an update. */
-APART static void discard_state(struct tinymlaas_inference *inference)
+NOINLINE static void discard_state(struct tinymlaas_inference *inference)
 {
     tinymlaas_resets_by_updates += inference->version != 0;
     inference->version = 0;
 }
 
-APART static uint32_t digest_arena(const struct tinymlaas_image *image, const uint8_t *arena)
+NOINLINE static uint32_t digest_arena(const struct tinymlaas_image *image, const uint8_t *arena)
 {
     uint32_t whole = image->arena_bytes & ~3u;
 
@@ -68,7 +68,7 @@ static uint8_t continue_test(struct tinymlaas_inference *inference, bool may_spr
     uint32_t offset = find_test_offset(inference, image);
     enum tinymlaas_test_result result;
 
-    if (needed_arena(inference, image) > inference->arena_bytes) {
+    if (needed_arena_bytes(inference, image) > inference->arena_bytes) {
         return lacks_frame(inference, image) ? UNTESTED : FAILED;
     }
     if (offset == 0) {
@@ -133,7 +133,7 @@ static void test_if_due(struct tinymlaas_inference *inference, bool may_spread)
            ++test->other_calls > MAX_RECENT_CALLS);
     if (due) {
         agent->verdict = TESTING;
-        void_state(agent);
+        invalidate_state(agent);
     }
     unlock(agent);
     if (due) { /* nobody changes its slot until there is a verdict */

@@ -23,7 +23,7 @@ static uint32_t digest_text(uint32_t digest, const char *text)
 
 /* It is never 0. It covers the port, its keys and its version, so that another firmware does not take over the copy:
  * one that differs only in such constants has the same addresses. */
-static uint32_t check_of_state(const struct tinymlaas_port *port)
+static uint32_t state_checksum(const struct tinymlaas_port *port)
 {
     uint32_t check = digest_words(first_digest(port), port, sizeof *port);
 
@@ -35,7 +35,7 @@ static uint32_t check_of_state(const struct tinymlaas_port *port)
     return digest_words(check, &port->retained_state->agent, sizeof(struct tinymlaas_agent)) | 1;
 }
 
-static void void_state(const struct tinymlaas_agent *agent)
+static void invalidate_state(const struct tinymlaas_agent *agent)
 {
     if (agent->port->retained_state != 0) {
         *(volatile uint32_t *)&agent->port->retained_state->check = 0;
@@ -48,13 +48,13 @@ static bool begin_writing(struct tinymlaas_agent *agent)
 {
     lock(agent);
     agent->is_writing = true;
-    void_state(agent);
+    invalidate_state(agent);
     unlock(agent);
     return !agent->is_read_only;
 }
 
 /* Whether a wake may go on from this state. The firmware's own updater has state too, which is not in the copy. */
-APART static bool is_at_rest(const struct tinymlaas_agent *agent)
+NOINLINE static bool is_at_rest(const struct tinymlaas_agent *agent)
 {
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     if (agent->holders[SLOT_LINKED] != 0) {
@@ -74,7 +74,7 @@ static void retain_state(const struct tinymlaas_agent *agent)
         return;
     }
     copy->agent = *agent; /* this takes too long for the lock, so another thread may have begun its work meanwhile */
-    check = check_of_state(agent->port);
+    check = state_checksum(agent->port);
     lock(agent);
     copy->check = is_at_rest(&copy->agent) && is_at_rest(agent) ? check : 0;
     unlock(agent);
@@ -92,7 +92,7 @@ static bool restore_state(struct tinymlaas_agent *agent)
     const struct tinymlaas_port *port = agent->port;
     const struct tinymlaas_retained_state *copy = port->retained_state;
 
-    if (copy == 0 || port->woke == 0 || !port->woke(port->context) || copy->check != check_of_state(port)) {
+    if (copy == 0 || port->woke == 0 || !port->woke(port->context) || copy->check != state_checksum(port)) {
         return false;
     }
     *agent = copy->agent;

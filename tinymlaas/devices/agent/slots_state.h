@@ -7,18 +7,18 @@
 #include "slots_lock.h"
 #include "slots_verify.h"
 
-APART bool slots_unfinished(const struct tinymlaas_agent *agent)
+NOINLINE bool slots_unfinished(const struct tinymlaas_agent *agent)
 {
     return agent->state == DOWNLOAD_STARTED || (agent->state == INITIAL && agent->result == CONNECTION_LOST);
 }
 
-APART const struct tinymlaas_image *slots_running(const struct tinymlaas_agent *agent)
+NOINLINE const struct tinymlaas_image *slots_running(const struct tinymlaas_agent *agent)
 {
     return agent->active == SLOT_NONE || agent->suspension != 0 ? 0 : slots_image(agent, agent->active);
 }
 
 /* Writes down how things stand. */
-static bool save(struct tinymlaas_agent *agent)
+static bool save_state(struct tinymlaas_agent *agent)
 {
     struct record record = {
         .floor = agent->floor,
@@ -68,7 +68,7 @@ void slots_fail(struct tinymlaas_agent *agent, uint8_t result)
 }
 
 /* Gives up the module `version`; returns false. */
-APART static bool blame(struct tinymlaas_agent *agent, uint8_t fault, uint32_t version)
+NOINLINE static bool report_fault(struct tinymlaas_agent *agent, uint8_t fault, uint32_t version)
 {
     bool is_other_code = slots_code(agent->port) != 0 && fault == TINYMLAAS_OTHER_CODE;
 
@@ -85,16 +85,16 @@ APART static bool blame(struct tinymlaas_agent *agent, uint8_t fault, uint32_t v
     return false;
 }
 
-static void blame_and_save(struct tinymlaas_agent *agent, uint8_t fault, uint32_t version)
+static void report_fault_and_save(struct tinymlaas_agent *agent, uint8_t fault, uint32_t version)
 {
-    (void)blame(agent, fault, version);
-    (void)save(agent);
+    (void)report_fault(agent, fault, version);
+    (void)save_state(agent);
 }
 
 /* Gives up the module `version`, and returns false, if no record can be written. */
-APART static bool save_or_blame(struct tinymlaas_agent *agent, uint32_t version)
+NOINLINE static bool save_or_report_fault(struct tinymlaas_agent *agent, uint32_t version)
 {
-    return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, version);
+    return save_state(agent) || report_fault(agent, TINYMLAAS_FLASH_ERROR, version);
 }
 
 uint8_t slots_fault(const struct tinymlaas_agent *agent, uint32_t *version)
@@ -113,7 +113,7 @@ uint8_t slots_fault(const struct tinymlaas_agent *agent, uint32_t *version)
 }
 
 /* Has inferences use another slot, or none: the linked weights then take its place, if there are any. */
-static void use(struct tinymlaas_agent *agent, uint8_t slot, bool on_trial)
+static void switch_module(struct tinymlaas_agent *agent, uint8_t slot, bool on_trial)
 {
     uint32_t series = counters_series(agent->port);
 
@@ -144,21 +144,21 @@ static void use(struct tinymlaas_agent *agent, uint8_t slot, bool on_trial)
 static void fall_back(struct tinymlaas_agent *agent)
 {
     agent->trial = 0;
-    use(agent, slots_former(agent), (agent->flags & FORMER_ON_TRIAL) != 0);
+    switch_module(agent, slots_former(agent), (agent->flags & FORMER_ON_TRIAL) != 0);
     agent->former = 0;
     slots_fail(agent, RESULT_INITIAL);
 }
 
 void slots_check(struct tinymlaas_agent *agent)
 {
-    uint8_t fault = agent->active == SLOT_NONE ? 0 : examined(agent, agent->active);
+    uint8_t fault = agent->active == SLOT_NONE ? 0 : verify_slot(agent, agent->active);
 
     if (fault != 0) { /* not recorded yet: a firmware that is reverted may find the module fit again */
         fall_back(agent);
         agent->fault = fault == TINYMLAAS_DAMAGED ? 0 : fault;
         agent->fault_version = agent->wanted;
         if (agent->flags != 0) { /* but the crashes of a former module on trial must be counted */
-            (void)save(agent);
+            (void)save_state(agent);
         }
     }
 }

@@ -6,7 +6,7 @@
 #include "slots_selftest.h"
 #include "slots_state.h"
 
-enum { MAX_ERRORS = 3, USUAL_INFERENCES = 10 };
+enum { MAX_ERRORS = 3, DEFAULT_TRIAL_INFERENCES = 10 };
 
 /* A reset counts against a module only if the journal shows that the firmware had called it. Threads that infer write
  * no flash, so a hang in the first call leaves the same records as a crash in the firmware's own start-up. The agent
@@ -47,26 +47,26 @@ bool slots_install(struct tinymlaas_agent *agent, bool changing)
 {
     const struct tinymlaas_image *image = slots_image(agent, agent->receiving);
     const struct tinymlaas_image *running = slots_running(agent);
-    bool refused = is_undesired(agent->port, image);
+    bool refused = has_other_interface(agent->port, image);
 
     if (!refused && !changing && running != 0) {
-        refused = interface_of(image) == interface_of(running) ? has_other_scales(agent, image, running)
-                                                               : !is_declared(agent->port);
+        refused = interface_digest(image) == interface_digest(running) ? has_other_scales(agent, image, running)
+                                                               : !declares_interface(agent->port);
     }
     if (refused) {
-        return blame(agent, TINYMLAAS_OTHER_INTERFACE, image->version);
+        return report_fault(agent, TINYMLAAS_OTHER_INTERFACE, image->version);
     }
     agent->state = INSTALLED;
     agent->result = SUCCESSFULLY_INSTALLED;
-    return save_or_blame(agent, image->version);
+    return save_or_report_fault(agent, image->version);
 }
 
 bool slots_stop(struct tinymlaas_agent *agent)
 {
-    use(agent, SLOT_NONE, false);
+    switch_module(agent, SLOT_NONE, false);
     agent->former = agent->fault = 0;
     agent->wanted = slots_code(agent->port) != 0 ? TINYMLAAS_LINKED : 0;
-    return save_or_blame(agent, 0);
+    return save_or_report_fault(agent, 0);
 }
 
 bool slots_try(struct tinymlaas_agent *agent, uint8_t slot)
@@ -85,9 +85,9 @@ bool slots_try(struct tinymlaas_agent *agent, uint8_t slot)
     /* For the comparison. In a busy loop, the tick that activates the new module has no time for this. */
     agent->test.has_verified_active = agent->recent_calls >= FREQUENT_CALLS && agent->active != SLOT_NONE &&
                                       agent->port->compared_inferences != TINYMLAAS_NO_COMPARISON &&
-                                      holds(agent, agent->active, agent->counters.version);
+                                      slot_has_version(agent, agent->active, agent->counters.version);
     agent->trial = 1;
-    if (!save_or_blame(agent, slots_image(agent, slot)->version)) {
+    if (!save_or_report_fault(agent, slots_image(agent, slot)->version)) {
         return false;
     }
     agent->verdict = UNTESTED;
@@ -118,10 +118,10 @@ static void activate(struct tinymlaas_agent *agent)
     };
 
     if (!journal_write_own(agent, &next)) {
-        blame_and_save(agent, TINYMLAAS_FLASH_ERROR, version); /* or the next start would activate it */
+        report_fault_and_save(agent, TINYMLAAS_FLASH_ERROR, version); /* or the next start would activate it */
         return;
     }
-    use(agent, agent->receiving, on_trial);
+    switch_module(agent, agent->receiving, on_trial);
     agent->flags |= behind;
     agent->floor = next.floor;
     agent->former = next.former;
@@ -137,14 +137,14 @@ static uint8_t max_strikes(const struct tinymlaas_agent *agent)
 }
 
 /* Prepares for the evidence on a module that has a strike against it. */
-APART static void renew_suspicion(struct tinymlaas_agent *agent)
+NOINLINE static void renew_suspicion(struct tinymlaas_agent *agent)
 {
     agent->is_held_back = agent->knows_crashes;
     agent->suspicion = agent->is_held_back ? HELD_BACK : SUSPECTED;
 }
 
 /* Takes the next step for a suspicious reset. Returns whether it is a strike. */
-APART static bool judge_reset(struct tinymlaas_agent *agent, bool has_inferred)
+NOINLINE static bool judge_reset(struct tinymlaas_agent *agent, bool has_inferred)
 {
     if (has_inferred || agent->suspicion == REQUESTED) {
         renew_suspicion(agent);
@@ -159,22 +159,22 @@ APART static bool judge_reset(struct tinymlaas_agent *agent, bool has_inferred)
 static void record_request(struct tinymlaas_agent *agent)
 {
     agent->suspicion = REQUESTED;
-    (void)save(agent);
+    (void)save_state(agent);
     agent->is_held_back = false;
 }
 
 /* Notes that a start or an hour has passed for a suspended module, and after the last puts it on trial again. */
-APART static void count_wait(struct tinymlaas_agent *agent)
+NOINLINE static void count_wait(struct tinymlaas_agent *agent)
 {
     const uint8_t strikes = agent->counters.crashes;
 
     agent->test.seconds = 0;
     if (++agent->successes + max_strikes(agent) > strikes) {
-        use(agent, agent->active, true);
+        switch_module(agent, agent->active, true);
         agent->counters.crashes = strikes;
         renew_suspicion(agent);
     }
-    (void)save(agent);
+    (void)save_state(agent);
 }
 
 static void end_trial(struct tinymlaas_agent *agent, uint8_t decision)
@@ -193,21 +193,21 @@ static void end_trial(struct tinymlaas_agent *agent, uint8_t decision)
         }
     } else if ((decision == TINYMLAAS_CRASHED || decision == TINYMLAAS_ERRORS) && slots_code(agent->port) == 0 &&
                slots_former(agent) == SLOT_NONE) {
-        (void)blame(agent, decision, version);
+        (void)report_fault(agent, decision, version);
         agent->suspension = decision; /* it is the only module, and the firmware or a sensor may be to blame */
         agent->former = agent->fault = 0;
         agent->test.seconds = agent->successes = 0;
     } else {
         fall_back(agent);
         agent->wanted = agent->counters.version;
-        (void)blame(agent, decision, version);
+        (void)report_fault(agent, decision, version);
     }
-    (void)save(agent); /* if this fails, the trial goes on after the next reset */
+    (void)save_state(agent); /* if this fails, the trial goes on after the next reset */
 }
 
 static void follow_trial(struct tinymlaas_agent *agent)
 {
-    uint16_t enough = agent->port->trial_inferences != 0 ? agent->port->trial_inferences : USUAL_INFERENCES;
+    uint16_t enough = agent->port->trial_inferences != 0 ? agent->port->trial_inferences : DEFAULT_TRIAL_INFERENCES;
     uint8_t decision = agent->decision;
 
     if (decision == 0 && agent->counters.errors >= MAX_ERRORS) {
@@ -223,7 +223,7 @@ static void follow_trial(struct tinymlaas_agent *agent)
         }
         agent->suspicion = UNSUSPECTED;
         agent->flags &= ON_TRIAL | FORMER_ON_TRIAL;
-        (void)save(agent);
+        (void)save_state(agent);
     }
 }
 
@@ -235,13 +235,13 @@ static void count_reset_in_test(struct tinymlaas_agent *agent, bool crashed, uin
     }
     agent->tries = (uint8_t)(agent->tries + judge_reset(agent, false));
     if (agent->tries <= max_strikes(agent)) {
-        (void)save_or_blame(agent, version);
+        (void)save_or_report_fault(agent, version);
         return;
     }
     if (crashed && version > agent->floor) { /* as after a crash on trial, it must not come again */
         agent->floor = version;
     }
-    blame_and_save(agent, TINYMLAAS_FAILED_SELFTEST, version);
+    report_fault_and_save(agent, TINYMLAAS_FAILED_SELFTEST, version);
 }
 
 /* Counts the reset that the active module has just been through. `must_save`: even if nothing is counted. */
@@ -267,7 +267,7 @@ static void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_s
     }
     /* Crashes that cannot be counted would never end. */
     if ((on_trial && is_strike && counters->crashes >= max_strikes(agent)) ||
-        (!save(agent) && on_trial && is_suspicious)) {
+        (!save_state(agent) && on_trial && is_suspicious)) {
         end_trial(agent, TINYMLAAS_CRASHED);
     }
 }

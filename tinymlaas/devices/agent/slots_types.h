@@ -5,9 +5,9 @@
 #include "agent.h"
 
 #ifdef __GNUC__
-#define APART __attribute__((noinline)) /* inlined into its one caller, it takes more flash or stack */
+#define NOINLINE __attribute__((noinline)) /* inlined into its one caller, it takes more flash or stack */
 #else
-#define APART
+#define NOINLINE
 #endif
 
 /* The linked weights count as a third slot, which is never written, verified or on trial. */

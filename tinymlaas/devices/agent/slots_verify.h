@@ -8,7 +8,7 @@
 #include "trust.h"
 
 enum { HEADER_BYTES = 240 };
-enum { FOR_OTHER_CODE = 1 }; /* from `judged`, beside the results of object 9 */
+enum { FOR_OTHER_CODE = 1 }; /* from `check_header`, beside the results of object 9 */
 
 _Static_assert(sizeof(struct tinymlaas_image) == HEADER_BYTES, "no compiler pads the header");
 
@@ -32,7 +32,7 @@ static bool is_supported(const struct tinymlaas_port *port, const struct tinymla
 
 /* Returns the result that an image in `slot` deserves by its header alone, or 0. That of an image which is still to be
  * written is in RAM. */
-static uint8_t judged(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image, uint8_t slot)
+static uint8_t check_header(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image, uint8_t slot)
 {
     const struct tinymlaas_port *port = agent->port;
     const uint32_t former_bytes = image == &agent->unwritten.header ? 0 : port->former_slot_bytes;
@@ -40,7 +40,7 @@ static uint8_t judged(const struct tinymlaas_agent *agent, const struct tinymlaa
     if (!is_supported(port, image, slot)) {
         return UNSUPPORTED_TYPE;
     }
-    if (signer_of(agent, image) == 0) {
+    if (find_signer(agent, image) == 0) {
         return INTEGRITY_FAILURE;
     }
     if (is_for_other_code(port, image)) {
@@ -58,7 +58,7 @@ static uint8_t judged(const struct tinymlaas_agent *agent, const struct tinymlaa
     return 0;
 }
 
-APART static bool is_whole(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
+NOINLINE static bool has_valid_digest(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
 {
     uint8_t digest[32];
 
@@ -75,7 +75,7 @@ static bool needs_more_stack(const struct tinymlaas_port *port, const struct tin
     return port->stack_bytes != 0 && image->stack_bytes > port->stack_bytes;
 }
 
-static uint32_t interface_of(const struct tinymlaas_image *image)
+static uint32_t interface_digest(const struct tinymlaas_image *image)
 {
     uint32_t digest;
 
@@ -83,23 +83,23 @@ static uint32_t interface_of(const struct tinymlaas_image *image)
     return digest;
 }
 
-static bool is_declared(const struct tinymlaas_port *port)
+static bool declares_interface(const struct tinymlaas_port *port)
 {
     return port->interface != 0 && port->interface[0] != 0;
 }
 
 /* Whether the firmware says that it is written for other inputs or outputs. */
-static bool is_undesired(const struct tinymlaas_port *port, const struct tinymlaas_image *image)
+static bool has_other_interface(const struct tinymlaas_port *port, const struct tinymlaas_image *image)
 {
-    return is_declared(port) && port->interface[0] != '*' &&
-           digest_text(TINYMLAAS_DIGEST, port->interface) != interface_of(image);
+    return declares_interface(port) && port->interface[0] != '*' &&
+           digest_text(TINYMLAAS_DIGEST, port->interface) != interface_digest(image);
 }
 
 /* Returns the fault for which what a slot holds must not run, or 0. */
-static uint8_t examined(const struct tinymlaas_agent *agent, uint8_t slot)
+static uint8_t verify_slot(const struct tinymlaas_agent *agent, uint8_t slot)
 {
     const struct tinymlaas_image *image = slots_image(agent, slot);
-    uint8_t wrong;
+    uint8_t refusal;
 
     if (slots_is_linked(agent, slot)) {
         return TINYMLAAS_NO_FAULT;
@@ -107,23 +107,23 @@ static uint8_t examined(const struct tinymlaas_agent *agent, uint8_t slot)
     if (!is_readable(agent->port, image, slots_head_bytes(agent->port))) {
         return TINYMLAAS_DAMAGED;
     }
-    wrong = judged(agent, image, slot);
+    refusal = check_header(agent, image, slot);
     /* The signature covers the code id only through the content's digest. */
-    if (slots_code(agent->port) != 0 && wrong == FOR_OTHER_CODE &&
-        (image->bytes > agent->port->slot_bytes || is_whole(agent, image))) {
+    if (slots_code(agent->port) != 0 && refusal == FOR_OTHER_CODE &&
+        (image->bytes > agent->port->slot_bytes || has_valid_digest(agent, image))) {
         return TINYMLAAS_OTHER_CODE;
     }
-    if (wrong != 0 || !is_whole(agent, image)) {
+    if (refusal != 0 || !has_valid_digest(agent, image)) {
         return TINYMLAAS_DAMAGED;
     }
     return needs_more_stack(agent->port, image) ? TINYMLAAS_TOO_MUCH_STACK
-           : is_undesired(agent->port, image)   ? TINYMLAAS_OTHER_INTERFACE
+           : has_other_interface(agent->port, image)   ? TINYMLAAS_OTHER_INTERFACE
                                                 : TINYMLAAS_NO_FAULT;
 }
 
-static bool holds(const struct tinymlaas_agent *agent, uint8_t slot, uint32_t version)
+static bool slot_has_version(const struct tinymlaas_agent *agent, uint8_t slot, uint32_t version)
 {
-    return version != 0 && examined(agent, slot) == 0 && slots_image(agent, slot)->version == version;
+    return version != 0 && verify_slot(agent, slot) == 0 && slots_image(agent, slot)->version == version;
 }
 
 static bool has_replaced_linked(const struct tinymlaas_agent *agent)
@@ -136,7 +136,7 @@ uint8_t slots_former(const struct tinymlaas_agent *agent)
     if (has_replaced_linked(agent)) {
         return SLOT_LINKED;
     }
-    return holds(agent, free_slot(agent), agent->former) ? free_slot(agent) : SLOT_NONE;
+    return slot_has_version(agent, free_slot(agent), agent->former) ? free_slot(agent) : SLOT_NONE;
 }
 
 #endif

@@ -10,7 +10,7 @@ enum { KEY_BYTES = 64, FINGERPRINT_BYTES = 8 };
 _Static_assert(sizeof(struct tinymlaas_key_list) == TINYMLAAS_KEY_LIST_BYTES, "no compiler pads a key list");
 
 /* Returns the keys in force. */
-static struct tinymlaas_keys trusted(const struct tinymlaas_agent *agent)
+static struct tinymlaas_keys keys_in_force(const struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_key_list *list = agent->key_list;
 
@@ -20,7 +20,7 @@ static struct tinymlaas_keys trusted(const struct tinymlaas_agent *agent)
     return agent->port->keys;
 }
 
-APART static uint32_t keys_version(const struct tinymlaas_agent *agent)
+NOINLINE static uint32_t keys_version(const struct tinymlaas_agent *agent)
 {
     return agent->key_list != 0 ? agent->key_list->version : agent->port->keys.version;
 }
@@ -33,7 +33,7 @@ static bool takes_key_lists(const struct tinymlaas_port *port)
 }
 
 /* Computes the fingerprint that `tinymlaas keys list` shows: SHA-256 of the SubjectPublicKeyInfo (RFC 5480). */
-static void fingerprint(const struct tinymlaas_port *port, const uint8_t *key, uint8_t *first_bytes)
+static void compute_fingerprint(const struct tinymlaas_port *port, const uint8_t *key, uint8_t *first_bytes)
 {
     static const uint8_t DER[] = {0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06,
                                   0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00, 0x04};
@@ -54,10 +54,10 @@ static void digest_header(const struct tinymlaas_port *port, const struct tinyml
 
 /* Returns non-null if a trusted key has signed the header: that key, if the port names its keys. An image that lies
  * in a slot may also have been signed by a key that was trusted when it came, and has only been retired since. */
-static const uint8_t *signer_of(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
+static const uint8_t *find_signer(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
 {
     const struct tinymlaas_port *port = agent->port;
-    struct tinymlaas_keys in_force = trusted(agent);
+    struct tinymlaas_keys in_force = keys_in_force(agent);
     const uint8_t *key;
     uint8_t digest[32];
 
@@ -79,12 +79,12 @@ static const uint8_t *signer_of(const struct tinymlaas_agent *agent, const struc
     return tinymlaas_digest(0, key, KEY_BYTES) != 0 && port->verify_with(key, digest, image->signature) ? key : 0;
 }
 
-static uint32_t anchor_of(const struct tinymlaas_port *port)
+static uint32_t root_digest(const struct tinymlaas_port *port)
 {
     return checksum(port->keys.root, KEY_BYTES);
 }
 
-static uint32_t check_of_list(const struct tinymlaas_key_list *list)
+static uint32_t key_list_checksum(const struct tinymlaas_key_list *list)
 {
     return checksum(list, offsetof(struct tinymlaas_key_list, check));
 }
@@ -96,8 +96,8 @@ static void trust_start(struct tinymlaas_agent *agent)
     const struct tinymlaas_port *port = agent->port;
     const struct tinymlaas_key_list *list = (const void *)journal_page(agent);
 
-    if (takes_key_lists(port) && is_readable(port, list, sizeof *list) && list->check == check_of_list(list) &&
-        (list->anchor == anchor_of(port) || memcmp(list->root, port->keys.root, KEY_BYTES) == 0)) {
+    if (takes_key_lists(port) && is_readable(port, list, sizeof *list) && list->check == key_list_checksum(list) &&
+        (list->anchor == root_digest(port) || memcmp(list->root, port->keys.root, KEY_BYTES) == 0)) {
         agent->key_list = list;
     }
 }
@@ -113,7 +113,7 @@ static bool is_authorised(const struct tinymlaas_agent *agent, const struct tiny
 {
     static const char SIGNED[] = "DSSEv1 30 application/vnd.tinymlaas.keys 384 ";
     const struct tinymlaas_port *port = agent->port;
-    const uint8_t *root = trusted(agent).root;
+    const uint8_t *root = keys_in_force(agent).root;
     uint8_t digest[32];
     bool is_second;
 
@@ -128,7 +128,7 @@ static bool is_revoked(const struct tinymlaas_port *port, const struct tinymlaas
 {
     uint32_t id[FINGERPRINT_BYTES / 4];
 
-    fingerprint(port, key, (uint8_t *)id);
+    compute_fingerprint(port, key, (uint8_t *)id);
     for (uint32_t i = 0; i < sizeof list->revoked / sizeof *list->revoked; i++) {
         if (list->revoked[i] == id[0]) {
             return true;
@@ -138,13 +138,13 @@ static bool is_revoked(const struct tinymlaas_port *port, const struct tinymlaas
 }
 
 /* Fills in the key that has signed each slot's image, where that is still unknown. */
-APART static void find_signers(const struct tinymlaas_agent *agent, const uint8_t *signers[2])
+NOINLINE static void find_slot_signers(const struct tinymlaas_agent *agent, const uint8_t *signers[2])
 {
     for (uint32_t slot = 0; slot < 2; slot++) {
         const struct tinymlaas_image *image = (const void *)agent->port->slots[slot];
 
         if (signers[slot] == 0 && has_header(agent->port, image)) {
-            signers[slot] = signer_of(agent, image);
+            signers[slot] = find_signer(agent, image);
         }
     }
 }
@@ -165,8 +165,8 @@ static uint32_t prepare_for_journal(const struct tinymlaas_port *port, struct ti
             newest = image->version > newest ? image->version : newest;
         }
     }
-    list->anchor = anchor_of(port);
-    list->check = check_of_list(list);
+    list->anchor = root_digest(port);
+    list->check = key_list_checksum(list);
     return newest;
 }
 

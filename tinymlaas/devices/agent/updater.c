@@ -7,7 +7,7 @@
 
 #ifdef TINYMLAAS_WITHOUT_LWM2M
 
-enum { TELLING_BYTES = 16, LONGEST_TEXT = 120, TAG_BYTES = 16, HASH_BLOCK_BYTES = 64, RETAINED_MARK = 0x6b6b6b6b };
+enum { IDENTIFYING_BYTES = 16, MAX_TEXT_BYTES = 120, TAG_BYTES = 16, HASH_BLOCK_BYTES = 64, RETAINED_MARK = 0x6b6b6b6b };
 
 static enum tinymlaas_result result_of(const struct tinymlaas_agent *agent, bool done)
 {
@@ -40,7 +40,7 @@ bool tinymlaas_updater_tick(struct tinymlaas_agent *agent)
 }
 
 /* Returns the header of the open image, as far as it has come. It is in RAM until a whole buffer is written. */
-APART static const struct tinymlaas_image *open_header(const struct tinymlaas_agent *agent)
+NOINLINE static const struct tinymlaas_image *open_header(const struct tinymlaas_agent *agent)
 {
     bool written = agent->received >= TINYMLAAS_WRITE_BYTES || agent->state == DELIVERED;
 
@@ -69,8 +69,8 @@ static enum tinymlaas_result open_image(struct tinymlaas_agent *agent, const uin
     if (slots_phase(agent) != 0 && agent->former != 0) {
         return TINYMLAAS_BUSY;
     }
-    if (agent->active != SLOT_NONE && !slots_is_linked(agent, agent->active) && bytes >= TELLING_BYTES &&
-        memcmp(data, slots_image(agent, agent->active), TELLING_BYTES) == 0) {
+    if (agent->active != SLOT_NONE && !slots_is_linked(agent, agent->active) && bytes >= IDENTIFYING_BYTES &&
+        memcmp(data, slots_image(agent, agent->active), IDENTIFYING_BYTES) == 0) {
         return TINYMLAAS_NOT_NEWER; /* a late copy must not end the transfer of the next image */
     }
     if (!slots_open(agent, FROM_PUSH)) {
@@ -179,11 +179,11 @@ struct report_head {
     uint16_t state_bytes;
 };
 
-/* Appends at most `most` characters and a zero, as far as `size` goes; returns the length that the report needs. */
-APART static uint32_t append_text(uint8_t *report, uint32_t used, uint32_t size, const char *text, uint32_t most)
+/* Appends at most `max_bytes` characters and a zero, as far as `size` goes; returns the length that the report needs. */
+NOINLINE static uint32_t append_text(uint8_t *report, uint32_t used, uint32_t size, const char *text, uint32_t max_bytes)
 {
     for (uint32_t i = 0;; i++) {
-        uint8_t letter = text != 0 && i < most ? (uint8_t)text[i] : 0;
+        uint8_t letter = text != 0 && i < max_bytes ? (uint8_t)text[i] : 0;
 
         if (used++ < size) {
             report[used - 1] = letter;
@@ -251,11 +251,11 @@ uint32_t tinymlaas_updater_report(struct tinymlaas_agent *agent, const uint8_t *
     used += head.key_bytes;
     memcpy(report, &head, sizeof head);
     for (uint32_t i = 0; i < sizeof texts / sizeof *texts; i++) {
-        used = append_text(report, used, size, texts[i], LONGEST_TEXT);
+        used = append_text(report, used, size, texts[i], MAX_TEXT_BYTES);
     }
     used = append_text(report, used, size, module != 0 ? module->name : 0, sizeof module->name);
     if (module != 0 && used < size) {
-        used += smaller(tinymlaas_module_interface(module, (char *)report + used, size - used, 0), LONGEST_TEXT);
+        used += smaller(tinymlaas_module_interface(module, (char *)report + used, size - used, 0), MAX_TEXT_BYTES);
     }
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     if (port->code != 0) { /* behind a zero, so that earlier servers take it for further texts */
