@@ -9,7 +9,12 @@ import zipfile
 from scripts.surface.listing import Part
 from scripts.surface.tree import Tree
 
-_AGENT = ("agent.h", "module.h", "p256.h", "sha256.h", "updater.h", "firmware_crypto.h")
+_AGENT = (
+    *("agent.h", "module.h", "module_weights.h", "scales.h", "updater.h"),
+    *("p256.h", "sha256.h", "firmware_crypto.h"),
+)
+# Firmware gets these through agent.h, which once held their text.
+_PARTS_OF_AGENT = re.compile(r'^#include "(agent_(?:port|state|inference)\.h)"', re.M)
 # Firmware fills or reads these; the fields of other structures are the agent's own.
 _SHARED = (
     *("tinymlaas_port", "tinymlaas_inference", "tinymlaas_image", "tinymlaas_tensor"),
@@ -24,7 +29,10 @@ def agent(tree: Tree) -> Part:
     found: Part = {}
     for name in _AGENT:
         for path in tree.files(name):
-            found |= _declared(name, path.read_text(encoding="utf-8"))
+            text = path.read_text(encoding="utf-8")
+            for part in _PARTS_OF_AGENT.findall(text) if name == "agent.h" else ():
+                text += path.with_name(part).read_text(encoding="utf-8")
+            found |= _declared(name, text)
     return found
 
 
