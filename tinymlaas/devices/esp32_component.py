@@ -6,6 +6,7 @@ the exports, in esp32-agent/.
 
 from __future__ import annotations
 
+import fnmatch
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -40,7 +41,8 @@ from tinymlaas.targets.esp32_chips import Esp32Board, find_esp32_board
 PORT = Path(__file__).parent / "esp32"
 _AGENT_MACROS = ("TINYMLAAS_WITHOUT_LWM2M", "TINYMLAAS_ENCRYPTED_FLASH")
 _ALLOCATED_ARENA = "TINYMLAAS_ALLOCATED_ARENA"
-_AGENT_UNITS = ("module.c", "slots.c", "updater.c")  # Arduino compiles every C file that it finds
+# Arduino compiles every C file that it finds. slots.c includes the other slots_*.c.
+_AGENT_FILES = ("*.h", "module.c", "slots*.c", "updater.c")
 
 _TABLES = ("examples/idf_mqtt/partitions.csv", "examples/ArduinoMqtt/partitions.csv")
 _HOST_FLASH_BYTES = 16 << 20  # for ESP-IDF's linux target, and chips that we do not know
@@ -144,7 +146,9 @@ def make_component(archive: Archive, hardware: Hardware) -> Component:
     has_psram = any(region.name == EXTERNAL_RAM for region in manifest.target.memory)
     macros = (*_AGENT_MACROS, *list_agent_macros(archive))
     agent = agent_sources((*macros, _ALLOCATED_ARENA) if has_psram else macros)
-    needed = {name: agent[name] for name in agent if name.endswith(".h") or name in _AGENT_UNITS}
+    needed = {
+        name: agent[name] for pattern in _AGENT_FILES for name in fnmatch.filter(agent, pattern)
+    }
     # In a folder of their own, so that names such as module.h stay off the include path.
     files |= {
         f"src/tinymlaas/{name}": text for name, text in (needed | code_sources(archive)).items()

@@ -8,7 +8,7 @@ from itertools import accumulate
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import UsageError
 
-_MAX_WRITE_BYTES = 512  # TINYMLAAS_WRITE_BYTES in agent.h
+_MAX_WRITE_BYTES = 512  # TINYMLAAS_WRITE_BYTES in agent_port.h
 _MIN_JOURNAL_PAGE_BYTES = 1024  # smaller pages are joined, or few records would wear them out
 
 

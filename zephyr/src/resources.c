@@ -5,7 +5,10 @@
 
 #include "parts.h"
 
-#include "objects.h"
+/* The agent's own LwM2M client is not built, so this file defines the parts that both need; see agent_part.h. */
+#define TINYMLAAS_DEFINE_PARTS
+#include "resume.c"
+#include "objects.c"
 
 #define AGENT (&tinymlaas_zephyr_agent)
 

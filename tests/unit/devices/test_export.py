@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ctypes
 import itertools
-import re
 import subprocess
 import xml.etree.ElementTree as ET
 from importlib import resources
@@ -91,23 +90,6 @@ def test_agent_for_weights_compiles_for_xtensa(folder: Path) -> None:
     for source in folder.glob("*.c"):
         compile_source(toolchain, flags, source.name, f"{source.stem}.o", folder)
     assert (folder / "agent.o").read_bytes()[18] == 94  # EM_XTENSA
-
-
-def test_each_part_of_the_agent_includes_what_it_uses(folder: Path) -> None:
-    """A part that needs a function of the file that includes it would be a cycle."""
-    parts = [each for each in folder.glob("*.h") if each.name != "scales.h"]  # the end of agent.h
-    command = ["gcc", "-std=c11", "-Werror", "-fsyntax-only", "-xc", *parts]
-    subprocess.run(command, check=True)
-
-
-def test_parts_of_the_slots_include_only_the_layers_below_them(folder: Path) -> None:
-    """The test above then fails for a call upwards, since nothing declares that function."""
-    layers = re.findall(r"(?m)^ \* {5}((?:\w+\.h )+)", (folder / "slots.c").read_text())
-    below = {"agent.h"}
-    for layer in [*reversed(layers), "slots.h", "slots.c"]:
-        for name in layer.split():
-            assert {*re.findall('#include "(.*)"', (folder / name).read_text())} <= below, name
-        below.update(layer.split())
 
 
 def test_exported_port_names_its_board(folder: Path) -> None:

@@ -1,10 +1,30 @@
-/* The LwM2M client's entry points. Its other jobs are in the headers agent_*.h, for the reason that slots.c gives. */
+/* The LwM2M client's entry points.
+ *
+ * The other jobs are in parts, as agent_part.h explains. They form layers: each calls only those listed before it. */
+#define TINYMLAAS_DEFINE_PARTS
 #include "agent.h"
 
 #ifndef TINYMLAAS_WITHOUT_LWM2M
 
+#ifndef TINYMLAAS_SEPARATE_PARTS
+#include "resume.c"               /* goes on with an interrupted package */
+#include "objects.c"              /* the two objects that update a module */
+#include "agent_resources.c"      /* all objects and their values */
+#include "agent_content.c"        /* text, TLV and links */
+#include "agent_packages.c"       /* modules and firmware that arrive */
+#include "agent_requests.c"       /* answers the server's requests */
+#include "agent_exchanges.c"      /* registers, fetches and notifies */
+#endif
+
+#include <string.h>
+
 #include "agent_exchanges.h"
+#include "agent_packages.h"
 #include "agent_requests.h"
+#include "coap.h"
+#include "objects.h"
+#include "slots.h"
+#include "slots_access.h"
 
 void tinymlaas_agent_start(struct tinymlaas_agent *agent, const struct tinymlaas_port *port)
 {

@@ -2,7 +2,7 @@
 #ifndef TINYMLAAS_DELTA_H
 #define TINYMLAAS_DELTA_H
 
-#include "agent.h"
+#include "agent_state.h"
 
 /* Takes the next `bytes` of a delta, and puts the image that it describes into the open slot. False if that has
  * ended the update; `result` says why. */

@@ -6,9 +6,8 @@
 #ifndef TINYMLAAS_RESUME_H
 #define TINYMLAAS_RESUME_H
 
-#include <string.h>
-
-#include "agent.h"
+#include "agent_part.h"
+#include "agent_state.h"
 
 /* A part of an opaque value that the server writes. */
 struct piece {
@@ -19,23 +18,6 @@ struct piece {
 };
 
 /* Makes the offset of a piece count from the start of the whole package. Returns true if it begins a rest. */
-static inline bool resume_adjust_offset(struct tinymlaas_transfer *transfer, struct piece *piece)
-{
-    enum { HEAD_BYTES = 8 };
-
-    if (piece->offset != 0) {
-        piece->offset += transfer->skipped;
-        return false;
-    }
-    transfer->skipped = 0;
-    if (piece->bytes < HEAD_BYTES || memcmp(piece->data, "TMLR", 4) != 0) {
-        return false;
-    }
-    memcpy(&piece->offset, piece->data + 4, sizeof piece->offset);
-    transfer->skipped = piece->offset - HEAD_BYTES;
-    piece->data += HEAD_BYTES;
-    piece->bytes -= HEAD_BYTES;
-    return true;
-}
+INTERNAL bool resume_adjust_offset(struct tinymlaas_transfer *transfer, struct piece *piece);
 
 #endif

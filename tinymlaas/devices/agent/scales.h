@@ -1,4 +1,4 @@
-/* Real numbers in, real numbers out, by the scale and zero point of the module that runs. A part of agent.h.
+/* Real numbers in, real numbers out, by the scale and zero point of the module that runs. agent.h includes it.
  *
  * Training a quantised model again changes its scales, so the same bytes then stand for other numbers. The agent
  * notes which inputs and outputs go through these functions, and only those may change their scale in an update.
@@ -8,6 +8,7 @@
 
 #include <string.h>
 
+#include "agent_inference.h"
 #include "tinymlaas_bridge.h"
 
 /* Returns the bit of a tensor, counted from the first input, in `scaled` of the agent. The last bit has all others. */

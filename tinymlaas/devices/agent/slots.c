@@ -1,34 +1,50 @@
 /* Starts the slots, does what is due at a tick, and reports their state.
  *
- * The other jobs are in headers that only this file includes. A firmware's list of sources so stays the same from
- * version to version, and an IDE may build every C file of the folder.
- *
- * They form layers. Each header includes and calls only those of the lines below its own:
- *
- *     slots_keys.h                                        takes key lists
- *     slots_recovery.h                                    what the slots tell if the journal is lost
- *     slots_trial.h slots_download.h slots_inference.h    an image's way from its first byte to its answers
- *     slots_state.h comparing.h                           which module is active, and how it differs from the former
- *     slots_verify.h slots_selftest.h                     whether an image may run
- *     slots_key_copies.h                                  copies of the key lists in the slots
- *     trust.h                                             which keys count
- *     journal.h                                           records in flash
- *     slots_sleep.h slots_overlap.h                       the agent's copy in retained RAM, and whose the flash is
- *     slots_flash.h                                       reads and writes flash
- *     counters.h slots_run.h slots_lock.h                 counts, calls of a module, and the lock
- *     slots_types.h                                       constants and accessors
- */
+ * The other jobs are in parts, as agent_part.h explains. They form layers: each calls only those listed before it. */
+#define TINYMLAAS_DEFINE_PARTS
 #include "slots.h"
 
+#ifndef TINYMLAAS_SEPARATE_PARTS
+#include "slots_access.c"         /* where the images are */
+#include "slots_lock.c"           /* keeps other threads out */
+#include "slots_run.c"            /* calls a module */
+#include "slots_flash.c"          /* reads, erases and writes flash */
+#include "slots_counters.c"       /* counts a module's inferences */
+#include "slots_overlap.c"        /* whose the flash is */
+#include "slots_sleep.c"          /* the agent's copy in retained RAM */
+#include "slots_journal.c"        /* records in flash */
+#include "slots_trust.c"          /* which keys count */
+#include "slots_key_copies.c"     /* copies of the key lists in the slots */
+#include "slots_verify.c"         /* whether an image may run */
+#include "slots_selftest.c"       /* tests a new module */
+#include "slots_comparison.c"     /* runs the former module beside the active one */
+#include "slots_state.c"          /* which module is active, and which has failed */
+#include "slots_trial.c"          /* installation, activation and trial */
+#include "slots_download.c"       /* writes an image as it arrives */
+#include "slots_inference.c"      /* what runs in the threads that infer */
+#include "slots_recovery.c"       /* what the slots tell if the journal is lost */
+#include "slots_keys.c"           /* takes key lists */
+#endif
+
+#include <stddef.h>
+#include <string.h>
+
+#include "slots_access.h"
+#include "slots_comparison.h"
+#include "slots_counters.h"
 #include "slots_download.h"
-#include "slots_inference.h"
-#include "slots_keys.h"
+#include "slots_flash.h"
+#include "slots_journal.h"
+#include "slots_lock.h"
 #include "slots_overlap.h"
 #include "slots_recovery.h"
+#include "slots_selftest.h"
 #include "slots_sleep.h"
+#include "slots_state.h"
 #include "slots_trial.h"
-
-volatile uint32_t tinymlaas_resets_by_updates;
+#include "slots_trust.h"
+#include "slots_types.h"
+#include "slots_verify.h"
 
 /* Without a clock, each tick counts as a second. Comparisons count so too while the clock reads 0: firmware without
  * LwM2M may never have filled in the one of the port's template. */

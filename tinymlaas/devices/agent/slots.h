@@ -1,9 +1,11 @@
 /* The two slots for modules, and the journal that says which of them is active.
  *
- * These functions are for the transports. The parts of slots.c do not include this file, so they cannot call upwards. */
+ * These functions are for the transports. slots.c and its parts define them. */
 #ifndef TINYMLAAS_SLOTS_H
 #define TINYMLAAS_SLOTS_H
 
+#include "agent_state.h"
+#include "slots_access.h"
 #include "slots_types.h"
 
 /* All that changes while a firmware runs; sent as it lies in memory (docs/device-image-format.md). */

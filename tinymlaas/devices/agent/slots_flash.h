@@ -1,122 +1,51 @@
-/* Reads, erases and writes flash through the port. A part of slots.c. */
+/* Reads, erases and writes flash through the port. */
 #ifndef TINYMLAAS_SLOTS_FLASH_H
 #define TINYMLAAS_SLOTS_FLASH_H
 
-#include <string.h>
-
-#include "slots_types.h"
+#include "agent_part.h"
+#include "agent_state.h"
 
 enum { RECORD_BYTES = 32 }; /* what every agent writes of a journal's record */
 
 /* Tells whether stored bytes are whole, and proves nothing. */
-NOINLINE static uint32_t checksum(const void *data, uint32_t bytes)
-{
-    return tinymlaas_digest(TINYMLAAS_DIGEST, data, bytes);
-}
+INTERNAL uint32_t checksum(const void *data, uint32_t bytes);
 
-static bool is_readable(const struct tinymlaas_port *port, const void *address, uint32_t bytes)
-{
-    return port->readable == 0 || port->readable(port->context, address, bytes);
-}
+/* Whether these bytes can be read without a fault. With ECC, a write that was cut short cannot. */
+INTERNAL bool is_readable(const struct tinymlaas_port *port, const void *address, uint32_t bytes);
 
-static bool erase_flash(const struct tinymlaas_port *port, const uint8_t *address, uint32_t bytes)
-{
-    tinymlaas_show_progress();
-    return port->erase(port->context, address, bytes);
-}
+/* Erases whole pages; returns whether that has succeeded. */
+INTERNAL bool erase_flash(const struct tinymlaas_port *port, const uint8_t *address, uint32_t bytes);
 
-static uint32_t round_to_units(const struct tinymlaas_port *port, uint32_t bytes)
-{
-    return (bytes + port->write_bytes - 1) & ~(port->write_bytes - 1);
-}
+/* Rounds up to a multiple of the bytes that the flash writes at once. */
+INTERNAL uint32_t round_to_units(const struct tinymlaas_port *port, uint32_t bytes);
 
 /* Writes `bytes` of a buffer that has room to fill up the last unit, and reads them back: worn flash may not tell. */
-static bool write_and_verify(const struct tinymlaas_port *port, const uint8_t *address, uint8_t *buffer, uint32_t bytes)
-{
-    uint32_t padded_bytes = round_to_units(port, bytes);
-
-    if (padded_bytes > TINYMLAAS_WRITE_BYTES) {
-        return false;
-    }
-    memset(buffer + bytes, 0xff, padded_bytes - bytes);
-    tinymlaas_show_progress();
-    return port->write(port->context, address, buffer, padded_bytes) && is_readable(port, address, padded_bytes) &&
-           memcmp(address, buffer, bytes) == 0;
-}
+INTERNAL bool write_and_verify(const struct tinymlaas_port *port, const uint8_t *address, uint8_t *buffer,
+                               uint32_t bytes);
 
 /* Returns how much of a slot is erased at once. */
-static uint32_t slot_page_bytes(const struct tinymlaas_port *port)
-{
-    return port->erase_bytes != 0 ? port->erase_bytes : port->slot_bytes;
-}
+INTERNAL uint32_t slot_page_bytes(const struct tinymlaas_port *port);
 
 /* Returns the distance between two records. */
-static uint32_t record_stride(const struct tinymlaas_port *port)
-{
-    return port->write_bytes > RECORD_BYTES ? port->write_bytes : RECORD_BYTES;
-}
+INTERNAL uint32_t record_stride(const struct tinymlaas_port *port);
 
 /* What cannot be read counts as used: it may be a write that was cut short. */
-NOINLINE static bool is_erased(const struct tinymlaas_port *port, const uint8_t *address, uint32_t bytes)
-{
-    bool erased = is_readable(port, address, bytes);
-
-#ifdef TINYMLAAS_ENCRYPTED_FLASH
-    if (port->erased != 0) {
-        return erased && port->erased(port->context, address, bytes);
-    }
-#endif
-    for (uint32_t i = 0; erased && i < bytes; i++) {
-        erased = address[i] == 0xff;
-    }
-    return erased;
-}
+INTERNAL bool is_erased(const struct tinymlaas_port *port, const uint8_t *address, uint32_t bytes);
 
 /* Whether a record can be written here. */
-static bool is_blank(const struct tinymlaas_port *port, const uint8_t *address)
-{
-    return is_erased(port, address, record_stride(port));
-}
+INTERNAL bool is_blank(const struct tinymlaas_port *port, const uint8_t *address);
 
 /* Writes a key list, which may lie in flash itself. Returns the address behind it, or null after a failure. */
-NOINLINE static const uint8_t *program_key_list(const struct tinymlaas_port *port, const uint8_t *address, const void *list,
-                                             uint8_t buffer[TINYMLAAS_WRITE_BYTES])
-{
-    enum { STEP = TINYMLAAS_WRITE_BYTES < TINYMLAAS_KEY_LIST_BYTES ? TINYMLAAS_WRITE_BYTES : TINYMLAAS_KEY_LIST_BYTES };
+INTERNAL const uint8_t *program_key_list(const struct tinymlaas_port *port, const uint8_t *address, const void *list,
+                                         uint8_t buffer[TINYMLAAS_WRITE_BYTES]);
 
-    for (uint32_t done = 0; done < TINYMLAAS_KEY_LIST_BYTES; done += STEP) {
-        memcpy(buffer, (const uint8_t *)list + done, STEP);
-        if (!write_and_verify(port, address, buffer, STEP)) {
-            return 0;
-        }
-        address += TINYMLAAS_WRITE_BYTES > STEP && port->write_bytes > STEP ? port->write_bytes : STEP;
-    }
-    return address;
-}
-
-static inline bool has_magic(const struct tinymlaas_image *image)
-{
-    uint32_t word;
-
-    memcpy(&word, image->magic, sizeof word);
-    return word == 0x494c4d54u; /* "TMLI" */
-}
+/* Whether a header that can be read begins as an image's does. */
+INTERNAL bool has_magic(const struct tinymlaas_image *image);
 
 /* Whether a slot begins like an image. Nothing is verified. */
-NOINLINE static bool has_header(const struct tinymlaas_port *port, const struct tinymlaas_image *image)
-{
-    return is_readable(port, image, sizeof *image) && has_magic(image);
-}
+INTERNAL bool has_header(const struct tinymlaas_port *port, const struct tinymlaas_image *image);
 
 /* Whether a firmware's file can cover the journal and leave the slots: with its gap, or with its padding. */
-static bool is_journal_exposed(const struct tinymlaas_port *port)
-{
-#if defined(ESP_PLATFORM) || defined(TINYMLAAS_ENCRYPTED_FLASH) /* there, one partition holds both */
-    (void)port;
-    return false;
-#else
-    return (uintptr_t)port->journal < (uintptr_t)port->slots[0];
-#endif
-}
+INTERNAL bool is_journal_exposed(const struct tinymlaas_port *port);
 
 #endif

@@ -1,21 +1,14 @@
-/* Keeps other threads out, where the port has any. A part of slots.c. */
+/* Keeps other threads out, where the port has any. */
 #ifndef TINYMLAAS_SLOTS_LOCK_H
 #define TINYMLAAS_SLOTS_LOCK_H
 
-#include "agent.h"
+#include "agent_part.h"
+#include "agent_state.h"
 
-static void lock(const struct tinymlaas_agent *agent)
-{
-    if (agent->port->lock != 0) {
-        agent->port->lock(agent->port->context);
-    }
-}
+/* Begins a few instructions that no other thread may interleave with. Locks do not nest. */
+INTERNAL void lock(const struct tinymlaas_agent *agent);
 
-static void unlock(const struct tinymlaas_agent *agent)
-{
-    if (agent->port->unlock != 0) {
-        agent->port->unlock(agent->port->context);
-    }
-}
+/* Lets the other threads in again. */
+INTERNAL void unlock(const struct tinymlaas_agent *agent);
 
 #endif

@@ -3,11 +3,13 @@
 #include <stddef.h>
 #include <string.h>
 
+#include "agent_part.h"
 #include "slots.h"
 
 #ifdef TINYMLAAS_WITHOUT_LWM2M
 
-enum { IDENTIFYING_BYTES = 16, MAX_TEXT_BYTES = 120, TAG_BYTES = 16, HASH_BLOCK_BYTES = 64, RETAINED_MARK = 0x6b6b6b6b };
+enum { IDENTIFYING_BYTES = 16, MAX_TEXT_BYTES = 120 };
+enum { TAG_BYTES = 16, HASH_BLOCK_BYTES = 64, RETAINED_MARK = 0x6b6b6b6b };
 
 static enum tinymlaas_result result_of(const struct tinymlaas_agent *agent, bool done)
 {
@@ -104,7 +106,8 @@ static enum tinymlaas_result write_piece(struct tinymlaas_agent *agent, uint32_t
         uint32_t missing = (has_header ? open_header(agent)->bytes : slots_head_bytes(agent->port)) - agent->received;
         bool fills = bytes - known >= missing;
 
-        if (!slots_take(agent, bytes > 0 ? data + known : data, smaller(bytes - known, missing), fills ? !has_header : !last)) {
+        if (!slots_take(agent, bytes > 0 ? data + known : data, smaller(bytes - known, missing),
+                        fills ? !has_header : !last)) {
             return result_of(agent, false);
         }
         if (!fills) {
@@ -148,7 +151,8 @@ enum tinymlaas_result tinymlaas_updater_trust(struct tinymlaas_agent *agent, con
 
     _Static_assert((int)KEYS_BUSY == (int)TINYMLAAS_BUSY, "the result is passed on");
     if (in_force != 0 && bytes >= sizeof *in_force &&
-        memcmp(list + offsetof(struct tinymlaas_key_list, version), &in_force->version, sizeof in_force->version) == 0) {
+        memcmp(list + offsetof(struct tinymlaas_key_list, version), &in_force->version,
+               sizeof in_force->version) == 0) {
         return TINYMLAAS_NOT_NEWER; /* a list that comes again must not drop the open image */
     }
     return end_call(agent, (enum tinymlaas_result)slots_trust(agent, 0, list, smaller(bytes, sizeof *in_force), false));
@@ -179,8 +183,9 @@ struct report_head {
     uint16_t state_bytes;
 };
 
-/* Appends at most `max_bytes` characters and a zero, as far as `size` goes; returns the length that the report needs. */
-NOINLINE static uint32_t append_text(uint8_t *report, uint32_t used, uint32_t size, const char *text, uint32_t max_bytes)
+/* Appends at most `max_bytes` and a zero, as far as `size` goes; returns the length that the report needs. */
+NOINLINE static uint32_t append_text(uint8_t *report, uint32_t used, uint32_t size, const char *text,
+                                     uint32_t max_bytes)
 {
     for (uint32_t i = 0;; i++) {
         uint8_t letter = text != 0 && i < max_bytes ? (uint8_t)text[i] : 0;

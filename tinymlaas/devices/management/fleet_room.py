@@ -48,7 +48,7 @@ def find_kind(of: Image | DeviceFacts) -> str:
 def measure_room(new: Image, former_arena_bytes: int) -> int:
     """Return the arena bytes that a device needs to compare the `new` module with its former one.
 
-    See agent/comparing.h.
+    See agent/slots_comparison.h.
     """
     specs = [each.spec for each in image.decode_tensors(new)]
     inputs = specs[: new.inputs]

@@ -1,14 +1,25 @@
-/* Takes key lists, and reports the keys in force. A part of slots.c. */
-#ifndef TINYMLAAS_SLOTS_KEYS_H
-#define TINYMLAAS_SLOTS_KEYS_H
+/* Takes key lists, and reports the keys in force.
+ * A part of slots.c; see agent_part.h. */
+#include "slots.h"
 
+#ifdef TINYMLAAS_DEFINE_PARTS
+
+#include <string.h>
+
+#include "slots_access.h"
+#include "slots_comparison.h"
+#include "slots_key_copies.h"
 #include "slots_recovery.h"
+#include "slots_sleep.h"
+#include "slots_state.h"
 #include "slots_trial.h"
-#include "trust.h"
+#include "slots_trust.h"
+#include "slots_types.h"
 
 uint32_t slots_keys(const struct tinymlaas_agent *agent, uint8_t report[TINYMLAAS_KEY_REPORT_BYTES])
 {
-    enum { HEAD = sizeof(uint32_t) + FINGERPRINT_BYTES, MAX_KEYS = (TINYMLAAS_KEY_REPORT_BYTES - HEAD) / FINGERPRINT_BYTES };
+    enum { HEAD = sizeof(uint32_t) + FINGERPRINT_BYTES };
+    enum { MAX_KEYS = (TINYMLAAS_KEY_REPORT_BYTES - HEAD) / FINGERPRINT_BYTES };
     const struct tinymlaas_port *port = agent->port;
     struct tinymlaas_keys in_force = keys_in_force(agent);
 

@@ -1,38 +1,14 @@
-/* The journal: two pages of records, of which the latest says how things stand. A part of slots.c. */
-#ifndef TINYMLAAS_JOURNAL_H
-#define TINYMLAAS_JOURNAL_H
+/* A part of slots.c; see agent_part.h. */
+#include "slots_journal.h"
+
+#ifdef TINYMLAAS_DEFINE_PARTS
 
 #include <stddef.h>
 #include <string.h>
 
+#include "slots_flash.h"
 #include "slots_overlap.h"
 #include "slots_sleep.h"
-
-/* Agents of every version read each other's records, for a firmware may be reverted. Those without trials leave
- * `resets`, `successes` and `wanted` 0, and read only the lowest bit of `marks`. */
-struct record {
-    uint32_t sequence, floor;
-    uint8_t active;
-    uint8_t marks; /* the receiving slot, twice the fault, and the flags */
-    uint8_t state, result, trial;
-    uint8_t tries; /* of a self-test that is due; else the active module's crashes */
-    uint8_t resets;
-    uint8_t successes; /* on trial; after it, COMPARED once the former module need not run any more */
-    uint32_t former;
-    uint32_t subject; /* the version that is installed, or the bytes written if UNFINISHED; else the fault's version */
-    uint32_t wanted, check;
-#ifdef TINYMLAAS_WEIGHTS_ONLY
-    /* The firmware that has written the record. Other agents skip these bytes, as they skip a damaged record. */
-    struct linked_id linked;
-    uint32_t linked_check;
-#endif
-};
-
-enum { COMPARED = UINT8_MAX };
-enum { UNFINISHED = 5 }; /* a state beside those of object 9, which earlier agents take for the initial one */
-/* The upper bits of a record's `state` hold the agent's `suspicion`, `suspension` and `is_found`. Agents that do not
- * know them take such a state for the initial one too. */
-enum { STATE_BITS = 7, SUSPICION_SHIFT = 3, SUSPENSION_SHIFT = 5, FOUND_BIT = 0x80 };
 
 _Static_assert(offsetof(struct record, check) + sizeof(uint32_t) == RECORD_BYTES, "no compiler pads a record");
 _Static_assert(TINYMLAAS_WRITE_BYTES >= 256 && (TINYMLAAS_WRITE_BYTES & (TINYMLAAS_WRITE_BYTES - 1)) == 0,
@@ -50,8 +26,7 @@ static uint32_t linked_id_checksum(const struct record *record)
 }
 #endif
 
-/* Puts the latest record into `latest`, which stays as it is if there is none. */
-static void journal_read(struct tinymlaas_agent *agent, struct record *latest)
+void journal_read(struct tinymlaas_agent *agent, struct record *latest)
 {
     const struct tinymlaas_port *port = agent->port;
     const uint8_t *end = port->journal + 2 * port->page_bytes;
@@ -78,27 +53,21 @@ static void journal_read(struct tinymlaas_agent *agent, struct record *latest)
 #endif
 }
 
-/* Returns the page of the latest record. */
-static const uint8_t *journal_page(const struct tinymlaas_agent *agent)
+const uint8_t *journal_page(const struct tinymlaas_agent *agent)
 {
     const uint8_t *second = agent->port->journal + agent->port->page_bytes;
 
     return agent->latest_record < second ? agent->port->journal : second;
 }
 
-NOINLINE static void check_unused_journal(struct tinymlaas_agent *agent)
+NOINLINE void check_unused_journal(struct tinymlaas_agent *agent)
 {
     if (agent->sequence == 0 && has_foreign_bytes(agent)) {
         agent->is_read_only = true;
     }
 }
 
-/* Appends a record, in the other page if this one is full or fails. The page of the latest record is never erased,
- * so what is cut short by a reset is as if it had not begun.
- *
- * The key list in force, if any, is the start of that page. A new list therefore opens the other page, and counts
- * from the moment that the record behind it is whole. */
-static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
+bool journal_write(struct tinymlaas_agent *agent, struct record *record)
 {
     const struct tinymlaas_port *port = agent->port;
     const uint8_t *place = agent->latest_record, *page = journal_page(agent), *list = (const uint8_t *)agent->key_list;
@@ -142,8 +111,7 @@ static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
     return true;
 }
 
-/* Appends a record that this firmware has made. */
-static bool journal_write_own(struct tinymlaas_agent *agent, struct record *record)
+bool journal_write_own(struct tinymlaas_agent *agent, struct record *record)
 {
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     record->linked = slots_linked_id(agent->port);

@@ -1,13 +1,18 @@
-/* What runs in the threads that infer: the self-test, the module, and the counting. A part of slots.c. */
-#ifndef TINYMLAAS_SLOTS_INFERENCE_H
-#define TINYMLAAS_SLOTS_INFERENCE_H
+/* What runs in the threads that infer: the self-test, the module, and the counting.
+ * A part of slots.c; see agent_part.h. */
+#include "agent_inference.h"
 
-#include "comparing.h"
-#include "counters.h"
-#include "slots_run.h"
+#ifdef TINYMLAAS_DEFINE_PARTS
+
+#include "agent_part.h"
+#include "slots_access.h"
+#include "slots_comparison.h"
+#include "slots_counters.h"
 #include "slots_lock.h"
+#include "slots_run.h"
 #include "slots_selftest.h"
 #include "slots_sleep.h"
+#include "slots_types.h"
 
 NOINLINE static void count_success(struct tinymlaas_agent *agent)
 {
@@ -71,7 +76,8 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
         inference->version = 0;
         inference->state_was_reset = true;
         inference->has_former = inference->has_bad_reading = inference->needs_setup = false;
-        if (needed_arena_bytes(inference, inference->image) > inference->arena_bytes || !test_active_module(inference) ||
+        if (needed_arena_bytes(inference, inference->image) > inference->arena_bytes ||
+            !test_active_module(inference) ||
             setup_module(agent, inference->image, inference->arena) != 0) {
             tinymlaas_end(inference);
             return false;

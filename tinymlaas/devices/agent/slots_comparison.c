@@ -1,21 +1,18 @@
-/* Runs the former module beside the active one on some real inputs, and keeps counts and sums of their answers.
- * A part of slots.c.
- *
- * Both modules work in the firmware's arena: side by side if they fit, and else in turn, which only a module without
- * state survives. The end of the arena holds a copy of the inputs, followed by the former module's outputs.
- *
- * Firmware may keep a module's state itself, by feeding an output back into an input. Nobody declares that, so where
- * the sizes allow it the active module's outputs follow too, and stay until the next inference shows whether an input
- * repeats one. The module whose outputs the firmware has not seen then gets its own in that place. */
-#ifndef TINYMLAAS_COMPARING_H
-#define TINYMLAAS_COMPARING_H
+/* A part of slots.c; see agent_part.h. */
+#include "slots_comparison.h"
+
+#ifdef TINYMLAAS_DEFINE_PARTS
 
 #include <stddef.h>
 #include <string.h>
 
-#include "counters.h"
-#include "slots_run.h"
+#include "slots.h"
+#include "slots_access.h"
+#include "slots_counters.h"
+#include "slots_flash.h"
 #include "slots_lock.h"
+#include "slots_run.h"
+#include "slots_types.h"
 #include "slots_verify.h"
 
 enum { DEFAULT_COMPARISONS = 1024, COMPARISONS_A_GAP = 32, GAP_SECONDS = 4, FIRST_REPORTED = 16 };
@@ -27,8 +24,7 @@ static uint32_t comparison_checksum(const struct tinymlaas_retained_comparison *
     return checksum(copy, offsetof(struct tinymlaas_retained_comparison, check));
 }
 
-/* Has inferences compare the active module with the former one, if that is whole and takes the same inputs. */
-NOINLINE static void compare_with_former(struct tinymlaas_agent *agent, bool is_verified)
+NOINLINE void compare_with_former(struct tinymlaas_agent *agent, bool is_verified)
 {
     uint8_t obstacle = TINYMLAAS_NO_OBSTACLE;
 
@@ -49,9 +45,7 @@ NOINLINE static void compare_with_former(struct tinymlaas_agent *agent, bool is_
     agent->comparing = obstacle == TINYMLAAS_NO_OBSTACLE;
 }
 
-/* After a reset, takes the retained sums if they are whole and about these modules: the server may not have read
- * them, even if the comparison `has_ended`. */
-static void resume_comparing(struct tinymlaas_agent *agent, bool has_ended)
+void resume_comparing(struct tinymlaas_agent *agent, bool has_ended)
 {
     const struct tinymlaas_retained_comparison *copy = agent->port->retained_comparison;
 
@@ -70,7 +64,7 @@ static void resume_comparing(struct tinymlaas_agent *agent, bool has_ended)
     }
 }
 
-NOINLINE static void stop_comparing(struct tinymlaas_agent *agent, uint8_t obstacle)
+NOINLINE void stop_comparing(struct tinymlaas_agent *agent, uint8_t obstacle)
 {
     if (agent->comparing) {
         agent->comparing = false;
@@ -78,8 +72,7 @@ NOINLINE static void stop_comparing(struct tinymlaas_agent *agent, uint8_t obsta
     }
 }
 
-/* Whether the former module has been run as often as the port allows. */
-NOINLINE static bool has_compared_enough(const struct tinymlaas_agent *agent)
+NOINLINE bool has_compared_enough(const struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
     uint32_t enough = port->compared_inferences != 0 ? port->compared_inferences : DEFAULT_COMPARISONS;
@@ -128,9 +121,7 @@ static bool needs_every_input(const struct tinymlaas_inference *inference)
            (inference->agent->comparison.state & TINYMLAAS_FEEDS_BACK) != 0;
 }
 
-/* Holds the former module's slot if this inference is one to compare. Successive inputs are alike, so the time
- * between two grows with the count, and 1,024 cover most of a day. */
-NOINLINE static bool hold_former(struct tinymlaas_inference *inference)
+NOINLINE bool hold_former(struct tinymlaas_inference *inference)
 {
     struct tinymlaas_agent *agent = inference->agent;
     uint32_t gap = (uint32_t)agent->comparison.compared / COMPARISONS_A_GAP * GAP_SECONDS;
@@ -200,9 +191,7 @@ static inline uint32_t copied_input_bytes(const struct tinymlaas_inference *infe
     return frame_of(inference) != 0 ? 0 : tinymlaas_module_pack(inference->image, false, 0, 0);
 }
 
-/* Runs the former module, which is held, and leaves the active one ready to run. Returns the copy of inputs and
- * outputs, which `finish_comparison` must then be given, or null. `counts`: the two answers belong in the sums. */
-NOINLINE static uint8_t *run_former(struct tinymlaas_inference *inference, bool *counts)
+NOINLINE uint8_t *run_former(struct tinymlaas_inference *inference, bool *counts)
 {
     struct tinymlaas_agent *agent = inference->agent;
     struct tinymlaas_comparison *comparison = &agent->comparison;
@@ -287,10 +276,8 @@ static void store_outputs(const struct tinymlaas_inference *inference, uint8_t *
     }
 }
 
-/* Counts the two answers; returns the inference's status, which is the former module's if its answer is used.
- * The sums take too long for the lock, so they are added in a copy. */
-NOINLINE static int32_t finish_comparison(struct tinymlaas_inference *inference, uint8_t *copy, bool counts,
-                                       int32_t status)
+NOINLINE int32_t finish_comparison(struct tinymlaas_inference *inference, uint8_t *copy, bool counts,
+                                   int32_t status)
 {
     struct tinymlaas_agent *agent = inference->agent;
     const struct tinymlaas_image *image = inference->image, *former = slots_image(agent, former_slot(inference));

@@ -1,16 +1,17 @@
-/* Decides which keys the device trusts: the firmware's own, until a key list replaces them (docs/device-image-format.md).
- * A part of slots.c. */
-#ifndef TINYMLAAS_TRUST_H
-#define TINYMLAAS_TRUST_H
+/* A part of slots.c; see agent_part.h. */
+#include "slots_trust.h"
 
-#include "journal.h"
+#ifdef TINYMLAAS_DEFINE_PARTS
 
-enum { KEY_BYTES = 64, FINGERPRINT_BYTES = 8 };
+#include <stddef.h>
+#include <string.h>
+
+#include "slots_flash.h"
+#include "slots_journal.h"
 
 _Static_assert(sizeof(struct tinymlaas_key_list) == TINYMLAAS_KEY_LIST_BYTES, "no compiler pads a key list");
 
-/* Returns the keys in force. */
-static struct tinymlaas_keys keys_in_force(const struct tinymlaas_agent *agent)
+struct tinymlaas_keys keys_in_force(const struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_key_list *list = agent->key_list;
 
@@ -20,20 +21,18 @@ static struct tinymlaas_keys keys_in_force(const struct tinymlaas_agent *agent)
     return agent->port->keys;
 }
 
-NOINLINE static uint32_t keys_version(const struct tinymlaas_agent *agent)
+NOINLINE uint32_t keys_version(const struct tinymlaas_agent *agent)
 {
     return agent->key_list != 0 ? agent->key_list->version : agent->port->keys.version;
 }
 
-/* A list takes the start of a journal page, and a record must fit behind it. */
-static bool takes_key_lists(const struct tinymlaas_port *port)
+bool takes_key_lists(const struct tinymlaas_port *port)
 {
     return port->keys.root != 0 && port->verify_with != 0 && port->page_bytes >= 2 * TINYMLAAS_KEY_LIST_BYTES &&
            port->page_bytes >= 2 * port->write_bytes;
 }
 
-/* Computes the fingerprint that `tinymlaas keys list` shows: SHA-256 of the SubjectPublicKeyInfo (RFC 5480). */
-static void compute_fingerprint(const struct tinymlaas_port *port, const uint8_t *key, uint8_t *first_bytes)
+void compute_fingerprint(const struct tinymlaas_port *port, const uint8_t *key, uint8_t *first_bytes)
 {
     static const uint8_t DER[] = {0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06,
                                   0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00, 0x04};
@@ -52,9 +51,7 @@ static void digest_header(const struct tinymlaas_port *port, const struct tinyml
                sizeof *image - sizeof image->signature, digest);
 }
 
-/* Returns non-null if a trusted key has signed the header: that key, if the port names its keys. An image that lies
- * in a slot may also have been signed by a key that was trusted when it came, and has only been retired since. */
-static const uint8_t *find_signer(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
+const uint8_t *find_signer(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
 {
     const struct tinymlaas_port *port = agent->port;
     struct tinymlaas_keys in_force = keys_in_force(agent);
@@ -89,9 +86,7 @@ static uint32_t key_list_checksum(const struct tinymlaas_key_list *list)
     return checksum(list, offsetof(struct tinymlaas_key_list, check));
 }
 
-/* Finds the list that belongs to the latest record. A firmware overrules it by having another root than both the
- * list and the firmware that stored it: that is the way back from a stolen root. */
-static void trust_start(struct tinymlaas_agent *agent)
+void trust_start(struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
     const struct tinymlaas_key_list *list = (const void *)journal_page(agent);
@@ -102,14 +97,12 @@ static void trust_start(struct tinymlaas_agent *agent)
     }
 }
 
-static bool has_valid_count(const struct tinymlaas_key_list *list)
+bool has_valid_count(const struct tinymlaas_key_list *list)
 {
     return list->count - 1 < sizeof list->keys / sizeof *list->keys;
 }
 
-/* Whether a list that has arrived is signed as TUF signs a new root: by the root in force, and by the root that it
- * names. The second signature proves that somebody holds the key which can send the next list. */
-static bool is_authorised(const struct tinymlaas_agent *agent, const struct tinymlaas_key_list *list)
+bool is_authorised(const struct tinymlaas_agent *agent, const struct tinymlaas_key_list *list)
 {
     static const char SIGNED[] = "DSSEv1 30 application/vnd.tinymlaas.keys 384 ";
     const struct tinymlaas_port *port = agent->port;
@@ -117,7 +110,8 @@ static bool is_authorised(const struct tinymlaas_agent *agent, const struct tiny
     uint8_t digest[32];
     bool is_second;
 
-    port->hash(port->context, SIGNED, sizeof SIGNED - 1, &list->version, sizeof *list - sizeof list->signatures, digest);
+    port->hash(port->context, SIGNED, sizeof SIGNED - 1, &list->version, sizeof *list - sizeof list->signatures,
+               digest);
     /* A firmware may already have the root to which a copy hands over. The root in force has then signed second. */
     is_second = list != &agent->unwritten.key_list && memcmp(root, list->root, KEY_BYTES) == 0;
     return (is_second || port->verify_with(root, digest, list->signatures[0])) &&
@@ -137,8 +131,7 @@ static bool is_revoked(const struct tinymlaas_port *port, const struct tinymlaas
     return false;
 }
 
-/* Fills in the key that has signed each slot's image, where that is still unknown. */
-NOINLINE static void find_slot_signers(const struct tinymlaas_agent *agent, const uint8_t *signers[2])
+NOINLINE void find_slot_signers(const struct tinymlaas_agent *agent, const uint8_t *signers[2])
 {
     for (uint32_t slot = 0; slot < 2; slot++) {
         const struct tinymlaas_image *image = (const void *)agent->port->slots[slot];
@@ -149,10 +142,8 @@ NOINLINE static void find_slot_signers(const struct tinymlaas_agent *agent, cons
     }
 }
 
-/* Turns a list that has arrived into the form that is stored. Returns the highest version that is known to be the
- * owner's: a thief may have installed a higher one, which would keep the device from ever taking another module. */
-static uint32_t prepare_for_journal(const struct tinymlaas_port *port, struct tinymlaas_key_list *list,
-                                    const uint8_t *const signers[2])
+uint32_t prepare_for_journal(const struct tinymlaas_port *port, struct tinymlaas_key_list *list,
+                             const uint8_t *const signers[2])
 {
     uint32_t newest = list->newest;
 

@@ -1,19 +1,16 @@
-/* Counts what the active module does, and keeps a copy in the RAM that the port retains over resets and sleep.
- * It never writes flash. A part of slots.c, which holds the lock where other threads may count. */
-#ifndef TINYMLAAS_COUNTERS_H
-#define TINYMLAAS_COUNTERS_H
+/* A part of slots.c; see agent_part.h. */
+#include "slots_counters.h"
+
+#ifdef TINYMLAAS_DEFINE_PARTS
 
 #include <stddef.h>
 #include <string.h>
 
-#include "slots_types.h"
+#include "slots_access.h"
 
 _Static_assert(sizeof(struct tinymlaas_counters) == 84, "no compiler pads the counters");
 
-enum { FIRST_DIGEST = 1 }; /* not 0, or RAM that is all zeros would be whole */
-
-/* Like tinymlaas_digest, but by words, since it runs after each inference. */
-NOINLINE static uint32_t digest_words(uint32_t digest, const void *data, uint32_t bytes)
+NOINLINE uint32_t digest_words(uint32_t digest, const void *data, uint32_t bytes)
 {
     for (const uint8_t *cursor = data; bytes > 0; cursor += sizeof digest, bytes -= (uint32_t)sizeof digest) {
         uint32_t word;
@@ -24,8 +21,7 @@ NOINLINE static uint32_t digest_words(uint32_t digest, const void *data, uint32_
     return digest;
 }
 
-/* Begins the check of retained RAM. The linked weights have one version in every firmware, so their digest counts. */
-static inline uint32_t first_digest(const struct tinymlaas_port *port)
+uint32_t first_digest(const struct tinymlaas_port *port)
 {
     const struct tinymlaas_code *code = slots_code(port);
 
@@ -38,7 +34,7 @@ NOINLINE static uint32_t counters_checksum(const struct tinymlaas_port *port, co
     return digest_words(first_digest(port), copy, offsetof(struct tinymlaas_retained, check));
 }
 
-static void counters_retain(const struct tinymlaas_agent *agent)
+void counters_retain(const struct tinymlaas_agent *agent)
 {
     struct tinymlaas_retained *copy = agent->port->retained;
 
@@ -50,14 +46,12 @@ static void counters_retain(const struct tinymlaas_agent *agent)
     }
 }
 
-/* Returns a label for counts that begin at 0. Call it without the lock. */
-static uint32_t counters_series(const struct tinymlaas_port *port)
+uint32_t counters_series(const struct tinymlaas_port *port)
 {
     return port->random != 0 ? port->random(port->context) : 0;
 }
 
-/* The two bytes of `unused` are written apart, since different threads do that. */
-static void set_obstacle(struct tinymlaas_agent *agent, uint8_t obstacle)
+void set_obstacle(struct tinymlaas_agent *agent, uint8_t obstacle)
 {
     ((uint8_t *)&agent->counters.unused)[0] = obstacle;
 }
@@ -73,8 +67,7 @@ static uint32_t own_mean_microseconds(const struct tinymlaas_agent *agent)
     return agent->timed != 0 ? agent->timed_microseconds / agent->timed : 0;
 }
 
-/* Begins at 0 for a module, or for none. */
-NOINLINE static void counters_begin(struct tinymlaas_agent *agent, const struct tinymlaas_image *image, uint32_t series)
+NOINLINE void counters_begin(struct tinymlaas_agent *agent, const struct tinymlaas_image *image, uint32_t series)
 {
     memset(&agent->counters, 0, sizeof agent->counters);
     agent->timed = agent->timed_microseconds = agent->comparing_microseconds = 0;
@@ -87,8 +80,7 @@ NOINLINE static void counters_begin(struct tinymlaas_agent *agent, const struct 
     counters_retain(agent);
 }
 
-/* After a start, goes on from the retained copy if that is whole and about this module. */
-NOINLINE static void counters_resume(struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
+NOINLINE void counters_resume(struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
 {
     const struct tinymlaas_retained *copy = agent->port->retained;
 
@@ -103,7 +95,7 @@ NOINLINE static void counters_resume(struct tinymlaas_agent *agent, const struct
     }
 }
 
-static void add_to_histogram(uint16_t *bins, uint32_t count, uint32_t bin)
+void add_to_histogram(uint16_t *bins, uint32_t count, uint32_t bin)
 {
     if (bins[bin] == UINT16_MAX) {
         for (uint32_t i = 0; i < count; i++) {
@@ -113,13 +105,13 @@ static void add_to_histogram(uint16_t *bins, uint32_t count, uint32_t bin)
     bins[bin]++;
 }
 
-/* Adds an inference that `total_microseconds` so long in all, and `own_microseconds` in the active module. */
-NOINLINE static void add_time(struct tinymlaas_agent *agent, uint32_t total_microseconds, uint32_t own_microseconds)
+NOINLINE void add_time(struct tinymlaas_agent *agent, uint32_t total_microseconds, uint32_t own_microseconds)
 {
     struct tinymlaas_counters *counters = &agent->counters;
     uint32_t all, comparing;
 
-    while (total_microseconds > ~(agent->timed_microseconds + agent->comparing_microseconds) || agent->timed == UINT32_MAX) {
+    while (total_microseconds > ~(agent->timed_microseconds + agent->comparing_microseconds) ||
+           agent->timed == UINT32_MAX) {
         uint32_t own_mean = own_mean_microseconds(agent);
 
         agent->timed /= 2;
@@ -129,7 +121,8 @@ NOINLINE static void add_time(struct tinymlaas_agent *agent, uint32_t total_micr
     comparing = agent->comparing_microseconds += total_microseconds - own_microseconds;
     all = comparing + (agent->timed_microseconds += own_microseconds);
     counters->mean_microseconds = all / ++agent->timed;
-    counters->most_microseconds = total_microseconds > counters->most_microseconds ? total_microseconds : counters->most_microseconds;
+    counters->most_microseconds =
+        total_microseconds > counters->most_microseconds ? total_microseconds : counters->most_microseconds;
     set_comparing_share(agent, all >> 24 != 0 ? comparing / ((all >> 8) + 1) : (comparing << 8) / (all + 1));
 }
 
