@@ -30,24 +30,23 @@ bool has_foreign_bytes(const struct tinymlaas_agent *agent)
     bool follows_blank = false;
 
     for (const uint8_t *place = port->journal; place < second + port->page_bytes; place += step) {
-        uint32_t word;
-        uint32_t excused = 0; /* bytes of a write that was cut short */
-
         tinymlaas_show_progress();
-        if (!is_readable(port, place, step)) {
-            continue;
+        if (is_readable(port, place, step)) {
+            uint32_t word;
+            uint32_t excused = 0; /* bytes of a write that was cut short */
+
+            memcpy(&word, place, sizeof word);
+            if (word == CLAIM) {
+                return false;
+            }
+            if (!follows_blank) { /* a first record has the sequence 1, and a cut write leaves bits set */
+                excused = word == 1 || (place == second && (word & 1) != 0) ? RECORD_BYTES : sizeof word;
+            }
+            if (!is_padding(place + excused, place + step)) {
+                return true;
+            }
+            follows_blank |= is_blank(port, place);
         }
-        memcpy(&word, place, sizeof word);
-        if (word == CLAIM) {
-            return false;
-        }
-        if (!follows_blank) { /* a first record has the sequence 1, and a cut write leaves bits set */
-            excused = word == 1 || (place == second && (word & 1) != 0) ? RECORD_BYTES : sizeof word;
-        }
-        if (!is_padding(place + excused, place + step)) {
-            return true;
-        }
-        follows_blank |= is_blank(port, place);
         /* Without room for a claim, the agent erases the second page and begins it with its key list, if any. */
         if (!follows_blank && place + step == second &&
             (agent->key_list != 0 || !is_blank(port, place + port->page_bytes))) {
