@@ -84,7 +84,8 @@ static bool crashed(void *context)
 
 static bool woke(void *context)
 {
-    return reset_cause == WAKE;
+    /* Some chips keep their flag for a wake over a crash. */
+    return reset_cause >= WAKE || (reset_cause == CRASH && shared->knows_crashes);
 }
 
 /* Returns what a module's run should return instead of its own status, or 0. */
@@ -120,17 +121,19 @@ int32_t __wrap_tinymlaas_weights_run(const struct tinymlaas_code *code, const st
     return enter_module(image) != 0 ? 1 : __real_tinymlaas_weights_run(code, image, at);
 }
 
-/* The other firmware has another code id. */
 static void describe_module(void)
 {
     static _Alignas(16) uint8_t other[4096];
     static struct tinymlaas_code code;
 
     code = TINYMLAAS_CODE;
-    if (shared->is_other_firmware) {
-        memcpy(other, code.linked, code.linked->bytes);
+    memcpy(other, code.linked, code.linked->bytes);
+    if (shared->other_firmware == OTHER_MODULE) {
         other[0] ^= 1;                   /* in the linked id */
         other[sizeof *code.linked] ^= 1; /* in the code id */
+        code.linked = (const void *)other;
+    } else if (shared->other_firmware == OTHER_WEIGHTS) {
+        other[4] ^= 1; /* in the second half of the linked id */
         code.linked = (const void *)other;
     }
     port.code = &code;
@@ -144,10 +147,9 @@ int32_t __wrap_tinymlaas_module_run(const struct tinymlaas_image *image, uint8_t
     return enter_module(image) != 0 ? 1 : __real_tinymlaas_module_run(image, at);
 }
 
-/* The other firmware is written for other tensors. */
 static void describe_module(void)
 {
-    port.interface = shared->is_other_firmware ? "int8[7]->int8[7]" : 0;
+    port.interface = shared->other_firmware == OTHER_MODULE ? "int8[7]->int8[7]" : 0;
     port.arena_bytes = shared->has_small_arena ? NET_ARENA_BYTES : sizeof arena;
 }
 #endif
@@ -175,7 +177,7 @@ static void start(uint32_t cause)
     port.unlock = unlock;
     port.endpoint = "barometer";
     port.reads_scales = true;
-    port.stack_bytes = STACK_BYTES;
+    port.stack_bytes = shared->other_firmware == SMALL_STACK ? 1 : STACK_BYTES;
     port.check_seconds = shared->check_seconds;
     port.trial_inferences = shared->trial_inferences;
     port.crashed = shared->knows_crashes ? crashed : 0;
@@ -190,6 +192,9 @@ static void start(uint32_t cause)
     }
     if (cause == POWER_ON) {
         memset(&retained, rand_r(&shared->noise) % 2 * 0xa5, sizeof retained);
+    }
+    if (cause == WAKE_WITH_DAMAGED_RAM) {
+        ((uint8_t *)&retained.state.agent)[rand_r(&shared->noise) % sizeof agent] ^= 1;
     }
     is_locked = false;
     second_thread = (struct tinymlaas_inference){.agent = &agent, .arena = second_arena, .arena_bytes = port.arena_bytes};

@@ -7,9 +7,10 @@
 #include "agent.h"
 #include "p256.h"
 
-/* As `Action`, `Cause`, `Cell` and `Rule` in device.py. */
+/* As `Action`, `Cause`, `OtherFirmware`, `Cell` and `Rule` in device.py. */
 enum { START, WRITE, ACTIVATE, TRUST, RETURN, SEND_REPORT, TICK, TURN, HOLD, RELEASE };
-enum { POWER_ON, CRASH, WAKE };
+enum { POWER_ON, CRASH, WAKE, WAKE_WITH_DAMAGED_RAM };
+enum { OTHER_MODULE = 1, OTHER_WEIGHTS, SMALL_STACK };
 enum { WRITABLE, TORN, PADDED, WRITTEN };
 enum { OWN_FLASH_ONLY = 1, ERASED_FLASH_ONLY, HELD_MODULE_STAYS, SHORT_LOCKS, FED_WATCHDOG };
 enum { NO_MODULE = -2, POWER_CUT = -3, HANG = -4 };
@@ -19,7 +20,7 @@ struct shared {
     uint8_t *flash, *cells;
     uint32_t slot_0, slot_1, slot_bytes, erase_bytes, journal, page_bytes, write_bytes, has_ecc;
     uint32_t has_small_arena, knows_crashes, knows_wakes, retains, follows_resets, bridges, trial_inferences;
-    uint32_t check_seconds, is_other_firmware, key_count, keys_version;
+    uint32_t check_seconds, other_firmware, key_count, keys_version;
     uint32_t tears_padding, seconds, operations_left, operations_to_failure, hides_failure, noise, offset;
     uint32_t hanging_version, hangs_in_test, failing_version, rejected_version, confirmed_version;
     uint32_t broken_rule, operations, events, runs, answering_version;

@@ -21,7 +21,8 @@ from tinymlaas.targets import catalog
 Action = IntEnum(
     "Action", "START WRITE ACTIVATE TRUST RETURN REPORT TICK TURN HOLD RELEASE", start=0
 )
-Cause = IntEnum("Cause", "POWER_ON CRASH WAKE", start=0)
+Cause = IntEnum("Cause", "POWER_ON CRASH WAKE WAKE_WITH_DAMAGED_RAM", start=0)
+OtherFirmware = IntEnum("OtherFirmware", "OTHER_MODULE OTHER_WEIGHTS SMALL_STACK")
 Cell = IntEnum("Cell", "WRITABLE TORN PADDED WRITTEN", start=0)
 Rule = IntEnum(
     "Rule", "OWN_FLASH_ONLY ERASED_FLASH_ONLY HELD_MODULE_STAYS SHORT_LOCKS FED_WATCHDOG"
@@ -34,7 +35,7 @@ FIRMWARE = Path(__file__).parents[1] / "firmware"
 _LAYOUT = "slot_0 slot_1 slot_bytes erase_bytes journal page_bytes write_bytes has_ecc"
 _PORT = (
     "has_small_arena knows_crashes knows_wakes retains follows_resets bridges trial_inferences "
-    "check_seconds is_other_firmware key_count keys_version"
+    "check_seconds other_firmware key_count keys_version"
 )
 _WORLD = "tears_padding seconds operations_left operations_to_failure hides_failure noise offset"
 _MODULES = "hanging_version hangs_in_test failing_version rejected_version confirmed_version"
@@ -53,7 +54,7 @@ class Shared(ctypes.Structure):
         retains: It has the other retained fields.
         follows_resets: The firmware reads `state_was_reset`; otherwise it starts its detector once.
         bridges: It uses `tinymlaas_feed_readings`.
-        is_other_firmware: It can run none of the product's images.
+        other_firmware: 0, or the `OtherFirmware` reason why it runs none of the product's images.
         key_count: How many `keys` it trusts; with 0, those of ``keys.h``.
         operations_left: The power is cut in the erase or write that brings this to 0.
         operations_to_failure: The erase or write that brings this to 0 is not done.
@@ -167,7 +168,7 @@ class Device:
 
     def load_firmware(self, firmware: ctypes.CDLL) -> None:
         """Choose the code that runs from the next start on."""
-        self._firmware = firmware
+        self.firmware = firmware
         firmware.attach(ctypes.byref(self.shared))
 
     def set_firmware_keys(self, keys: Sequence[PublicKey], root: PublicKey, version: int) -> None:
@@ -196,7 +197,7 @@ class Device:
     def try_to_start(self, cause: Cause = Cause.POWER_ON) -> bool:
         """Start once; return False if the power is cut meanwhile."""
         self.starts += 1
-        is_cut = self._firmware.act(Action.START, None, cause) == POWER_CUT
+        is_cut = self.firmware.act(Action.START, None, cause) == POWER_CUT
         self.power_cuts += is_cut
         return not is_cut
 
@@ -206,7 +207,7 @@ class Device:
 
     def act(self, action: Action, data: bytes = b"") -> int:
         """Return the call's result. After a power cut or a hang, the device starts again."""
-        result = self._firmware.act(action, data, len(data))
+        result = self.firmware.act(action, data, len(data))
         if result == POWER_CUT:
             self.power_cuts += 1
             self.start()

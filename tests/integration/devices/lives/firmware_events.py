@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import math
 
-from tests.integration.devices.lives.device import Action, Cause
+from tests.integration.devices.lives.device import Action, Cause, OtherFirmware
 from tests.integration.devices.lives.life import LINKED, NONE, Fault, Life, Result, require
 from tests.integration.devices.lives.product import Keyring
 from tinymlaas.devices.tally import decode_counters
+
+MAX_OPERATIONS_A_RECORD = 4  # a write that fails, an erase, the key list, and the record
 
 
 def build_in_keys(life: Life, keyring: Keyring) -> None:
@@ -95,17 +97,36 @@ def replace_firmware(life: Life) -> None:
 def revert_other_firmware(life: Life) -> None:
     """Run a firmware that has no use for the images, and then the product's again."""
     write_firmware(life)
-    life.shared.is_other_firmware = True
+    faults = {
+        OtherFirmware.OTHER_MODULE: (Fault.OTHER_CODE, Fault.OTHER_INTERFACE),
+        OtherFirmware.SMALL_STACK: (Fault.TOO_MUCH_STACK,),
+    }
+    life.shared.other_firmware = life.random.choice(list(faults))
     life.device.start()
     life.device.act(Action.REPORT)
     life.device.act(Action.TICK)
     require(life.shared.version == life.fallback, "a firmware runs an image for another")
     if life.running != life.fallback:
-        life.require_fault(life.running, Fault.OTHER_CODE, Fault.OTHER_INTERFACE)
-    life.shared.is_other_firmware = False
+        life.require_fault(life.running, *faults[life.shared.other_firmware])
+    life.shared.other_firmware = 0
     replace_firmware(life)
     life.settle()
     require(life.shared.version == life.running, "another firmware has cost the module")
+
+
+def revert_other_weights(life: Life) -> None:
+    """A firmware's new linked weights replace the stored ones, until it is reverted."""
+    if not life.product.updatable or life.running == LINKED:
+        return
+    life.shared.other_firmware = OtherFirmware.OTHER_WEIGHTS
+    life.allowed = {LINKED}
+    for _ in range(2):
+        life.device.start()
+        life.settle()
+        life.require_fault(life.running, Fault.SUPERSEDED)
+    life.shared.other_firmware = 0
+    life.allowed = {life.running}
+    life.device.start()
 
 
 def crash_after_each_answer(life: Life) -> None:
@@ -201,6 +222,31 @@ def sleep(life: Life) -> None:
     if life.shared.knows_wakes:
         require(life.device.report().state.counters == counters, "a wake loses the counters")
         require(life.shared.operations == operations, "a wake writes flash")
+
+
+def wake_badly(life: Life) -> None:
+    """A wake is an ordinary reset if a module was running, or if the retained RAM is damaged."""
+    life.shared.operations_left = 0
+    if life.running == NONE:
+        return
+    resets = decode_counters(life.device.report().state.counters, {}).resets
+    if life.random.randrange(2):
+        life.device.act(Action.HOLD)
+        life.device.start(Cause.WAKE)
+    else:
+        life.device.start(Cause.WAKE_WITH_DAMAGED_RAM)
+    counters = decode_counters(life.device.report().state.counters, {})
+    require(counters.resets == min(resets + 1, 255), "a reset is taken for a wake")
+
+
+def rest(life: Life) -> None:
+    """A device that only infers writes at most the record that ends a comparison."""
+    life.shared.operations_left = 0
+    operations = life.shared.operations
+    for _ in range(3):
+        life.wait_an_hour()
+        life.settle()
+    require(life.shared.operations - operations <= MAX_OPERATIONS_A_RECORD, "rest wears the flash")
 
 
 def count_resets(life: Life) -> None:

@@ -18,8 +18,13 @@ def send_key_list(life: Life, keyring: Keyring) -> None:
     """Put a keyring into force, and expect the modules of its revoked keys to go."""
     life.note(str(keyring))
     former_root = life.keyring.root if keyring.root != life.keyring.root else None
+    has_open_image = life.device.firmware is life.firmware and life.random.randrange(4) == 0
+    if has_open_image and life.device.insist(Action.WRITE, life.sign_next_image()) == Result.OK:
+        life.former = NONE
     key_list = life.product.sign_key_list(keyring, life.newest, former_root)
     result = life.device.insist(Action.TRUST, key_list)
+    if has_open_image:
+        require(life.device.insist(Action.ACTIVATE), "an image outlasts the keys that admitted it")
     require(result == Result.OK or life.device.power_cuts, "a valid key list is refused")
     life.keyring = keyring
     if life.key_of.get(life.former) in keyring.revoked:
@@ -98,6 +103,15 @@ def hand_over_root(life: Life) -> None:
     needed_keys = {life.key_of[v] for v in (life.running, life.former) if v in life.key_of}
     if life.keyring.root == 0 and needed_keys <= set(life.keyring.trusted):
         send_key_list(life, change_keyring(life.keyring, root=1))
+
+
+def replace_root_by_firmware(life: Life) -> None:
+    """A firmware with a new root overrules the stored list: the way back from a stolen root."""
+    needed_keys = {life.key_of[v] for v in (life.running, life.former) if v in life.key_of}
+    if life.keyring.root == 0 and needed_keys <= {life.keyring.trusted[-1]}:
+        life.keyring = change_keyring(life.keyring, root=1)
+        firmware_events.build_in_keys(life, life.keyring)
+        firmware_events.replace_firmware(life)
 
 
 def send_forbidden_key_lists(life: Life) -> None:

@@ -226,6 +226,7 @@ class Life:
             require(self.device.find_image(self.image_of(version)), "a working module is erased")
         report = self.device.report()
         require(report.number > self._last_report, "a report can be replayed")
+        require(report.is_signed_by("00" * 16), "a report is not signed")
         self._last_report = report.number
         state = report.state
         require((state.version, state.phase) == (self.running, 0), "the report is wrong")

@@ -28,7 +28,11 @@ _WEIGHTS = {
     update_events.send_forbidden_images: 3,
     update_events.send_damaged_image: 0.7,
     update_events.send_image_to_failing_flash: 0.7,
-    update_events.hold_module: 0.4,
+    update_events.send_image_with_other_tensors: 0.4,
+    update_events.abandon_download: 0.7,
+    update_events.fail_sensor_on_trial: 0.4,
+    update_events.damage_former_module: 0.5,
+    update_events.hold_module: 0.6,
     update_events.roll_back: 2,
     update_events.damage_running_module: 0.7,
     update_events.fail_sensor: 0.7,
@@ -40,13 +44,17 @@ _WEIGHTS = {
     firmware_events.count_resets: 0.5,
     firmware_events.erase_slots: 0.2,
     firmware_events.erase_chip: 0.5,
-    firmware_events.sleep: 1,
+    firmware_events.revert_other_weights: 0.5,
+    firmware_events.sleep: 0.7,
+    firmware_events.wake_badly: 0.5,
+    firmware_events.rest: 0.3,
     firmware_events.start_often: 0.05,
     key_events.rotate_key: 2,
     key_events.retire_key_by_firmware: 0.7,
     key_events.revoke_key: 1,
     key_events.recover_from_thief: 0.3,
     key_events.hand_over_root: 0.4,
+    key_events.replace_root_by_firmware: 0.2,
     key_events.send_forbidden_key_lists: 0.7,
     key_events.plant_key_list: 0.3,
 }
@@ -130,7 +138,7 @@ def upgrade_released_agent(life: Life) -> None:
     unfinished = life.random.choice(("nothing", "a download", "a self-test", "a trial"))
     life.note(f"{unfinished} is under way")
     if unfinished == "a download":
-        life.device.act(Action.WRITE, life.sign_next_image()[:1024])
+        life.device.act(Action.WRITE, life.sign_next_image()[:-1])
         life.former = NONE
     elif unfinished != "nothing":
         life.device.install(life.sign_next_image())

@@ -22,6 +22,7 @@ from tinymlaas.module.image import HEADER_BYTES
 SENSOR_DEAD = -1001
 USUAL_TRIAL_INFERENCES = 10
 MAX_ERRORS = 3
+MIN_CHECKPOINT_BYTES = 2048
 WRITE_BYTES = 512  # the agent's buffer
 
 
@@ -94,8 +95,10 @@ def activate_next_image(life: Life) -> int:
     life.allowed.add(life.newest)
     life.device.start()  # so that the whole self-test runs in the next call
     life.device.act(Action.TURN, struct.pack("f", PRESSURE))
-    life.device.act(Action.TICK)
+    require(life.device.act(Action.RETURN) == Result.BUSY, "a rollback interrupts a self-test")
+    has_news = life.device.act(Action.TICK)
     require(life.shared.version == life.newest, "a good update is lost")
+    require(has_news, "an activation is no news")
     return life.newest
 
 
@@ -141,6 +144,20 @@ def send_flaky_image(life: Life) -> None:
     life.shared.hanging_version = life.shared.failing_version = 0
     life.settle()
     require(life.shared.version == version, "a module is given up too early")
+
+
+def fail_sensor_on_trial(life: Life) -> None:
+    """Readings that are not numbers reach the module, and are not its fault."""
+    version = activate_next_image(life)
+    life.expect_update(version)
+    life.shared.bridges = 0
+    for _ in range(2 * MAX_ERRORS):
+        life.turn(life.random.choice((math.nan, math.inf)))
+        life.device.act(Action.TICK)
+    life.shared.bridges = 1
+    require(life.shared.version == version, "a broken sensor costs a good update")
+    life.device.start()
+    life.shared.events = 0
 
 
 def send_image_that_hangs_later(life: Life) -> None:
@@ -286,6 +303,36 @@ def send_damaged_image(life: Life) -> None:
     life.former = NONE
 
 
+def send_image_with_other_tensors(life: Life) -> None:
+    """Unless the server asks for a change, a module must have the running one's interface."""
+    if life.product.updatable or life.running == NONE:
+        return
+    life.shared.operations_left = 0
+    life.newest += 1
+    image = life.product.sign_image(life.newest, life.keyring.trusted[-1], outputs=0)
+    require(life.device.install(image) == Result.UNSUITABLE, "other tensors are accepted")
+    life.require_fault(life.newest, Fault.OTHER_INTERFACE)
+    life.former = NONE
+    life.device.act(Action.TICK)
+
+
+def abandon_download(life: Life) -> None:
+    """A reset keeps what has come up to a checkpoint. The rest never comes."""
+    life.shared.operations_left = 0
+    image = life.sign_next_image()
+    sent = life.random.randrange(WRITE_BYTES, len(image) - 1)
+    send_pieces(life, image[:sent])
+    life.former = NONE
+    require(life.shared.received == sent, "a piece is lost")
+    require(send_pieces(life, image, sent + 1) == Result.OUT_OF_TURN, "a gap is accepted")
+    life.device.start()
+    checkpoint = max(life.chip.layout.erase_bytes, MIN_CHECKPOINT_BYTES)
+    require(life.shared.received == sent - sent % checkpoint, "a download does not resume")
+    firmware_events.replace_firmware(life)
+    life.settle()
+    send_forbidden_images(life)
+
+
 def send_image_to_failing_flash(life: Life) -> None:
     """One erase or write fails. The device says so, or has the new module, also after a reset."""
     life.shared.operations_left = 0
@@ -306,11 +353,15 @@ def send_image_to_failing_flash(life: Life) -> None:
 
 
 def hold_module(life: Life) -> None:
-    """A second thread is within a module while two updates come. Its slot must wait for it."""
+    """A second thread is within a module during a rollback or two updates. Its slot must wait."""
     if life.running == life.fallback:
         return
     life.shared.operations_left = 0
     require(life.device.act(Action.HOLD) == life.running, "a second thread gets no module")
+    if life.random.randrange(2):
+        roll_back(life)
+        life.device.act(Action.RELEASE)
+        return
     life.device.install(life.sign_next_image())
     life.allowed.add(life.newest)
     life.settle()
@@ -332,13 +383,26 @@ def roll_back(life: Life) -> None:
     life.settle()
 
 
+def damage_image(life: Life, version: int) -> None:
+    image = life.image_of(version)
+    address = life.device.find_image(image) + life.random.randrange(len(image))
+    life.device.flash[address] ^= 1 << life.random.randrange(8)
+
+
+def damage_former_module(life: Life) -> None:
+    if life.former:
+        damage_image(life, life.former)
+        life.former = NONE
+        life.device.start()
+        life.settle()
+        roll_back(life)
+
+
 def damage_running_module(life: Life) -> None:
     """Flip a bit in its slot. The former module answers until the lost one has come again."""
     if life.running == life.fallback:
         return
-    image = life.image_of(life.running)
-    address = life.device.find_image(image)
-    life.device.flash[address + life.random.randrange(len(image))] ^= 1 << life.random.randrange(8)
+    damage_image(life, life.running)
     life.allowed = {life.former or life.fallback}
     if life.shared.check_seconds:
         life.wait_an_hour()
