@@ -22,7 +22,7 @@ from tests.integration.devices.lives.device import (
 )
 from tests.integration.devices.lives.life import (
     LINKED,
-    MAX_HANGS,
+    MAX_HANGS_WITHOUT_CRASHED,
     BrokenProperty,
     Fault,
     Result,
@@ -131,7 +131,7 @@ def test_port_without_crashed_keeps_a_found_image_unless_it_hangs(
         versions = [infer(device, np.float32([1013]))[0] for _ in range(20)]
         assert (versions[0] == NO_MODULE) == (idle_starts % 3 == 0)
         if hangs:
-            assert versions.count(HANG) <= MAX_HANGS
+            assert versions.count(HANG) <= MAX_HANGS_WITHOUT_CRASHED
             assert versions[-10:] == [LINKED] * 10
         else:
             assert versions[1:] == [2] * 19

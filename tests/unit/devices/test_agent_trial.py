@@ -19,7 +19,6 @@ from tinymlaas.module.image import HEADER_BYTES, Image
 
 Maker = Callable[..., Device]
 CRASHES, FAILS = bytes([1, 2, 3, 0]), bytes([4, 5, 6, 0])
-MAX_HANGS = 5
 COUNTERS = struct.Struct("<6I2BH16H8H")
 
 
@@ -31,6 +30,10 @@ def on_trial(device: Device, net: Image) -> Device:
     assert device.settle() == 2
     assert device.standing() == (2, 2, 0, 0)
     return device
+
+
+def max_hangs(device: Device) -> int:
+    return 4 if "crashed" in device.port else 5
 
 
 def crash(device: Device) -> None:
@@ -57,11 +60,11 @@ def test_ten_good_inferences_confirm_the_module_and_notify_the_server(
 
 
 @pytest.mark.parametrize(("port", "fault"), [({"crashed": 1}, 2), ({}, 9)])
-def test_five_crashes_in_the_module_restore_the_previous_one(
+def test_four_or_five_crashes_in_the_module_restore_the_previous_one(
     device_with: Maker, net: Image, port: dict[str, int], fault: int
 ) -> None:
     device = on_trial(device_with(**port), net)
-    for _ in range(MAX_HANGS):
+    for _ in range(max_hangs(device)):
         assert device.standing() == (2, 2, 0, 0)
         crash(device)
     for _ in range(2):
@@ -168,7 +171,7 @@ def test_crashes_of_the_firmware_do_not_count_against_an_update(
 def suspend_first_module(device: Device, net: Image) -> Device:
     device.install(images.signed(net, SIGNER, 1))
     device.settle()
-    for _ in range(MAX_HANGS):
+    for _ in range(max_hangs(device)):
         crash(device)
     return device
 
@@ -225,6 +228,9 @@ def test_a_module_that_crashes_before_every_tick_is_replaced(
     device.adopt(images.signed(net, SIGNER, 1))
     device.install(images.signed(images.make(tmp_path / "mended"), SIGNER, 2))
     crash(device)
+    if port:  # after a crash, no module runs until a tick
+        assert device.tell(b"I", CRASHES) == 0
+        device.after(1)
     assert device.tell(b"I", CRASHES) == 2
     assert (device.run(), device.standing()[2]) == (2, 0)
 
@@ -235,7 +241,7 @@ def test_replacement_failing_its_self_test_does_not_stop_crash_counting(
     device = on_trial(device_with(crashed=1), net)
     wrong = net.content[:-1] + bytes([net.content[-1] ^ 1])
     device.install(images.signed(net, SIGNER, 3, content=wrong))
-    for _ in range(2 * MAX_HANGS):
+    for _ in range(2 * max_hangs(device)):
         crash(device)
     assert (device.infer(), device.standing()) == (0, (0, 0, 2, 2))
 

@@ -50,7 +50,7 @@ def test_image_that_an_earlier_agent_left_is_rolled_back_for_good(
     newer = images.signed(net, SIGNER, 30)
     start_with(device, {newer_slot: newer, SLOT_BYTES - newer_slot: images.signed(net, SIGNER, 20)})
     assert device.standing() == (30, ON_TRIAL, 0, 0)
-    for _ in range(4):  # the first start was a crash too
+    for _ in range(3):  # the first start was a crash too
         device.crash_in_module(bytes([1, 2, 3, 0]))
     assert device.standing() == (20, ON_TRIAL, CRASHED, 30)
     start_with(device, {JOURNAL: bytes(2 * PAGE_BYTES)})

@@ -6,6 +6,7 @@
 #include "agent_state.h"
 
 enum { RECORD_BYTES = 32 }; /* what every agent writes of a journal's record */
+enum { LINKED_RECORD_BYTES = 44 }; /* and what one for weights writes */
 
 /* Tells whether stored bytes are whole, and proves nothing. */
 INTERNAL uint32_t checksum(const void *data, uint32_t bytes);

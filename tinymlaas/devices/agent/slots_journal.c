@@ -11,6 +11,7 @@
 #include "slots_sleep.h"
 
 _Static_assert(offsetof(struct record, check) + sizeof(uint32_t) == RECORD_BYTES, "no compiler pads a record");
+_Static_assert(sizeof(struct record) <= LINKED_RECORD_BYTES, "a cut record is not taken for foreign bytes");
 _Static_assert(TINYMLAAS_WRITE_BYTES >= 256 && (TINYMLAAS_WRITE_BYTES & (TINYMLAAS_WRITE_BYTES - 1)) == 0,
                "an image's header is judged before it is written");
 

@@ -26,6 +26,7 @@ bool has_foreign_bytes(const struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
     const uint32_t step = record_stride(port);
+    const uint32_t cut_bytes = step < LINKED_RECORD_BYTES ? step : LINKED_RECORD_BYTES; /* of one place */
     const uint8_t *second = port->journal + port->page_bytes;
     bool follows_blank = false;
 
@@ -40,7 +41,7 @@ bool has_foreign_bytes(const struct tinymlaas_agent *agent)
                 return false;
             }
             if (!follows_blank) { /* a first record has the sequence 1, and a cut write leaves bits set */
-                excused = word == 1 || (place == second && (word & 1) != 0) ? RECORD_BYTES : sizeof word;
+                excused = word == 1 || (place == second && (word & 1) != 0) ? cut_bytes : sizeof word;
             }
             if (!is_padding(place + excused, place + step)) {
                 return true;

@@ -76,7 +76,9 @@ static uint8_t continue_test(struct tinymlaas_inference *inference, bool may_spr
         test->progress.inferences = 0;
         may_spread = false;
     }
-    may_spread = may_spread && agent->recent_calls >= FREQUENT_CALLS && test->seconds <= MAX_TEST_SECONDS;
+    /* Under suspicion the active module must not run in between, since it may be what crashes. */
+    may_spread = may_spread && agent->recent_calls >= FREQUENT_CALLS && test->seconds <= MAX_TEST_SECONDS &&
+                 agent->suspicion == UNSUSPECTED;
     inference->has_former = false;
     do {
         result = step_test(inference, image, offset, &test->progress);

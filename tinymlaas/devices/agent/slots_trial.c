@@ -122,8 +122,8 @@ static uint8_t max_strikes(const struct tinymlaas_agent *agent)
     return agent->knows_crashes ? MAX_STRIKES : MAX_STRIKES_WITHOUT_CRASHED;
 }
 
-/* Prepares for the evidence on a module that has a strike against it. */
-NOINLINE static void renew_suspicion(struct tinymlaas_agent *agent)
+/* Begins to gather evidence, at the first step that the port needs. */
+NOINLINE static void raise_suspicion(struct tinymlaas_agent *agent)
 {
     agent->is_held_back = agent->knows_crashes;
     agent->suspicion = agent->is_held_back ? HELD_BACK : SUSPECTED;
@@ -133,11 +133,15 @@ NOINLINE static void renew_suspicion(struct tinymlaas_agent *agent)
 NOINLINE static bool judge_reset(struct tinymlaas_agent *agent, bool has_inferred)
 {
     if (has_inferred || agent->suspicion == REQUESTED) {
-        renew_suspicion(agent);
+        raise_suspicion(agent);
         return true;
     }
-    agent->is_held_back = agent->suspicion == SUSPECTED;
-    agent->suspicion = agent->suspicion == HELD_BACK ? UNSUSPECTED : agent->suspicion + 1;
+    if (agent->suspicion == UNSUSPECTED) {
+        raise_suspicion(agent);
+    } else {
+        agent->is_held_back = agent->suspicion == SUSPECTED;
+        agent->suspicion = agent->is_held_back ? HELD_BACK : UNSUSPECTED;
+    }
     return false;
 }
 
@@ -156,7 +160,7 @@ NOINLINE void count_wait(struct tinymlaas_agent *agent)
     if (++agent->successes + max_strikes(agent) > strikes) {
         switch_module(agent, agent->active, true);
         agent->counters.crashes = strikes;
-        renew_suspicion(agent);
+        raise_suspicion(agent);
     }
     (void)save_state(agent);
 }

@@ -13,14 +13,14 @@
  *     SUSPECTED    another leads to HELD_BACK
  *     HELD_BACK    tinymlaas_begin returns false, until a tick has recorded that it was called: REQUESTED.
  *                  A suspicious reset before that cannot be the module's, and leads to UNSUSPECTED
- *     REQUESTED    a suspicious reset is a strike
+ *     REQUESTED    a suspicious reset is a strike, and leads to SUSPECTED
  *
- * With the port's `crashed`, a reset is suspicious if it is a crash, and a recorded inference is evidence too. Three
- * strikes end the trial, and the module is held back after each: 2 + 3 hangs.
+ * With the port's `crashed`, a reset is suspicious if it is a crash, and SUSPECTED is skipped. A recorded inference is
+ * evidence too. Three strikes end the trial: 1 + 3 hangs.
  *
  * Without it, a reset is suspicious if no inference was recorded before it. The device may just have gone to sleep
- * after its request, so a strike leads to SUSPECTED, where the module runs, and an inference clears the count. Two
- * strikes end the trial: 2 + 1 + 1 + 1 hangs. */
+ * after its request, so the module must run in between, and an inference clears the count. Two strikes end the trial:
+ * 2 + 1 + 1 + 1 hangs. */
 enum { MAX_STRIKES = 3, MAX_STRIKES_WITHOUT_CRASHED = 2 };
 
 /* A suspended module waits for one start or hour, and for one more with each further strike. */

@@ -27,7 +27,8 @@ PRESSURE = 1013.0
 HOUR = 3600
 MAX_SETTLING_TURNS = 1000
 # The bound of docs/reference/agent-port.md.
-MAX_HANGS = 5
+MAX_HANGS = 4
+MAX_HANGS_WITHOUT_CRASHED = 5
 HANGS_A_RESET = 2
 
 Fault = IntEnum(
@@ -130,12 +131,16 @@ class Life:
         self.device.hangs = 0
         self.device.starts = 0
         self.device.power_cuts = 0
-        self._hang_limit = MAX_HANGS
+        self._hang_limit = self.max_hangs
 
     @property
     def is_undisturbed(self) -> bool:
         """Whether only hangs have reset the device in this event, and no power cut is to come."""
         return self.device.starts == self.device.hangs and not self.shared.operations_left
+
+    @property
+    def max_hangs(self) -> int:
+        return MAX_HANGS if self.shared.knows_crashes else MAX_HANGS_WITHOUT_CRASHED
 
     @property
     def crash_fault(self) -> Fault:
@@ -164,7 +169,7 @@ class Life:
     def expect_new_journal(self) -> None:
         self.floor = self.floor_in_slots
         self._last_report = (0, 0)
-        self._hang_limit += MAX_HANGS
+        self._hang_limit += self.max_hangs
 
     def turn(self, reading: float = PRESSURE) -> int:
         """Go once through the firmware's loop, and return its status."""

@@ -8,7 +8,6 @@ import struct
 from tests.integration.devices.lives import firmware_events
 from tests.integration.devices.lives.device import NO_MODULE, POWER_CUT, Action
 from tests.integration.devices.lives.life import (
-    MAX_HANGS,
     NONE,
     PRESSURE,
     Fault,
@@ -135,7 +134,7 @@ def send_flaky_image(life: Life) -> None:
     life.expect_update(version)
     if life.random.randrange(2):
         life.shared.hanging_version = version
-        for _ in range(MAX_HANGS - 1):
+        for _ in range(life.max_hangs - 1):
             infer_and_tick(life)
     else:
         life.shared.failing_version = version
@@ -215,7 +214,9 @@ def send_bad_image(life: Life) -> None:
             "rejected": (Fault.REJECTED,),
         }
         life.require_fault(version, *faults.get(flaw, (Fault.FAILED_SELFTEST,)))
-        require(life.device.hangs == MAX_HANGS * ("hang" in flaw), "a module is given up too early")
+        require(
+            life.device.hangs == life.max_hangs * ("hang" in flaw), "a module is given up too early"
+        )
     is_activated = flaw in ("errors", "rejected") or ("hang" in flaw and shared.knows_crashes)
     if life.device.power_cuts:
         life.floor = life.running
