@@ -231,7 +231,7 @@ _MUTATIONS = {
         "has returned|another module|is erased|cost the",
     ),
     "a padded journal is not erased": Mutation(
-        "!erase_flash(port, place, port->page_bytes)", "true", "refused|replayed|another|other keys"
+        "!erase_flash(port, place, port->page_bytes)", "true", "refused|replayed|another|returned"
     ),
     "a padded slot is not erased": Mutation(
         "(void)erase_flash(port, page, page_bytes);", "", "other keys|has returned|another"
