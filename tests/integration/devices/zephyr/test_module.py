@@ -211,17 +211,23 @@ def test_faults_on_trial_restart_the_device_until_the_former_model_is_back(
     (tmp_path / "flash").write_bytes((b"\xff" * SLOTS + first).ljust(device.FLASH_BYTES, b"\xff"))
     firmware = start()
     assert firmware.ask("execute", "26241/21")[0] == 0  # confirms the factory's image
-    push(firmware, images.signed(net, SIGNER, 2))
+    trap = "if (arena[0] == 1 && arena[1] == 2 && arena[2] == 3) __builtin_trap();"
+    push(firmware, images.signed(images.make(tmp_path / "bad", statement=trap), SIGNER, 2))
     activate(firmware)
     firmware.ask("infer", data=bytes(4))  # which runs the self-test
     deadline = time.monotonic() + 60
     while firmware.number("26241/9") != 2:
         assert time.monotonic() < deadline
         time.sleep(0.02)
-    for _ in range(4):
+    for _ in range(3):  # the model was not called, so these do not count
         assert firmware.say("fault 0 0 0 0") == "rebooted"
-        if (firmware := start()).number("26241/9") == 1:
-            break
+        firmware = start()
+    for _ in range(5):
+        assert firmware.number("26241/9") == 2
+        while firmware.say("infer 0 0 0 1 01020300"):  # it answers while the model is held back
+            assert time.monotonic() < deadline
+            time.sleep(0.02)
+        firmware = start()
     assert firmware.number("26241/9") == 1
     assert firmware.say("fault 0 0 0 0") == "halted"
 
