@@ -87,7 +87,8 @@ def test_the_report_counts_the_answers_of_the_module(
     lines = again.out.splitlines()
     labels = [line[:12].strip() for line in lines[:4]]
     assert labels == ["accuracy", "tested on", "record next", "live use"]
-    assert len(lines) <= 15
+    assert "compiler    native" in again.out
+    assert len(lines) <= 16
 
 
 @pytest.mark.parametrize(
