@@ -60,7 +60,7 @@ def test_the_report_counts_the_answers_of_the_module(
     for name, value in cli.environment.items():
         monkeypatch.setenv(name, value)
     module = tinymlaas.load(cli.home / MODULE)
-    assert report.pop("preview")["mistakes"]  # which the module's record lacks
+    assert report.pop("preview")["classes"]  # which the module's record lacks
     assert json.loads(module.result.training.model_dump_json()) == report
     answers = module.predict(tones["x"][tones["test"]])
     truth = np.array(CLASSES)[tones["labels"][tones["test"]]]
