@@ -24,7 +24,7 @@ def loop_kernel(
     if passes_constants:
         module, passed = _pass_constants(module)
     program = module.program
-    codes = [code for _, _, code in module.live_steps()]
+    codes = [module.typed_kernel(step, code) for _, step, code in module.live_steps()]
     sources, targets = parameter_names(len(program.inputs), len(program.outputs))
     first = list[str]()
     before = list[str]()

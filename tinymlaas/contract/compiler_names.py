@@ -144,6 +144,8 @@ def pools_of(compiler: str) -> tuple[str, ...]:
     return (compiler, *FORMER_POOLS) if compiler == NATIVE else (compiler,)
 
 
+OWN_KERNELS_MARK = "/* All kernels in this file are tinymlaas's own. */"
+"""In a module's C, it says that an export need switch off only the warnings that ours cause."""
 WITH_CODE_MARK = "/* stays with the code */ "
 """In a header of weights, it begins a definition that ``--weights-section`` must not move."""
 WITH_CODE_SECTION = ".rodata.tinymlaas_with_code"

@@ -9,9 +9,11 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from tinymlaas.compiler.emit.large_arrays import PREAMBLE, define_large, is_large
+from tinymlaas.compiler.emit.tensor_types import name_element_type, type_parameters
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, define_c_array
 from tinymlaas.compiler.kernels.common.library import inline_library_files, library_file_paths
 from tinymlaas.compiler.kernels.common.updatable import updatable_constants
+from tinymlaas.compiler.layers import ExternalCallLayer
 from tinymlaas.compiler.layers.finite_checks import (
     find_checked_inputs,
     find_checked_states,
@@ -23,7 +25,7 @@ from tinymlaas.compiler.memory.arena import Layout
 from tinymlaas.compiler.memory.taps import TensorDebugCopy
 from tinymlaas.compiler.packers.fields import pack_array, pack_fill_byte, pack_scalars
 from tinymlaas.compiler.updatable.layout import Block
-from tinymlaas.contract.compiler_names import FAST_SECTION, WITH_CODE_MARK
+from tinymlaas.contract.compiler_names import FAST_SECTION, OWN_KERNELS_MARK, WITH_CODE_MARK
 from tinymlaas.contract.module.weights_layout import CONSTANTS_ALIGNMENT
 from tinymlaas.contract.tensors import DType
 
@@ -93,6 +95,11 @@ class Module:
         """Return the index, step and kernel of each program step that was not optimised away."""
         pairs = zip(self.program.steps, self.codes, strict=True)
         return [(i, *p) for i, p in enumerate(pairs) if i not in self.layout.elided]
+
+    def typed_kernel(self, step: Step, code: KernelCode) -> KernelCode:
+        """Return a step's kernel as the module defines and calls it: with its tensors' types."""
+        tensors = [self.program.values[number] for number in (*step.inputs, *step.outputs)]
+        return type_parameters(code, tensors)
 
     def constants(self) -> list[Constant]:
         """Return every read-only array of the module."""
@@ -181,6 +188,7 @@ def emit(module: Module) -> str:
         library += library_file_paths()["nn_mve.h"].read_text()
     parts = [
         _HEAD,
+        f"{OWN_KERNELS_MARK}\n" if _has_only_own_kernels(module) else "",
         *(f"#include {name}\n" for name in sorted(wanted, key=lambda h: (h[0] != "<", h))),
         "\n",
         defines,
@@ -204,6 +212,13 @@ def emit(module: Module) -> str:
         place = 0 if after else 1  # the entry's state check calls setup, so define it first
         functions.insert(place, _c_function(module, module.init_name, setup))
     return "".join(parts + functions)
+
+
+def _has_only_own_kernels(module: Module) -> bool:
+    return not any(
+        code.external or isinstance(step.layer, ExternalCallLayer)
+        for _, step, code in module.live_steps()
+    )
 
 
 def emit_weights(module: Module) -> str:
@@ -256,7 +271,8 @@ def _emit_layer(module: Module, step: Step, code: KernelCode) -> str:
         for value in (module.program.values[number] for number in numbers):
             name = "" if module.updatable else _safe_comment(value.name)
             lines.append(f"   {side} {value.dtype}{list(value.shape)} {name}".rstrip())
-    return "\n" + "\n".join(lines) + f" */\n{code.source('static NN_LAYER').lstrip()}"
+    function = module.typed_kernel(step, code).source("static NN_LAYER")
+    return "\n" + "\n".join(lines) + f" */\n{function.lstrip()}"
 
 
 def _safe_comment(text: str) -> str:
@@ -440,14 +456,23 @@ def _emit_kernel_call(module: Module, index: int, tick: str = "tick") -> str:
     """
     step = module.program.steps[index]
     code = module.codes[index]
-    arguments = [f"(const int8_t *)({_value_address(module, n)})" for n in step.inputs]
+    arguments = [_typed_address(module, number, "const ") for number in step.inputs]
     arguments = ["0" if i in code.fetched else a for i, a in enumerate(arguments)]
-    arguments += [f"(int8_t *)({_value_address(module, n)})" for n in step.outputs]
+    arguments += [_typed_address(module, number, "") for number in step.outputs]
     scratch = module.layout.scratch.get(index)
     arguments.append("0" if scratch is None else _offset_address_expression(module, scratch))
     if code.ticks:
         arguments.append(tick)
     return f"{code.function}({', '.join(arguments)});"
+
+
+def _typed_address(module: Module, number: int, qualifier: str) -> str:
+    """Return the C expression for a pointer to the elements of the value `number`."""
+    value = module.program.values[number]
+    cast = f"({qualifier}{name_element_type(value)} *)"
+    if value.dtype.itemsize > 1:  # the arena's layout aligns it, which a compiler cannot see
+        cast += f"({qualifier}void *)"
+    return f"{cast}({_value_address(module, number)})"
 
 
 def _offset_address_expression(module: Module, offset: int) -> str:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from tinymlaas.contract.compiler_names import ALIGNED_ONLY_FLAG, FAST_REGION
+from tinymlaas.contract.compiler_names import ALIGNED_ONLY_FLAG, FAST_REGION, OWN_KERNELS_MARK
 from tinymlaas.contract.device import Fpu, MemoryRegion, Mve
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.targets.cores import record_of
@@ -82,6 +82,7 @@ def describe_unit(name: str, file: str, sources: Mapping[str, bytes]) -> dict[st
     return {
         "is_interface": file == interface,
         "reports": file == first,
+        "has_own_kernels": OWN_KERNELS_MARK.encode() in sources[first],
         "builtins": builtins,
         "fast_buffer": buffer and buffer[1].decode(),
     }

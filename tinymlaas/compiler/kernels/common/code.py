@@ -71,12 +71,14 @@ class Body:
     """The `statements` of a layer's function, and the `helpers` that are defined before it.
 
     Its parameters are ``in`` (``in2``, ``in3`` …), ``out`` (likewise) and ``scratch``.
+    The tensors are pointers to ``int8_t``, unless `parameters` declares them otherwise.
     """
 
     statements: str = ""
     inputs: int = 1
     outputs: int = 1
     helpers: str = ""
+    parameters: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, eq=False)
@@ -125,9 +127,10 @@ class KernelCode:
         If it reads a block of constants, a macro makes every call pass on the caller's block.
         """
         sources, targets = parameter_names(self.body.inputs, self.body.outputs)
-        pointers = [f"const int8_t *{n}, " for n in sources] + [f"int8_t *{n}, " for n in targets]
+        byte_pointers = [f"const int8_t *{n}" for n in sources] + [f"int8_t *{n}" for n in targets]
+        pointers = ", ".join([*(self.body.parameters or byte_pointers), "uint8_t *scratch"])
         tick = ", uint32_t tick" if self.ticks else ""
-        head = f"{qualifiers} void {self.function}({''.join(pointers)}uint8_t *scratch{tick}"
+        head = f"{qualifiers} void {self.function}({pointers}{tick}"
         if not any(each.packing for each in self.constants):
             return f"{self.body.helpers}{head}) {{\n{self.body.statements}}}\n"
         return (
