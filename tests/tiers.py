@@ -68,7 +68,9 @@ COSTLY_UNIT_FILES = {
     "toolchain": "anomaly c_readings elf_image image_math kernel_objects",
     "toolchain/naming": "names",
     "tools": "class_files new_signatures",
-    "training": "capacity near_copies packing previews search tables time_order verdict whole_takes",
+    "training": (
+        "capacity near_copies packing previews search tables time_order verdict whole_takes"
+    ),
     "verify": "clocks float64 plugins rare_classes search_limits tree_leaves",
     "verify/board": "lines",
     "verify/cycles": "xtensa_instructions",
