@@ -38,6 +38,15 @@ def test_softmax_of_random_rows_equals_tflm(target, call, tmp_path):
     assert call in (tmp_path / "out/model.c").read_text()
 
 
+@pytest.mark.wide("5-m55")
+@pytest.mark.parametrize("size", range(4, 10))
+def test_only_softmax_of_a_module_builds_with_its_size_as_a_constant(size, target, call, tmp_path):
+    add_softmax(model := Model(), (64, size), 0.1)
+    _, ran = simulate(model.to_bytes(), target, tmp_path, draw_samples(model))
+    assert find_wrong_outputs(model, ran.outputs) == []
+    assert call in (tmp_path / "out/model.c").read_text()
+
+
 def test_a_long_row_has_shares_of_zero_and_of_one(target, call, tmp_path):
     add_softmax(model := Model(), (2, 1500), 0.5)
     x = np.full((2, 1500), -128, np.int8)

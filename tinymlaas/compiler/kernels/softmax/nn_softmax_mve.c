@@ -18,7 +18,8 @@ NN_ALWAYS_INLINE int32x4_t nn_softmax_share4(int32x4_t e, int32_t scale, int32_t
 static void nn_softmax_mve(const int8_t *in, int32_t rows, int32_t size, const uint32_t *table,
                            int8_t *out) {
   const int32_t end = size - 4;
-  const mve_pred16_t own = (mve_pred16_t)(0xFFFF << 4 * (-size & 3));
+  /* Not a constant: gcc 12 writes one such as 0xF000 with a sign, which does not assemble. */
+  const mve_pred16_t own = vpnot(vctp32q((uint32_t)-size & 3u));
   for (; rows > 0; rows--, in += size, out += size) {
     int32x4_t last = vldrbq_s32(in + end), tops = last;
     for (int32_t i = 0; i < end; i += 4) tops = vmaxq_s32(tops, vldrbq_s32(in + i));
