@@ -12,7 +12,7 @@ from tinymlaas.graph import constant, indices
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.loop_shapes import run_on_zeros, set_shapes_by_running
-from tinymlaas.models.tflite.loop_steps import LoopAnalysis
+from tinymlaas.models.tflite.loop_steps import LoopAnalysis, _count_runs
 from tinymlaas.models.tflite.model import read_tflite
 
 
@@ -103,3 +103,48 @@ def test_long_onnx_loop_is_refused(last_step, finding):
 
 def test_onnx_loop_that_its_condition_ends_may_have_any_trip_count():
     assert inspect(onnx_loop(9), "model").summary.outputs[0].shape == (3,)
+
+
+def nested_onnx_loops(*loops: tuple[str, int]) -> bytes:
+    """Return a Tanh inside `loops`, from the outermost. All constants are in the main graph."""
+    constants = [numpy_helper.from_array(np.array(True), "true")]
+
+    def declare(name, kind=TensorProto.FLOAT, shape=(3,)):
+        return helper.make_tensor_value_info(name, kind, shape)
+
+    def make_nodes(depth, source, target):
+        if depth == len(loops):
+            return [helper.make_node("Tanh", [source], [target])]
+        kind, steps = loops[depth]
+        old, new, count, step, go = (f"{name}{depth}" for name in ("h", "g", "n", "i", "go"))
+        nodes = make_nodes(depth + 1, old, new)
+        if kind == "Scan":
+            constants.append(numpy_helper.from_array(np.zeros((steps, 3), np.float32), count))
+            body = helper.make_graph(nodes, "body", [declare(old), declare(step)], [declare(new)])
+            return [helper.make_node(kind, [source, count], [target], body=body, num_scan_inputs=1)]
+        constants.append(numpy_helper.from_array(np.array(steps), count))
+        nodes.append(helper.make_node("Identity", [go], [f"{go}_on"]))
+        inputs = [declare(step, TensorProto.INT64, ()), declare(go, TensorProto.BOOL, ())]
+        outputs = [declare(f"{go}_on", TensorProto.BOOL, ()), declare(new)]
+        body = helper.make_graph(nodes, "body", [*inputs, declare(old)], outputs)
+        return [helper.make_node(kind, [count, "true", source], [target], body=body)]
+
+    nodes = make_nodes(0, "x", "y")
+    graph = helper.make_graph(nodes, "model", [declare("x")], [declare("y")], constants)
+    opsets = [helper.make_opsetid("", 17)]
+    return helper.make_model(graph, opset_imports=opsets, ir_version=8).SerializeToString()
+
+
+@pytest.mark.parametrize("outer", ["Loop", "Scan"])
+@pytest.mark.parametrize("inner", ["Loop", "Scan"])
+def test_steps_of_nested_onnx_loops_multiply(outer, inner):
+    assert inspect(nested_onnx_loops((outer, 3), (inner, 4)), "model").summary.outputs
+    with pytest.raises(UnsupportedModel, match=f"nested {inner} takes 40,000 steps in all"):
+        inspect(nested_onnx_loops((outer, 20), (outer, 10), (inner, 200)), "model")
+
+
+def test_steps_of_nested_whiles_multiply():
+    loops = [(1, 2, 200), (0, 1, 100)]  # an inner loop may be listed first
+    assert _count_runs(loops) == {1: 100, 2: 20_000}
+    with pytest.raises(UnsupportedModel, match="nested WHILE takes 40,000 steps in all"):
+        _count_runs([*loops, (2, 3, 2)])

@@ -1,4 +1,4 @@
-"""Enforces the limit on the number of steps of ONNX's Loop operators."""
+"""Enforces the limit on the number of steps of ONNX's Loop and Scan operators."""
 
 from __future__ import annotations
 
@@ -10,20 +10,62 @@ from tinymlaas.models.model_limits import MAX_LOOP_STEPS, long_loop_error
 from tinymlaas.models.onnx.node_fields import attributes
 
 
-def check_trip_counts(graph: Any) -> None:
-    """Refuse a Loop that only its trip count ends, if that is above the limit.
+def check_trip_counts(model: Any) -> None:
+    """Refuse loops whose steps are known to be above the limit; those of nested loops multiply.
 
     Raises:
         UnsupportedModel: names the loop.
     """
-    for place, node in enumerate(graph.node):
-        if node.op_type != "Loop":
-            continue
-        body = attributes(node)["body"]
-        count = _read_integer(graph, node.input[0])
-        if count and count > MAX_LOOP_STEPS and _never_stops(body):
-            raise long_loop_error(f"operator {place} (Loop) takes {count:,} steps")
-        check_trip_counts(body)
+    import onnx
+
+    if any(_list_bodies(inner) for body in _list_graph_bodies(model.graph) for inner in body.node):
+        model = onnx.shape_inference.infer_shapes(model)  # shapes tell the length of a Scan
+    _check_graph([model.graph], outer_steps=1)
+
+
+def _check_graph(scopes: list[Any], outer_steps: int) -> None:
+    """Check the last of `scopes`, which runs `outer_steps` times and sees the others' values."""
+    for place, node in enumerate(scopes[-1].node):
+        steps = outer_steps * _count_certain_steps(scopes, node)
+        if steps > MAX_LOOP_STEPS and outer_steps > 1:
+            raise long_loop_error(f"a nested {node.op_type} takes {steps:,} steps in all")
+        if steps > MAX_LOOP_STEPS:
+            raise long_loop_error(f"operator {place} ({node.op_type}) takes {steps:,} steps")
+        for body in _list_bodies(node):
+            _check_graph([*scopes, body], steps)
+
+
+def _count_certain_steps(scopes: list[Any], node: Any) -> int:
+    """Return how often a node runs its body, or 1 if it has none or a condition may end it."""
+    fields = attributes(node) if node.op_type in ("Loop", "Scan") else {}
+    if node.op_type == "Loop" and _never_stops(fields["body"]):
+        counts = (_read_integer(graph, node.input[0]) for graph in reversed(scopes))
+        return next(filter(None, counts), 1)
+    if node.op_type == "Scan" and 0 < fields.get("num_scan_inputs", 0) <= len(node.input):
+        sizes = _find_sizes(scopes, node.input[-fields["num_scan_inputs"]])
+        axis = (fields.get("scan_input_axes") or [0])[0]
+        return max(sizes[axis], 1) if -len(sizes) <= axis < len(sizes) else 1
+    return 1
+
+
+def _find_sizes(scopes: list[Any], name: str) -> list[int]:
+    """Return the shape of the value `name`, with 0 for unknown sizes; empty if it has none."""
+    for graph in reversed(scopes):
+        for tensor in graph.initializer:
+            if tensor.name == name:
+                return list(tensor.dims)
+        for declaration in (*graph.input, *graph.value_info, *graph.output):
+            if declaration.name == name:
+                return [size.dim_value for size in declaration.type.tensor_type.shape.dim]
+    return []
+
+
+def _list_bodies(node: Any) -> list[Any]:
+    return [attribute.g for attribute in node.attribute if attribute.HasField("g")]
+
+
+def _list_graph_bodies(graph: Any) -> list[Any]:
+    return [body for node in graph.node for body in _list_bodies(node)]
 
 
 def stop_at_limit(graph: Any) -> dict[int, str]:

@@ -48,7 +48,6 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     data, notes, reference = upgrade_model(data)
     model = parse_onnx(data)
     refuse_random_outputs(model.graph)
-    check_trip_counts(model.graph)
     declared = [_declared_input(value) for value in runtime_inputs(model.graph)]
     resolved, shape_notes = resolve(declared, shapes)
     notes = (*notes, *shape_notes)
@@ -56,6 +55,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     if not inputs_were_static:
         for value in runtime_inputs(model.graph):
             _set_dims(value, resolved[value.name])
+    check_trip_counts(model)
     if inlined := inline_branches_and_sequences(model, _lenient_shapes):
         reference = reference or data
     set_pads(

@@ -57,20 +57,45 @@ def check_loops(data: bytes) -> None:
         return
     analysis = LoopAnalysis(data)
     macs = 0
-    for graph in graphs:
+    counted_loops = []
+    for number, graph in enumerate(graphs):
         for place, loop in enumerate(graph.operators):
             if loop.name != "WHILE" or (counted := analysis.count(graph, loop)) is None:
                 continue
             if counted.steps > MAX_LOOP_STEPS:
                 takes = "never ends" if counted.steps == inf else f"takes {counted.steps:,} steps"
                 raise long_loop_error(f"operator {place} (WHILE) {takes}")
-            body = graphs[loop.subgraphs[1]]
-            macs += int(counted.steps) * sum(count_macs(each, body) for each in body.operators)
+            counted_loops.append((number, loop.subgraphs[1], int(counted.steps)))
+    runs = _count_runs(counted_loops)
+    for owner, body_index, steps in counted_loops:
+        body = graphs[body_index]
+        step_macs = sum(count_macs(operator, body) for operator in body.operators)
+        macs += runs.get(owner, 1) * steps * step_macs
     if macs > DEFAULT_LIMITS.macs:
         raise UnsupportedModel(
             f"the model's loops need {macs:,} multiply-accumulates; the limit is "
             f"{DEFAULT_LIMITS.macs:,}"
         )
+
+
+def _count_runs(loops: list[tuple[int, int, int]]) -> dict[int, int]:
+    """Return how often each body runs in all. A loop is its graph's index, its body's, and steps.
+
+    Raises:
+        UnsupportedModel: the steps of nested loops multiply to more than the limit.
+    """
+    runs: dict[int, int] = {}
+    is_settled = False
+    while not is_settled:  # counts only grow, and the limit bounds them
+        is_settled = True
+        for owner, body, steps in loops:
+            total = runs.get(owner, 1) * steps
+            if total > MAX_LOOP_STEPS:
+                raise long_loop_error(f"a nested WHILE takes {total:,} steps in all")
+            if total > runs.get(body, 1):
+                runs[body] = total
+                is_settled = False
+    return runs
 
 
 class LoopAnalysis:
