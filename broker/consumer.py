@@ -232,7 +232,8 @@ class Consumer(Reconnector):
         def declare(channel: Any, go_on: Callable[..., None]) -> None:
             def declared(frame: Any) -> None:
                 names["queue"] = frame.method.queue
-                channel.queue_bind(names["queue"], wanted.exchange, wanted.key, callback=go_on)
+                if channel.is_open:
+                    channel.queue_bind(names["queue"], wanted.exchange, wanted.key, callback=go_on)
 
             channel.queue_declare("", exclusive=True, auto_delete=True, callback=declared)
 

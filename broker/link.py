@@ -230,6 +230,8 @@ class Reconnector(ABC):
         steps = iter(self._channel_setup_steps())
 
         def run_next_step(*_: Any) -> None:
+            if not channel.is_open:  # it was closed while the last step waited for its answer
+                return
             step = next(steps, None)
             if step is not None:
                 step(channel, run_next_step)
