@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.support.s3_stand_in.dialects import DIALECTS
-from tests.support.s3_stand_in.server import S3Server
+from tests.support.s3_stand_in.server import S3Request, S3Server
 from tests.unit.scheduler.simulation.amqp import Session
 from tests.unit.scheduler.simulation.clients import FORGERY, REPLY_QUEUE, Client
 from tests.unit.scheduler.simulation.keys import make_signer
@@ -204,17 +204,22 @@ class FaultyWorld(Agenda):
             process = subscriber.channel.session.process
             self.note(f"{process.name} gets the lock")
             self.lock_holders.append((self.now, process))
+            self.properties.on_takeover(subscriber.channel.session)
             is_alone = len(subscriber.queue.subscribers) == 1
             assert is_alone or self.broker.host.has_lost_queue, "two schedulers have the lock"
 
     def on_session_closed(self, session: Session) -> None:
         self.properties.on_session_closed(session)
 
-    def on_stored(self, key: str, body: bytes | None) -> None:
-        """Observe a write, or a deletion if there is no `body`."""
+    def on_stored(self, request: S3Request) -> None:
+        """Observe a write or a deletion."""
+        key = request["Key"]
+        body = request.get("Body")
         if key.startswith("jobs/") and key.endswith("/result.json"):
             _, tenant, job_id, _ = key.split("/")
             self.clients[tenant, job_id].on_record_stored(body and json.loads(body))
+            is_conditional = request.get("IfMatch") or request.get("IfNoneMatch")
+            assert is_conditional, f"{key} is written so that a late write would undo a later one"
 
     # Processes
 

@@ -116,6 +116,7 @@ class FarmProcess(Process):
         except (StartupInterrupted, TinymlaasError) as error:
             self.world.on_error_exit(self, error)
         self.world.note(f"{self.name} exits")
+        assert not self.building, f"{self.name} exits in the middle of a build"
         self.kill()
 
     def _make_environment(self) -> Environment:

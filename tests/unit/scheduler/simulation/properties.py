@@ -17,6 +17,7 @@ from tests.unit.scheduler.simulation.s3 import BUCKET
 from tests.unit.scheduler.simulation.schedule import EVERYBODY, NODES, POOLS, Fault, Kind
 from tests.unit.scheduler.simulation.shares import Shares
 from tinymlaas.contract.job.pool_messages import TaskEnd
+from tinymlaas.storage import keys
 
 if TYPE_CHECKING:
     from tests.unit.scheduler.simulation.amqp import Session
@@ -120,6 +121,10 @@ class Properties:
         self._begun_at[job.model] = world.now
         is_plain = len(world.list_releases()) == 1 and "lookahead" not in world.schedule.policy
         self._shares.on_build_begun(job.model, must_be_fair=self.is_calm and is_plain)
+        stored = world.s3.buckets[BUCKET].get(keys.action_outcome(task.pool, task.action).path)
+        if stored and not task.is_new_model and not self._has_excuse(worker):
+            age = world.now - world.seconds_at(stored.written)
+            assert age < _MAX_CALM_SECONDS, f"{job.model} is built although its result is stored"
         if world.schedule.faults or self.builds[job.model] == 1:
             return
         if job.interruptions:
@@ -133,6 +138,15 @@ class Properties:
         sharing = [other for other in world.clients.values() if other.job.model == job.model]
         is_given_up = any(c.may_fail or c.job.cancel_at or c.job.request_delay for c in sharing)
         assert is_given_up or world.silenced, f"{job.model} is built twice"
+
+    def on_takeover(self, session: Session) -> None:
+        """The tasks that the former leader has queued are gone, or they would be done twice."""
+        world = self._world
+        if not self._has_excuse(session.process):
+            for pool in POOLS:
+                for queued in world.find_queue(NAMES.pool_queue(pool)).ready:
+                    is_stale = not queued.deliveries and queued.queued_at < world.now - 2
+                    assert not is_stale, f"a task of the former leader is left for {pool}"
 
     def on_session_closed(self, session: Session) -> None:
         """A process that is only busy keeps its connections, and so its lock or task."""
@@ -177,6 +191,7 @@ class Properties:
         self._check_steadiness(running)
         self._check_handovers(running)
         complaints = dict(self._find_wrong_claims(running))
+        complaints.update(self._find_unfit_takers(running))
         if self._is_scheduler_undisturbed():
             complaints.update(self._find_wasted_builds(running))
             if all(fault.kind in (Kind.SLEEP, Kind.KILL) for fault in world.faults):
@@ -289,6 +304,10 @@ class Properties:
         queued = self._shares.list_queued() if "lookahead" not in world.schedule.policy else []
         if queued and any(p.role == "cc" and not p.building for p in running):
             yield f"a worker idles after {self.builds.total()} builds", _MAX_CALM_SECONDS
+        active = world.find_active_scheduler()
+        for pool, load in active.program._core.current_pool_loads().items() if active else ():
+            if load.workers < sum(p.role == pool and not p.stop.is_set() for p in running):
+                yield f"a worker of {pool} counts as gone", _MAX_CALM_SECONDS
         if len(world.lock_holders) == 1 and not world.ended_faults:
             admitted = [c.job.tenant for c in world.waiting if c.sent_at < world.now - 1]
             if len(admitted) > world.policy.total:
@@ -296,6 +315,18 @@ class Properties:
             for tenant, count in Counter(admitted).items():
                 if count > world.policy.waiting:
                     yield f"tenant {tenant} exceeds its limit", 0
+
+    def _find_unfit_takers(self, running: list[FarmProcess]) -> Iterator[Complaint]:
+        """An idle worker without the store or a disk takes no tasks."""
+        world = self._world
+        for process in running:
+            if process.role not in POOLS or not process.program._idle:
+                continue
+            if not process.health.may_take_work or world.has_fault(process.slot, Kind.FULL_DISK):
+                subscribers = world.find_queue(NAMES.pool_queue(process.role)).subscribers
+                sessions = (subscriber.channel.session for subscriber in subscribers)
+                if any(s.process is process and s.is_clear and not s.faults for s in sessions):
+                    yield f"{process.name} asks for tasks that it cannot do", _MAX_UNNOTICED_SECONDS
 
     def _find_wrong_claims(self, running: list[FarmProcess]) -> Iterator[Complaint]:
         """A process that cannot do its work says so. No other asks for a restart or an operator."""
@@ -365,8 +396,8 @@ class Properties:
             results = sum(len(client.record_ids) for client in clients)
             # After a takeover, the history misses a failure that a retry has replaced meanwhile.
             least = sum(bool(c.record_ids) for c in clients) if world.schedule.faults else results
-            keys = [key for key in bucket if key.startswith(f"tenants/{tenant}/usage/")]
-            ledgers = [json.loads(bucket[key].body) for key in keys]
+            paths = [path for path in bucket if path.startswith(f"tenants/{tenant}/usage/")]
+            ledgers = [json.loads(bucket[path].body) for path in paths]
             ledger = max(ledgers, key=lambda ledger: ledger["number"], default={"months": {}})
             counted = sum(month["jobs"] for month in ledger["months"].values())
             if not least <= counted <= results:

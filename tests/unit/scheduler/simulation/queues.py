@@ -43,7 +43,7 @@ class AmqpMessage:
 @dataclass(eq=False, slots=True)
 class QueuedMessage:
     message: AmqpMessage
-    expires_at: float
+    queued_at: float
     deliveries: int = 0
 
 
@@ -112,8 +112,7 @@ class VirtualHost:
         self._on_routed(message)
         queues = self.route(message)
         for queue in queues:
-            lifetime = queue.arguments.get("x-message-ttl", math.inf) / 1000
-            queue.ready.append(QueuedMessage(message, self._world.now + lifetime))
+            queue.ready.append(QueuedMessage(message, self._world.now))
             self.deliver(queue)
         return bool(queues)
 
@@ -134,9 +133,10 @@ class VirtualHost:
     def deliver(self, queue: BrokerQueue) -> None:
         """Give the consumers of `queue` what they have room for."""
         is_single = "x-single-active-consumer" in queue.arguments
+        lifetime = queue.arguments.get("x-message-ttl", math.inf) / 1000
         subscribers = queue.subscribers
         while queue.ready:
-            if queue.ready[0].expires_at < self._world.now:
+            if queue.ready[0].queued_at + lifetime < self._world.now:
                 self._dead_letter(queue, queue.ready.popleft(), "expired")
                 continue
             for subscriber in subscribers[:1] if is_single else subscribers:

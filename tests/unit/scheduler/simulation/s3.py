@@ -122,7 +122,7 @@ class SimulatedClient(DirectClient):
         except S3Error as error:
             return error
         if request.operation in _WRITES:
-            world.on_stored(request["Key"], request.get("Body"))
+            world.on_stored(request)
         elif "Body" in answer and _DIGEST_IN_KEY.search(request["Key"]):
             answer["Body"] = self._damage_at_times(request["Key"], answer["Body"])
         return answer

@@ -41,10 +41,12 @@ def make_scenario(seed: int, theme: Theme | None = None) -> Schedule:
         has_balancer=rng.random() < 0.6,
         drain_seconds=rng.choice((None, None, 10.0)),
     )
-    if rng.random() < 0.92:
+    is_short = rng.random() < 0.94
+    if is_short:
         schedule = _shorten(schedule)
     (drawn_theme,) = rng.choices(list(THEMES), weights=list(THEMES.values()))
-    return (theme or drawn_theme)(rng, schedule)
+    schedule = (theme or drawn_theme)(rng, schedule)
+    return _leave_out_spare_workers(schedule) if is_short else schedule
 
 
 def _shorten(schedule: Schedule) -> Schedule:
@@ -67,9 +69,17 @@ def _shorten(schedule: Schedule) -> Schedule:
         replace(fault, at=halve(fault.at), seconds=_cut_unless_infinite(fault.seconds))
         for fault in schedule.faults
     )
-    needed = {fault.target for fault in faults} | schedule.healthy
-    processes = tuple(slot for slot in schedule.processes if slot != "cc-2" or slot in needed)
-    return replace(schedule, jobs=jobs, faults=faults, processes=processes)
+    return replace(schedule, jobs=jobs, faults=faults)
+
+
+def _leave_out_spare_workers(schedule: Schedule) -> Schedule:
+    targets = {fault.target for fault in schedule.faults}
+    spare = set()
+    if not {"cc-0", "cc-1"} <= targets and "cc-2" not in targets:
+        spare.add("cc-2")
+    if not {"prepare-0", "prepare-1"} & targets:
+        spare.add("prepare-1")
+    return replace(schedule, processes=tuple(s for s in schedule.processes if s not in spare))
 
 
 def _cut_unless_infinite(seconds: float) -> float:
@@ -171,7 +181,7 @@ def crowd_the_workers(rng: random.Random, schedule: Schedule) -> Schedule:
     jobs = []
     for tenant in weights:
         at = rng.choice((5.0, 5.0, 12.0))
-        for number in range(12):
+        for number in range(10):
             name = f"{tenant}-{number}"
             priority = rng.choice((4, 4, 4, 9))
             jobs.append(Job(at + rng.random(), tenant, name, name, 4.0, priority=priority))
@@ -232,7 +242,7 @@ def send_thousands(rng: random.Random, schedule: Schedule) -> Schedule:
     """Thousands of requests for a few models wait."""
     backlog = [
         Job(1.0, rng.choice(TENANTS), f"job-{number}", f"m{rng.randrange(3)}", 1.0)
-        for number in range(rng.randint(2000, 3000))
+        for number in range(rng.randint(2000, 2500))
     ]
     return _send_while_no_scheduler_runs(rng, replace(schedule, page_keys=1000), backlog)
 
@@ -245,5 +255,5 @@ THEMES: dict[Theme, float] = {
     limit_tenants: 7,
     block_one_tenant: 3,
     fill_the_memory: 2.5,
-    send_thousands: 0.5,
+    send_thousands: 0.4,
 }

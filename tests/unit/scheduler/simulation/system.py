@@ -164,15 +164,24 @@ def _find_nothing(*_: object) -> tuple[()]:
 
 
 def _speed_up_libraries(_: FaultyWorld) -> Iterator[Replacement]:
-    """Replace two lookups by equal ones that are quicker, which saves a tenth of the time."""
+    """Replace lookups by equal ones that are quicker, which saves a seventh of the time."""
 
-    def name_callback_key(value: Any) -> str:
-        if value.__class__ is str:
-            return value
-        return getattr(getattr(value, "method", value), "NAME", None) or str(value)
+    def normalise_once(method: Callable[..., Any]) -> Callable[..., Any]:
+        bare_method = inspect.unwrap(method)
+        needs_entry = method.__name__ != "add"
 
-    yield pika.callback, "name_or_value", name_callback_key
-    yield pika.callback, "LOGGER", SimpleNamespace(debug=lambda *_: None, warning=lambda *_: None)
+        def call(manager: Any, prefix: object, key: Any, *arguments: Any, **options: Any) -> Any:
+            prefix = str(prefix)
+            key = getattr(getattr(key, "method", key), "NAME", key)
+            if needs_entry and key not in manager._stack.get(prefix, ()):
+                return False
+            return bare_method(manager, prefix, key, *arguments, **options)
+
+        return call
+
+    manager_class = pika.callback.CallbackManager
+    for name in ("add", "pending", "process", "remove"):
+        yield manager_class, name, normalise_once(getattr(manager_class, name))
     yield MetricWrapperBase, "labels", cache(MetricWrapperBase.labels)
 
 

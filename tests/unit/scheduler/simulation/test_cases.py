@@ -131,3 +131,20 @@ def test_jobs_that_cannot_end_leave_room_for_others() -> None:
     refusal = Fault(0, math.inf, Kind.REFUSE, EVERYBODY, "store", folder="jobs/z/")
     world = play([*stuck_jobs, later_job], [refusal], policy={"planning": 2})
     assert list_states(world, later_job) == ["done"]
+
+
+def test_a_retry_does_not_inherit_the_deadline_of_a_redelivered_try() -> None:
+    job = replace(
+        SHORT_JOB, seconds=2, fails_once=True, resend_at=6, deadline=9, has_fixed_deadline=True
+    )
+    no_confirms = Fault(8.4, 30, Kind.NO_ANSWERS, "scheduler-0", "publisher")
+    no_requests = replace(no_confirms, link="requests")
+    world = play([job], [no_confirms, no_requests, Fault(12.4, 30, Kind.KILL, "scheduler-0")])
+    assert list_states(world, job) == ["failed", "done"]
+
+
+def test_a_link_that_is_closed_during_its_setup_logs_no_error() -> None:
+    slow = Fault(at=5, seconds=20, kind=Kind.SLOW, target="cc-0", link="kills", delay=0.6)
+    reset = replace(slow, kind=Kind.RESET, delay=0.0)
+    world = play([SHORT_JOB], [slow, reset, Fault(10.2, 1, Kind.UPGRADE, "cc-0")])
+    assert any(line.endswith("exits") for line in world.trace)
