@@ -92,7 +92,8 @@ def damage_line(case: Case, name: str, random: Random) -> bool:
     axis = list(case.layout.columns).index(case.session.axes[-1])
     how = random.choice(("merged", "no start", "no end", "no separator", "nan", "ovf", "\0\x02"))
     case.mishaps.append(f"{how!r} at line {at + 1}")
-    _lose(case, name, line)
+    if how != "no separator" or case.layout.style != "plotter":  # names keep the values apart
+        _lose(case, name, line)
     if how == "merged":
         _lose(case, name, lines[at + 1])
         line.text += lines.pop(at + 1).text

@@ -56,7 +56,7 @@ def test_a_list_among_the_logs_has_groups_and_splits(tmp_path):
     data = read(tmp_path)
     assert [(x.group, x.split) for x in data.recordings][1:] == [("ann", "train"), ("bo", "test")]
     assert "left out takes.csv, line 5: there is no file '7.csv'" in data.notes
-    assert any(note.startswith("left out 4.csv: no class in takes.csv") for note in data.notes)
+    assert "left out 4.csv: no list or track gives a class" in data.notes
 
 
 def test_the_names_of_two_lists_are_splits(tmp_path):
@@ -120,6 +120,21 @@ def test_a_label_track_cuts_a_log(tmp_path):
     write(tmp_path / "day.txt", "0\t0.3\tsit", "0.3\t1\twalk")
     data = read(tmp_path)
     assert (list_classes(data), list_lengths(data)) == (["sit", "walk"], [30, 70])
+
+
+def test_a_list_may_name_a_damaged_recording(tmp_path):
+    for seed in range(4):
+        write_sound(tmp_path / f"{seed}.wav", seed)
+    write(tmp_path / "4.wav")
+    write(tmp_path / "labels.csv", "file,label", *(f"{x}.wav,{'ab'[x % 2]}" for x in range(5)))
+    data = read(tmp_path)
+    assert list_classes(data) == ["a", "b", "a", "b"]
+    assert any("4.wav: is not a WAV file" in note for note in data.notes)
+
+
+def test_a_table_beside_the_splits_is_named(tmp_path):
+    write_logs(tmp_path, ("train/a/1", "train/b/1", "test/a/1", "stray"))
+    assert "these tables or text files were not used: stray.csv" in read(tmp_path).notes
 
 
 def test_times_that_tell_where_a_clip_is_from_do_not_cut_it(tmp_path):

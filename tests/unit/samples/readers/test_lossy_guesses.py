@@ -101,6 +101,11 @@ def test_people_and_dates_make_no_classes(stems, pattern, said, tmp_path):
     assert mergers == [said] * bool(said)
 
 
+def test_round_numbers_before_the_counter_are_classes(tmp_path):
+    write_named(tmp_path, "fan_50_", "fan_100_", "pump_50_")
+    assert read(tmp_path).classes == ("fan_100", "fan_50", "pump")
+
+
 def test_round_numbers_that_are_merged_are_said(tmp_path):
     for seed, name in enumerate(("fan_50", "fan_100", "off")):
         write(tmp_path / f"{name}.csv", "x,y,z", *to_lines(noise(seed)))

@@ -121,6 +121,11 @@ def is_log(file: Path) -> bool:
     return (file.suffix.lower() in _LOGS or _is_json_log(file)) and not _NO_LOG.fullmatch(file.stem)
 
 
+def is_named_as_list(file: Path) -> bool:
+    """Return whether a file's name, such as ``labels.csv``, shows that it is no log."""
+    return _NO_LOG.fullmatch(file.stem) is not None
+
+
 def is_text(file: Path) -> bool:
     """Return whether a file of a data set is a ``.txt`` file that may be a log."""
     return file_types.TEXT.has_suffix(file) and not _NO_LOG.fullmatch(file.stem)

@@ -1,7 +1,7 @@
 """Notices classes that the beginnings of file names merge, as ``walk`` does for ``walk_fast_01``.
 
 What follows a class in a name is usually a counter, a person or a date. It is part of the class if
-other classes have only a counter there.
+other classes have only a counter there, or if it is always a round number, such as a speed.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from tinymlaas.samples.readers.folders.file_labels import FileLabels, names_pers
 # What stands between a class and the counter at the end of the name.
 _MIDDLE = re.compile(r"([ _-]?[^\W_]+(?:[ _-][^\W_]+)*?)[ _-]\d{1,5}|([ _-][^\W\d_]+)\d{1,5}")
 _COUNTER = re.compile(r"[ _-]?\d{1,5}")
+_ROUND_NUMBER = re.compile(r"[ _-]?[1-9]\d*[05]")
 _DATE = re.compile(r"\d{6}|\d{4}[-_]\d\d")
 _MERGED = "{} and {} were merged into the class {}; to keep them apart"
 _COUNTING_WORDS = ("take", "trial", "rep", "sample", "part", "copy", "rec", *SPLIT_NAMES)
@@ -51,12 +52,13 @@ def restore_merged_classes(
     has_bare_class = any(set(own.values()) == {""} for own in middles.values())
     # People and places would recur from class to class.
     uses = Counter(middle for own in merged.values() for middle in set(own.values()))
-    if has_bare_class and (max(uses.values()) == 1 or "" in uses):
+    are_settings = all(_ROUND_NUMBER.fullmatch(middle or "") for middle in uses)
+    if are_settings or (has_bare_class and (max(uses.values()) == 1 or "" in uses)):
         longer = {x: name + str(own[x]) for name, own in merged.items() for x in own}
         labelling = replace(labelling, labels={**labelling.labels, **longer})
         note = f"{one} and {other} were kept apart as classes; to merge them"
         # An earlier note has the shorter name as its example.
-        notes[:] = [x for x in notes if not x.endswith(tuple(f" is '{name}'" for name in merged))]
+        notes[:] = [x for x in notes if x not in labelling.name_notes]
     else:
         note = _MERGED.format(one, other, label)
     return _add_note(labelling, note, notes)

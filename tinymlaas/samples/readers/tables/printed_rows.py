@@ -120,7 +120,11 @@ def rewrite_printed_rows(
     are_pairs = len(cycle) == 1 and all(map(_NAME.search, texts[:-1]))
     if only_pairs and not (are_pairs and first_row.lstrip()[0].isalpha()):
         return lines, ()
-    if not are_pairs and (above := _find_headings(lines[: rows[0][0]], first_row)):
+    if (
+        len(cycle) == 1
+        and not are_pairs
+        and (above := _find_headings(lines[: rows[0][0]], first_row))
+    ):
         if len(above) != len(texts) - 1 or not _is_mostly_printed(first_row):
             return lines, ()  # a table with some columns of text
         names = above

@@ -202,8 +202,8 @@ def spread_packets(stamps: Array, unit: str | None, rate: float | None) -> tuple
     if period <= 0:
         return None
     # On a steady link, a late packet shows a loss. On any other, only a very late one does.
-    is_steady = np.quantile(np.abs(periods - period), 0.8) < period / 4
-    is_gap = steps > (1.5 if is_steady else _PACKET_STEP_FACTOR) * period
+    is_steady = np.quantile(np.abs(periods - period), 0.6) < period / 4
+    is_gap = steps > (1.5 if is_steady else 3) * period
     starts = np.flatnonzero(np.r_[True, is_gap | (steps < -period)])
     is_whole_period = ~is_gap[firsts[1:] - 1] & (periods > 0)
     if not is_whole_period.any():

@@ -6,7 +6,7 @@ The rows come from the user's index, or else from lists of labels, or else from 
 from __future__ import annotations
 
 import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -21,6 +21,7 @@ from tinymlaas.samples.readers.folders.data_sets import (
     Split,
     describe_left_out,
     is_for_testing,
+    is_named_as_list,
     name_inside,
 )
 from tinymlaas.samples.readers.folders.file_labels import to_labels
@@ -208,10 +209,7 @@ def apply_label_lists(
     }
     if whole:
         notes.append(f"files without a label track have their folder's class, as {min(whole)}")
-    if unlisted := sorted(known.keys() - rows.keys() - whole.keys()):
-        notes.append(describe_left_out(unlisted, f"no class in {sources[0]} or the like"))
-    kept_notes = [x for x in by_paths.notes if x.startswith("left out") and "folder" not in x]
-    return replace(apply_index(by_paths, paths, rows | whole), notes=[*notes, *kept_notes])
+    return replace(apply_index(by_paths, paths, rows | whole), notes=notes)
 
 
 def _only_repeat_paths(
@@ -237,27 +235,29 @@ def _only_repeat_paths(
 
 
 def name_unused_files(
-    files: FileList, paths: Mapping[str, Path], used_lists: Collection[Path], why: str
+    files: FileList, paths: Mapping[str, Path], used_lists: Collection[Path], why: str | None
 ) -> FileList:
     """Return `files` with a row for each other recording among the `paths`, and notes on them.
 
-    Tables and text files are named unless a note accounts for them. `why` explains the others.
+    `why` explains the recordings; it is None if the rules for paths have done so in their notes.
+    Other tables and text files are named too.
     """
     read = {file.name for file in files.files} | {row.file for row in files.unused}
     others = [name for name, path in paths.items() if name not in read and path not in used_lists]
     others = [name for name in others if not _ABOUT_DATA_SET.search(name)]
-    suffixes = Counter(file.path.suffix.lower() for file in files.files)
-    recordings = [name for name in others if paths[name].suffix.lower() in suffixes]
-    unused = [IndexRow(name, is_used=False, note=why) for name in recordings]
-    texts = [name for name in others if name.lower().endswith(_TEXT_SUFFIXES)]
+    suffixes = {file.path.suffix.lower() for file in files.files}
+    recordings = [
+        name
+        for name in others
+        if paths[name].suffix.lower() in suffixes and not is_named_as_list(paths[name])
+    ]
+    unused = [IndexRow(x, is_used=False, note=why or "beside the recordings") for x in recordings]
     notes = list(files.notes)
-    if files.is_exact and recordings:
+    if why and recordings:
         notes.append(describe_left_out(recordings, why))
-    if any(note.startswith("left out") for note in notes):
-        lists = re.compile("label|class|note|meta|annot|index", re.IGNORECASE)
-        accounted = set(recordings)
-        texts = [name for name in texts if name not in accounted or lists.search(name)]
-    told = "\n".join(notes)
-    if texts := [name for name in texts if name not in told]:
+    # The rules for paths do not look at files beside the folders of the splits.
+    has_split_folders = any(file.split and "/" in file.name for file in files.files)
+    explained = {name for name in recordings if why or "/" in name or not has_split_folders}
+    if texts := [x for x in others if x.lower().endswith(_TEXT_SUFFIXES) and x not in explained]:
         notes.append(f"these tables or text files were not used: {name_list(texts)}")
     return replace(files, notes=notes, unused=[*files.unused, *unused])

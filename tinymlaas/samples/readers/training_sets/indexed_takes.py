@@ -22,7 +22,6 @@ from tinymlaas.samples.readers.tables.clocks import DAY_SECONDS
 from tinymlaas.samples.readers.tables.headings import SECONDS_IN
 from tinymlaas.samples.readers.tables.time_stamps import measure_rate
 
-NOT_LISTED = "in no row of the table"
 _END_TOLERANCE_SECONDS = 0.05
 _WHOLE_FILE_SHARE = 0.98
 
@@ -70,10 +69,15 @@ class LogIndexer:
             UsageError: a row lies outside the log or overlaps another, or a label is no class.
         """
         pieces = list[Piece]()
+        is_all_used = all(row.is_used for row in rows)
         take = 0
         previous = None
         for piece in self._cover(rows) if rows else [Piece(0, self._count, IndexRow(""))]:
             if not piece.row.is_used:
+                if is_all_used:
+                    self.remarks.append(
+                        "has readings that no row or label covers; they were not used"
+                    )
                 pieces.append(self._with_limits(piece, ""))
                 previous = None
                 continue
@@ -90,7 +94,7 @@ class LogIndexer:
         used = [piece for row in rows if row.is_used for piece in self._locate(row, rows)]
         used.sort(key=lambda piece: (piece.first, piece.end))
         unused = next((row for row in rows if not row.is_used), None)
-        gap = IndexRow("", is_used=False, note=unused.note if unused else NOT_LISTED)
+        gap = IndexRow("", is_used=False, note=unused.note if unused else "in no row of the table")
         covered = 0
         previous = None
         for piece in used:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import statistics
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import groupby
 
@@ -25,7 +26,7 @@ from tinymlaas.samples.readers.formats.wav import open_wav, resampled_note
 from tinymlaas.samples.readers.groups import is_constant, to_names
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
-from tinymlaas.samples.readers.training_sets.indexed_takes import NOT_LISTED, LogIndexer, Piece
+from tinymlaas.samples.readers.training_sets.indexed_takes import LogIndexer, Piece
 from tinymlaas.samples.readers.training_sets.log_survey import survey_logs
 
 # The limit of a value, chosen so that its square still fits into float32.
@@ -155,7 +156,7 @@ class RecordingReader:
             raise UsageError(*files.doubts)
         self._notes += files.doubts
         if self.is_audio:
-            self.rate = self.rate or max(statistics.multimode(map(_get_wav_rate, training_files)))
+            self.rate = self.rate or _find_usual_rate(training_files)
         else:
             self._survey(training_files, options)
 
@@ -207,8 +208,7 @@ class RecordingReader:
 
     def _leave_out(self, file: DataFile, remark: str) -> None:
         self.add_note(file.name, remark)
-        note = str(remark).removeprefix(f"{file.name}: ")
-        self.index.append(IndexRow(file.name, is_used=False, note=note))
+        self.index.append(IndexRow(file.name, is_used=False, note=remark))
 
     def _cut(self, file: DataFile, log: Log) -> Iterator[Recording]:
         """Complete a file's rows of the index, and yield the recordings that they describe."""
@@ -221,8 +221,6 @@ class RecordingReader:
         self.index += (piece.row for piece in pieces)
         for remark in dict.fromkeys(indexer.remarks):
             self.add_note(file.name, remark)
-        if any(piece.row.note == NOT_LISTED for piece in pieces):
-            self.add_note(file.name, "has readings that no row or label covers; they were not used")
         if any(row.group for row in rows) and _has_other_groups(log, pieces):
             self.has_stated_groups = True
             self.group_column = ""
@@ -308,6 +306,14 @@ class RecordingReader:
 def _open_log(file: DataFile, table: Table | None = None) -> LogFile:
     data = read_log_bytes(file.path) if table is None else b""
     return LogFile(file.name, data, file.label, file.group, file.periods, table)
+
+
+def _find_usual_rate(files: Sequence[DataFile]) -> int | None:
+    rates = []
+    for file in files:
+        with suppress(UsageError):  # reading it says why
+            rates.append(_get_wav_rate(file))
+    return max(statistics.multimode(rates), default=None)
 
 
 def _get_wav_rate(file: DataFile) -> int:

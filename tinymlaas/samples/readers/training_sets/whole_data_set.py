@@ -356,7 +356,8 @@ def _list_files(
     files = listed or files
     doubts = find_sensor_doubts(files, has_pattern=has_pattern, as_in_0_5=options.as_in_0_5)
     files = replace(files, doubts=doubts)
-    return data_set_files.name_unused_files(files, paths, used_lists, "beside the recordings")
+    why = "no list or track gives a class" if listed else None
+    return data_set_files.name_unused_files(files, paths, used_lists, why)
 
 
 def _are_takes(data: DataSet, heading: str, rate: float | None) -> bool:
