@@ -210,7 +210,7 @@ class Mutation(NamedTuple):
 _MUTATIONS = {
     "no tombstone": Mutation("write_tombstone(agent, slot);", "", "has returned|highest version"),
     "no trial": Mutation(
-        "ON_TRIAL | FORMER_ON_TRIAL | IDLE_ON_TRIAL", "0", "hanging|returned|another"
+        "slot | ON_TRIAL | FORMER_ON_TRIAL | IDLE_ON_TRIAL", "slot", "hanging|returned|another"
     ),
     "no key copies": Mutation("= restore_key_list(agent)", "= UINT32_MAX", "other keys|another"),
     "no restart": Mutation("+= inference->version != 0", "= 0", "reports an event"),

@@ -123,7 +123,9 @@ def revert_other_weights(life: Life) -> None:
     for _ in range(2):
         life.device.start()
         life.settle()
-        life.require_fault(life.running, Fault.SUPERSEDED)
+        # Weights whose download the journal still has open are superseded too.
+        is_open = life.running < life.shared.fault_version <= life.newest
+        life.require_fault(life.shared.fault_version if is_open else life.running, Fault.SUPERSEDED)
     life.shared.other_firmware = 0
     life.allowed = {life.running}
     life.device.start()

@@ -8,7 +8,7 @@ from tests.integration.devices.lives import firmware_events
 from tests.integration.devices.lives.device import Action
 from tests.integration.devices.lives.life import NONE, Fault, Life, Result, require
 from tests.integration.devices.lives.product import KEY_COUNT, Keyring
-from tests.integration.devices.lives.update_events import flip_bit
+from tests.integration.devices.lives.update_events import flip_bit, send_good_image
 
 THIEFS_VERSION = 2**32 - 1
 LAST_KEY = KEY_COUNT - 2  # the one after it is a stranger's
@@ -88,14 +88,23 @@ def recover_from_thief(life: Life) -> None:
     life.shared.operations_left = 0
     life.key_of[THIEFS_VERSION] = key
     life.allowed.add(THIEFS_VERSION)
+    is_rejected = life.random.randrange(2)
+    life.shared.rejected_version = THIEFS_VERSION * is_rejected
     life.device.install(life.image_of(THIEFS_VERSION))
     life.settle()
-    life.former = life.running if life.running != life.fallback else NONE
-    life.running = THIEFS_VERSION
+    life.former = NONE
+    if not is_rejected:
+        life.former = life.running if life.running != life.fallback else NONE
+        life.running = THIEFS_VERSION
     trusted = (*life.keyring.trusted[:-1], key + 1)
     revoked = (*life.keyring.revoked, key)
     send_key_list(life, change_keyring(life.keyring, trusted=trusted, revoked=revoked))
     life.floor = life.floor_in_slots = life.newest
+    firmware_events.replace_firmware(life)
+    for _ in range(2):  # one for each slot, of which either may still have the thief's version
+        life.check_at_rest()
+        life.begin_event(cut=0)
+        send_good_image(life)
 
 
 def hand_over_root(life: Life) -> None:

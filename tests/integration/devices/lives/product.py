@@ -118,8 +118,10 @@ class Product:
         name = (version, key, is_wrong, *changes.items())
         if name not in self._images:
             image = self._wrong if is_wrong else self._good
-            # What an earlier image has left in a slot must not complete this one.
-            fields = {"content": image.content + version.to_bytes(4, "big")} | changes
+            # What an earlier image has left in a slot must not complete this one. Every third is
+            # large enough to have checkpoints.
+            ending = version.to_bytes(4, "big") * (1 if version % 3 else 2200)
+            fields = {"content": image.content + ending} | changes
             self._images[name] = signed(image, self.keys[key], version, **fields)
         return self._images[name]
 

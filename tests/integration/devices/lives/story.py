@@ -67,8 +67,7 @@ def live(product: Product, firmware: ctypes.CDLL, seed: int) -> None:
         if life.random.random() < 0.08:
             firmware_events.live_with_neighbour(life)
             return
-        beginnings = (firmware_events.erase_chip, upgrade_released_agent, find_image_that_hangs)
-        (beginning,) = life.random.choices(beginnings, (5, 3, 1))
+        (beginning,) = life.random.choices(list(_BEGINNINGS), list(_BEGINNINGS.values()))
         life.history.append(beginning.__name__)
         beginning(life)
         life.check_at_rest()
@@ -94,6 +93,15 @@ def find_image_that_hangs(life: Life) -> None:
     if life.fallback == NONE:
         update_events.mend_suspended_module(life, life.newest)
     life.shared.hanging_version = 0
+
+
+def find_wrong_images(life: Life) -> None:
+    """Begin with two images that fail their self-tests, of which neither may answer."""
+    firmware_events.build_in_keys(life, life.keyring)
+    firmware_events.write_firmware(life)
+    for slot in life.random.sample(life.chip.slots, 2):
+        life.device.program(slot, life.sign_next_image(is_wrong=True))
+    life.device.start()
 
 
 def work_with_released_agent(life: Life, inferences: int) -> int:
@@ -148,3 +156,11 @@ def upgrade_released_agent(life: Life) -> None:
     life.device.load_firmware(life.firmware)
     firmware_events.write_firmware(life, may_cover_journal=may_cover_journal)
     firmware_events.crash_in_start_up(life)
+
+
+_BEGINNINGS = {
+    firmware_events.erase_chip: 5,
+    upgrade_released_agent: 3,
+    find_image_that_hangs: 1,
+    find_wrong_images: 0.5,
+}

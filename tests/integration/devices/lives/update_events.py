@@ -320,6 +320,10 @@ def send_image_with_other_tensors(life: Life) -> None:
 def abandon_download(life: Life) -> None:
     """A reset keeps what has come up to a checkpoint. The rest never comes."""
     life.shared.operations_left = 0
+    if life.running != NONE and life.random.randrange(2):  # so that it overwrites a tombstone
+        life.expect_update(activate_next_image(life))
+        life.settle()
+        roll_back(life)
     image = life.sign_next_image()
     sent = life.random.randrange(WRITE_BYTES, len(image) - 1)
     send_pieces(life, image[:sent])
