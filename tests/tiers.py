@@ -38,7 +38,7 @@ COSTLY_UNIT_FILES = {
     "contract": "asyncapi costly_texts",
     "deploy": "*",
     "devices": (
-        "agent_flash agent_keys agent_weights export firmware_overlap idle_server large_fleet "
+        "agent_weights export firmware_overlap idle_server large_fleet "
         "released_agent rollout_answers rollout_evaluation"
     ),
     "docs": "*",
@@ -62,7 +62,6 @@ COSTLY_UNIT_FILES = {
     "samples/features": "diagnosis libraries motion_axes variants",
     "samples/readers": "array_layout copies logs role_rules tables whole_data_set",
     "samples/user_files": "excerpts",
-    "scheduler": "backlog",
     "system": "routes tls",
     "targets": "find parts profiles",
     "toolchain": "anomaly c_readings elf_image image_math kernel_objects",
@@ -142,7 +141,8 @@ AREAS = {
     "devices": "devices",
     "vendors": "workers/compilers",
     "project": "docs examples project",
-    "deploy": "deploy fuzz sandbox security",
+    "deploy": "deploy",
+    "security": "fuzz sandbox security",
 }
 
 

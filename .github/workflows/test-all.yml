@@ -36,6 +36,7 @@ jobs:
           - AREA=vendors
           - AREA=project
           - AREA=deploy
+          - AREA=security
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     env:
