@@ -72,7 +72,7 @@ class UsersCmsisNn:
         return 0
 
     def _bound_depthwise(self, layer: layers.DepthwiseLayer) -> int:
-        window = layer.weights.shape[1] * layer.weights.shape[2]
+        window: int = layer.weights.shape[1] * layer.weights.shape[2]
         channels = layer.input_shape[3]
         bounds = [2 * window * channels]  # DSP: one window, widened to int16
         if self._has_helium:
