@@ -29,18 +29,25 @@ class QueueReader:
 
     def start(self) -> None:
         """Begin to read."""
-        self._connection.channel(on_open_callback=self._count_messages)
+        self._connection.channel(on_open_callback=self._get_first_message)
 
-    def _count_messages(self, channel: Any) -> None:
+    def _get_first_message(self, channel: Any) -> None:
+        """Ask for one message, which comes with the number of the others.
+
+        A declaration's count is 0 if the queue is slow or has no leader, as after the loss of a
+        node (`rabbit_quorum_queue:stat/2`).
+        """
+        from pika.spec import Basic
+
         self._channel = channel
         channel.add_on_close_callback(self._on_channel_closed)
-        channel.queue_declare(self._queue, passive=True, callback=self._consume)
+        channel.add_callback(lambda _: self._finish(), [Basic.GetEmpty])
+        channel.basic_get(self._queue, self._on_first_message)
 
-    def _consume(self, frame: Any) -> None:
-        self._expected_count = min(frame.method.message_count, MAX_MESSAGES)
-        if not self._expected_count:
-            self._finish()
-        elif self._channel.is_open:
+    def _on_first_message(self, channel: Any, method: Any, properties: Any, body: bytes) -> None:
+        self._expected_count = min(1 + method.message_count, MAX_MESSAGES)
+        self._on_message(channel, method, properties, body)
+        if self._channel.is_open:
             self._channel.basic_qos(prefetch_count=MAX_MESSAGES)
             self._channel.basic_consume(self._queue, self._on_message)
             self._check_progress(previous_count=-1)

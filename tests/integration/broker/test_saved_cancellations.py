@@ -5,11 +5,15 @@ from __future__ import annotations
 import contextlib
 import queue
 
+import pytest
+
 from tests.integration.broker.helpers import SECONDS, count, opened
 from tests.support.waiting import until
 from tinymlaas.broker.connection import connect
+from tinymlaas.broker.declaration import declare, delete_topology
 from tinymlaas.broker.scheduler_source import SchedulerSource
-from tinymlaas.broker.topology import Names
+from tinymlaas.broker.topology import Names, topology
+from tinymlaas.farm.services.rabbitmq import RabbitMQ
 
 
 def take_over(url: str, names: Names, bodies: list[bytes]) -> list[bytes]:
@@ -34,6 +38,23 @@ def test_each_new_scheduler_gets_all_saved_cancellations(amqp_url: str, names: N
     assert take_over(amqp_url, names, [b"later"]) == bodies
     assert take_over(amqp_url, names, []) == [*bodies, b"later"]
     until(lambda: count(amqp_url, names.cancellation_queue) == len(bodies) + 1)
+
+
+@pytest.mark.slow
+def test_saved_cancellations_are_read_although_their_queue_is_slow(own_rabbitmq: RabbitMQ) -> None:
+    """After 250 ms, RabbitMQ states a length of 0 (`rabbit_quorum_queue:stat/2`)."""
+    url = own_rabbitmq.url
+    names = Names("slow.")
+    with connect(url, "test") as connection:
+        declare(connection, topology([], names))
+    take_over(url, names, [b"1", b"2"])
+    process = f"'%2F_{names.cancellation_queue}'"
+    pause = f"spawn(fun() -> sys:suspend({process}), timer:sleep(4000), sys:resume({process}) end)."
+    own_rabbitmq._rabbitmqctl("eval", pause)
+    restored = take_over(url, names, [])
+    with connect(url, "test") as connection:
+        delete_topology(connection, topology([], names))
+    assert restored == [b"1", b"2"]
 
 
 def test_a_scheduler_becomes_active_without_their_queue(amqp_url: str, names: Names) -> None:

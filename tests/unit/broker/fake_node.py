@@ -53,6 +53,8 @@ class FakeConnection:
         self.sent = Mock(Channel, is_open=True)
         for name in _REQUESTS:
             getattr(self.sent, name).side_effect = _grant
+        # Every queue is empty, so `basic_get` calls the callback that was added for that case.
+        self.sent.basic_get.side_effect = lambda *_: self.sent.add_callback.call_args.args[0](None)
 
     def channel(self, on_open_callback: Callable[[Any], None]) -> None:
         on_open_callback(self.sent)
@@ -110,4 +112,4 @@ class FakeNode:
 
 def _grant(*_: object, callback: Callable[[object], None] | None = None, **__: object) -> None:
     if callback is not None:
-        callback(Mock(method=Mock(message_count=0)))
+        callback(Mock())

@@ -392,6 +392,28 @@ class Channel:
             self._reply(spec.Basic.ConsumeOk, tag)
         self._host.deliver(queue)
 
+    def _on_get(self, method: spec.Basic.Get) -> None:
+        self._check_right(method.queue, self._rights.read)
+        queue = self._find_queue(method.queue)
+        self._host.deliver(queue)  # which drops what has expired
+        if not queue.ready:
+            self._reply(spec.Basic.GetEmpty)
+            return
+        queued = queue.ready.popleft()
+        queue.unacked[queued] = None
+        self._delivery_tag += 1
+        self._unacked[self._delivery_tag] = Subscriber(self, queue, "", 1, True, unacked=1), queued
+        message = queued.message
+        answer = spec.Basic.GetOk(
+            self._delivery_tag,
+            queued.deliveries > 0,
+            message.exchange,
+            message.key,
+            len(queue.ready),
+        )
+        queued.deliveries += 1
+        self.session.send_from_majority(_encode_content(self._number, answer, message))
+
     def _on_cancel(self, method: spec.Basic.Cancel) -> None:
         if not method.nowait:
             self._reply(spec.Basic.CancelOk, method.consumer_tag)
@@ -460,6 +482,7 @@ _HANDLERS: dict[type, Callable[[Channel, Any], None]] = {
     spec.Queue.Purge: Channel._on_purge,
     spec.Basic.Qos: Channel._on_qos,
     spec.Basic.Consume: Channel._on_consume,
+    spec.Basic.Get: Channel._on_get,
     spec.Basic.Cancel: Channel._on_cancel,
     spec.Basic.Ack: Channel._on_settle,
     spec.Basic.Nack: Channel._on_settle,
