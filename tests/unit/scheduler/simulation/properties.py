@@ -41,7 +41,7 @@ _MAX_RETRY_PAUSE_SECONDS = 32
 _MAX_PAUSES = 3
 _MAX_DEATHS = 2  # that one task may cause, if no other worker dies
 _RECOVERY_SECONDS = 60.0
-_START_SECONDS = 6.0
+_START_SECONDS = 3.0  # from the first lock until the workers have tasks
 _MAX_HARMLESS_DELAY = 1.0
 _BACKLOG_JOBS = 30  # with more waiting, a request may be unread
 _WORK_QUEUES = (
@@ -65,7 +65,7 @@ class Properties:
         self._shares = Shares(world)
         self._begun_at: dict[str, float] = {}  # by model
         self._stalled_seconds = 0
-        self._calm_from = _START_SECONDS
+        self._calm_from = 0.0
         self._lasting: dict[str, int] = {}
         self._finished_actions: set[str] = set()
         self._reported_tasks: set[tuple[str, str]] = set()  # each with its worker
@@ -76,7 +76,9 @@ class Properties:
     @property
     def is_calm(self) -> bool:
         world = self._world
-        return not world.faults and not world.sleeping and world.now > self._calm_from
+        has_started = world.lock_holders and world.now > world.lock_holders[0][0] + _START_SECONDS
+        is_disturbed = world.faults or world.sleeping or world.now < self._calm_from
+        return bool(has_started) and not is_disturbed
 
     # Events
 
@@ -311,10 +313,10 @@ class Properties:
         if len(world.lock_holders) == 1 and not world.ended_faults:
             admitted = [c.job.tenant for c in world.waiting if c.sent_at < world.now - 1]
             if len(admitted) > world.policy.total:
-                yield "the farm exceeds its limit", 0
+                yield "the farm exceeds its limit", 1
             for tenant, count in Counter(admitted).items():
                 if count > world.policy.waiting:
-                    yield f"tenant {tenant} exceeds its limit", 0
+                    yield f"tenant {tenant} exceeds its limit", 1
 
     def _find_unfit_takers(self, running: list[FarmProcess]) -> Iterator[Complaint]:
         """An idle worker without the store or a disk takes no tasks."""

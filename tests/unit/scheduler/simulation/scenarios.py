@@ -100,6 +100,8 @@ def vary_requests(rng: random.Random, schedule: Schedule) -> Schedule:
         jobs.append(
             Job(rng.choice(jobs).at, "b", "shaky", "shaky", 0.5, interruptions=interruptions)
         )
+    if rng.random() < 0.4:
+        jobs.append(_make_abandoned_job(rng, at=rng.choice(jobs).at))
     if rng.random() < 0.5:
         jobs = _number_by_tenant(jobs)
     policy = {}
@@ -108,6 +110,13 @@ def vary_requests(rng: random.Random, schedule: Schedule) -> Schedule:
     if rng.random() < 0.2:
         policy["build_seconds"] = rng.choice((10.0, 30.0))
     return replace(schedule, jobs=tuple(jobs), policy=policy)
+
+
+def _make_abandoned_job(rng: random.Random, at: float) -> Job:
+    """Return a long build that is no longer wanted soon after it has begun."""
+    job = Job(at, "c", "abandoned", "abandoned", 75.0)
+    seconds = round(rng.uniform(2, 10), 2)
+    return rng.choice((replace(job, cancel_at=at + seconds), replace(job, deadline=seconds)))
 
 
 def _number_by_tenant(jobs: list[Job]) -> list[Job]:
