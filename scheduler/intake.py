@@ -81,6 +81,8 @@ class RequestIntake:
         # Retries that wait until the failure of their job's earlier try is published.
         self._deferred_retries: dict[JobKey, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
         self._doubtful_cancellations: dict[AckToken, _CancelOrder] = {}
+        # Of those, the token under which a job's saved ones wait together.
+        self._saved_doubtful_tokens: dict[JobKey, AckToken] = {}
         self._held_cancellations: dict[AckToken, JobKey] = {}  # some may be acknowledged by now
         # The latest jobs that were told to try later, each with the reasons and its submission id.
         self._rejected_as_busy: OrderedDict[JobKey, tuple[tuple[str, ...], str]] = OrderedDict()
@@ -101,7 +103,10 @@ class RequestIntake:
         job's stored `record`. Likewise on a cancellation that may be meant for another try.
         """
         if token in self._doubtful_cancellations:
-            self._apply_cancellation(self._doubtful_cancellations.pop(token), record)
+            order = self._doubtful_cancellations.pop(token)
+            if order.token is None:
+                del self._saved_doubtful_tokens[order.key]
+            self._apply_cancellation(order, record)
             return
         if token not in self._awaiting_record:  # the broker delivers it again
             return
@@ -271,10 +276,23 @@ class RequestIntake:
             self._emit(SaveCancellation(token, encode_cancellation(key, order.sent, None)))
             order = order._replace(token=None)
         if job is not None and order.sent is not None and _may_mean_another_try(job, order.sent):
-            self._doubtful_cancellations[token] = order
-            self._emit(ReadJobRecord(token, key, 0))
+            self._defer_cancellation(token, order)
         else:
             self._apply_cancellation(order, None)
+
+    def _defer_cancellation(self, token: AckToken, order: _CancelOrder) -> None:
+        """Put a cancellation aside until `reconsider_request` is called with its job's record.
+
+        The prefetch does not limit saved ones, so only a job's latest is kept: it stops every try
+        that an earlier one would.
+        """
+        if order.token is None:
+            token = self._saved_doubtful_tokens.setdefault(order.key, token)
+        waiting_order = self._doubtful_cancellations.get(token)
+        if waiting_order is None:
+            self._emit(ReadJobRecord(token, order.key, 0))
+        if waiting_order is None or (order.sent or 0.0) > (waiting_order.sent or 0.0):
+            self._doubtful_cancellations[token] = order
 
     def _hold_cancellation(self, token: AckToken, key: JobKey) -> bool:
         """Count a cancellation as unacknowledged; return False if there are too many already."""

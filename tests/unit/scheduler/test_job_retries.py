@@ -17,6 +17,7 @@ from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.effects import (
     Effect,
+    ReadJobRecord,
     ReadOrderFacts,
     ReplyBusy,
     SaveCancellation,
@@ -473,6 +474,21 @@ def test_cancellations_of_jobs_that_cannot_end_leave_room_in_the_control_queue(t
     world.run()
     cancelled = [end for end in world.events if end.data.state is JobState.CANCELLED]
     assert [end.data.job_id for end in cancelled] == [name.job_id for name in names[100:]]
+
+
+def test_a_flood_of_cancellations_for_one_job_reads_its_record_a_limited_number_of_times() -> None:
+    world = World(pools={"cc": 0})
+    world.submit(sent(60))
+    world.settle()
+    name = JobName(tenant="a", job_id="1")
+    for tag in range(1000):
+        world.core.cancel(name, AckToken("control", world.epoch, -tag), START)
+    reads = [effect for effect in world.core.drain_effects() if isinstance(effect, ReadJobRecord)]
+    assert len(reads) == 101  # for those that are unacknowledged, and one for all that are saved
+
+    world.core.reconsider_request(reads[-1].token, None)
+    world.run()
+    assert world.records["a", "1"].data.state is JobState.CANCELLED
 
 
 def test_a_first_try_is_cancelled_by_a_client_whose_clock_is_behind() -> None:
