@@ -25,6 +25,7 @@ PEERS_READ = "a peer's read"  # its path is not passed on, or two peers would ke
 _HANGING_SECONDS = 2.0  # after which a read that is still open is suspect
 _MIN_TIMEOUT_SECONDS = 3.0  # less than the whole probe may take
 _SUSPECT_SECONDS = 60.0  # longer than the pause between two tries of a job
+_MAX_KEYRING_READS = 8  # at a time: unlike a request to the store, a file's read has no timeout
 _FAILURES = ("refused", "unavailable")
 
 
@@ -41,6 +42,7 @@ class SuspectReads:
         self.unreadable: str | None = None
         self._store = store
         self._read_keyring = read_keyring
+        self._keyring_reads = threading.Semaphore(_MAX_KEYRING_READS)
         self._open_reads: dict[int, tuple[float, str]] = {}  # by thread: since when, and the path
         self._failed_read: tuple[float, str | None] = -math.inf, None  # the latest, with its time
         self._peers_reads: dict[str, tuple[float, str | None]] = {}  # by peer, likewise
@@ -111,7 +113,7 @@ class SuspectReads:
     def _try_read(self, name: str, passed_names: set[str]) -> None:
         try:
             if name == KEYRING:
-                self._read_keyring()
+                self._try_keyring()
             else:
                 self._store.head(Key(name))
                 read_at_most(self._store, Key(name), 0)  # the answer's headers are enough
@@ -119,3 +121,11 @@ class SuspectReads:
             if failure_kind(error) is not None:
                 return
         passed_names.add(name)
+
+    def _try_keyring(self) -> None:
+        if not self._keyring_reads.acquire(blocking=False):
+            raise StoreError("earlier reads of the keyring hang")
+        try:
+            self._read_keyring()
+        finally:
+            self._keyring_reads.release()

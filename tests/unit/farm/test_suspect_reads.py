@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.support.waiting import until
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.faults import StoreFault
 from tinymlaas.farm import suspect_reads
@@ -113,6 +114,24 @@ def test_every_probe_reads_the_keyring() -> None:
     leader.has_keyring = False
     assert not leader.passes_probe()
     assert leader.suspects.unreadable == KEYRING
+
+
+def test_a_keyring_that_hangs_takes_only_a_few_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(suspect_reads, "_MIN_TIMEOUT_SECONDS", 0.02)
+    is_answering = threading.Event()
+    readers: list[threading.Thread] = []
+
+    def read_keyring() -> None:
+        readers.append(threading.current_thread())
+        is_answering.wait()
+
+    leader = Scheduler()
+    leader.suspects = SuspectReads(leader, read_keyring)
+    assert not any(leader.passes_probe() for _ in range(12))
+    hanging_count = len(readers)
+    is_answering.set()
+    assert hanging_count <= 8
+    until(leader.passes_probe)
 
 
 def test_no_object_is_named_while_the_whole_store_is_away() -> None:
