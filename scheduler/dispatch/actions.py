@@ -31,7 +31,10 @@ from tinymlaas.scheduler.dispatch.messages import (
 )
 from tinymlaas.scheduler.dispatch.pools import Pool
 from tinymlaas.scheduler.dispatch.retries import Retries
-from tinymlaas.scheduler.dispatch.suspect_tasks import SuspectTasks
+from tinymlaas.scheduler.dispatch.suspect_tasks import (
+    SuspectTasks,
+    is_returned_after_another_worker,
+)
 from tinymlaas.scheduler.dispatch.task_copies import TaskCopies
 from tinymlaas.scheduler.dispatch.task_state import Action, TaskState
 from tinymlaas.scheduler.dispatch.telemetry import JobObserver, Meter
@@ -291,7 +294,7 @@ class Actions:
             pool.record_task_duration(action.item, end.seconds)
         if not action.waiters:
             self._remove_action(digest)
-        elif status is TaskStatus.SUSPECT:
+        elif status is TaskStatus.SUSPECT or is_returned_after_another_worker(action, end):
             self._suspects.add(action, now)
         elif not self._retries.schedule(action, end, now):
             self._remove_action(digest)

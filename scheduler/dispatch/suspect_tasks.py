@@ -26,6 +26,17 @@ _WATCH = 2.0  # heartbeats must arrive for so long; deaths in its first half are
 _LATE_SECONDS = 1.0  # a message may arrive this late, after later ones from other queues
 
 
+def is_returned_after_another_worker(action: Action, end: TaskEnd) -> bool:
+    """Return whether a worker that lacks a service returns a task that another one had begun.
+
+    That one may have died. A new task would start the count of deliveries again, so that a task
+    which kills every healthy worker would never become suspect.
+    """
+    earlier_reports = (report for worker, report in action.begun.items() if worker != end.worker)
+    is_returned = end.status is TaskStatus.RETRY and end.waits_for is not None
+    return is_returned and any(map(has_begun, earlier_reports))
+
+
 class SuspectTasks:
     """The tasks suspected of crashing workers, each held until those could send a heartbeat.
 
