@@ -15,6 +15,7 @@ from dataclasses import replace
 from tests.support.s3_stand_in.dialects import DIALECTS
 from tests.unit.scheduler.simulation.schedule import (
     EVERYBODY,
+    NODES,
     TENANTS,
     Fault,
     Job,
@@ -184,6 +185,28 @@ def break_one_process(rng: random.Random, schedule: Schedule) -> Schedule:
             return replace(schedule, faults=(fault,))
 
 
+def lose_one_node(rng: random.Random, schedule: Schedule) -> Schedule:
+    schedule = remove_faults(rng, schedule)
+    at = rng.choice(schedule.jobs[: len(schedule.jobs) // 2]).at
+    kind = rng.choice((Kind.PARTITION, Kind.PARTITION, Kind.NODE_DOWN))
+    return replace(schedule, faults=(Fault(at, math.inf, kind, rng.choice(NODES)),))
+
+
+def disturb_a_long_build(rng: random.Random, schedule: Schedule) -> Schedule:
+    """Connections close while a build runs, so that its task is delivered or sent again."""
+    links = (
+        ("cc-0", "tasks"),
+        ("cc-1", "tasks"),
+        rng.choice((("scheduler", "control"), ("cc", "kills"))),
+    )
+    faults = tuple(
+        Fault(round(rng.uniform(9, 25), 2), 2.0, Kind.REFUSE, target, link)
+        for target, link in links
+    )
+    jobs = (Job(5.0, "a", "long", "lengthy", 55.0), *schedule.jobs[:2])
+    return replace(schedule, jobs=jobs, faults=faults)
+
+
 def crowd_the_workers(rng: random.Random, schedule: Schedule) -> Schedule:
     """Tenants with different weights send more than the workers can do at once."""
     weights = dict(zip(rng.sample(TENANTS, 2), (rng.choice((1.0, 3.0, 5.0)), 1.0), strict=True))
@@ -257,11 +280,13 @@ def send_thousands(rng: random.Random, schedule: Schedule) -> Schedule:
 
 
 THEMES: dict[Theme, float] = {
-    vary_requests: 48,
-    remove_faults: 10,
+    vary_requests: 44,
+    remove_faults: 9,
+    lose_one_node: 3,
+    disturb_a_long_build: 3,
     break_one_process: 24,
     crowd_the_workers: 5,
-    limit_tenants: 7,
+    limit_tenants: 6,
     block_one_tenant: 3,
     fill_the_memory: 2.5,
     send_thousands: 0.4,
