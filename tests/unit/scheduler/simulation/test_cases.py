@@ -148,3 +148,10 @@ def test_a_link_that_is_closed_during_its_setup_logs_no_error() -> None:
     reset = replace(slow, kind=Kind.RESET, delay=0.0)
     world = play([SHORT_JOB], [slow, reset, Fault(10.2, 1, Kind.UPGRADE, "cc-0")])
     assert any(line.endswith("exits") for line in world.trace)
+
+
+def test_a_deadly_task_is_quarantined_beside_a_worker_that_returns_it() -> None:
+    job = replace(SHORT_JOB, kills_worker=True)
+    world = play([job], [Fault(at=4, seconds=math.inf, kind=Kind.NO_SIGNER, target="cc-0")])
+    assert list_states(world, job) == ["quarantined"]
+    assert world.crashes == 2
