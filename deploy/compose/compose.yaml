@@ -39,11 +39,11 @@ services:
     - farm
     - published
     stop_grace_period: 70s
-    ports:
-    - 127.0.0.1:${SCHEDULER_PORT:-9100}:9100
     depends_on:
     - rabbitmq
     - s3
+    ports:
+    - 127.0.0.1:${SCHEDULER_PORT:-9100}:9100
     cap_drop:
     - ALL
     security_opt:
@@ -554,6 +554,7 @@ services:
     - -s3.port.lance=0
     - -s3.allowDeleteBucketNotEmpty=false
     - -s3.autoCreateBucket=false
+    - -s3.localSocket=/run/s3/socket
     environment:
       HOME: /tmp
       WEED_MASTER_VOLUME_GROWTH_COPY_1: '1'
@@ -564,12 +565,12 @@ services:
     volumes:
     - seaweedfs-data:/data
     - ./state/mounts/seaweedfs-identities:/etc/seaweedfs:ro,z
+    - s3-socket:/run/s3:z
     tmpfs:
     - /tmp:exec,mode=1777,size=134217728
-    networks:
-    - store
     stop_grace_period: 60s
     hostname: seaweedfs
+    network_mode: none
     cap_drop:
     - ALL
     security_opt:
@@ -580,16 +581,17 @@ services:
     entrypoint:
     - python
     - /etc/relay/relay.py
-    - seaweedfs
     - '8333'
+    - /run/s3/socket
+    user: 10002:10002
+    read_only: true
     volumes:
     - ./state/mounts/relay:/etc/relay:ro,z
-    networks:
-    - farm
-    - store
+    - s3-socket:/run/s3:z
     depends_on:
     - seaweedfs
-    read_only: true
+    networks:
+    - farm
     cap_drop:
     - ALL
     security_opt:
@@ -640,12 +642,15 @@ services:
 networks:
   farm:
     internal: true
-  store:
-    internal: true
   published: {}
 volumes:
   prometheus-data: {}
   grafana-data: {}
+  s3-socket:
+    driver_opts:
+      type: tmpfs
+      device: tmpfs
+      o: mode=1777
   worker-cmsis-nn-signer:
     driver_opts:
       type: tmpfs

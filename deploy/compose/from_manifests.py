@@ -33,8 +33,6 @@ _HEAD = """\
 # Start it with `make compose`, which writes the folder state/: docs/compose.md.
 """
 _OURS = "tinymlaas/"
-_NETWORKS = {"scheduler": ["farm", "published"], "seaweedfs": ["store"]}
-_PORTS = {"scheduler": ["127.0.0.1:${SCHEDULER_PORT:-9100}:9100"]}
 _SETTINGS = {"TINYMLAAS_S3_ENDPOINT": "http://s3:8333", "TINYMLAAS_LOG_LEVEL": "${LOG_LEVEL:-INFO}"}
 _SANDBOX_OPTIONS = (
     "seccomp=./state/seccomp.json",
@@ -84,7 +82,8 @@ def convert(objects: list[Object]) -> ComposeProject:
     project.compose["services"] = {}
     for pod in overlay.pods:
         _PodConverter(overlay, pod, project).add_services()
-    project.compose["services"] |= additions
+    for name, addition in additions.items():
+        _extend_service(project.compose["services"].setdefault(name, {}), addition)
     for service in project.compose["services"].values():
         _complete_service(service)
     project.config_maps["prometheus"] = {"prometheus.yml": _prometheus_settings(overlay)}
@@ -103,10 +102,8 @@ class _PodConverter:
         name = self.pod.name
         (container,) = self.pod.spec["containers"]
         service = self._add_service(name, container)
-        service["networks"] = _NETWORKS.get(name, ["farm"])
+        service["networks"] = ["farm"]
         service["stop_grace_period"] = f"{self.pod.spec['terminationGracePeriodSeconds']}s"
-        if name in _PORTS:
-            service["ports"] = _PORTS[name]
         if (self.pod.replicas or 1) > 1:
             service["deploy"] = {"mode": "replicated", "replicas": self.pod.replicas}
         if self.pod.kind == "StatefulSet":
@@ -243,6 +240,13 @@ def _owners_service() -> Object:
         "volumes": [],
         "restart": "no",
     }
+
+
+def _extend_service(service: Object, addition: Object) -> None:
+    for key, value in addition.items():
+        service[key] = [*service.get(key, ()), *value] if isinstance(value, list) else value
+    if "network_mode" in service:
+        del service["networks"]
 
 
 def _complete_service(service: Object) -> None:

@@ -54,7 +54,8 @@ def test_no_service_is_open_to_other_machines_or_pulls_an_image_of_ours():
     for pool in POOLS:
         networks = SERVICES[f"worker-{pool}"]["networks"]
         assert all(COMPOSE["networks"][network]["internal"] for network in networks)
-        assert not {*networks} & {*SERVICES["seaweedfs"]["networks"]}
+        assert SERVICES[f"signer-{pool}"]["network_mode"] == "none"
+    assert SERVICES["seaweedfs"]["network_mode"] == "none"
 
 
 def test_each_private_key_and_password_reaches_only_its_own_service(tmp_path):
@@ -118,7 +119,8 @@ def test_a_state_that_cannot_be_written_is_one_line(tmp_path):
         state.write_state(tmp_path / "state", [])
 
 
-def test_relay_passes_on_a_large_answer_after_the_client_has_finished_and_a_refusal():
+def test_relay_passes_on_a_large_answer_after_the_client_has_finished(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)  # the path of a socket must be short
     request = os.urandom(3 << 20)
 
     async def reverse(reader, writer):
@@ -135,8 +137,8 @@ def test_relay_passes_on_a_large_answer_after_the_client_has_finished_and_a_refu
         return answer
 
     async def check() -> None:
-        server = await asyncio.start_server(reverse, "127.0.0.1")
-        handler = partial(relay.relay, *server.sockets[0].getsockname())
+        server = await asyncio.start_unix_server(reverse, "socket")
+        handler = partial(relay.relay, "socket")
         async with await asyncio.start_server(handler, "127.0.0.1") as front:
             port = front.sockets[0].getsockname()[1]
             assert await ask(port, request) == request[::-1]

@@ -13,6 +13,7 @@ import re
 import shutil
 import subprocess
 import sys
+import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
@@ -54,16 +55,6 @@ JOBS = {
     "tflm": ("tflm/source", "built"),
     "cmsis-nn": ("cmsis-nn/source", "built"),
 }
-CONNECT = """
-import socket, sys
-for target in sys.argv[1:]:
-    host, port = target.split(":")
-    try:
-        socket.create_connection((host, port), 3).close()
-        print(target)
-    except OSError:
-        pass
-"""
 
 
 @pytest.fixture(scope="module")
@@ -121,9 +112,9 @@ class ComposeFarm:
         items = json.loads(self.host.shell(f"{name} inspect $({name} ps --all --quiet)"))
         return {item["Config"]["Labels"]["com.docker.compose.service"]: item for item in items}
 
-    def run_in(self, service: str, command: str, **variables: str) -> str:
+    def run_in(self, service: str, command: str) -> str:
         container = self.containers()[service]["Id"]
-        return self.host.shell(f"{self.host.name} exec {container} {command}", **variables)
+        return self.host.shell(f"{self.host.name} exec {container} {command}")
 
     def address_of(self, service: str) -> str:
         (network,) = self.containers()[service]["NetworkSettings"]["Networks"].values()
@@ -160,7 +151,7 @@ class ComposeFarm:
 
 def get(url: str, token: str = "") -> str:
     request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+    with urllib.request.urlopen(request) as response:
         return str(response.read().decode())
 
 
@@ -257,14 +248,10 @@ def test_a_worker_is_confined_and_only_its_signer_has_the_key(farm):
     assert "AWS_" not in farm.run_in("signer-tvm", "env")
 
 
-def test_a_worker_reaches_the_store_only_by_its_s3_port(farm):
-    filer = f"{farm.address_of('seaweedfs')}:8888"
-    connect = f'python -c "$CONNECT" s3:8333 rabbitmq:5672 s3:8888 {filer}'
-    assert farm.run_in("worker-tvm", connect, CONNECT=CONNECT).split() == [
-        "s3:8333",
-        "rabbitmq:5672",
-    ]
-    assert filer in farm.run_in("s3", connect, CONNECT=CONNECT).split()
+def test_the_store_is_reached_only_by_s3_and_with_credentials(farm):
+    assert farm.run_in("seaweedfs", "ls /sys/class/net").split() == ["lo"]
+    with pytest.raises(urllib.error.HTTPError, match="403"):
+        urllib.request.urlopen(f"http://{farm.address_of('s3')}:8333/tinymlaas/")
 
 
 def test_ports_are_published_on_localhost_only(farm):
