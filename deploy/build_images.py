@@ -44,15 +44,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         if unknown := sorted({*names} - {*IMAGES, "all"}):
             raise UsageError(f"no image is called {unknown[0]}; there are: {', '.join(IMAGES)}")
-        build_images(find_engine(), list(IMAGES) if "all" in names else names)
+        references = {name: _reference(name) for name in (IMAGES if "all" in names else names)}
+        build_images(find_engine(), references)
     except TinymlaasError as error:
         for reason in error.reasons:
             print(f"error: {reason}", file=sys.stderr)
         return 2 if isinstance(error, UsageError) else 1
+    except KeyboardInterrupt:
+        return 130
     return 0
 
 
-def image_reference(name: str) -> str:
+def _reference(name: str) -> str:
     """Return the full name of one of our images, by the variables ``REGISTRY`` and ``TAG``.
 
     Raises:
@@ -67,14 +70,13 @@ def image_reference(name: str) -> str:
     return f"{registry}/{name}:{tag}"
 
 
-def build_images(engine: ContainerEngine, names: Sequence[str]) -> None:
-    """Build the images `names`, and print what each pool can do with them.
+def build_images(engine: ContainerEngine, references: Mapping[str, str]) -> None:
+    """Build images, and print what each pool can do. `references` has each one's full name.
 
     Raises:
         Failure: a build has failed.
         UsageError: a variable is wrong, or the engine cannot build.
     """
-    references = {name: image_reference(name) for name in names}
     trees = _find_trees()
     if engine.name == DOCKER and not engine.succeeds("buildx", "version"):
         raise UsageError("Docker needs its plugin buildx to build these images: install it")
@@ -97,7 +99,8 @@ def build_images(engine: ContainerEngine, names: Sequence[str]) -> None:
             if subprocess.run([*command, _CONTEXT], check=False).returncode:
                 raise Failure(f"{engine.name} could not build {name}; its reason is above")
     print("\nBuilt:", *references.values(), sep="\n  ")
-    if lines := [line for name in names for line in _describe_image(engine, name)]:
+    lines = [line for name in references for line in _describe(engine, name, references[name])]
+    if lines:
         print("\nWhat each pool gives:", *lines, sep="\n  ")
 
 
@@ -118,12 +121,12 @@ def describe_pool(description: Mapping[str, Any]) -> Iterator[str]:
         yield f"{f'{pool}/{kernels}':<18} {result}"
 
 
-def _describe_image(engine: ContainerEngine, name: str) -> Iterator[str]:
+def _describe(engine: ContainerEngine, name: str, reference: str) -> Iterator[str]:
     """Ask a worker's image what its compilers can do."""
     if not name.startswith("worker-") or name == "worker-prepare":
         return
     command = ("python", "-m", "tinymlaas", "compilers", "--json")
-    answer = json.loads(engine.run_in_image(image_reference(name), *command))
+    answer = json.loads(engine.run_in_image(reference, *command))
     compilers = [*answer["compilers"], *answer.get("for_accelerators", ())]
     descriptions = {entry["description"]["name"]: entry["description"] for entry in compilers}
     for pool in _SHARED_IMAGES.get(name, [name.removeprefix("worker-")]):

@@ -14,21 +14,23 @@ import subprocess
 import sys
 import time
 import urllib.request
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from http.client import HTTPException
 from pathlib import Path
+from typing import Any
 
 import yaml
 
-from deploy.build_images import FARM_IMAGES, build_images, image_reference
+from deploy.build_images import FARM_IMAGES, build_images
 from deploy.compose.state import FOLDER, OWNERS_SERVICE, ComposeState, write_state
 from deploy.engines import DOCKER, PODMAN, ContainerEngine, capture, find_engine, succeeds
 from deploy.secrets import POOLS
 from tinymlaas.contract.errors import Failure, TinymlaasError, UsageError
 from tinymlaas.settings import valid_tenant
 
-_START_SECONDS = 600
+_START_SECONDS = 300
+_MIN_PODMAN_COMPOSE = (1, 5)
 _EXAMPLE = FOLDER.parent.parent / "examples" / "digits" / "digits_int8.tflite"
 _POOL_WORKERS = re.compile(r'^tinymlaas_pool_workers\{.*?pool="([^"]+)".*\} (\S+)$', re.MULTILINE)
 
@@ -54,7 +56,7 @@ class Compose:
         if process.returncode or self.engine.output("ps", "-aq", ours, "--filter=status=created"):
             raise Failure(f"'{shlex.join(self.command)} up' failed; its reason is above")
 
-    def read_services(self) -> dict[str, dict[str, object]]:
+    def read_services(self) -> dict[str, dict[str, Any]]:
         """Return the services, with the user's variables and ``compose.override.yaml``."""
         return dict(yaml.safe_load(capture([*self.command, "config"], FOLDER))["services"])
 
@@ -81,6 +83,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         for reason in error.reasons:
             print(f"error: {reason}", file=sys.stderr)
         return 2 if isinstance(error, UsageError) else 1
+    except KeyboardInterrupt:
+        return 130
     return 0
 
 
@@ -88,37 +92,49 @@ def start_farm(tenants: Sequence[str]) -> None:
     """Start the farm, wait until each pool has a worker, and print how to use it."""
     engine = find_engine((DOCKER, PODMAN))
     compose = _find_compose(engine)
-    if missing := [name for name in FARM_IMAGES if not engine.has_image(image_reference(name))]:
-        build_images(engine, missing)
     state = write_state(FOLDER / "state", tenants)
+    services = compose.read_services()
+    images = {name: services[name]["image"] for name in FARM_IMAGES if name in services}
+    if missing := {name: image for name, image in images.items() if not engine.has_image(image)}:
+        build_images(engine, missing)
     # Compose notices no change in a mounted file, and podman-compose none in an image either.
-    images = map(image_reference, FARM_IMAGES)
-    version = state.checksum + engine.output("image", "inspect", "--format={{.Id}}", *images)
+    image_ids = engine.output("image", "inspect", "--format={{.Id}}", *images.values())
+    version = state.checksum + image_ids
     started = state.folder / "started"
     compose.up(recreate=started.exists() and started.read_text(encoding="utf-8") != version)
     started.write_text(version, encoding="utf-8")
     url = compose.published_url("scheduler", 9100)
-    _await_pools(compose, url)
-    _print_summary(compose, state, url)
+    _await_pools(compose, url, {pool for pool in POOLS if f"worker-{pool}" in services})
+    _print_summary(compose, state, url, services)
 
 
 def _find_compose(engine: ContainerEngine) -> Compose:
     if engine.name == PODMAN:
         # Docker's Compose sends a seccomp profile's text, which Podman's API takes for a path.
-        if not shutil.which("podman-compose"):
-            raise UsageError("Podman needs podman-compose here: pipx install podman-compose")
+        if _podman_compose_version() < _MIN_PODMAN_COMPOSE:
+            raise UsageError(
+                "Podman needs podman-compose {}.{} or later here: ".format(*_MIN_PODMAN_COMPOSE)
+                + "pipx install podman-compose"
+            )
         return Compose(engine, ("podman-compose",))
     if not succeeds([DOCKER, "compose", "version"]):
         raise UsageError("Docker needs its plugin compose here: install it")
     return Compose(engine, (DOCKER, "compose"))
 
 
-def _await_pools(compose: Compose, url: str) -> None:
+def _podman_compose_version() -> tuple[int, ...]:
+    """Return its major and minor version, or nothing if it is not installed."""
+    text = capture(["podman-compose", "version"]) if shutil.which("podman-compose") else ""
+    match = re.search(r"podman-composer? version:? +(\d+)\.(\d+)", text)
+    return tuple(map(int, match.groups())) if match else ()
+
+
+def _await_pools(compose: Compose, url: str, pools: set[str]) -> None:
     print("Waiting until each pool has a worker", flush=True)
     deadline = time.monotonic() + _START_SECONDS
-    while (pools := _pools_with_workers(url)) is None or not pools.issuperset(POOLS):
+    while (ready := _pools_with_workers(url)) is None or pools - ready:
         if time.monotonic() > deadline:
-            service = "scheduler" if pools is None else f"worker-{min({*POOLS} - pools)}"
+            service = "scheduler" if ready is None else f"worker-{min(pools - ready)}"
             raise Failure(
                 f"{service} has not started within {_START_SECONDS} s; for the reason, run "
                 + compose.hint(f"logs {service}")
@@ -137,8 +153,9 @@ def _pools_with_workers(url: str) -> set[str] | None:
     return {pool for pool, count in _POOL_WORKERS.findall(metrics) if float(count)}
 
 
-def _print_summary(compose: Compose, state: ComposeState, url: str) -> None:
-    services = compose.read_services()
+def _print_summary(
+    compose: Compose, state: ComposeState, url: str, services: Container[str]
+) -> None:
     lines = ["", "The farm is ready.", f"  status page  {url}/  token: {state.status_token}"]
     if "prometheus" in services:
         lines.append(f"  Prometheus   {compose.published_url('prometheus', 9090)}/")

@@ -14,6 +14,7 @@ import yaml
 
 from deploy.check import render
 from deploy.compose import from_manifests, relay, state
+from deploy.compose.__main__ import main
 from deploy.secrets import POOLS
 from tests.unit.deploy.planting import WORKER, container, find
 from tinymlaas.contract.errors import Failure, UsageError
@@ -117,6 +118,25 @@ def test_a_state_that_cannot_be_written_is_one_line(tmp_path):
     (tmp_path / "state").touch()
     with pytest.raises(UsageError, match="cannot write into"):
         state.write_state(tmp_path / "state", [])
+
+
+@pytest.mark.parametrize(
+    ("programs", "message"),
+    [
+        ({"buildah": ""}, "no container engine works"),
+        ({"docker": '[ "$1" != compose ]'}, "Docker needs its plugin compose"),
+        ({"podman": ""}, "podman-compose 1.5 or later"),
+        ({"podman": "", "podman-compose": "echo podman-compose version: 1.0.6"}, "1.5 or later"),
+    ],
+)
+def test_a_missing_or_old_program_is_named(tmp_path, monkeypatch, capsys, programs, message):
+    for name, script in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.delenv("ENGINE", raising=False)
+    assert main([]) == 2
+    assert message in capsys.readouterr().err
 
 
 def test_relay_passes_on_a_large_answer_after_the_client_has_finished(tmp_path, monkeypatch):
