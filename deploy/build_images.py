@@ -15,13 +15,14 @@ import sys
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 import tinymlaas
 from deploy.base_image import find_base_image
 from deploy.engines import DOCKER, ContainerEngine, capture, find_engine
 from scripts.image_locks import IMAGES, ROOT
+from tinymlaas.contract.compiler_names import CMSIS_NN_SOURCE, TFLM_SOURCE
 from tinymlaas.contract.errors import Failure, TinymlaasError, ToolchainError, UsageError
+from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.workers.compilers.source_trees import arm_tree
 from tinymlaas.workers.compilers.tflm import source_tree
 
@@ -104,15 +105,13 @@ def build_images(engine: ContainerEngine, references: Mapping[str, str]) -> None
         print("\nWhat each pool gives:", *lines, sep="\n  ")
 
 
-def describe_pool(description: Mapping[str, Any]) -> Iterator[str]:
-    """Yield a line for each kind of kernels in a description from ``compilers --json``."""
-    pool = description["name"]
-    source_only = description.get("abilities", {}).get("source_kernels", ())
-    unavailable = description["unavailable"]
-    for kernels in dict.fromkeys([*description["kernels"], *unavailable]):
+def describe_pool(description: CompilerDescription) -> Iterator[str]:
+    """Yield a line for each of a compiler's kernel libraries."""
+    pool, unavailable = description.name, description.unavailable
+    for kernels in dict.fromkeys([*description.all_kernels, *unavailable]):
         if kernels in unavailable:
             result = f"nothing: {unavailable[kernels]}"
-        elif kernels in source_only:
+        elif kernels in (TFLM_SOURCE, CMSIS_NN_SOURCE):
             result = "source code for the library in your SDK, which the farm cannot run or verify"
         else:
             result = "modules that the farm runs and verifies"
@@ -133,7 +132,8 @@ def _describe(engine: ContainerEngine, name: str, reference: str) -> Iterator[st
         if pool not in descriptions:
             reason = answer["unavailable"].get(pool, "see 'tinymlaas compilers' in it")
             raise Failure(f"the compiler {pool} does not work in the image {name}: {reason}")
-        yield from describe_pool(descriptions[pool])
+        description = json.dumps(descriptions[pool])
+        yield from describe_pool(CompilerDescription.model_validate_json(description))
 
 
 def _find_trees() -> dict[str, Path]:

@@ -3,8 +3,6 @@
 The engine is a script that records its arguments. tests/integration/deploy/compose/ has real ones.
 """
 
-import json
-
 import pytest
 
 from deploy import base_image, build_images
@@ -102,8 +100,12 @@ def test_a_chosen_base_is_never_replaced_by_another(docker, tmp_path, monkeypatc
         base_image.find_base_image(ContainerEngine("podman"), "mirror.example.com/debian:12")
 
 
-def test_a_pool_without_its_tree_is_not_said_to_verify(docker):
-    description = json.loads(registry.discover().get("tflm").describe().model_dump_json())
+@pytest.mark.parametrize(
+    ("pool", "kernels", "variable"),
+    [("tflm", "reference", "TFLM"), ("cmsis-nn", "arm", "CMSIS_NN")],
+)
+def test_a_pool_without_its_tree_is_not_said_to_verify(docker, pool, kernels, variable):
+    description = registry.discover().get(pool).describe()
     lines = dict(line.split(maxsplit=1) for line in build_images.describe_pool(description))
-    assert lines["tflm/source"].endswith("cannot run or verify")
-    assert lines["tflm/reference"] == "nothing: no source tree: build it with TFLM=FOLDER"
+    assert lines[f"{pool}/source"].endswith("cannot run or verify")
+    assert lines[f"{pool}/{kernels}"] == f"nothing: no source tree: build it with {variable}=FOLDER"
