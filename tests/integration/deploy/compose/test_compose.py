@@ -43,15 +43,15 @@ pytestmark = pytest.mark.slow
 BOARD = "nucleo-l4r5zi"
 MODEL = DIGITS / "digits_int8.tflite"
 SECONDS = 900.0
-COMPOSE = {"docker": "docker compose", "podman": "podman-compose"}
+COMPOSE = {"podman": "podman-compose", "docker": "docker compose"}
 STAND_INS = {
     f"{name.upper()}_IMAGE": f"localhost/{name}" for name in ("rabbitmq", "seaweedfs", "prometheus")
 }
 WITHOUT_GRAFANA = "services: {grafana: {profiles: [unused]}}\n"
 # What a pool is asked for, and how far its module is checked without a source tree.
 JOBS = {
-    "native": ("native", "simulated"),
-    "tvm": ("tvm/alone", "simulated"),
+    "native": ("native", "verified"),
+    "tvm": ("tvm/alone", "verified"),
     "tflm": ("tflm/source", "built"),
     "cmsis-nn": ("cmsis-nn/source", "built"),
 }
@@ -126,7 +126,7 @@ class ComposeFarm:
         return HttpClient(url, token, patience=300)
 
     def verify(self, job: str, pool: str, folder: Path) -> str:
-        """Wait for a job, check that `pool` has signed its module, and return its level."""
+        """Wait for a job, check that `pool` has signed its module, and return its verdict."""
         client = self.client()
         result = client.result(job, SECONDS)
         assert result.status is JobState.DONE, (job, result.reasons)
@@ -134,7 +134,7 @@ class ComposeFarm:
         policy = modules.SignaturePolicy(keyring=keyring, require_sandbox=True)
         module = modules.verify(Path(client.fetch(job, folder / job).module), demands=policy)
         assert module.builder == pool_builder(pool)
-        return str(module.archive.manifest.verification.level)
+        return str(result.verdict)
 
     def ask_prometheus(self, path: str) -> Any:
         (url,) = re.findall(r"Prometheus +(\S+)", self.summary)
@@ -203,8 +203,8 @@ def test_every_pool_builds_and_signs_and_prometheus_counts_it(farm, tmp_path):
         client.submit(MODEL, BOARD, job_id=pool, name=pool.replace("-", "_"), compiler=compiler)
     samples = {"calibration": DIGITS / "calibration_digits.npz", "quantised_only": True}
     client.submit(DIGITS / "digits.onnx", BOARD, job_id="prepare", compiler="native", **samples)
-    for pool, (_, level) in JOBS.items():
-        assert farm.verify(pool, pool, tmp_path) == level
+    for pool, (_, verdict) in JOBS.items():
+        assert farm.verify(pool, pool, tmp_path) == verdict
     farm.verify("prepare", "native", tmp_path)
 
     def has_counted_all() -> bool:
@@ -233,7 +233,7 @@ def test_a_job_survives_the_death_of_its_workers_container(farm, tmp_path):
     # Not with the engine's own `kill`, after which it would not restart the container.
     farm.host.shell(f"kill -KILL {container['State']['Pid']}")
     assert not client.status("killed").final
-    assert farm.verify("killed", "tvm", tmp_path) == "simulated"
+    assert farm.verify("killed", "tvm", tmp_path) == "verified"
     assert farm.containers()["worker-tvm"]["State"]["StartedAt"] != container["State"]["StartedAt"]
 
 
