@@ -49,9 +49,10 @@ STAND_INS = {
 }
 WITHOUT_GRAFANA = "services: {grafana: {profiles: [unused]}}\n"
 # What a pool is asked for, and how far its module is checked without a source tree.
+# TVM emulates this model's integers, so its outputs are only near the reference's.
 JOBS = {
     "native": ("native", "verified"),
-    "tvm": ("tvm/alone", "verified"),
+    "tvm": ("tvm/alone", "near"),
     "tflm": ("tflm/source", "built"),
     "cmsis-nn": ("cmsis-nn/source", "built"),
 }
@@ -233,7 +234,7 @@ def test_a_job_survives_the_death_of_its_workers_container(farm, tmp_path):
     # Not with the engine's own `kill`, after which it would not restart the container.
     farm.host.shell(f"kill -KILL {container['State']['Pid']}")
     assert not client.status("killed").final
-    assert farm.verify("killed", "tvm", tmp_path) == "verified"
+    assert farm.verify("killed", "tvm", tmp_path) == "near"
     assert farm.containers()["worker-tvm"]["State"]["StartedAt"] != container["State"]["StartedAt"]
 
 
