@@ -23,6 +23,7 @@ PATCHES_PER_ROUND = 20
 VALUES = {
     "components": {"store-gc": True, "ingress": True, "node-seccomp": True},
     "host": "farm.example.org",
+    "registry": "registry.example.org",  # a clone's own images get a pull policy after all patches
     "imagePullSecrets": [{"name": "one"}],
     "devices": {"acme": {}},
 }
