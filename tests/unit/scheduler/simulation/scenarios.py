@@ -207,6 +207,25 @@ def disturb_a_long_build(rng: random.Random, schedule: Schedule) -> Schedule:
     return replace(schedule, jobs=jobs, faults=faults)
 
 
+def slow_the_store(rng: random.Random, schedule: Schedule) -> Schedule:
+    slow = Fault(6.0, math.inf, Kind.SLOW, EVERYBODY, "store", round(rng.uniform(2.6, 6), 2))
+    jobs = tuple(replace(job, at=job.at + 5, cancel_at=None) for job in schedule.jobs[:3])
+    return replace(schedule, jobs=jobs, faults=(slow,))
+
+
+def upgrade_while_asleep(rng: random.Random, schedule: Schedule) -> Schedule:
+    """A model is built, the pool is scaled to zero, the farm is upgraded, and the model returns."""
+    first = Job(5.0, "a", "first", "m0", 1.0)
+    upgraded_at = round(rng.uniform(12, 20), 2)
+    later = replace(first, at=upgraded_at + round(rng.uniform(8, 15), 2), job_id="later")
+    later = replace(later, cancel_at=rng.choice((None, later.at + 2)))
+    faults = (
+        Fault(10.0, rng.choice((5.0, 40.0)), Kind.SLEEP, rng.choice(("cc", EVERYBODY))),
+        Fault(upgraded_at, 1.0, Kind.UPGRADE, EVERYBODY),
+    )
+    return replace(schedule, jobs=(first, later), faults=faults)
+
+
 def crowd_the_workers(rng: random.Random, schedule: Schedule) -> Schedule:
     """Tenants with different weights send more than the workers can do at once."""
     weights = dict(zip(rng.sample(TENANTS, 2), (rng.choice((1.0, 3.0, 5.0)), 1.0), strict=True))
@@ -280,7 +299,9 @@ def send_thousands(rng: random.Random, schedule: Schedule) -> Schedule:
 
 
 THEMES: dict[Theme, float] = {
-    vary_requests: 44,
+    vary_requests: 41,
+    slow_the_store: 1.5,
+    upgrade_while_asleep: 2,
     remove_faults: 9,
     lose_one_node: 3,
     disturb_a_long_build: 3,
