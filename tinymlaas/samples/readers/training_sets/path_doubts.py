@@ -1,12 +1,18 @@
-"""Notices a data set with a file for each sensor, whose readings would pass for one sensor's."""
+"""Notices paths that mislead: a file for each sensor, or a folder around all classes."""
 
 from __future__ import annotations
 
+import os
 import re
 from collections import defaultdict
 from collections.abc import Sequence
+from pathlib import Path
 
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.text import path_text
+from tinymlaas.samples.readers.folders.data_sets import name_inside
+from tinymlaas.samples.readers.folders.file_labels import label_files
+from tinymlaas.samples.readers.naming import name_list
 from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
 
 _SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))[a-z]*", re.IGNORECASE)
@@ -51,3 +57,28 @@ def _find_paired_files(logs: Sequence[DataFile]) -> list[str]:
 
 def _is_sensor(word: re.Match[str]) -> bool:
     return bool(re.fullmatch(r"acc(el)?|gyro?|mag|.*(meter|scope)", word[0], re.IGNORECASE))
+
+
+def describe_outer_folder(files: FileList, classes: Sequence[str]) -> list[str]:
+    """Return a note if the data set's only class is a folder such as ``data``, which has several.
+
+    The folder stays the class, since ``normal/pump.csv`` and ``normal/fan.csv`` look the same.
+    """
+    if len(classes) != 1:
+        return []
+    paths = [file.path for file in files.files]
+    folder = Path(os.path.commonpath([path.parent for path in paths]))
+    shown = name_inside(files.root, folder)
+    if classes[0] not in shown.split("/"):
+        return []
+    try:
+        labels = label_files(folder, paths, None, [], are_long=not files.is_audio).labels
+    except UsageError:
+        return []
+    inner_classes = sorted({*map(path_text, labels.values())} - {""})
+    if len(inner_classes) < 2:
+        return []
+    return [
+        f"all recordings are in {shown}, so they have one class, {classes[0]!r}; if the "
+        f"classes are {name_list(inner_classes)}, give that folder as the data set"
+    ]

@@ -50,7 +50,10 @@ from tinymlaas.samples.readers.training_sets.array_recordings import (
     read_array_recordings,
 )
 from tinymlaas.samples.readers.training_sets.data_set_files import FileList
-from tinymlaas.samples.readers.training_sets.path_doubts import find_sensor_doubts
+from tinymlaas.samples.readers.training_sets.path_doubts import (
+    describe_outer_folder,
+    find_sensor_doubts,
+)
 from tinymlaas.samples.readers.training_sets.recording_reader import (
     ReadOptions,
     Recording,
@@ -280,6 +283,8 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
         columns=reader.columns,
         index=reader.index,
     )
+    if options.file_pattern is None and options.index is None:
+        notes += describe_outer_folder(files, data_set.classes)
     notes = [*notes, *reader.notes, *data_set.notes]
     return replace(
         data_set, rate=reader.rate, axes=reader.axes, is_audio=reader.is_audio, notes=(*notes,)

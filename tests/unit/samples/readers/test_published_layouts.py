@@ -1,0 +1,45 @@
+"""Layouts of published data sets that the rules cannot read rightly get a note."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.samples.readers.logs import noise, read, to_lines, write
+
+
+def list_notes(data, words: str) -> list[str]:
+    return [note for note in data.notes if words in note]
+
+
+def write_logs(folder, *names: str) -> None:
+    for seed, name in enumerate(names):
+        write(folder / name, "x,y,z", *to_lines(noise(seed)))
+
+
+@pytest.mark.parametrize(
+    ("folder", "names"),
+    [
+        ("data", ("flex.csv", "punch.csv")),
+        ("data/raw", ("flex_1.csv", "flex_2.csv", "punch_1.csv")),
+        ("training/data", ("flex/1.csv", "punch/1.csv")),
+    ],
+)
+def test_a_folder_around_the_classes_is_named(folder, names, tmp_path):
+    write_logs(tmp_path / folder, *names)
+    (note,) = list_notes(read(tmp_path), "give that folder")
+    assert f"all recordings are in {folder}," in note
+    assert "flex, punch" in note
+    assert read(tmp_path / folder).classes == ("flex", "punch")
+
+
+def test_a_folder_of_one_class_gets_no_note(tmp_path):
+    write_logs(tmp_path / "normal", "fan_1.csv", "fan_2.csv")
+    assert not list_notes(read(tmp_path), "give that folder")
+
+
+def test_a_folder_gets_no_note_if_its_name_is_not_the_class(tmp_path):
+    for seed, name in enumerate(("ann", "bo")):
+        rows = to_lines(noise(seed), ["sit"] * 50 + ["walk"] * 50)
+        write(tmp_path / f"data/{name}.csv", "x,y,z,label", *rows)
+    assert not list_notes(read(tmp_path), "give that folder")
+    assert not list_notes(read(tmp_path, file_pattern="{label}/{group}"), "give that folder")
