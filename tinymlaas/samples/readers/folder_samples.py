@@ -257,6 +257,8 @@ class PictureFolder:
                 advice = f": convert recordings such as {sounds[0].name} to WAV"
             elif sheets := list_sample_files(path, file_types.WORKBOOK.suffixes):
                 advice = f": save workbooks such as {sheets[0].name} as CSV"
+            elif arrays := list_sample_files(path, file_types.NPZ.suffixes):
+                advice = f": save arrays such as {arrays[0].name} as CSV, or give one such file"
             raise UsageError(
                 f"the {what} {path} has no WAV, PNG or JPEG files, and no logs{advice}"
             )

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import numpy as np
 import pytest
 
 from tests.unit.samples.readers.logs import noise, read, to_lines, write
+from tinymlaas.contract.errors import UsageError
 
 
 def list_notes(data, words: str) -> list[str]:
@@ -43,3 +45,16 @@ def test_a_folder_gets_no_note_if_its_name_is_not_the_class(tmp_path):
         write(tmp_path / f"data/{name}.csv", "x,y,z,label", *rows)
     assert not list_notes(read(tmp_path), "give that folder")
     assert not list_notes(read(tmp_path, file_pattern="{label}/{group}"), "give that folder")
+
+
+def test_a_folder_of_npz_files_is_told_what_to_do(tmp_path):
+    for seed, name in enumerate(("major1", "minor1")):
+        np.savez(tmp_path / f"{name}.npz", noise(seed))
+    with pytest.raises(UsageError, match=r"arrays such as major1\.npz as CSV"):
+        read(tmp_path)
+
+
+def test_npz_files_beside_the_logs_are_named(tmp_path):
+    write_logs(tmp_path, "walk/1.csv", "run/1.csv")
+    np.savez(tmp_path / "walk/2.npz", noise(2))
+    assert list_notes(read(tmp_path), "left out walk/2.npz")

@@ -266,6 +266,8 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
         recordings = _collect(reader.iter_recordings(), path)
     if reader.is_audio and (others := [*filter(file_types.OTHER_AUDIO.has_suffix, paths)]):
         notes.append(describe_left_out(others, "only WAV files are read, so convert them"))
+    if archives := [*filter(file_types.NPZ.has_suffix, paths)]:
+        notes.append(describe_left_out(archives, "a .npz file is read only if it is given alone"))
     if not recordings:
         raise UsageError(
             f"{path}: has no row of numbers: write each reading as a line such as 0.1,0.2,9.8",
