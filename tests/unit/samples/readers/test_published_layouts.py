@@ -58,3 +58,22 @@ def test_npz_files_beside_the_logs_are_named(tmp_path):
     write_logs(tmp_path, "walk/1.csv", "run/1.csv")
     np.savez(tmp_path / "walk/2.npz", noise(2))
     assert list_notes(read(tmp_path), "left out walk/2.npz")
+
+
+def test_an_input_of_zeros_and_ones_may_be_another_class(tmp_path):
+    grazing = np.repeat([0, 1], 100)
+    walking = np.arange(200) // 10 % 2
+    rows = to_lines(noise(0, 200), walking, grazing)
+    log = write(tmp_path / "cow.csv", "x,y,z,walking,grazing", *rows)
+    data = read(log, label_column="grazing")
+    assert data.axes == ("x", "y", "z", "walking")
+    (note,) = list_notes(data, "only 0 and 1")
+    assert "walking" in note
+    data = read(log, label_column="grazing", columns=data.axes)
+    assert not list_notes(data, "only 0 and 1")
+
+
+def test_switches_alone_are_plain_inputs(tmp_path):
+    for seed, name in enumerate(("open", "shut")):
+        write(tmp_path / f"{name}.csv", "left,right", *to_lines((noise(seed, 100, 2) > 0) * 1))
+    assert not list_notes(read(tmp_path), "only 0 and 1")

@@ -125,6 +125,8 @@ def _judge_logs(
         )
     columns = _list_uses(first, rules, inputs, reason, signal)
     notes += _describe_choice(first, roles, rules, inputs, signal)
+    if not (reason or has_samples):
+        notes += _describe_flags(tables, inputs)
     axes = tuple(map(first.name_column, inputs))
     survey = Survey(signal, axes if first.columns else (), tuple(notes), columns=columns)
     if has_samples:
@@ -325,6 +327,18 @@ def _describe_choice(
     if clocks := [table.name_column(at)[:40] for at in data if rules[at].role in ("time", "take")]:
         notes.append(Code.CLOCK_IS_INPUT(columns=name_list(clocks)))
     return notes
+
+
+def _describe_flags(tables: Sequence[Table], inputs: Sequence[int]) -> list[str]:
+    """Return a note on inputs of only 0 and 1 among others: a person may have marked a class so."""
+    flags = [at for at in inputs if all(np.isin(x.values[:, at], (0, 1)).all() for x in tables)]
+    if len(flags) in (0, len(inputs)):
+        return []
+    names = name_list([tables[0].name_column(at)[:40] for at in flags])
+    return [
+        f"these inputs hold only 0 and 1: {names}; if they mark classes, a device will not have "
+        "them, so name only the sensors in --columns"
+    ]
 
 
 def _has_row_windows(table: Table, found: ColumnRoles) -> bool:
