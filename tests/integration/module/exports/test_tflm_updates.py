@@ -201,6 +201,25 @@ def test_application_with_constant_scales_gets_converted_values(
     np.testing.assert_allclose(read_rows(printed, "second"), answer_with_tflm(2), atol=0.081)
 
 
+def test_linked_weights_answer_while_the_agent_holds_an_update_back(
+    firmware: Firmware, second_training: str
+) -> None:
+    """Most applications halt for good if AllocateTensors or Invoke fails."""
+    printed = firmware.run(
+        "firmware_agent_start(); Setup();",
+        second_training,
+        "firmware_agent_start(); firmware_agent_start(); Setup();",
+        'if (!input) { puts("done"); return 0; }',
+        infer("held-back", SAMPLES[:1]),
+        infer("second"),
+        "PrintStatus();",
+    )
+    assert "allocated 0" not in printed
+    np.testing.assert_array_equal(read_rows(printed, "held-back"), answer_with_tflm(1)[:1])
+    np.testing.assert_array_equal(read_rows(printed, "second")[1:], answer_with_tflm(2)[1:])
+    assert read_rows(printed, "status").tolist() == [[0, 0]]
+
+
 def test_small_arena_loses_only_the_comparison(firmware: Firmware, second_training: str) -> None:
     (needed,) = re.findall(r"too small; bytes needed: (\d+)", firmware.run("Setup(100);"))
     printed = firmware.run(
