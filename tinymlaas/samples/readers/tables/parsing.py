@@ -40,6 +40,7 @@ from tinymlaas.samples.readers.tables.headings import (
     may_be_time,
 )
 from tinymlaas.samples.readers.tables.log_repairs import repair_log
+from tinymlaas.samples.readers.tables.named_values_0_5 import strip_value_names
 from tinymlaas.samples.readers.tables.number_notation import (
     Row,
     infer_number_separators,
@@ -108,7 +109,8 @@ def read_table(
     marks = remove_take_marks(lines) if _LONE_DASH.search(text) else []
     value_names = tuple[str, ...]()
     if log:
-        lines, value_names = rewrite_printed_rows(lines, only_pairs=signal.as_in_0_5)
+        rewrite = strip_value_names if signal.as_in_0_5 else rewrite_printed_rows
+        lines, value_names = rewrite(lines)
     if signal.text_columns is not None:
         lines = _encode_categories(lines, signal.text_columns, gaps=gaps)
     lines = strip_final_semicolons(lines) if ";" in text else lines

@@ -81,13 +81,10 @@ class _Style:
     shapes: tuple[_Shape, ...]
 
 
-def rewrite_printed_rows(
-    lines: list[str], *, only_pairs: bool = False
-) -> tuple[list[str], tuple[str, ...]]:
+def rewrite_printed_rows(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
     """Rewrite printed readings as ``0.1,0.2``; return the lines, and the values' names if any.
 
-    Each line keeps its place. A table is returned as it is. With `only_pairs`, so is everything
-    but lines in which each value follows its name.
+    Each line keeps its place. A table is returned as it is.
     """
     if not any(map(_may_be_printed, _list_probes(lines))):
         return lines, ()
@@ -118,8 +115,6 @@ def rewrite_printed_rows(
         texts += parts[index][2::2]
     names = _name_values(texts)
     are_pairs = len(cycle) == 1 and all(map(_NAME.search, texts[:-1]))
-    if only_pairs and not (are_pairs and first_row.lstrip()[0].isalpha()):
-        return lines, ()
     if (
         len(cycle) == 1
         and not are_pairs

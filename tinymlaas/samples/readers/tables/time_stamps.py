@@ -21,7 +21,7 @@ _MAX_PERIOD_SECONDS = 3600
 _MIN_PAUSE_SECONDS = 0.5
 _MIN_PAUSE_READINGS = 10
 _MIN_RESTART_READINGS = 4  # packets that overtake each other go back less far
-_MIN_PACKETS = 4
+_MIN_PAUSES = 3  # between packets
 _PACKET_STEP_FACTOR = 5  # between the pause after a packet and the steps within it
 _MAX_PACKET_READINGS = 128  # of a slow link; a sensor that wakes up now and then records more
 _MAX_PACKET_SECONDS = 2.2
@@ -93,7 +93,7 @@ def check_timing(
             f"{line_before(int(gaps[0])):,}: the missing readings, about {missing:,.0f} in all, "
             "were not filled in"
         )
-        if len(gaps) >= _MIN_PACKETS and missing > len(stamps) / 2:
+        if len(gaps) >= _MIN_PAUSES and missing > len(stamps) / 2:
             remarks.append(
                 f"{column} shows a higher rate than the count of readings does; if they came in "
                 "packets and none was lost, give their --rate"
@@ -190,10 +190,10 @@ def spread_packets(stamps: Array, unit: str | None, rate: float | None) -> tuple
     shorter ones. A known `rate` decides if it suits the steps within packets, or the count.
     """
     steps = stamps[1:] - stamps[:-1]
-    if len(steps) < _MIN_PACKETS or not steps.max() > 3 * abs(steps.mean()) > 0:
+    if len(steps) < _MIN_PAUSES or not steps.max() > 3 * abs(steps.mean()) > 0:
         return None
     is_pause = steps > _PACKET_STEP_FACTOR * _find_usual_step(steps, 0.8)
-    if is_pause.sum() < _MIN_PACKETS:
+    if is_pause.sum() < _MIN_PAUSES:
         return None
     firsts = np.flatnonzero(is_pause) + 1
     periods = np.diff(stamps[firsts])
