@@ -205,6 +205,18 @@ def test_only_module_is_kept_after_errors(device: Device, net: Image) -> None:
     assert (device.run(), device.standing()) == (1, (1, 0, 0, 0))
 
 
+def test_suspended_module_that_is_rejected_does_not_return(device: Device, net: Image) -> None:
+    device.install(images.signed(net, SIGNER, 1))
+    device.settle()
+    for _ in range(3):
+        device.tell(b"I", FAILS)
+    device.after(1)
+    device.set(b"k", 0)
+    device.after(1)
+    device.start()
+    assert (device.run(), device.standing()) == (0, (0, 0, 4, 1))
+
+
 def test_suspended_module_outlasts_a_bad_replacement(device_with: Maker, net: Image) -> None:
     device = suspend_first_module(device_with(crashed=1), net)
     device.install(images.signed(net, SIGNER, 2))

@@ -229,7 +229,7 @@ void slots_tick(struct tinymlaas_agent *agent)
     } else if (is_check_due(agent, now)) {
         agent->checked_at = now;
         slots_check(agent);
-    } else if (agent->suspension != 0) {
+    } else if (agent->suspension != 0 && agent->decision != TINYMLAAS_REJECTED) {
         if (agent->test.seconds >= SECONDS_A_WAIT) {
             count_wait(agent);
         }
