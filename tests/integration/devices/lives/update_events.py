@@ -207,9 +207,10 @@ def send_bad_image(life: Life) -> None:
     deliver(life, image)
     life.former = NONE
     if life.is_undisturbed:
+        # With no module beside it, it may answer and hang before the tick that ends its self-test.
+        is_alone = shared.has_small_arena or life.running == NONE
         faults = {
-            # It may answer, and so hang, before the tick that ends its self-test.
-            "hang": (life.crash_fault, *[Fault.FAILED_SELFTEST] * shared.has_small_arena),
+            "hang": (life.crash_fault, *[Fault.FAILED_SELFTEST] * is_alone),
             "errors": (Fault.ERRORS,),
             "rejected": (Fault.REJECTED,),
         }
