@@ -59,6 +59,18 @@ def test_a_list_among_the_logs_has_groups_and_splits(tmp_path):
     assert "left out 4.csv: no list or track gives a class" in data.notes
 
 
+@pytest.mark.parametrize(
+    ("headings", "form"), [([], "{row},{value}"), (["id,x,activity"], "{row},{value},{label}")]
+)
+def test_numbered_logs_of_a_class_such_as_metal_are_no_lists(headings, form, tmp_path):
+    for seed, name in enumerate(("metal/1", "metal/2", "wood/1", "wood/2")):
+        label = name.partition("/")[0]
+        rows = enumerate(to_lines(noise(seed)[:, :1]))
+        lines = (form.format(row=row, value=value, label=label) for row, value in rows)
+        write(tmp_path / f"{name}.csv", *headings, *lines)
+    assert sorted(list_classes(read(tmp_path))) == ["metal", "metal", "wood", "wood"]
+
+
 def test_the_names_of_two_lists_are_splits(tmp_path):
     write_logs(tmp_path, [f"logs/{number}" for number in range(4)])
     write(tmp_path / "train.csv", "path,label", "logs/0.csv,a", "logs/1.csv,b")
@@ -99,6 +111,13 @@ def test_a_wrong_row_of_a_list_is_refused_with_its_line(tmp_path):
     write(tmp_path / "labels.csv", "file,label", "left/1.csv,a", "1.csv,b")
     with pytest.raises(UsageError, match=r"labels\.csv, line 3: '1\.csv' may be left/1\.csv or"):
         read(tmp_path)
+
+
+def test_a_row_with_a_bare_name_means_the_file_in_its_class_and_split(tmp_path):
+    names = [(split, label) for split in ("train", "test") for label in ("run", "walk")]
+    write_logs(tmp_path, [f"{split}/{label}/1" for split, label in names])
+    write(tmp_path / "labels.csv", "file,split,label", *(f"1.csv,{x},{y}" for x, y in names))
+    assert list_classes(read(tmp_path)) == ["run", "walk", "run", "walk"]
 
 
 def test_label_tracks_cut_the_recordings(tmp_path):

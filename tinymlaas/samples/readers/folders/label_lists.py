@@ -129,14 +129,15 @@ def read_label_lists(root: Path, files: Sequence[Path], *, with_tracks: bool = T
         and (rows := _read_list(name, path, finder, labels.notes))
     }
     splits = {name: find_split_in_name(Path(name).stem) for name in lists}
+    are_splits = has_both_splits([*splits.values()])
     for name, rows in lists.items():
-        split = splits[name] if has_both_splits([*splits.values()]) else None
+        split = splits[name] if are_splits else None
         by_file = defaultdict[str, list[IndexRow]](list)
         for row in rows:
             by_file[row.file].append(row._replace(split=row.split or split or None))
         # Of several lists for the same files, such as one for each fold, the first counts.
-        if by_file.keys() - labels.rows.keys():
-            labels.rows = by_file | labels.rows
+        if new_rows := {file: own for file, own in by_file.items() if file not in labels.rows}:
+            labels.rows |= new_rows
             labels.lists.append(paths[name])
     return labels
 
@@ -145,10 +146,14 @@ def _may_be_list(name: str, path: Path, *, is_audio: bool) -> bool:
     """Return whether a file is worth parsing as a list, so that logs are not parsed twice."""
     if not name.lower().endswith(LIST_SUFFIXES) or name.count("/") > _MAX_LIST_DEPTH:
         return False
+    # The folder of a numbered file is a class, such as metal or index. The readings in that file
+    # would pass for the numbers of its neighbours.
+    is_numbered = any(map(str.isdecimal, path.stem))
+    has_list_name = _LIST_NAME.search(path.stem if is_numbered else name)
     try:
         with path.open("rb", buffering=0) as file:
             start = file.read(_PEEKED_BYTES)
-            is_likely = is_audio or _LIST_NAME.search(name) or _FILE_HEADING.search(start)
+            is_likely = is_audio or has_list_name or _FILE_HEADING.search(start)
             return bool(is_likely) and 0 < os.fstat(file.fileno()).st_size <= MAX_INDEX_BYTES
     except OSError:  # reading it as a log says why
         return False
@@ -175,6 +180,9 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
     missing = []
     for row in rows:
         matches = finder.find(row.file, folder)
+        # Files may be numbered anew in the folder of each class and split.
+        for parent in filter(None, (row.label, row.split, folder.partition("/")[0])):
+            matches = [x for x in matches if parent in x.split("/")[:-1]] or matches
         if matches[1:]:
             raise UsageError(describe_namesakes(row, matches))
         if matches:
