@@ -141,6 +141,23 @@ def test_sensors_that_take_turns_are_joined(headings, form, names, tmp_path):
         np.testing.assert_array_equal(read_log(log.read_bytes(), "1.csv", selection)[0], both)
 
 
+@pytest.mark.parametrize(
+    ("headings", "levels"),
+    [
+        (("sensor",), np.arange(100) % 2),
+        (("sensor",), np.random.default_rng(0).integers(511, 514, 100)),
+        (("Sensor", "output"), np.random.default_rng(0).integers(511, 514, 100)),
+    ],
+    ids=["toggles", "rests", "rests beside another"],
+)
+def test_few_levels_in_a_column_called_sensor_are_readings(headings, levels, tmp_path):
+    readings = np.column_stack([levels, noise(0)[:, 0]])[:, : len(headings)]
+    lines = to_lines(np.arange(100) * 10, readings)
+    data = read(write(tmp_path / "log.csv", ",".join(("time_ms", *headings)), *lines))
+    assert data.axes == headings
+    np.testing.assert_array_equal(data.recordings[0].readings[:, 0], levels)
+
+
 def test_a_slower_sensor_repeats_its_readings(tmp_path):
     lines = interleave("{time},{name},{values}")
     del lines[1::4]

@@ -49,7 +49,16 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
     keeps_order = np.mean(numbers[len(kinds) :] == numbers[: -len(kinds)]) >= _STRICT_SHARE
     are_named = sum(map(is_sensor_name, names)) > 1
     is_mixed = change_share >= _MIXED_SHARE
-    if not (are_named or (is_mixed and (keeps_order or is_sensor_heading(heading)))):
+    # Numbers under the bare heading may be readings, which have few levels at rest.
+    may_be_readings = heading in table.columns and heading.casefold() == "sensor"
+    is_announced = is_sensor_heading(heading) and not may_be_readings
+    if not (are_named or (is_mixed and (keeps_order or is_announced))):
+        return None
+    shared = [column for column, name in enumerate(table.columns) if _is_shared(name)]
+    own_columns = [x for x in range(table.values.shape[1]) if x not in shared]
+    if heading in table.columns:
+        own_columns.remove(table.columns.index(heading))
+    if not own_columns:
         return None
     rows = [np.flatnonzero(numbers == number) for number in range(len(kinds))]
     counts = [len(own) for own in rows]
@@ -63,10 +72,6 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
             "its rows by time, or keep those of one sensor"
         )
     joined = table.keep_rows(lead)
-    shared = [column for column, name in enumerate(table.columns) if _is_shared(name)]
-    own_columns = [x for x in range(table.values.shape[1]) if x not in shared]
-    if heading in table.columns:
-        own_columns.remove(table.columns.index(heading))
     blocks = [joined.values[:, shared], *(table.values[own][:, own_columns] for own in rows)]
     values = np.hstack(blocks)
     columns = [table.columns[column] for column in shared]
