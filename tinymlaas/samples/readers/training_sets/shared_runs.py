@@ -56,7 +56,10 @@ def find_runs(signals: Sequence[Array]) -> list[Runs]:
         hasher.hash_signal(signal, _adapt_resolution(usual_resolution, signal, smallest))
         for signal, smallest in zip(signals, smallest_steps, strict=True)
     ]
-    ids = np.unique(np.concatenate([each.ids for each in hashed]), return_inverse=True)[1]
+    hashes = np.concatenate([each.ids for each in hashed])
+    ids = np.arange(len(hashes))
+    if _has_repeats(hashes):
+        ids = np.unique(hashes, return_inverse=True)[1]
     parts = np.split(ids, np.cumsum([len(each.ids) for each in hashed[:-1]], dtype=int))
     return [Runs(own, x.starts, x.ends) for own, x in zip(parts, hashed, strict=True)]
 
@@ -89,18 +92,19 @@ class _RunHasher:
         bends = np.abs(np.diff(readings, 2, axis=0)) / resolution
         bits = np.frexp(np.fmin(bends + 0.5, (1 << _MAX_VALUE_BITS) - 1))[1].sum(axis=1)
         totals = np.concatenate([[0], bits.cumsum()])
-        starts = np.arange(min(len(bits), _CHUNK_READINGS))
-        ends = np.searchsorted(totals, totals[starts] + _RUN_BITS) + 2
+        count = min(len(bits), _CHUNK_READINGS)
+        starts = np.arange(count)
+        ends = np.searchsorted(totals, totals[:count] + _RUN_BITS) + 2
         ends = np.maximum(ends, starts + _MIN_RUN_READINGS)
         fits = ends <= np.minimum(starts + _MAX_RUN_READINGS, len(readings))
-        starts = starts[fits]
-        ends = ends[fits]
         sums = np.zeros(len(readings) + 1, np.uint64)
         sums[1:] = (hash_rows(readings) * self._powers[: len(readings)]).cumsum()
         # Arithmetic is modulo 2**64. The inverse power makes a hash independent of the run's
         # position.
-        hashes = (sums[ends] - sums[starts]) * self._inverses[starts]
-        kept = (hashes >> np.uint64(32)) % np.uint64(self._stride) == 0
+        hashes = (sums.take(ends, mode="clip") - sums[:count]) * self._inverses[:count]
+        # NumPy divides by one number, and selects by indices, far faster than with % and a mask.
+        upper_halves = hashes >> np.uint64(32)
+        kept = np.flatnonzero(fits & (upper_halves // self._stride * self._stride == upper_halves))
         return Runs(hashes[kept], starts[kept] + first, ends[kept] + first)
 
 
@@ -139,12 +143,18 @@ def _adapt_resolution(usual: Array, signal: Array, smallest: Array) -> Array:
     return resolution
 
 
+def _has_repeats(hashes: Array) -> bool:
+    """Return whether any two are equal. Usually none are, and a sort of indices is far slower."""
+    ranked = np.sort(hashes)
+    return bool((ranked[1:] == ranked[:-1]).any())
+
+
 def _is_periodic(hashes: Array, starts: Array) -> Array:
     """Mark the runs that come again soon or often within their recording."""
-    ranked = np.sort(hashes)
-    if not (ranked[1:] == ranked[:-1]).any():  # the usual case; a stable sort is far slower
+    if not _has_repeats(hashes):
         return np.zeros(len(hashes), bool)
     order = np.argsort(hashes, kind="stable")
+    ranked = hashes[order]
     soon = ranked[1:][(ranked[1:] == ranked[:-1]) & (np.diff(starts[order]) < _MAX_RUN_READINGS)]
     often = ranked[_MAX_REPEATS:][ranked[_MAX_REPEATS:] == ranked[:-_MAX_REPEATS]]
     return np.isin(hashes, np.concatenate([soon, often]))
