@@ -48,6 +48,11 @@ def folder(tmp_path):
     return tmp_path / "data"
 
 
+def test_a_name_with_many_months_is_written_without_backtracking():
+    name = "1" + "mar" * 60 + "_"
+    assert f"\n{name},".encode() in format_index([IndexRow(name)], in_seconds=False)
+
+
 def test_the_index_has_the_lines_of_each_take_and_class(tmp_path):
     labels = ["sit"] * 30 + ["walk"] * 70
     lines = to_lines(noise(0), labels, ["ann"] * 100)

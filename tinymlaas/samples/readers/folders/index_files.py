@@ -48,7 +48,7 @@ _MISSING = ("NA", "NaN", "nan", "#N/A")  # as R, pandas and spreadsheets write a
 _COPY = "copy"
 _YES = ("yes", "y", "true", "1", "x", "ja", "wahr", "oui", "vrai")
 _NO = ("no", "n", "false", "0", "nein", "falsch", "non", "faux")
-_MONTH = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*"
+_MONTH = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*+"
 # What a spreadsheet would run as a formula (OWASP, "CSV Injection"), or turn into a number, a date
 # or a truth value. An apostrophe before it keeps it as text.
 _NEEDS_APOSTROPHE = re.compile(
