@@ -35,7 +35,11 @@ def extract_tflite(data: bytes, name: str) -> bytes | None:
     if not _SOURCE_START.match(data):
         return None
     source = _STRING_OR_COMMENT.sub(b" ", data)
-    arrays = [found for found in _INITIALISER.finditer(source) if _begins_a_model(found[1])]
+    arrays = [
+        initialiser
+        for initialiser in _INITIALISER.finditer(source)
+        if _begins_a_model(initialiser[1])
+    ]
     if not arrays:
         return None
     if len(arrays) > 1:
@@ -46,7 +50,7 @@ def extract_tflite(data: bytes, name: str) -> bytes | None:
     if not closed:
         raise InvalidModel(f"{name}: the C array of its TFLite model has no end: it is truncated")
     try:
-        return bytes(_parse_byte(each[0]) for each in _ELEMENT.finditer(elements))
+        return bytes(_parse_byte(literal[0]) for literal in _ELEMENT.finditer(elements))
     except ValueError as error:
         raise InvalidModel(f"{name}: the C array of its TFLite model holds {error}") from None
 
@@ -56,7 +60,7 @@ def _begins_a_model(elements: bytes) -> bool:
 
     first = zip(range(_HEADER_BYTES), _ELEMENT.finditer(elements), strict=False)
     try:
-        return bytes(_parse_byte(each[0]) for _, each in first)[4:] == IDENTIFIER
+        return bytes(_parse_byte(literal[0]) for _, literal in first)[4:] == IDENTIFIER
     except ValueError:
         return False
 

@@ -52,9 +52,9 @@ class Decision:
 
 def read_decision(data: bytes) -> Decision | None:
     """Return the decision embedded in a model file; None if the highest score decides."""
-    if (found := _DECIDED.search(data)) is None:
+    if (mark := _DECIDED.search(data)) is None:
         return None
-    return Decision(int(found[1]), float(found[2])) if found[1] else Decision()
+    return Decision(int(mark[1]), float(mark[2])) if mark[1] else Decision()
 
 
 class UserClassNames(tuple[str, ...]):
@@ -63,48 +63,54 @@ class UserClassNames(tuple[str, ...]):
     own: tuple[str, ...] = ()
 
     @classmethod
-    def from_names(cls, given: Sequence[str], own: Sequence[str]) -> UserClassNames:
-        """Return the user's class names, or else the model's, and remember the model's `own`."""
-        names = cls(choose_names(given, own))
-        names.own = own.own if isinstance(own, UserClassNames) and own.own else tuple(own)
+    def from_names(cls, user_names: Sequence[str], model_names: Sequence[str]) -> UserClassNames:
+        """Return `user_names`, or else `model_names`, and remember the latter as `own`."""
+        names = cls(choose_names(user_names, model_names))
+        names.own = (
+            model_names.own
+            if isinstance(model_names, UserClassNames) and model_names.own
+            else tuple(model_names)
+        )
         return names
 
 
 def encode_names(names: Sequence[str]) -> str:
     """Return the text that embeds class `names` in a model file; empty if there are none."""
     lists = ((_MARK, names), (_OWN_MARK, find_own_names(names)))
-    return "".join(mark + json.dumps(list(each)) for mark, each in lists if each)
+    return "".join(mark + json.dumps(list(name_list)) for mark, name_list in lists if name_list)
 
 
 def read_embedded(data: bytes) -> tuple[str, ...]:
     """Return the class names embedded in a model file, in the order of its scores."""
-    found = _MARKED.search(data)
-    if found is None:
+    mark = _MARKED.search(data)
+    if mark is None:
         return ()
-    names = UserClassNames(json.loads(found[1]))
-    names.own = tuple(json.loads(found[2] or "[]"))
+    names = UserClassNames(json.loads(mark[1]))
+    names.own = tuple(json.loads(mark[2] or "[]"))
     return names
 
 
-def choose_names(given: Sequence[str] | None, own: Sequence[str]) -> tuple[str, ...]:
-    """Return the class names that the user has `given`, or else the model's `own`.
+def choose_names(user_names: Sequence[str] | None, model_names: Sequence[str]) -> tuple[str, ...]:
+    """Return the class names that the user has given, or else the model's own.
 
     Raises:
         UsageError: they are its own in another order, which would exchange classes.
     """
-    ours, theirs = ([name.casefold() for name in each] for each in (own, given or ()))
-    if ours != theirs and sorted(ours) == sorted(theirs):
-        order = quote_argument(",".join(own)[:200])
+    model_keys, user_keys = (
+        [name.casefold() for name in names] for names in (model_names, user_names or ())
+    )
+    if model_keys != user_keys and sorted(model_keys) == sorted(user_keys):
+        order = quote_argument(",".join(model_names)[:200])
         raise UsageError(f"--labels has the model's own classes in another order: give {order}")
-    return tuple(given or own)
+    return tuple(user_names or model_names)
 
 
 def are_output_numbers(names: Sequence[str], outputs: Sequence[TensorSpec]) -> bool:
     """Return whether `names` are numbers that an output holds itself, instead of their places."""
     tells_class = any(
-        each.size == 1 and "int" in each.dtype and not each.quantization
-        for each in outputs
-        if not each.name.endswith(PLACE)
+        output.size == 1 and "int" in output.dtype and not output.quantization
+        for output in outputs
+        if not output.name.endswith(PLACE)
     )
     return tells_class and all(map(_NUMBER.fullmatch, names))
 
@@ -114,11 +120,11 @@ def find_label_numbers(names: Sequence[str], outputs: Sequence[TensorSpec]) -> t
 
     For a classifier of the classes 3, 5 and 7 it is (3, 5, 7), whatever the user calls them.
     """
-    own = find_own_names(names) or names
-    if len(own) != len(names) or not are_output_numbers(own, outputs):
+    model_names = find_own_names(names) or names
+    if len(model_names) != len(names) or not are_output_numbers(model_names, outputs):
         return ()
-    numbers = tuple(map(int, own))
-    return () if numbers == tuple(range(len(own))) else numbers
+    numbers = tuple(map(int, model_names))
+    return () if numbers == tuple(range(len(model_names))) else numbers
 
 
 def index_by_output(names: Sequence[str], output: TensorSpec) -> Sequence[str]:
@@ -130,10 +136,13 @@ def index_by_output(names: Sequence[str], output: TensorSpec) -> Sequence[str]:
         return names
     if all(map(_NUMBER.fullmatch, names)):
         return ()
-    named = dict(zip(find_label_numbers(names, [output]), names, strict=False))
-    if not named:
+    name_by_number = dict(zip(find_label_numbers(names, [output]), names, strict=False))
+    if not name_by_number:
         return names
-    return [named.get(number, str(number)) for number in range(min(max(named) + 1, MAX_CLASSES))]
+    return [
+        name_by_number.get(number, str(number))
+        for number in range(min(max(name_by_number) + 1, MAX_CLASSES))
+    ]
 
 
 def display_names(
@@ -143,10 +152,12 @@ def display_names(
 
     A class is called by its number unless all the numbers have `names`; see `find_label_numbers`.
     """
-    named = dict(zip(find_label_numbers(names, outputs) or count(), names, strict=False))
-    if are_output_numbers(names, outputs) or not all(number in named for number in classes):
+    name_by_number = dict(zip(find_label_numbers(names, outputs) or count(), names, strict=False))
+    if are_output_numbers(names, outputs) or not all(
+        number in name_by_number for number in classes
+    ):
         return {number: str(number) for number in classes}
-    return {number: named[number] for number in classes}
+    return {number: name_by_number[number] for number in classes}
 
 
 def find_own_names(names: Sequence[str]) -> tuple[str, ...]:

@@ -33,9 +33,9 @@ _PEEKED_BYTES = 1 << 20
 
 def library_of(model: object) -> str | None:
     """Return the name of the package whose model `model` is; None for any other object."""
-    bases = (each for each in type(model).__mro__ if each.__name__ in _MODEL_CLASSES)
-    packages = {each.__module__.partition(".")[0] for each in bases}
-    return next((each for each in TITLES if each in packages), None)
+    bases = (base for base in type(model).__mro__ if base.__name__ in _MODEL_CLASSES)
+    packages = {base.__module__.partition(".")[0] for base in bases}
+    return next((package for package in TITLES if package in packages), None)
 
 
 def is_model(model: object) -> bool:
@@ -73,8 +73,8 @@ def require_file_libraries(data: bytes) -> None:
     """Check that the libraries for the file `data` are installed; see `require_libraries`."""
     if is_skops_file(data):
         require_libraries([SKLEARN, "skops"])
-    own = library_of_file(data)
-    require_libraries([own] if own else sorted(pickled_libraries(data)))
+    file_library = library_of_file(data)
+    require_libraries([file_library] if file_library else sorted(pickled_libraries(data)))
 
 
 def require_libraries(names: Iterable[str]) -> None:
@@ -86,8 +86,10 @@ def require_libraries(names: Iterable[str]) -> None:
     for name in (*names, "onnx", "onnxruntime"):
         if importlib.util.find_spec(name) is None:
             extra = extras.extra_for_module(name)
-            how = extras.install_command(extra) if extra else f"{extras.installer_command()} {name}"
-            raise UsageError(f"reading this model needs {TITLES.get(name, name)}: {how}")
+            command = (
+                extras.install_command(extra) if extra else f"{extras.installer_command()} {name}"
+            )
+            raise UsageError(f"reading this model needs {TITLES.get(name, name)}: {command}")
 
 
 def _decompress_beginning(data: bytes) -> bytes:

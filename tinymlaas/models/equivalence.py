@@ -23,24 +23,24 @@ _QUANTISED_TOLERANCE = 0.1
 """
 
 
-def check_same_outputs(given: bytes, model: bytes, summary: ModelSummary) -> None:
-    """Check that the rewritten ONNX `model` gives the same outputs as the user's `given` one.
+def check_same_outputs(user_model: bytes, model: bytes, summary: ModelSummary) -> None:
+    """Check that the rewritten ONNX `model` gives the same outputs as `user_model`.
 
     Raises:
         UnsupportedModel: onnxruntime cannot run one of them, or their numbers differ.
     """
-    original = open_reference(given, ModelFormat.ONNX)
-    ours = open_reference(model, ModelFormat.ONNX)
+    original = open_reference(user_model, ModelFormat.ONNX)
+    rewritten_runner = open_reference(model, ModelFormat.ONNX)
     samples = golden_inputs(summary, _SAMPLES)
     try:
-        wanted = [original.run(inputs) for inputs in samples]
+        expected_outputs = [original.run(inputs) for inputs in samples]
     except UnsupportedModel:  # an index may lie beyond a short axis, which 0 never does
-        samples = [[_zero_if_indices(each) for each in inputs] for inputs in samples]
-        wanted = [original.run(inputs) for inputs in samples]
+        samples = [[_zero_if_indices(array) for array in inputs] for inputs in samples]
+        expected_outputs = [original.run(inputs) for inputs in samples]
     bound = _QUANTISED_TOLERANCE if has_quantised_activations(summary) else _FLOAT_TOLERANCE
     numerics = compare(
-        wanted,
-        [ours.run(inputs) for inputs in samples],
+        expected_outputs,
+        [rewritten_runner.run(inputs) for inputs in samples],
         [bound] * len(summary.outputs),
     )
     if not numerics.max_rel_error <= bound:

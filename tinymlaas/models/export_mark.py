@@ -33,13 +33,13 @@ def add_mark(model: bytes, framework: str, inputs: int) -> bytes:
 
 def find_mark(*models: bytes) -> str:
     """Return the first mark in `models`, for a model that is made from them; empty if none."""
-    found = next(filter(None, map(_MARKED.search, models)), None)
-    return found[0].decode() if found else ""
+    mark = next(filter(None, map(_MARKED.search, models)), None)
+    return mark[0].decode() if mark else ""
 
 
 def read_check(*models: bytes) -> ExportCheck:
     """Return what the first mark in `models` records, or else that the export was not checked."""
-    found = _MARKED.match(find_mark(*models).encode())
-    if found is None:
+    mark = _MARKED.match(find_mark(*models).encode())
+    if mark is None:
         return NOT_CHECKED
-    return ExportCheck(checked=True, framework=found[1].decode(), inputs=int(found[2]))
+    return ExportCheck(checked=True, framework=mark[1].decode(), inputs=int(mark[2]))

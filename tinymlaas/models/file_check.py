@@ -46,8 +46,10 @@ def check_format(data: bytes, name: str, limits: ModelLimits = DEFAULT_LIMITS) -
     return ModelFormat.ONNX
 
 
-def _wrong_format_message(data: bytes, wanted: str) -> str:
-    what = guess_file_kind(data)
-    if what is None and any(mark in data for mark in _CONVERTER_MARKS):
-        what = _REWRITTEN
-    return f"not {wanted} model: " + (f"it looks like {what}" if what else "unknown contents")
+def _wrong_format_message(data: bytes, expected_format: str) -> str:
+    file_kind = guess_file_kind(data)
+    if file_kind is None and any(mark in data for mark in _CONVERTER_MARKS):
+        file_kind = _REWRITTEN
+    return f"not {expected_format} model: " + (
+        f"it looks like {file_kind}" if file_kind else "unknown contents"
+    )

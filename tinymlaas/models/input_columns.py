@@ -20,8 +20,8 @@ _MARKED = re.compile(rb"%b(%b)" % (_MARK.encode(), JSON_STRING))
 
 def encode_columns(columns: Sequence[InputColumn]) -> str:
     """Return the text that embeds `columns` in a model file; empty if there are none."""
-    listed = json.dumps([each.model_dump(mode="json") for each in columns])
-    return _MARK + json.dumps(listed) if columns else ""
+    columns_json = json.dumps([column.model_dump(mode="json") for column in columns])
+    return _MARK + json.dumps(columns_json) if columns else ""
 
 
 def read_embedded(data: bytes) -> tuple[InputColumn, ...]:
@@ -30,9 +30,9 @@ def read_embedded(data: bytes) -> tuple[InputColumn, ...]:
     Raises:
         InvalidModel: the mark is damaged.
     """
-    found = _MARKED.search(data)
+    mark = _MARKED.search(data)
     try:
-        listed = json.loads(json.loads(found[1])) if found else ()
-        return tuple(InputColumn.model_validate(each, extra="ignore") for each in listed)
+        records = json.loads(json.loads(mark[1])) if mark else ()
+        return tuple(InputColumn.model_validate(record, extra="ignore") for record in records)
     except (ValueError, TypeError, RecursionError):
         raise InvalidModel("the model's list of columns is damaged: convert it again") from None

@@ -86,7 +86,7 @@ class _Wiring:
         """Return whether operator `index` is recurrent, or an activation reads its result."""
         kind, _, writes = self._operators[index]
         later = " ".join(self._operators[n][0].lower() for n in self._readers[writes[0]])
-        return kind in _RECURRENT or any(each in later for each in _ACTIVATIONS)
+        return kind in _RECURRENT or any(activation in later for activation in _ACTIVATIONS)
 
 
 def _shift_onnx(data: bytes, shift: Shift) -> bytes:
@@ -98,12 +98,12 @@ def _shift_onnx(data: bytes, shift: Shift) -> bytes:
 
     model = parse_onnx(data)
     nodes = model.graph.node
-    inputs = [each.name for each in runtime_inputs(model.graph)]
-    wiring = _Wiring(inputs, [(each.op_type, each.input, each.output) for each in nodes])
+    inputs = [graph_input.name for graph_input in runtime_inputs(model.graph)]
+    wiring = _Wiring(inputs, [(layer.op_type, layer.input, layer.output) for layer in nodes])
     indices = {tuple(node.output): index for index, node in enumerate(nodes)}
-    stored = {each.name: each for each in model.graph.initializer}
+    stored = {initializer.name: initializer for initializer in model.graph.initializer}
     for node in nodes:
-        if node.op_type == "Constant" and [each.name for each in node.attribute] == ["value"]:
+        if node.op_type == "Constant" and [attr.name for attr in node.attribute] == ["value"]:
             stored[node.output[0]] = node.attribute[0].t
     is_changed = False
     for node, position, weights in list(find_weights(model.graph, {}, model.opset_import)):
@@ -159,7 +159,9 @@ def _shift_tflite(data: bytes, shift: Shift) -> bytes:
         biases = [tflite_matrices.read_floats(graph, tree, number) for number in numbers]
         source = wiring.sources[operator.inputs[0]]
         rows = np.concatenate([*parts.values()])
-        bias = np.concatenate([np.zeros(0), *(each for each in biases if each is not None)])
+        bias = np.concatenate(
+            [np.zeros(0), *(gate_bias for gate_bias in biases if gate_bias is not None)]
+        )
         if bias.size != len(rows):
             shift(InputLayer(source, rows, np.zeros(len(rows)), is_activated=False))
             continue

@@ -108,7 +108,11 @@ def change_matrices(
         if not all(map(should_round, parts)):
             return None
         rows = np.concatenate(parts)
-        return None if (found := factors(rows)) is None else (name_factors(rows), found)
+        return (
+            None
+            if (input_factors := factors(rows)) is None
+            else (name_factors(rows), input_factors)
+        )
 
     if format is ModelFormat.ONNX:
         from tinymlaas.models.onnx.weight_matrices import change_onnx_matrices

@@ -107,10 +107,10 @@ def _peak_live_bytes(
     return peak + STACK_BYTES
 
 
-def _owners(steps: Sequence[TensorUse], kept: Sequence[str]) -> dict[str, str]:
+def _owners(steps: Sequence[TensorUse], io_tensors: Sequence[str]) -> dict[str, str]:
     """Map each result without memory of its own to the tensor whose memory it uses.
 
-    `kept` are tensors that must not be overwritten: inputs and outputs of the model.
+    `io_tensors` are tensors that must not be overwritten: inputs and outputs of the model.
     """
     readers = Counter(name for step in steps for name in set(step.reads))
     root: dict[str, str] = {}
@@ -118,7 +118,7 @@ def _owners(steps: Sequence[TensorUse], kept: Sequence[str]) -> dict[str, str]:
         if not step.reads:
             continue
         source = step.reads[0]
-        fused = step.elementwise and readers[source] == 1 and source not in kept
+        fused = step.elementwise and readers[source] == 1 and source not in io_tensors
         if step.renames or fused:
             root.update((name, root.get(source, source)) for name in step.writes)
     return root
@@ -128,9 +128,9 @@ class _BufferSharing:
     """Finds values that share memory if element-wise operators are fused with the one before."""
 
     def __init__(
-        self, steps: Sequence[TensorUse], kept: Sequence[str], nbytes: Mapping[str, int]
+        self, steps: Sequence[TensorUse], io_tensors: Sequence[str], nbytes: Mapping[str, int]
     ) -> None:
-        self._kept = frozenset(kept)
+        self._kept = frozenset(io_tensors)
         self._nbytes = nbytes
         self._readers = Counter(name for step in steps for name in set(step.reads))
         self._written_at = {name: time for time, step in enumerate(steps) for name in step.writes}
@@ -168,12 +168,12 @@ class _BufferSharing:
         return self._last_read_at.get(self._find_buffer_owner(name), -1) <= time
 
     def _merge_buffers(self, name: str, other: str) -> None:
-        one = self._find_buffer_owner(name)
+        merged_owner = self._find_buffer_owner(name)
         root = self._find_buffer_owner(other)
-        if one != root:
-            self._parent[one] = root
+        if merged_owner != root:
+            self._parent[merged_owner] = root
             self._last_read_at[root] = max(
-                self._last_read_at.get(one, -1), self._last_read_at.get(root, -1)
+                self._last_read_at.get(merged_owner, -1), self._last_read_at.get(root, -1)
             )
 
     def _find_buffer_owner(self, name: str) -> str:

@@ -26,7 +26,7 @@ WORST = float(np.finfo(np.float32).max)
 
 
 def compare(
-    reference: Sequence[Outputs], got: Sequence[Outputs], bounds: Sequence[float]
+    reference: Sequence[Outputs], actual: Sequence[Outputs], bounds: Sequence[float]
 ) -> Numerics:
     """Compare outputs of the same samples, sample by sample, output by output.
 
@@ -46,15 +46,15 @@ def compare(
         Failure: there are no samples, or the numbers of samples or outputs, or their shapes or
             types, differ.
     """
-    _check_structure(reference, got, len(bounds))
-    found = [
-        _compare_output([sample[index] for sample in reference], [s[index] for s in got], bound)
+    _check_structure(reference, actual, len(bounds))
+    output_comparisons = [
+        _compare_output([sample[index] for sample in reference], [s[index] for s in actual], bound)
         for index, bound in enumerate(bounds)
     ]
-    if not found:
+    if not output_comparisons:
         return Numerics(max_abs_error=0.0, max_rel_error=0.0, bit_exact=True, tolerance=0.0)
-    exact = all(each.bit_exact for each in found)
-    return max(found, key=tolerance_usage).model_copy(update={"bit_exact": exact})
+    exact = all(comparison.bit_exact for comparison in output_comparisons)
+    return max(output_comparisons, key=tolerance_usage).model_copy(update={"bit_exact": exact})
 
 
 def _compare_output(expected: Outputs, actual: Outputs, bound: float) -> Numerics:
@@ -101,7 +101,9 @@ def tolerances(
     themselves. A module that shows its layers is judged by those instead: see `reference.stepwise`.
     """
     return [
-        tolerance(spec, partial(value_range, [each[index] for each in reference]), stepped=stepped)
+        tolerance(
+            spec, partial(value_range, [sample[index] for sample in reference]), stepped=stepped
+        )
         for index, spec in enumerate(outputs)
     ]
 
@@ -120,33 +122,36 @@ def value_range(values: Outputs) -> float:
     return nonzero_range(float(finite.min()), float(finite.max()))
 
 
-def _check_structure(reference: Sequence[Outputs], got: Sequence[Outputs], outputs: int) -> None:
-    if not reference or len(reference) != len(got):
+def _check_structure(
+    reference: Sequence[Outputs], actual_samples: Sequence[Outputs], outputs: int
+) -> None:
+    if not reference or len(reference) != len(actual_samples):
         raise Failure(
-            f"the module answered {len(got)} samples of {len(reference)} that it was given"
+            f"the module answered {len(actual_samples)} samples of {len(reference)} "
+            "that it was given"
         )
-    for expected, actual in zip(reference, got, strict=True):
+    for expected, actual in zip(reference, actual_samples, strict=True):
         if not outputs == len(expected) == len(actual):
             raise Failure(
                 f"the module has {len(actual)} outputs, the reference {len(expected)}, "
                 f"the model {outputs}"
             )
-        for index, (one, other) in enumerate(zip(expected, actual, strict=True)):
-            if (one.shape, one.dtype) != (other.shape, other.dtype):
+        for index, (expected_output, other) in enumerate(zip(expected, actual, strict=True)):
+            if (expected_output.shape, expected_output.dtype) != (other.shape, other.dtype):
                 raise Failure(
                     f"output {index} of the module is {other.dtype}{list(other.shape)}, "
-                    f"the reference's {one.dtype}{list(one.shape)}"
+                    f"the reference's {expected_output.dtype}{list(expected_output.shape)}"
                 )
 
 
 def _max_difference(expected: Array, actual: Array) -> float:
     if np.array_equal(expected, actual):
         return 0.0
-    one = expected.astype(np.float64)
+    expected_floats = expected.astype(np.float64)
     other = actual.astype(np.float64)
-    same = (one == other) | (np.isnan(one) & np.isnan(other))
+    same = (expected_floats == other) | (np.isnan(expected_floats) & np.isnan(other))
     with np.errstate(invalid="ignore"):
-        difference = np.where(same, 0.0, np.abs(one - other))
+        difference = np.where(same, 0.0, np.abs(expected_floats - other))
     return min(float(np.nan_to_num(difference, nan=WORST, posinf=WORST).max()), WORST)
 
 
@@ -155,6 +160,6 @@ def _is_bit_identical(expected: Array, actual: Array) -> bool:
         return bool(np.array_equal(expected, actual))
     both_nan = np.isnan(expected) & np.isnan(actual)
     bits = f"u{expected.dtype.itemsize}"
-    one = np.ascontiguousarray(expected).view(bits)
+    expected_bits = np.ascontiguousarray(expected).view(bits)
     other = np.ascontiguousarray(actual).view(bits)
-    return bool(np.all(both_nan | (one == other)))
+    return bool(np.all(both_nan | (expected_bits == other)))

@@ -99,10 +99,10 @@ def guess_file_kind(data: bytes) -> str | None:
         return _PICKLED_MODULE if _MODULE_MARK in data else _STATE_DICT
     # Safetensors and ExecuTorch files are tried first: they begin with a length or an offset,
     # which may equal any of the short prefixes.
-    by_prefix = next((what for prefix, what in _PREFIXES if data.startswith(prefix)), None)
+    by_prefix = next((kind for prefix, kind in _PREFIXES if data.startswith(prefix)), None)
     classical = _CLASSICAL if classical_libraries.is_model_file(data) else None
-    if what := _detect_safetensors(data) or _detect_executorch(data) or classical or by_prefix:
-        return what
+    if file_kind := _detect_safetensors(data) or _detect_executorch(data) or classical or by_prefix:
+        return file_kind
     if data.startswith(_ZIP):
         return _describe_archive(data)
     if data[_TAR_MAGIC_AT : _TAR_MAGIC_AT + 5] == b"ustar":
@@ -127,29 +127,30 @@ def _is_text(start: bytes) -> bool:
         return False
     # A few printable bytes may also be a damaged protobuf, unless they look like a word or a line.
     plausible = len(start) >= _MIN_TEXT_BYTES or text[:1].isalpha() or text.endswith("\n")
-    return plausible and all(each.isprintable() or each in "\t\n\r" for each in text)
+    return plausible and all(character.isprintable() or character in "\t\n\r" for character in text)
 
 
 def _describe_archive(data: bytes) -> str:
     if is_exported_program(data):
         return _EXPORTED_PROGRAM
-    known = (what for marks, what in _ARCHIVES if all(mark in data for mark in marks))
+    matching_kinds = (kind for marks, kind in _ARCHIVES if all(mark in data for mark in marks))
     return next(
-        known, "a ZIP archive that is truncated, nested or of another format: give the model"
+        matching_kinds,
+        "a ZIP archive that is truncated, nested or of another format: give the model",
     )
 
 
 def _detect_safetensors(data: bytes) -> str | None:
     """Recognise the length of a JSON header, as 64 bits, followed by that header."""
-    found = data[4:9] == b"\0\0\0\0{" and any(data[:4])
-    return f"a safetensors file, {_ONLY_WEIGHTS}" if found else None
+    has_header = data[4:9] == b"\0\0\0\0{" and any(data[:4])
+    return f"a safetensors file, {_ONLY_WEIGHTS}" if has_header else None
 
 
 def _detect_executorch(data: bytes) -> str | None:
-    found = _EXECUTORCH.match(data)
-    if found is None:
+    header = _EXECUTORCH.match(data)
+    if header is None:
         return None
-    if found[1] == b"FT":
+    if header[1] == b"FT":
         return f"an ExecuTorch data file (.ptd), {_ONLY_WEIGHTS}"
     return (
         "an ExecuTorch program (.pte), which is compiled already: save the exported program that "

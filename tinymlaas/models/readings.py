@@ -34,10 +34,10 @@ def read_trained_readings(model: bytes) -> Readings | None:
     Raises:
         InvalidModel: the mark is damaged.
     """
-    if (found := _MARKED.search(model)) is None:
+    if (mark := _MARKED.search(model)) is None:
         return None
     try:
-        return Readings.model_validate_json(json.loads(found[1]), extra="ignore")
+        return Readings.model_validate_json(json.loads(mark[1]), extra="ignore")
     except ValueError:
         raise InvalidModel("the model's list of axes is damaged: train it again") from None
 
@@ -55,17 +55,17 @@ def find_readings(summary: ModelSummary, model: bytes, sensor: Sensor | None) ->
     sensor = sensor or Sensor()
     columns = sensor.columns or ()
     trained = read_trained_readings(model)
-    found = _find_layout(summary, trained, len(columns))
-    if found is None:
+    layout = _find_layout(summary, trained, len(columns))
+    if layout is None:
         return None
-    if trained is not None and trained.axes == found.axes:
+    if trained is not None and trained.axes == layout.axes:
         # For recordings without a rate, the features have only an assumed one.
-        rate = trained.rate and (found.rate or trained.rate)
-        means = trained.means if len(trained.means) == found.axes else ()
-        found = found.model_copy(update={"names": trained.names, "rate": rate, "means": means})
-    are_headings = len(columns) == found.axes and not any(map(str.isdecimal, columns))
-    names = found.names or (columns if are_headings else ())
-    return found.model_copy(update={"names": names, "rate": sensor.rate or found.rate})
+        rate = trained.rate and (layout.rate or trained.rate)
+        means = trained.means if len(trained.means) == layout.axes else ()
+        layout = layout.model_copy(update={"names": trained.names, "rate": rate, "means": means})
+    are_headings = len(columns) == layout.axes and not any(map(str.isdecimal, columns))
+    names = layout.names or (columns if are_headings else ())
+    return layout.model_copy(update={"names": names, "rate": sensor.rate or layout.rate})
 
 
 def _find_layout(summary: ModelSummary, trained: Readings | None, columns: int) -> Readings | None:

@@ -61,20 +61,22 @@ def as_original_format(summary: ModelSummary, model: bytes) -> ModelSummary:
 
 def find_declared_pairs(inputs: Sequence[TensorSpec], outputs: Sequence[TensorSpec]) -> Pairs:
     """Return the pairs that were named by `declare_state`."""
-    places = {spec.name: at for at, spec in enumerate(outputs)}
+    places = {spec.name: index for index, spec in enumerate(outputs)}
     pairs = (
-        (at, places.get(_DECLARED_OUTPUT + spec.name.removeprefix(_DECLARED_INPUT)))
-        for at, spec in enumerate(inputs)
+        (index, places.get(_DECLARED_OUTPUT + spec.name.removeprefix(_DECLARED_INPUT)))
+        for index, spec in enumerate(inputs)
         if spec.name.startswith(_DECLARED_INPUT)
     )
-    return tuple((given, computed) for given, computed in pairs if computed is not None)
+    return tuple((input_index, computed) for input_index, computed in pairs if computed is not None)
 
 
 def describe_declared_pairs(summary: ModelSummary, pairs: Pairs) -> str:
     """Return the note that a module keeps the declared `pairs`."""
-    names = (summary.inputs[given].name.removeprefix(_DECLARED_INPUT) for given, _ in pairs)
-    shown = [ascii(name)[1:-1][:_MAX_NAME_CHARS] for name in names if name != STARTED]
-    return Code.KEEPS_STATE(names=_abridge(shown))
+    names = (
+        summary.inputs[input_index].name.removeprefix(_DECLARED_INPUT) for input_index, _ in pairs
+    )
+    display_names = [ascii(name)[1:-1][:_MAX_NAME_CHARS] for name in names if name != STARTED]
+    return Code.KEEPS_STATE(names=_abridge(display_names))
 
 
 def resolve_user_pairs(summary: ModelSummary, names: Mapping[str, str]) -> Pairs:
@@ -84,26 +86,29 @@ def resolve_user_pairs(summary: ModelSummary, names: Mapping[str, str]) -> Pairs
         UsageError: the model has no such tensors, or they cannot be a state.
     """
     pairs = sorted(
-        (_index_of(summary.inputs, given, "input"), _index_of(summary.outputs, computed, "output"))
-        for given, computed in names.items()
+        (
+            _index_of(summary.inputs, input_name, "input"),
+            _index_of(summary.outputs, computed, "output"),
+        )
+        for input_name, computed in names.items()
     )
-    for given, computed in pairs:
-        one = summary.inputs[given]
+    for input_index, computed in pairs:
+        state_input = summary.inputs[input_index]
         other = summary.outputs[computed]
-        if not _has_compatible_type(one, other) or one.size != other.size:
+        if not _has_compatible_type(state_input, other) or state_input.size != other.size:
             raise UsageError(
                 f"--state: output {_describe(other)} cannot be the next value of input "
-                f"{_describe(one)}: they differ in size, type or scale"
+                f"{_describe(state_input)}: they differ in size, type or scale"
             )
-    for side, specs, taken in zip(
+    for side, specs, indices in zip(
         ("input", "output"),
         (summary.inputs, summary.outputs),
         zip(*pairs, strict=True),
         strict=True,
     ):
-        if len(set(taken)) < len(taken):
+        if len(set(indices)) < len(indices):
             raise UsageError(f"--state: an {side} is named twice: each can be in only one pair")
-        if len(taken) == len(specs):
+        if len(indices) == len(specs):
             raise UsageError(
                 f"--state: the module would have no {side} left: at least one must not be state"
             )
@@ -140,29 +145,29 @@ def detect_pairs(summary: ModelSummary) -> Pairs:
     onnx = summary.format is ModelFormat.ONNX
     # Exporters put the data first. Only ONNX keeps that order, and so that of the states.
     # So for ONNX the ranges start at 1 (True), which skips the data.
-    inputs = [at for at in range(onnx, len(summary.inputs)) if at not in pairs]
-    outputs = [at for at in range(onnx, len(summary.outputs)) if at not in pairs.values()]
+    inputs = [index for index in range(onnx, len(summary.inputs)) if index not in pairs]
+    outputs = [index for index in range(onnx, len(summary.outputs)) if index not in pairs.values()]
     while inputs:
         spec = summary.inputs[inputs[0]]
-        alike = [at for at in inputs if _can_pair(spec, summary.inputs[at])] or inputs[:1]
-        matches = [at for at in outputs if _can_pair(spec, summary.outputs[at])]
+        alike = [index for index in inputs if _can_pair(spec, summary.inputs[index])] or inputs[:1]
+        matches = [index for index in outputs if _can_pair(spec, summary.outputs[index])]
         if matches and (len(matches) != len(alike) or (len(alike) > 1 and not onnx)):
             raise _ambiguous_pairs_error(summary)
         pairs |= dict(zip(alike, matches, strict=False))
-        inputs = [at for at in inputs if at not in alike]
+        inputs = [index for index in inputs if index not in alike]
     if not pairs:
         raise UsageError(
             f"--state auto: no output looks like an input's next value; {_pairing_help(summary)}"
         )
     if len(pairs) >= min(len(summary.inputs), len(summary.outputs)):
         raise _ambiguous_pairs_error(summary)
-    found = tuple(sorted(pairs.items()))
-    if doubtful := _possible_signal_pairs(summary, found):
+    sorted_pairs = tuple(sorted(pairs.items()))
+    if doubtful := _possible_signal_pairs(summary, sorted_pairs):
         raise UsageError(
             f"--state auto: {format_pairs(summary, doubtful)} could be the input signal and not a "
             f"state; {_pairing_help(summary)}"
         )
-    return found
+    return sorted_pairs
 
 
 def suggest_option(summary: ModelSummary) -> tuple[str, ...]:
@@ -179,7 +184,9 @@ def format_pairs(summary: ModelSummary, pairs: Pairs) -> str:
     """Format state pairs as INPUT=OUTPUT, as the ``--state`` option takes them."""
     inputs = summary.inputs
     outputs = summary.outputs
-    words = (f"{_name(inputs[one])}={_name(outputs[other])}" for one, other in pairs)
+    words = (
+        f"{_name(inputs[input_index])}={_name(outputs[other])}" for input_index, other in pairs
+    )
     return _abridge([*map(quote_argument, words)])
 
 
@@ -198,7 +205,7 @@ def _possible_signal_pairs(summary: ModelSummary, pairs: Pairs) -> Pairs:
     Such an input has no name of a state. It is named like a signal, or it is an ONNX model's first
     input, where exporters put the data, and no remaining input is plainly the data.
     """
-    rest = [spec.name for at, spec in enumerate(summary.inputs) if at not in dict(pairs)]
+    rest = [spec.name for index, spec in enumerate(summary.inputs) if index not in dict(pairs)]
     first_is_data = summary.format is ModelFormat.ONNX and not any(
         name.lower() in _DATA_NAMES for name in rest
     )
@@ -213,20 +220,20 @@ def _possible_signal_pairs(summary: ModelSummary, pairs: Pairs) -> Pairs:
 
 
 def _pair_by_key(
-    summary: ModelSummary, known: Mapping[int, int], key: Callable[[str], str]
+    summary: ModelSummary, earlier_pairs: Mapping[int, int], key: Callable[[str], str]
 ) -> dict[int, int]:
     """Pair each remaining input with the one output that has the same shape and name `key`."""
     groups: dict[Hashable, tuple[list[int], list[int]]] = {}
-    sides = ((summary.inputs, set(known)), (summary.outputs, set(known.values())))
-    for side, (specs, taken) in enumerate(sides):
-        for at, spec in enumerate(specs):
-            if at not in taken and (stem := key(spec.name)):
-                groups.setdefault((stem, spec.shape), ([], []))[side].append(at)
+    sides = ((summary.inputs, set(earlier_pairs)), (summary.outputs, set(earlier_pairs.values())))
+    for side, (specs, paired_indices) in enumerate(sides):
+        for index, spec in enumerate(specs):
+            if index not in paired_indices and (stem := key(spec.name)):
+                groups.setdefault((stem, spec.shape), ([], []))[side].append(index)
     return {
-        given[0]: computed[0]
-        for given, computed in groups.values()
-        if len(given) == len(computed) == 1
-        and _can_pair(summary.inputs[given[0]], summary.outputs[computed[0]])
+        input_indices[0]: computed[0]
+        for input_indices, computed in groups.values()
+        if len(input_indices) == len(computed) == 1
+        and _can_pair(summary.inputs[input_indices[0]], summary.outputs[computed[0]])
     }
 
 
@@ -253,14 +260,14 @@ def _stem_without_number(name: str) -> str:
     return letters if re.fullmatch(r"[hc]|.*(state|hidden|cell|cache|memory).*", letters) else ""
 
 
-def _has_compatible_type(one: TensorSpec, other: TensorSpec) -> bool:
+def _has_compatible_type(spec: TensorSpec, other: TensorSpec) -> bool:
     """Return whether a state output's type suits its input; only int8 may differ in scale."""
-    scaled = one.dtype is DType.INT8 and None not in (one.quantization, other.quantization)
-    return one.dtype is other.dtype and (scaled or one.quantization == other.quantization)
+    scaled = spec.dtype is DType.INT8 and None not in (spec.quantization, other.quantization)
+    return spec.dtype is other.dtype and (scaled or spec.quantization == other.quantization)
 
 
-def _can_pair(one: TensorSpec, other: TensorSpec) -> bool:
-    return one.shape == other.shape and one.size > 0 and _has_compatible_type(one, other)
+def _can_pair(spec: TensorSpec, other: TensorSpec) -> bool:
+    return spec.shape == other.shape and spec.size > 0 and _has_compatible_type(spec, other)
 
 
 def _index_of(specs: Sequence[TensorSpec], name: str, side: str) -> int:
@@ -269,8 +276,10 @@ def _index_of(specs: Sequence[TensorSpec], name: str, side: str) -> int:
         return names.index(name)
     if name in map(str, range(len(specs))):
         return int(name)
-    known = _abridge([_name(spec) for spec in specs])
-    raise UsageError(f"--state: the model has no {side} {name[:_MAX_NAME_CHARS]!a}; it has {known}")
+    name_list = _abridge([_name(spec) for spec in specs])
+    raise UsageError(
+        f"--state: the model has no {side} {name[:_MAX_NAME_CHARS]!a}; it has {name_list}"
+    )
 
 
 def _ambiguous_pairs_error(summary: ModelSummary) -> UsageError:
@@ -293,5 +302,5 @@ def _describe(spec: TensorSpec) -> str:
 
 
 def _abridge(items: Sequence[str]) -> str:
-    more = ", …" if len(items) > _LISTED else ""
-    return ", ".join(items[:_LISTED]) + more
+    ellipsis = ", …" if len(items) > _LISTED else ""
+    return ", ".join(items[:_LISTED]) + ellipsis

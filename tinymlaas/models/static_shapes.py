@@ -73,7 +73,7 @@ def resolve(inputs: Sequence[DeclaredInput], shapes: Shapes) -> ResolvedShapes:
     Raises:
         UsageError: with a reason for every mistake.
     """
-    names = [each.name for each in inputs]
+    names = [model_input.name for model_input in inputs]
     shapes = match_shapes(shapes, names)
     reasons = _unknown_input_errors(names, shapes)
     sizes: dict[int | str, int] = {}
@@ -82,9 +82,11 @@ def resolve(inputs: Sequence[DeclaredInput], shapes: Shapes) -> ResolvedShapes:
             reasons += _shape_conflict_errors(declared, shapes[declared.name])
             sizes |= zip(declared.dims or (), shapes[declared.name], strict=False)
     sizes.pop(UNNAMED, None)
-    without_shape = [each for each in inputs if each.name not in shapes]
+    without_shape = [model_input for model_input in inputs if model_input.name not in shapes]
     batches = {
-        each.dims[0] for each in without_shape if each.dims and _is_batch(each.dims)
+        model_input.dims[0]
+        for model_input in without_shape
+        if model_input.dims and _is_batch(model_input.dims)
     } - sizes.keys()
     sizes |= dict.fromkeys(batches - {UNNAMED}, 1)
     resolved = dict(shapes)
@@ -122,12 +124,12 @@ def _is_batch(dims: Sequence[int | str]) -> bool:
     return len(dims) > 1 and not _LENGTHS.search(first)
 
 
-def _batch_note(described: list[str]) -> tuple[str, ...]:
-    if not described:
+def _batch_note(input_labels: list[str]) -> tuple[str, ...]:
+    if not input_labels:
         return ()
-    inputs = f"{'inputs' if len(described) > 1 else 'input'} {', '.join(described[:_LISTED])}"
-    more = ", …" if len(described) > _LISTED else ""
-    return (f"the batch size of {inputs}{more} is dynamic: using 1; --shape sets another",)
+    inputs = f"{'inputs' if len(input_labels) > 1 else 'input'} {', '.join(input_labels[:_LISTED])}"
+    ellipsis = ", …" if len(input_labels) > _LISTED else ""
+    return (f"the batch size of {inputs}{ellipsis} is dynamic: using 1; --shape sets another",)
 
 
 def format_shape_option(name: str, dims: Sequence[int | str]) -> str:
@@ -155,11 +157,11 @@ def _dynamic_shape_message(declared: DeclaredInput, dims: Sequence[int | str]) -
         option = format_shape_option(declared.name, ["…"])
         return f"input {declared.name!r} has unknown rank: fix it with {option}"
     places = [dim if isinstance(dim, int) else _dim_placeholder(dim) for dim in dims]
-    wanted = " and ".join(dict.fromkeys(place for place in places if isinstance(place, str)))
+    placeholders = " and ".join(dict.fromkeys(place for place in places if isinstance(place, str)))
     option = format_shape_option(declared.name, places)
     return (
         f"input {declared.name!r} has dynamic shape ({_format_dims(declared.dims)}): "
-        f"fix it with {option}, a number of your choice for {wanted}"
+        f"fix it with {option}, a number of your choice for {placeholders}"
     )
 
 
@@ -168,17 +170,18 @@ def _dim_placeholder(dim: str) -> str:
     return dim.upper() if re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", dim) else "D"
 
 
-def _shape_conflict_errors(declared: DeclaredInput, given: tuple[int, ...]) -> list[str]:
-    option = format_shape_option(declared.name, given)
-    if any(dim <= 0 for dim in given):
+def _shape_conflict_errors(declared: DeclaredInput, user_shape: tuple[int, ...]) -> list[str]:
+    option = format_shape_option(declared.name, user_shape)
+    if any(dim <= 0 for dim in user_shape):
         return [f"{option}: every dimension must be at least 1"]
     if declared.dims is None:
         return []
     shape = _format_dims(declared.dims)
-    if len(given) != len(declared.dims):
+    if len(user_shape) != len(declared.dims):
         return [f"{option}: the input has {len(declared.dims)} dimensions ({shape})"]
     if any(
-        isinstance(dim, int) and dim != got for dim, got in zip(declared.dims, given, strict=True)
+        isinstance(dim, int) and dim != user_dim
+        for dim, user_dim in zip(declared.dims, user_shape, strict=True)
     ):
         return [f"{option}: the model fixes this input to ({shape})"]
     return []

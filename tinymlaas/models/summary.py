@@ -74,8 +74,8 @@ def inspect(
             needs more memory or work than `limits` allow.
     """
     format = check_format(data, name, limits)
-    chosen, signature_notes = select_signature(data, format, signature)
-    model, notes, reference = fix_shapes(chosen, format, shapes or {})
+    signature_model, signature_notes = select_signature(data, format, signature)
+    model, notes, reference = fix_shapes(signature_model, format, shapes or {})
     summary = summarise(model, format)
     check_within_limits(summary, limits)
     if reference is not None:
@@ -90,7 +90,7 @@ def inspect(
     is_packable = has_integers and is_worth_packing(model, format)
     notes = (*signature_notes, *notes, *float_io_notes(summary))
     return InspectedModel(
-        format, model, summary, notes, is_packable, _signature_names(chosen, summary)
+        format, model, summary, notes, is_packable, _signature_names(signature_model, summary)
     )
 
 
@@ -150,9 +150,9 @@ def check_within_limits(summary: ModelSummary, limits: ModelLimits = DEFAULT_LIM
         ("bytes of activations", summary.estimated_ram_bytes, limits.activation_bytes),
         ("multiply-accumulates", summary.macs, limits.macs),
     )
-    for what, needed, limit in bounds:
+    for quantity, needed, limit in bounds:
         if needed > limit:
-            raise UnsupportedModel(f"the model needs {needed} {what}; the limit is {limit}")
+            raise UnsupportedModel(f"the model needs {needed} {quantity}; the limit is {limit}")
     boundary = (*summary.inputs, *summary.outputs)
     if any(len(spec.shape) > limits.rank for spec in boundary):
         raise UnsupportedModel(f"an input or output has more than {limits.rank} dimensions")

@@ -26,13 +26,13 @@ def dominant_dtype(elements: Mapping[DType, int]) -> DType:
     return max(DType, key=lambda dtype: elements.get(dtype, 0))
 
 
-def module_dtype(what: str, name: str) -> DType:
+def module_dtype(tensor_label: str, name: str) -> DType:
     """Return the `DType` called `name`.
 
     Raises:
-        UnsupportedModel: there is none; `what` ("tensor 'x'") names its owner.
+        UnsupportedModel: there is none; `tensor_label` ("tensor 'x'") names its owner.
     """
     if name not in set(DType):
-        known = ", ".join(DType)
-        raise UnsupportedModel(f"{what} is {name}; modules support only {known}")
+        supported_types = ", ".join(DType)
+        raise UnsupportedModel(f"{tensor_label} is {name}; modules support only {supported_types}")
     return DType(name)

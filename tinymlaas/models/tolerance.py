@@ -29,10 +29,12 @@ def float_tolerances(outputs: Sequence[TensorSpec]) -> list[float]:
 def tolerance(spec: TensorSpec, value_range: Callable[[], float], *, stepped: bool) -> float:
     """Return how far an output may differ from the reference, as a fraction of its range."""
     if spec.quantization is None or spec.dtype in FLOATS:
-        own = float_tolerances([spec])[0]
+        type_tolerance = float_tolerances([spec])[0]
     else:
-        own = max(QUANTIZED_STEPS / value_range(), QUANTIZED_TOLERANCE)
-    return max(own, QUANTIZED_TOLERANCE if stepped and spec.dtype not in _COUNTS else 0.0)
+        type_tolerance = max(QUANTIZED_STEPS / value_range(), QUANTIZED_TOLERANCE)
+    return max(
+        type_tolerance, QUANTIZED_TOLERANCE if stepped and spec.dtype not in _COUNTS else 0.0
+    )
 
 
 def has_only_float32(outputs: Sequence[TensorSpec]) -> bool:
@@ -51,6 +53,6 @@ def widen_tolerances(
     return [bound and max(bound, least) for bound in bounds]  # an exact output keeps its bound of 0
 
 
-def nonzero_range(least: float, most: float) -> float:
-    """Return `most` − `least`; if that is 0, their magnitude; if that is 0 too, 1."""
-    return most - least or abs(most) or 1.0
+def nonzero_range(least: float, greatest: float) -> float:
+    """Return `greatest` − `least`; if that is 0, their magnitude; if that is 0 too, 1."""
+    return greatest - least or abs(greatest) or 1.0

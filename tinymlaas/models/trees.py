@@ -122,7 +122,7 @@ class Ensemble:
     def never_negative(self) -> bool:
         """Whether all weights and base values are at least 0, as a random forest's are."""
         weights = (weight for leaf in set(self.leaves) for _, weight in leaf.votes)
-        return all(each >= 0 for each in (*self.base, *weights))
+        return all(score >= 0 for score in (*self.base, *weights))
 
     def leaf_votes(self, leaf: Leaf) -> tuple[tuple[int, float], ...]:
         """Return a tree leaf's (score column, weight) pairs, or a placeholder if it has none.

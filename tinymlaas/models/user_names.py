@@ -28,10 +28,14 @@ def pair_names(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
 
     A tensor is left out if the user gave it no name, or several, as by returning it twice.
     """
-    given: dict[str, set[str]] = {}
+    names_by_tensor: dict[str, set[str]] = {}
     for tensor, name in pairs:
-        given.setdefault(tensor, set()).add(name)
-    return {tensor: min(names) for tensor, names in given.items() if len(names) == 1 and min(names)}
+        names_by_tensor.setdefault(tensor, set()).add(name)
+    return {
+        tensor: min(names)
+        for tensor, names in names_by_tensor.items()
+        if len(names) == 1 and min(names)
+    }
 
 
 def encode_names(names: Mapping[str, str]) -> str:
@@ -41,8 +45,8 @@ def encode_names(names: Mapping[str, str]) -> str:
 
 def read_embedded(data: bytes) -> dict[str, str]:
     """Return the user's names that are embedded in a model file, by those of the tensors."""
-    found = _MARKED.search(data)
-    return dict(json.loads(found[1])) if found else {}
+    mark = _MARKED.search(data)
+    return dict(json.loads(mark[1])) if mark else {}
 
 
 def describe_names(summary: ModelSummary, data: bytes) -> tuple[str, ...]:
@@ -55,5 +59,5 @@ def describe_names(summary: ModelSummary, data: bytes) -> tuple[str, ...]:
         for spec in side
         if names.get(spec.name, spec.name) != spec.name
     ]
-    listed = ", ".join(pairs[:_LISTED])[:600] + ", …" * (len(pairs) > _LISTED)
-    return (Code.EXPORTERS_NAMES(names=listed),) if pairs else ()
+    name_list = ", ".join(pairs[:_LISTED])[:600] + ", …" * (len(pairs) > _LISTED)
+    return (Code.EXPORTERS_NAMES(names=name_list),) if pairs else ()

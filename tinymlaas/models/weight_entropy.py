@@ -24,8 +24,13 @@ def entropy(weights: Array) -> float:
 def is_worth_packing(model: bytes, format: ModelFormat) -> bool:
     """Return whether packing the weights of a checked model may save flash."""
     read = _onnx_weights if format is ModelFormat.ONNX else _tflite_weights
-    found = ((each.size, entropy(each)) for each in read(model) if each.size > _WORTH_BYTES)
-    return sum(n * (1 - bits / 8) for n, bits in found if bits <= PACKABLE_BITS) > _WORTH_BYTES
+    sizes_and_entropies = (
+        (weights.size, entropy(weights)) for weights in read(model) if weights.size > _WORTH_BYTES
+    )
+    return (
+        sum(n * (1 - bits / 8) for n, bits in sizes_and_entropies if bits <= PACKABLE_BITS)
+        > _WORTH_BYTES
+    )
 
 
 def _tflite_weights(model: bytes) -> Iterator[Array]:

@@ -42,8 +42,8 @@ def is_zipped_folder(data: bytes | mmap, name: str = "") -> bool:
     is_named_zip = name.lower().endswith(".zip")
     if not members:
         return is_named_zip
-    if all(each.endswith(b".npy") for each in members):
-        return is_named_zip and any(b"/" in each or b"\\" in each for each in members)
+    if all(member.endswith(b".npy") for member in members):
+        return is_named_zip and any(b"/" in member or b"\\" in member for member in members)
     is_keras = b"config.json" in members and any(x.startswith(b"model.weights.") for x in members)
     is_uncompressed = data[8:10] == b"\0\0"
     is_saved_model = is_uncompressed and all(map(_SAVED_MODEL_MEMBER.fullmatch, members))

@@ -59,7 +59,7 @@ def _prepare_sum(combine: np.ufunc, node: Node) -> Kernel:
     # As in TFLM, both operands get `bits` more fraction bits and a common scale.
     bits = 20 if node.output.type == "int8" else 15
     common = 2 * max(x.scale, y.scale)
-    first, second = (_make_aligner(each, each.scale / common, bits) for each in (x, y))
+    first, second = (_make_aligner(operand, operand.scale / common, bits) for operand in (x, y))
     rescale = Multiplier.from_real(common / (2**bits * node.output.scale))
     require(rescale.exponent <= 0, "with so fine an output")
     saturate = _make_output_saturator(node)
@@ -72,7 +72,7 @@ def _prepare_squared_difference(node: Node) -> Kernel:
     y = node.input(1)
     bits = 7 if node.output.type == "int8" else 0
     common = 2 * max(x.scale, y.scale)
-    first, second = (_make_aligner(each, each.scale / common, bits) for each in (x, y))
+    first, second = (_make_aligner(operand, operand.scale / common, bits) for operand in (x, y))
     rescale = Multiplier.from_real(common * common / (4**bits * node.output.scale))
     saturate = make_saturator(node.output)
     return lambda a, b: saturate(rescale(np.square(first(a) - second(b))))

@@ -48,9 +48,9 @@ class _Program:
     def __init__(self, graph: Subgraph, prepare: Callable[[Node], Kernel]) -> None:
         self._graph = graph
         # The extra None at the end is what the index -1 of an omitted input finds.
-        self.values: list[Any] = [*(each.data for each in graph.tensors), None]
+        self.values: list[Any] = [*(tensor.data for tensor in graph.tensors), None]
         self._steps = [
-            (node, prepare(node), [each.index if each else -1 for each in node.inputs])
+            (node, prepare(node), [operand.index if operand else -1 for operand in node.inputs])
             for node in graph.nodes
         ]
         self._varying = _find_varying_tensors(graph)
@@ -63,8 +63,8 @@ class _Program:
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:
         values = self.values
-        for index, given in zip(self._graph.inputs, inputs, strict=True):
-            values[index] = given
+        for index, array in zip(self._graph.inputs, inputs, strict=True):
+            values[index] = array
         for node, kernel, operands in self._steps:
             results = kernel(*[values[index] for index in operands])
             several = results if isinstance(results, list) else [results]
@@ -76,12 +76,14 @@ class _Program:
 
 def _find_varying_tensors(graph: Subgraph) -> set[int]:
     """Return the slices whose sizes may change between a loop's steps, whatever they declare."""
-    found = set()
+    varying_indices = set()
     for node in graph.nodes:
         is_cut = node.name == "SLICE" and any(node.input(n).data is None for n in (1, 2))
-        if is_cut or (node.name in ("QUANTIZE", "DEQUANTIZE") and node.input(0).index in found):
-            found.add(node.output.index)
-    return found
+        if is_cut or (
+            node.name in ("QUANTIZE", "DEQUANTIZE") and node.input(0).index in varying_indices
+        ):
+            varying_indices.add(node.output.index)
+    return varying_indices
 
 
 def _make_initial_state(tensor: Tensor) -> Array:
@@ -119,7 +121,7 @@ class Interpreter:
         """
         graph = self._graphs[0]
         declared = [(np.dtype(graph.tensors[n].type), graph.tensors[n].shape) for n in graph.inputs]
-        if [(each.dtype, each.shape) for each in inputs] != declared:
+        if [(array.dtype, array.shape) for array in inputs] != declared:
             raise UnsupportedModel(f"{NAME} is given inputs of the wrong types or shapes")
         try:
             with np.errstate(all="ignore"):

@@ -16,7 +16,7 @@ _FRACTION_BITS = 10  # of a position in bilinear resizing
 
 
 def _require_same_quantisation(node: Node, tensors: tuple[Tensor | None, ...]) -> None:
-    kinds = {(*each.scales, each.zero_point) for each in (node.output, *tensors) if each}
+    kinds = {(*tensor.scales, tensor.zero_point) for tensor in (node.output, *tensors) if tensor}
     require(len(kinds) == 1, "that changes the quantisation")
 
 
@@ -32,9 +32,9 @@ def _prepare_concatenation(node: Node) -> Kernel:
 
 
 def _prepare_split(node: Node, source: int, axis: int) -> Kernel:
-    along = node.input(axis).constant.item()
-    ends = np.cumsum([each.shape[along] for each in node.outputs])[:-1]
-    return lambda *inputs: np.split(inputs[source], ends, along)
+    split_axis = node.input(axis).constant.item()
+    ends = np.cumsum([output.shape[split_axis] for output in node.outputs])[:-1]
+    return lambda *inputs: np.split(inputs[source], ends, split_axis)
 
 
 def _slice(values: Array, begin: Array, sizes: Array) -> Any:
@@ -124,10 +124,10 @@ def _prepare_batch_to_space(node: Node) -> Kernel:
     def run(values: Array, *_: Array) -> Array:
         height, width, channels = _to_image(values).shape[1:]
         blocks = values.reshape(down, across, -1, height, width, channels)
-        whole = blocks.transpose(2, 3, 0, 4, 1, 5).reshape(
+        uncropped_image = blocks.transpose(2, 3, 0, 4, 1, 5).reshape(
             -1, height * down, width * across, channels
         )
-        return whole[:, top : height * down - bottom, left : width * across - right]
+        return uncropped_image[:, top : height * down - bottom, left : width * across - right]
 
     return run
 
@@ -152,17 +152,17 @@ def _prepare_resize_nearest(node: Node) -> Kernel:
 
 def _prepare_resize_bilinear(node: Node) -> Kernel:
     node.require_types(INT8, 0)
-    one = 1 << _FRACTION_BITS
+    unit = 1 << _FRACTION_BITS
 
     def interpolate(values: Array, axis: int) -> Any:
         old, new = _read_resizing(node, axis)
-        step = (one * old + new // 2) // new
+        step = (unit * old + new // 2) // new
         last = values.shape[axis] - 1
         positions = np.arange(node.output.shape[axis]) * step
-        positions += (step // 2 - one // 2) * node.option("halfPixelCenters")
-        lower, upper = np.clip([positions // one, -(-positions // one)], 0, last)
-        share = (positions - lower * one).reshape(-1, *[1] * (3 - axis))
-        return values.take(lower, axis) * (one - share) + values.take(upper, axis) * share
+        positions += (step // 2 - unit // 2) * node.option("halfPixelCenters")
+        lower, upper = np.clip([positions // unit, -(-positions // unit)], 0, last)
+        share = (positions - lower * unit).reshape(-1, *[1] * (3 - axis))
+        return values.take(lower, axis) * (unit - share) + values.take(upper, axis) * share
 
     def run(values: Array, _: Array) -> Any:
         fine = interpolate(interpolate(values, 1), 2)

@@ -155,13 +155,13 @@ def _prepare_transpose_conv(node: Node) -> Kernel:
     top = leading_padding(node, height, size[0], down)
     left = leading_padding(node, width, size[1], across)
     rows, columns = x.shape[1] * down, x.shape[2] * across
-    whole = batch, max(rows, height) + size[0], max(columns, width) + size[1], filters
+    padded_shape = batch, max(rows, height) + size[0], max(columns, width) + size[1], filters
     rescale = _per_channel_multiplier(x, weights, node.output)
     finish = _make_finisher(node, rescale, wide=x.type == "int16")
 
     def run(_shape: Array, _weights: Array, values: Array, bias: Array | None = None) -> Any:
         steps = np.subtract(values, x.zero_point, dtype=np.float64)
-        sums = np.zeros(whole)
+        sums = np.zeros(padded_shape)
         for i, j in np.ndindex(*size):
             sums[:, i : i + rows : down, j : j + columns : across] += steps @ taps[:, i, j].T
         return finish(sums[:, top : top + height, left : left + width], bias)

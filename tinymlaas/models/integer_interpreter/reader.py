@@ -122,23 +122,26 @@ def read_subgraphs(data: bytes) -> list[Subgraph]:
     operators = _names_by_code(schema.BuiltinOperator)
     types = _names_by_code(schema.TensorType)
     codes = (
-        max(each.builtinCode, each.deprecatedBuiltinCode) for each in model.operatorCodes or ()
+        max(opcode.builtinCode, opcode.deprecatedBuiltinCode)
+        for opcode in model.operatorCodes or ()
     )
     names = [operators.get(code, f"operator {code}") for code in codes]
     subgraphs = []
     for graph in model.subgraphs:
         tensors = tuple(
-            _read_tensor(index, each, types[each.type].lower(), model.buffers[each.buffer].data)
-            for index, each in enumerate(graph.tensors or ())
+            _read_tensor(
+                index, tensor, types[tensor.type].lower(), model.buffers[tensor.buffer].data
+            )
+            for index, tensor in enumerate(graph.tensors or ())
         )
         nodes = tuple(
             Node(
-                names[each.opcodeIndex],
-                each.builtinOptions,
-                tuple(tensors[n] if n >= 0 else None for n in _to_integers(each.inputs)),
-                tuple(tensors[n] for n in _to_integers(each.outputs)),
+                names[operator.opcodeIndex],
+                operator.builtinOptions,
+                tuple(tensors[n] if n >= 0 else None for n in _to_integers(operator.inputs)),
+                tuple(tensors[n] for n in _to_integers(operator.outputs)),
             )
-            for each in graph.operators or ()
+            for operator in graph.operators or ()
         )
         subgraphs.append(
             Subgraph(tensors, nodes, _to_integers(graph.inputs), _to_integers(graph.outputs))

@@ -58,12 +58,12 @@ def _make_gate_product(node: Node, source: int, weights: range, bias: Any) -> Ke
     """
     x = node.input(source)
     tensors = [node.input(number) for number in weights]
-    require(all(each.type == "int8" for each in tensors), "with weights that are not int8")
-    matrices = np.stack([each.subtract_zero_point(each.constant).T for each in tensors])
+    require(all(tensor.type == "int8" for tensor in tensors), "with weights that are not int8")
+    matrices = np.stack([tensor.subtract_zero_point(tensor.constant).T for tensor in tensors])
     matrices = matrices.astype(np.float64)
-    factors = [per_tensor_multiplier(x, each, 2**-12) for each in tensors]
+    factors = [per_tensor_multiplier(x, tensor, 2**-12) for tensor in tensors]
     rescale = Multiplier(
-        [[[each.mantissa]] for each in factors], [[[each.exponent]] for each in factors]
+        [[[factor.mantissa]] for factor in factors], [[[factor.exponent]] for factor in factors]
     )
     multiply = rescale.multiply_wide if x.type == "int16" else rescale
 

@@ -93,8 +93,8 @@ def _make_softmax_int8(node: Node, factor: float) -> Kernel:
     """
     rescale = Multiplier.from_real(min(factor * 2**26, fixed.ONE))
     below_largest = np.arange(256)
-    counted = below_largest <= math.floor(31 * 2.0 ** (26 - int(rescale.exponent)))
-    table = fixed.exp_of_negative(rescale(-below_largest * counted), 5) * counted
+    is_in_range = below_largest <= math.floor(31 * 2.0 ** (26 - int(rescale.exponent)))
+    table = fixed.exp_of_negative(rescale(-below_largest * is_in_range), 5) * is_in_range
     terms = fixed.shift_right(table, 12)
     saturate = make_saturator(node.output)
     output_bits = np.iinfo(node.output.type).bits

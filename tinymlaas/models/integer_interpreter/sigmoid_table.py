@@ -25,7 +25,7 @@ _VALUES = """
     65530 65530 65531 65531 65531 65531 65531 65532 65532 65532 65532 65532 65532 65533 65533 65533
     65533 65533 65533 65533 65533 65534 65534 65534 65534 65534 65534 65534 65534 65534 65534 65535
 """
-_TABLE = np.array([int(each) for each in _VALUES.split()], np.int64)
+_TABLE = np.array([int(digits) for digits in _VALUES.split()], np.int64)
 
 
 def _interpolate(magnitudes: Any, fraction_bits: int, beyond: int) -> Any:

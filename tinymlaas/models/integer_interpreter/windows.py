@@ -53,6 +53,6 @@ class Windows:
             starts.append(slice(0, last + 1, stride))
         padded = np.full((batch, *padded_lengths, channels), padding, dtype)
         every = sliding_window_view(padded, tuple(spans), (1, 2))  # type: ignore[call-overload]
-        chosen = every[:, starts[0], starts[1], :, :: dilations[0], :: dilations[1]]
+        strided_windows = every[:, starts[0], starts[1], :, :: dilations[0], :: dilations[1]]
         self.inside: Array = padded[:, inside[0], inside[1]]
-        self.view: Array = np.moveaxis(chosen, 3, 5)
+        self.view: Array = np.moveaxis(strided_windows, 3, 5)

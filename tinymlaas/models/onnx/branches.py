@@ -42,11 +42,13 @@ def inline_branches_and_sequences(
             break
         shapes = shapes_of(trial)
         folded = fold_shapes(trial.graph, shapes, opset)
-        taken = _inline_constant_ifs(trial.graph, lambda: f"tinymlaas_branch_{next(numbers)}")
+        is_inlined_now = _inline_constant_ifs(
+            trial.graph, lambda: f"tinymlaas_branch_{next(numbers)}"
+        )
         nodes = Builder(opset, f"tinymlaas_sequence_{turn}")
-        taken |= sequences.unpack_sequences(trial.graph, shapes, nodes)
-        inlined |= taken
-        if not (folded or taken):
+        is_inlined_now |= sequences.unpack_sequences(trial.graph, shapes, nodes)
+        inlined |= is_inlined_now
+        if not (folded or is_inlined_now):
             break
     if inlined:
         remove_unused_nodes(trial.graph)
@@ -66,18 +68,18 @@ def _inline_constant_ifs(graph: Any, fresh: Callable[[], str]) -> bool:
     """Replace each If of `graph` that has a constant condition; return whether there was one."""
     from onnx import numpy_helper
 
-    constants = {each.name: each for each in graph.initializer}
+    constants = {tensor.name: tensor for tensor in graph.initializer}
 
     def inline_branch(node: Any, nodes: Builder) -> bool:
         if not (_is_if_node(node) and node.input[0] in constants):
             return False
         is_true = numpy_helper.to_array(constants[node.input[0]]).any()
         side = "then_branch" if is_true else "else_branch"
-        branch = next(each.g for each in node.attribute if each.name == side)
+        branch = next(attribute.g for attribute in node.attribute if attribute.name == side)
         # Another branch may use the same names.
-        own = [each.name for each in branch.initializer]
-        own += [name for inner in branch.node for name in inner.output if name]
-        rename_in_graph(branch, {name: fresh() for name in own})
+        local_names = [tensor.name for tensor in branch.initializer]
+        local_names += [name for inner in branch.node for name in inner.output if name]
+        rename_in_graph(branch, {name: fresh() for name in local_names})
         graph.initializer.extend(branch.initializer)
         nodes.append(*branch.node)
         for result, name in zip(branch.output, node.output, strict=False):

@@ -35,8 +35,8 @@ def allow_unknown_categories(model: Any) -> tuple[str, ...]:
 def _one_hot_encoder(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
     """OneHotEncoder(x): a new last axis, with 1 at the category of x. Floats are truncated."""
     _reject_string_categories(node, attributes)
-    whole = nodes.add("Cast", node.input[0], to=_INT64)
-    matches = add_key_comparison(nodes, whole, np.array(attributes["cats_int64s"], np.int64))
+    integers = nodes.add("Cast", node.input[0], to=_INT64)
+    matches = add_key_comparison(nodes, integers, np.array(attributes["cats_int64s"], np.int64))
     nodes.add("Cast", matches, to=_FLOAT, output=node.output[0])
     return True
 

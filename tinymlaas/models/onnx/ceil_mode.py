@@ -22,15 +22,21 @@ def drop_window_beyond_input(graph: Any, shapes: Mapping[str, Sequence[int]]) ->
     for place, node in enumerate(graph.node):
         if node.op_type not in POOLS or not kernel_size_of(node, shapes):
             continue
-        given = {each.name: get_attribute_value(each) for each in node.attribute}
+        attributes = {
+            attribute.name: get_attribute_value(attribute) for attribute in node.attribute
+        }
         sizes, counts = (shapes.get(names[0], ())[2:] for names in (node.input, node.output))
-        if changes := _corrected_attributes(given, sizes, counts):
+        if changes := _corrected_attributes(attributes, sizes, counts):
             if min(changes["pads"]) < 0:
                 _insert_crop(graph, place, sizes, changes["pads"][len(sizes) :])
                 changes["pads"] = [max(pad, 0) for pad in changes["pads"]]
-            kept = [each for each in node.attribute if each.name not in changes]
+            unchanged_attributes = [
+                attribute for attribute in node.attribute if attribute.name not in changes
+            ]
             del node.attribute[:]
-            node.attribute.extend([*kept, *(make_attribute(*each) for each in changes.items())])
+            node.attribute.extend(
+                [*unchanged_attributes, *(make_attribute(*change) for change in changes.items())]
+            )
             return True
     return False
 
@@ -54,21 +60,23 @@ def _insert_crop(graph: Any, place: int, sizes: Sequence[int], pads: Sequence[in
 
 
 def _corrected_attributes(
-    given: dict[str, Any], sizes: Sequence[int], counts: Sequence[int]
+    attributes: dict[str, Any], sizes: Sequence[int], counts: Sequence[int]
 ) -> dict[str, Any]:
     """Return the new attributes of a pool for which onnx infers `counts` windows, if any."""
-    rank = len(given["kernel_shape"])
-    has_explicit_pads = given.get("auto_pad", b"NOTSET") == b"NOTSET"
-    if not (given.get("ceil_mode") and has_explicit_pads and len(sizes) == len(counts) == rank):
+    rank = len(attributes["kernel_shape"])
+    has_explicit_pads = attributes.get("auto_pad", b"NOTSET") == b"NOTSET"
+    if not (
+        attributes.get("ceil_mode") and has_explicit_pads and len(sizes) == len(counts) == rank
+    ):
         return {}
-    pads = given.get("pads", [0] * 2 * rank)
-    strides = given.get("strides", [1] * rank)
-    dilations = given.get("dilations", [1] * rank)
+    pads = attributes.get("pads", [0] * 2 * rank)
+    strides = attributes.get("strides", [1] * rank)
+    dilations = attributes.get("dilations", [1] * rank)
     # For each axis: whether the last window starts beyond the input, and the padding at the end
     # that the last remaining window needs. That is negative if it leaves input unread.
     starts_beyond = []
     needed_pads = []
-    for axis, taps in enumerate(given["kernel_shape"]):
+    for axis, taps in enumerate(attributes["kernel_shape"]):
         end = pads[axis] + sizes[axis]
         last_start = (counts[axis] - 1) * strides[axis]
         starts_beyond.append(last_start >= end)
@@ -79,7 +87,7 @@ def _corrected_attributes(
         return {}
     # What a window has beyond the declared padding is never counted in a mean.
     beyond = any(need > pad for need, pad in zip(needed_pads, pads[rank:], strict=True))
-    if not (beyond and given.get("count_include_pad")):
+    if not (beyond and attributes.get("count_include_pad")):
         return {"ceil_mode": 0, "pads": [*pads[:rank], *(max(need, 0) for need in needed_pads)]}
     ends = [
         n if drop else pad

@@ -55,12 +55,12 @@ def check_onnx(data: bytes, limits: ModelLimits = DEFAULT_LIMITS) -> None:
 def _check_tensor(tensor: Any, limits: ModelLimits) -> None:
     from onnx import TensorProto, numpy_helper
 
-    where = f"tensor {tensor.name!r}"
-    _check_dims(where, tensor.dims, limits)
+    tensor_label = f"tensor {tensor.name!r}"
+    _check_dims(tensor_label, tensor.dims, limits)
     if tensor.data_type == TensorProto.STRING:
         if len(tensor.string_data) != prod(tensor.dims):
             raise InvalidModel(
-                f"damaged ONNX model: {where} of shape {tuple(tensor.dims)} has "
+                f"damaged ONNX model: {tensor_label} of shape {tuple(tensor.dims)} has "
                 f"{len(tensor.string_data)} strings"
             )
         return
@@ -68,17 +68,17 @@ def _check_tensor(tensor: Any, limits: ModelLimits) -> None:
         numpy_helper.to_array(tensor)
     except Exception as error:  # all errors of the library come from the file
         raise InvalidModel(
-            f"damaged ONNX model: {where} of shape {tuple(tensor.dims)}: {first_line(error)}"
+            f"damaged ONNX model: {tensor_label} of shape {tuple(tensor.dims)}: {first_line(error)}"
         ) from error
 
 
-def _check_dims(where: str, dims: Any, limits: ModelLimits) -> None:
+def _check_dims(tensor_label: str, dims: Any, limits: ModelLimits) -> None:
     if len(dims) > limits.rank:
-        raise InvalidModel(f"{where} has {len(dims)} dimensions; the limit is {limits.rank}")
+        raise InvalidModel(f"{tensor_label} has {len(dims)} dimensions; the limit is {limits.rank}")
     if any(dim < 0 for dim in dims):
-        raise InvalidModel(f"damaged ONNX model: {where} has a negative dimension")
+        raise InvalidModel(f"damaged ONNX model: {tensor_label} has a negative dimension")
     if prod(dims) > limits.tensor_bytes:
-        raise InvalidModel(f"{where} has more than {limits.tensor_bytes} elements")
+        raise InvalidModel(f"{tensor_label} has more than {limits.tensor_bytes} elements")
 
 
 def _check_sparse_tensor(sparse: Any, limits: ModelLimits) -> None:
@@ -86,27 +86,31 @@ def _check_sparse_tensor(sparse: Any, limits: ModelLimits) -> None:
     import numpy as np
     from onnx import TensorProto, numpy_helper
 
-    where = f"sparse tensor {sparse.values.name!r}"
-    _check_dims(where, sparse.dims, limits)
+    tensor_label = f"sparse tensor {sparse.values.name!r}"
+    _check_dims(tensor_label, sparse.dims, limits)
     _check_tensor(sparse.indices, limits)
     _check_tensor(sparse.values, limits)
     stored = tuple(sparse.values.dims)
     rank = len(sparse.dims)
     if sparse.indices.data_type != TensorProto.INT64 or len(stored) != 1:
-        raise InvalidModel(f"damaged ONNX model: {where} has no list of values and int64 indices")
+        raise InvalidModel(
+            f"damaged ONNX model: {tensor_label} has no list of values and int64 indices"
+        )
     indices = numpy_helper.to_array(sparse.indices)
     if indices.shape == stored:
         ends = np.array(prod(sparse.dims))
     elif indices.shape == (*stored, rank):
         ends = np.array(sparse.dims)
     else:
-        raise InvalidModel(f"damaged ONNX model: {where} has indices of shape {indices.shape}")
+        raise InvalidModel(
+            f"damaged ONNX model: {tensor_label} has indices of shape {indices.shape}"
+        )
     if ((indices < 0) | (indices >= ends)).any():
-        raise InvalidModel(f"damaged ONNX model: {where} has an index outside its shape")
+        raise InvalidModel(f"damaged ONNX model: {tensor_label} has an index outside its shape")
 
 
 def _check_attributes(node: Any) -> None:
-    names = [each.name for each in node.attribute]
+    names = [attribute.name for attribute in node.attribute]
     if len(set(names)) != len(names):
         raise InvalidModel(
             f"damaged ONNX model: node {node.name!r} ({node.op_type}) has an attribute twice"

@@ -27,11 +27,15 @@ def replace_deprecated_nodes(model: Any) -> bool:
 
 
 def _replace_group_norm(node: Any, nodes: Builder) -> bool:
-    groups = next((each.i for each in node.attribute if each.name == "num_groups"), 0)
-    named = node.op_type == "GroupNormalization" and node.domain in DEFAULT_DOMAINS
-    if not (named and groups > 0 and (len(node.input), len(node.output)) == (3, 1)):
+    groups = next(
+        (attribute.i for attribute in node.attribute if attribute.name == "num_groups"), 0
+    )
+    is_group_norm = node.op_type == "GroupNormalization" and node.domain in DEFAULT_DOMAINS
+    if not (is_group_norm and groups > 0 and (len(node.input), len(node.output)) == (3, 1)):
         return False
-    epsilon = {each.name: each.f for each in node.attribute if each.name == "epsilon"}
+    epsilon = {
+        attribute.name: attribute.f for attribute in node.attribute if attribute.name == "epsilon"
+    }
     rows = nodes.add("Reshape", node.input[0], nodes.constant([0, groups, -1], np.int64))
     rows = nodes.add("InstanceNormalization", rows, *node.input[1:], **epsilon)
     nodes.add("Reshape", rows, nodes.add("Shape", node.input[0]), output=node.output[0])

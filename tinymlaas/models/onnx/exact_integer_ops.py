@@ -40,10 +40,10 @@ def avoid_int8_saturation(data: bytes) -> bytes:
 
 
 def _iter_element_types(graph: Any) -> Iterator[tuple[str, int]]:
-    for each in iter_graphs(graph):
-        for value in (*each.input, *each.value_info, *each.output):
+    for subgraph in iter_graphs(graph):
+        for value in (*subgraph.input, *subgraph.value_info, *subgraph.output):
             yield value.name, value.type.tensor_type.elem_type
-        for constant in each.initializer:
+        for constant in subgraph.initializer:
             yield constant.name, constant.data_type
 
 
@@ -84,10 +84,10 @@ def _int8_to_uint8_nodes(name: str, result: str) -> list[Any]:
         zero = numpy_helper.from_array(np.array(128, np.uint8))
         return [helper.make_node("Constant", [], [result], value=zero)]
     wide, offset, sum_ = (f"{result}/{part}" for part in ("wide", "offset", "sum"))
-    more = numpy_helper.from_array(np.array(128, np.int32))
+    offset_tensor = numpy_helper.from_array(np.array(128, np.int32))
     return [
         helper.make_node("Cast", [name], [wide], to=TensorProto.INT32),
-        helper.make_node("Constant", [], [offset], value=more),
+        helper.make_node("Constant", [], [offset], value=offset_tensor),
         helper.make_node("Add", [wide, offset], [sum_]),
         helper.make_node("Cast", [sum_], [result], to=TensorProto.UINT8),
     ]

@@ -22,14 +22,17 @@ def refuse_random_outputs(graph: Any) -> None:
     """
     sampling = [node for node in graph.node if node.op_type in RANDOM]
     random = _find_dependent(graph, [name for node in sampling for name in node.output])
-    outputs = [each.name for each in graph.output]
+    outputs = [output.name for output in graph.output]
     if random.isdisjoint(outputs):
         return
-    inputs = [each.name for each in runtime_inputs(graph)]
-    others = _find_dependent(graph, inputs) - random
+    inputs = [graph_input.name for graph_input in runtime_inputs(graph)]
+    deterministic_tensors = _find_dependent(graph, inputs) - random
     way = "export its deterministic action or its probabilities, and sample in the firmware"
-    if kept := [name for name in outputs if name in others]:
-        way = f"keep its other outputs, with onnx.utils.extract_model(OLD, NEW, {inputs}, {kept})"
+    if deterministic_outputs := [name for name in outputs if name in deterministic_tensors]:
+        way = (
+            "keep its other outputs, with "
+            f"onnx.utils.extract_model(OLD, NEW, {inputs}, {deterministic_outputs})"
+        )
     raise UnsupportedModel(f"{sampling[0].op_type}: random numbers are not supported; {way}")
 
 
@@ -38,7 +41,7 @@ def warn_of_swapped_batch(graph: Any, shapes: Mapping[str, tuple[int, ...]]) -> 
 
     The sign is a sequence of length 1 with a larger batch, and no initial state from the inputs.
     """
-    computed = _find_dependent(graph, [each.name for each in runtime_inputs(graph)])
+    computed = _find_dependent(graph, [graph_input.name for graph_input in runtime_inputs(graph)])
     for node in graph.node:
         if node.op_type in ("GRU", "LSTM", "RNN") and not attributes(node).get("layout"):
             steps, rows = (*shapes.get(node.input[0], ()), 0, 0)[:2]
@@ -49,8 +52,8 @@ def warn_of_swapped_batch(graph: Any, shapes: Mapping[str, tuple[int, ...]]) -> 
 
 def _find_dependent(graph: Any, names: Collection[str]) -> set[str]:
     """Return the tensors `names`, and all that depend on their values, not just on their shapes."""
-    found = set(names)
+    dependents = set(names)
     for node in graph.node:
-        if node.op_type not in ("Shape", "Size") and not found.isdisjoint(node.input):
-            found.update(filter(None, node.output))
-    return found
+        if node.op_type not in ("Shape", "Size") and not dependents.isdisjoint(node.input):
+            dependents.update(filter(None, node.output))
+    return dependents

@@ -98,7 +98,7 @@ class _DataInliner:
         if kind == TENSOR:
             return self.inline_in_tensor(place, end)
         inner = INNER[kind]
-        found = _ByteChunks()
+        message = _ByteChunks()
         done = place
         while place < end:
             start = place
@@ -107,16 +107,16 @@ class _DataInliner:
                 continue
             changed = self.inline_in_message(inner[number], content, place, depth + 1)
             if changed is not None:
-                found.add(self.data[done:start])
-                found.add_message_field(number, changed)
+                message.add(self.data[done:start])
+                message.add_message_field(number, changed)
                 done = place
-        if not found.content:
+        if not message.content:
             return None
-        found.add(self.data[done:end])
-        return found
+        message.add(self.data[done:end])
+        return message
 
     def inline_in_tensor(self, place: int, end: int) -> _ByteChunks | None:
-        found = _ByteChunks()
+        tensor = _ByteChunks()
         entries = dict[str, str]()
         external = False
         while place < end:
@@ -128,14 +128,14 @@ class _DataInliner:
             elif number == EXTERNAL_DATA and content is not None:
                 entries |= self.read_key_value(content, place)
             else:
-                found.add(self.data[start:place])
-        wanted = _parse_external_range(entries)
-        if not external or wanted is None:
+                tensor.add(self.data[start:place])
+        external_range = _parse_external_range(entries)
+        if not external or external_range is None:
             return None
         raw = _ByteChunks()
-        raw.add(self.read(wanted))
-        found.add_message_field(RAW_DATA, raw)
-        return found
+        raw.add(self.read(external_range))
+        tensor.add_message_field(RAW_DATA, raw)
+        return tensor
 
     def read_key_value(self, place: int, end: int) -> dict[str, str]:
         pair = {1: "", 2: ""}
@@ -201,9 +201,9 @@ def _parse_external_range(entries: dict[str, str]) -> ExternalRange | None:
 
 
 def _encode_varint(value: int) -> bytes:
-    found = bytearray()
+    varint = bytearray()
     while value >= 0x80:
-        found.append(value & 0x7F | 0x80)
+        varint.append(value & 0x7F | 0x80)
         value >>= 7
-    found.append(value)
-    return bytes(found)
+    varint.append(value)
+    return bytes(varint)

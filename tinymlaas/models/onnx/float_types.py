@@ -22,9 +22,9 @@ def convert_weights_to_float32(model: Any) -> str:
     in another type, and cast before use, do not count.
     """
     stored = {
-        each.name: _OTHERS[each.data_type]
-        for each in model.graph.initializer
-        if each.data_type in _OTHERS
+        tensor.name: _OTHERS[tensor.data_type]
+        for tensor in model.graph.initializer
+        if tensor.data_type in _OTHERS
     }
     nodes = walk_nodes(model.graph.node) if stored else ()
     read = {name for node in nodes if node.op_type != "Cast" for name in node.input}
@@ -40,14 +40,16 @@ def narrow_cast_doubles(model: Any) -> bool:
     PyTorch writes some of Python's numbers so. The model's results stay the same.
     """
     graph = model.graph
-    tensors = {each.name: each for each in graph.initializer}
+    tensors = {initializer.name: initializer for initializer in graph.initializer}
     for node in graph.node:
         if node.op_type == "Constant" and node.attribute and node.output:
             tensors[node.output[0]] = node.attribute[0].t
     doubles = {name for name, tensor in tensors.items() if tensor.data_type == _DOUBLE}
-    doubles -= {each.name for each in (*graph.input, *graph.output)}
+    doubles -= {io_value.name for io_value in (*graph.input, *graph.output)}
     for node in walk_nodes(graph.node) if doubles else ():
-        is_to_float = any(each.name == "to" and each.i == _FLOAT for each in node.attribute)
+        is_to_float = any(
+            attribute.name == "to" and attribute.i == _FLOAT for attribute in node.attribute
+        )
         if node.op_type != "Cast" or not is_to_float:
             doubles -= set(node.input)
     for name in doubles:
@@ -62,13 +64,13 @@ def convert_to_float32(model: Any) -> None:
     """Change every float16, bfloat16 and float64 of a model or its part to float32, in place."""
     from onnx import numpy_helper
 
-    for each in list(iter_messages(model)):
-        match each.DESCRIPTOR.full_name:
-            case "onnx.TensorProto" if each.data_type in _OTHERS:
+    for message in list(iter_messages(model)):
+        match message.DESCRIPTOR.full_name:
+            case "onnx.TensorProto" if message.data_type in _OTHERS:
                 with np.errstate(over="ignore"):
-                    values = numpy_helper.to_array(each).astype(np.float32)
-                each.CopyFrom(numpy_helper.from_array(values, each.name))
-            case "onnx.TypeProto.Tensor" if each.elem_type in _OTHERS:
-                each.elem_type = _FLOAT
-            case "onnx.AttributeProto" if each.name in _TYPE_ATTRIBUTES and each.i in _OTHERS:
-                each.i = _FLOAT
+                    values = numpy_helper.to_array(message).astype(np.float32)
+                message.CopyFrom(numpy_helper.from_array(values, message.name))
+            case "onnx.TypeProto.Tensor" if message.elem_type in _OTHERS:
+                message.elem_type = _FLOAT
+            case "onnx.AttributeProto" if message.name in _TYPE_ATTRIBUTES and message.i in _OTHERS:
+                message.i = _FLOAT

@@ -21,7 +21,8 @@ def set_default_onesided(nodes: Iterable[Any]) -> bool:
     silent = [
         node
         for node in nodes
-        if node.op_type == "STFT" and all(each.name != "onesided" for each in node.attribute)
+        if node.op_type == "STFT"
+        and all(attribute.name != "onesided" for attribute in node.attribute)
     ]
     for node in silent:
         node.attribute.append(helper.make_attribute("onesided", 1))

@@ -64,8 +64,11 @@ def _normalise(node: Any, nodes: Builder, x: str, default_epsilon: float) -> str
             return nodes.add("ReduceMean", values, axes=[-1])
         return nodes.add("ReduceMean", values, nodes.constant([-1], np.int64))
 
-    axis = next((each.i for each in node.attribute if each.name == "axis"), -1)
-    epsilon = next((each.f for each in node.attribute if each.name == "epsilon"), default_epsilon)
+    axis = next((attribute.i for attribute in node.attribute if attribute.name == "axis"), -1)
+    epsilon = next(
+        (attribute.f for attribute in node.attribute if attribute.name == "epsilon"),
+        default_epsilon,
+    )
     rows = x if axis == -1 else nodes.add("Flatten", x, axis=axis)
     if node.op_type != "SimplifiedLayerNormalization":
         rows = nodes.add("Sub", rows, mean(rows))

@@ -37,8 +37,8 @@ def iter_messages(message: Any) -> Iterator[Any]:
 
 def runtime_inputs(graph: Any) -> list[Any]:
     """Return an ONNX graph's inputs without the initializers, which IR 3 also lists there."""
-    constants = {each.name for each in graph.initializer}
-    constants |= {each.values.name for each in graph.sparse_initializer}
+    constants = {tensor.name for tensor in graph.initializer}
+    constants |= {tensor.values.name for tensor in graph.sparse_initializer}
     return [value for value in graph.input if value.name not in constants]
 
 
@@ -50,23 +50,23 @@ def all_value_infos(graph: Any) -> list[Any]:
 def names_read_by(node: Any) -> set[str]:
     """Return the names that `node` reads, also those inside the bodies of If, Loop and Scan."""
     nodes = [message for message in iter_messages(node) if message.DESCRIPTOR.name == "NodeProto"]
-    inside = {name for each in nodes for name in each.output}
-    return set(node.input) | {name for each in nodes for name in each.input} - inside
+    inside = {name for inner_node in nodes for name in inner_node.output}
+    return set(node.input) | {name for inner_node in nodes for name in inner_node.input} - inside
 
 
 def remove_unused_nodes(graph: Any) -> None:
     """Remove nodes and constants of a ``GraphProto`` that nothing reads."""
-    wanted = {each.name for each in graph.output}
-    kept = []
+    needed_names = {output.name for output in graph.output}
+    live_nodes = []
     for node in reversed(graph.node):
-        if wanted.intersection(node.output):
-            wanted |= names_read_by(node)
-            kept.append(node)
-    constants = [each for each in graph.initializer if each.name in wanted]
+        if needed_names.intersection(node.output):
+            needed_names |= names_read_by(node)
+            live_nodes.append(node)
+    constants = [tensor for tensor in graph.initializer if tensor.name in needed_names]
     # Older exporters list constants as inputs too, which would become real ones.
-    dropped = {each.name for each in graph.initializer} - wanted
-    inputs = [each for each in graph.input if each.name not in dropped]
+    dropped = {tensor.name for tensor in graph.initializer} - needed_names
+    inputs = [graph_input for graph_input in graph.input if graph_input.name not in dropped]
     del graph.node[:], graph.initializer[:], graph.input[:]
     graph.input.extend(inputs)
-    graph.node.extend(kept[::-1])
+    graph.node.extend(live_nodes[::-1])
     graph.initializer.extend(constants)

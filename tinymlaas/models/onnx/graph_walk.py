@@ -75,11 +75,11 @@ class Rewriter:
                 raise UnsupportedModel(f"input {name} has no elements")
         self.types |= self.inputs
         self.opsets = list(model.opset_import)
-        if all(each.domain not in _STANDARD for each in self.opsets):  # as of ONNX-ML alone
+        if all(opset.domain not in _STANDARD for opset in self.opsets):  # as of ONNX-ML alone
             self.opsets.append(onnx.helper.make_opsetid("", OPSET))
-        self.opset = max(each.version for each in self.opsets if each.domain in _STANDARD)
-        taken = {*self.types, *(name for node in model.graph.node for name in node.output)}
-        self._names = (name for n in count(1) if (name := f"tinymlaas_{n}") not in taken)
+        self.opset = max(opset.version for opset in self.opsets if opset.domain in _STANDARD)
+        used_names = {*self.types, *(name for node in model.graph.node for name in node.output)}
+        self._names = (name for n in count(1) if (name := f"tinymlaas_{n}") not in used_names)
         self.nodes: list[onnx.NodeProto] = []
         self.origins: list[int] = []  # for each of them, the index of the file's node
         for index, node in enumerate(model.graph.node):
@@ -145,9 +145,9 @@ class Rewriter:
 
         return make_node(op_type, inputs, list(outputs) or [self.fresh_name()], **attrs)
 
-    def add_op(self, op_type: str, *inputs: str, **more: Any) -> str:
+    def add_op(self, op_type: str, *inputs: str, **attributes: Any) -> str:
         """Add a standard ONNX node to the new graph; return the name of its first output."""
-        self.add(node := self.make_node(op_type, *inputs, **more))
+        self.add(node := self.make_node(op_type, *inputs, **attributes))
         return str(node.output[0])
 
     def cast(self, name: str, dtype: Any, outputs: Iterable[str] = ()) -> str:
@@ -234,8 +234,8 @@ class Rewriter:
             schema = defs.get_schema(like.op_type, self.opset, like.domain)
         except defs.SchemaError:
             return {}
-        known = {name: self.types[name] for name in node.input if name in self.types}
-        if len(known) < len({name for name in node.input if name}):
+        input_types = {name: self.types[name] for name in node.input if name in self.types}
+        if len(input_types) < len({name for name in node.input if name}):
             return {}
         small = {
             name: numpy_helper.from_array(self._arrays[name], name)
@@ -243,7 +243,9 @@ class Rewriter:
             if name in self._arrays and self._arrays[name].size <= _SHAPE_VALUES
         }
         try:
-            return dict(infer_node_outputs(schema, like, known, small, opset_imports=self.opsets))
+            return dict(
+                infer_node_outputs(schema, like, input_types, small, opset_imports=self.opsets)
+            )
         except Exception as error:
             reason = str(error).strip().splitlines()[0] if str(error) else type(error).__name__
             raise UnsupportedModel(f"{node.op_type}: {reason}") from error
@@ -258,12 +260,12 @@ class Rewriter:
             if needed.intersection(node.output):
                 nodes.insert(0, node)
                 needed |= {*node.input, *outer_refs(node)} - {"", *inputs}
-        given, wanted = (
+        input_infos, output_infos = (
             [helper.make_value_info(name, self.types.get(name, TypeProto())) for name in side]
             for side in (inputs, outputs)
         )
         tensors = [numpy_helper.from_array(a, n) for n, a in self._arrays.items() if n in needed]
-        graph = helper.make_graph(nodes, "graph", given, wanted, initializer=tensors)
+        graph = helper.make_graph(nodes, "graph", input_infos, output_infos, initializer=tensors)
         return helper.make_model(graph, opset_imports=self.opsets, ir_version=self.model.ir_version)
 
 

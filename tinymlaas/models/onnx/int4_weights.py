@@ -24,45 +24,55 @@ def widen_int4(model: Any) -> bool:
 
     graph = model.graph
     narrow = (TensorProto.INT4, TensorProto.UINT4)
-    stored = {each.name: each for each in graph.initializer}
+    stored = {tensor.name: tensor for tensor in graph.initializer}
     for node in graph.node:
-        if node.op_type == "Constant" and [each.name for each in node.attribute] == ["value"]:
+        if node.op_type == "Constant" and [attr.name for attr in node.attribute] == ["value"]:
             stored[node.output[0]] = node.attribute[0].t
-    if all(each.data_type not in narrow for each in stored.values()):
+    if all(tensor.data_type not in narrow for tensor in stored.values()):
         return False
     int4_values: dict[str, Array] = {
-        name: numpy_helper.to_array(each)
-        for name, each in stored.items()
-        if each.data_type in narrow
+        name: numpy_helper.to_array(tensor)
+        for name, tensor in stored.items()
+        if tensor.data_type in narrow
     }
-    taken = {*stored, *(name for node in graph.node for name in node.output)}
+    used_names = {*stored, *(name for node in graph.node for name in node.output)}
     widened: dict[str, str] = {}
     for node in graph.node:
         kind = operator_name(node)
-        given = [name for name in node.input if name]
-        if kind == "QuantizeLinear" and int4_values.keys() & given and stored.keys() >= set(given):
+        operands = [name for name in node.input if name]
+        if (
+            kind == "QuantizeLinear"
+            and int4_values.keys() & operands
+            and stored.keys() >= set(operands)
+        ):
             # Training leaves float weights, and a node that rounds them.
             arrays = [numpy_helper.to_array(stored[name]) if name else None for name in node.input]
             int4_values.update(
                 zip(node.output, evaluate(node, arrays, model.opset_import) or (), strict=False)
             )
-        elif kind == "DequantizeLinear" and int4_values.keys() >= {*given[:1], *given[2:]}:
-            for at in range(0, len(given), 2):  # the integers, and their zero point
-                if given[at] not in widened:
-                    name = widened[given[at]] = _unique_name(f"{given[at]}/int8", taken)
-                    wide = int4_values[given[at]].astype(np.int8)
+        elif kind == "DequantizeLinear" and int4_values.keys() >= {*operands[:1], *operands[2:]}:
+            for position in range(0, len(operands), 2):  # the integers, and their zero point
+                if operands[position] not in widened:
+                    name = widened[operands[position]] = _unique_name(
+                        f"{operands[position]}/int8", used_names
+                    )
+                    wide = int4_values[operands[position]].astype(np.int8)
                     graph.initializer.append(numpy_helper.from_array(wide, name))
-                node.input[at] = widened[given[at]]
+                node.input[position] = widened[operands[position]]
     if widened:
         remove_unused_nodes(graph)
-        left = {each.name for each in graph.initializer}
-        inputs = [each for each in graph.input if each.name in left or each.name not in stored]
+        left = {tensor.name for tensor in graph.initializer}
+        inputs = [
+            graph_input
+            for graph_input in graph.input
+            if graph_input.name in left or graph_input.name not in stored
+        ]
         del graph.input[:], graph.value_info[:]
         graph.input.extend(inputs)
     return bool(widened)
 
 
-def _unique_name(name: str, taken: set[str]) -> str:
-    while name in taken:
+def _unique_name(name: str, used_names: set[str]) -> str:
+    while name in used_names:
         name += "_"
     return name

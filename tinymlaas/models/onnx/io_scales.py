@@ -36,7 +36,7 @@ def io_quantizations(model: bytes) -> dict[str, Quantization]:
     graph = parse_onnx(model).graph
     constants = {tensor.name: tensor for tensor in graph.initializer}
     origin: dict[str, str] = {}  # maps the result of a scale-preserving operator to its source
-    found: dict[str, set[Quantization | None]] = defaultdict(set)
+    scales_by_tensor: dict[str, set[Quantization | None]] = defaultdict(set)
     for node in graph.node:
         inputs = list(node.input)
         if node.op_type == "Constant" and node.attribute[0].name == "value":
@@ -46,14 +46,16 @@ def io_quantizations(model: bytes) -> dict[str, Quantization]:
         if node.op_type in _READERS:
             # Each operand is a value, a scale and a zero point. If the result's scale comes later
             # than index 3, there are two operands.
-            for at in (0, 3) if _RESULT_SCALE.get(node.op_type, 0) > 3 else (0,):
-                scale = _scalar_quantization(constants, inputs[at + 1 : at + 3])
-                found[origin.get(inputs[at], inputs[at])].add(scale)
-        if at := _RESULT_SCALE.get(node.op_type, 0):
-            found[node.output[0]].add(_scalar_quantization(constants, inputs[at : at + 2]))
+            for start in (0, 3) if _RESULT_SCALE.get(node.op_type, 0) > 3 else (0,):
+                scale = _scalar_quantization(constants, inputs[start + 1 : start + 3])
+                scales_by_tensor[origin.get(inputs[start], inputs[start])].add(scale)
+        if start := _RESULT_SCALE.get(node.op_type, 0):
+            scales_by_tensor[node.output[0]].add(
+                _scalar_quantization(constants, inputs[start : start + 2])
+            )
     io_scales = {}
     for value in (*runtime_inputs(graph), *graph.output):
-        scales = list(found[origin.get(value.name, value.name)])
+        scales = list(scales_by_tensor[origin.get(value.name, value.name)])
         if len(scales) == 1 and scales[0] is not None:
             io_scales[value.name] = scales[0]
     return io_scales

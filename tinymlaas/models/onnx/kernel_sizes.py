@@ -22,19 +22,19 @@ def check_kernels(graph: Any, shapes: Mapping[str, Sequence[int]], inputs: Seque
     """
     for node in graph.node:
         kernel = kernel_size_of(node, shapes)
-        given = shapes.get(node.input[0]) if node.input else None
-        if kernel is None or given is None:
+        input_shape = shapes.get(node.input[0]) if node.input else None
+        if kernel is None or input_shape is None:
             continue
-        attributes = {each.name: each for each in node.attribute}
+        attributes = {attribute.name: attribute for attribute in node.attribute}
         if "auto_pad" in attributes and attributes["auto_pad"].s in SAME:
             continue
         rank = len(kernel)
         pads = list(attributes["pads"].ints) if "pads" in attributes else [0] * 2 * rank
         steps = list(attributes["dilations"].ints) if "dilations" in attributes else [1] * rank
-        if not len(given) - 2 == rank == len(steps) == len(pads) / 2:
+        if not len(input_shape) - 2 == rank == len(steps) == len(pads) / 2:
             continue  # onnx's own inference reports the error
         for axis, size in enumerate(kernel):
-            length = given[axis + 2] + pads[axis] + pads[axis + rank]
+            length = input_shape[axis + 2] + pads[axis] + pads[axis + rank]
             reach = (size - 1) * steps[axis] + 1
             if length < reach:
                 raise InvalidModel(_input_too_short_message(node, inputs, reach, length, shapes))
@@ -46,7 +46,12 @@ def kernel_size_of(node: Any, shapes: Mapping[str, Sequence[int]]) -> list[int] 
         return None
     if node.op_type in POOLS:
         return next(
-            (list(each.ints) for each in node.attribute if each.name == "kernel_shape"), None
+            (
+                list(attribute.ints)
+                for attribute in node.attribute
+                if attribute.name == "kernel_shape"
+            ),
+            None,
         )
     place = _WEIGHTS.get(node.op_type)
     weights = None if place is None or len(node.input) <= place else shapes.get(node.input[place])
@@ -56,9 +61,11 @@ def kernel_size_of(node: Any, shapes: Mapping[str, Sequence[int]]) -> list[int] 
 def _input_too_short_message(
     node: Any, inputs: Sequence[str], reach: int, length: int, shapes: Mapping[str, Sequence[int]]
 ) -> str:
-    given = ", ".join(f"{name!r} ({'×'.join(map(str, shapes.get(name, ())))})" for name in inputs)
-    named = f"{node.op_type} {node.name!r}" if node.name else str(node.op_type)
+    input_labels = ", ".join(
+        f"{name!r} ({'×'.join(map(str, shapes.get(name, ())))})" for name in inputs
+    )
+    node_label = f"{node.op_type} {node.name!r}" if node.name else str(node.op_type)
     return (
-        f"the input {given} is too short for the kernel of {reach} of {named}, which gets only "
-        f"{length}: choose a longer one with --shape"
+        f"the input {input_labels} is too short for the kernel of {reach} of {node_label}, "
+        f"which gets only {length}: choose a longer one with --shape"
     )

@@ -23,7 +23,7 @@ class _AnyOpsetBuilder(Builder):
     def dequantise(self, node: Any, place: tuple[int, int, int], **attributes: Any) -> str:
         if self.opset >= _PER_CHANNEL_OPSET or not attributes:
             return super().dequantise(node, place, **attributes)
-        steps, scale, zero = (self.add("Cast", node.input[each], to=1) for each in place)
+        steps, scale, zero = (self.add("Cast", node.input[position], to=1) for position in place)
         # The channels are the first or the last axis, and broadcasting needs them last.
         move_channels = "Identity" if attributes["axis"] else "Transpose"
         return self.add(
@@ -58,9 +58,9 @@ def avoid_bias_overflow(data: bytes) -> bytes:
     large = {
         name
         for graph in iter_graphs(model.graph)
-        for name, each in _iter_constants(graph)
-        if each.data_type == each.INT32
-        and (abs(onnx.numpy_helper.to_array(each).astype(float)) > _MAX_BIAS).any()
+        for name, tensor in _iter_constants(graph)
+        if tensor.data_type == tensor.INT32
+        and (abs(onnx.numpy_helper.to_array(tensor).astype(float)) > _MAX_BIAS).any()
     }
     opset = next((x.version for x in model.opset_import if x.domain in ("", "ai.onnx")), 0)
     if not large or not opset:
@@ -81,7 +81,11 @@ def avoid_bias_overflow(data: bytes) -> bytes:
 
 def _iter_constants(graph: Any) -> Iterator[tuple[str, Any]]:
     """Yield the name and the tensor of each initializer and each Constant node."""
-    yield from ((each.name, each) for each in graph.initializer)
+    yield from ((tensor.name, tensor) for tensor in graph.initializer)
     for node in graph.node:
         if node.op_type == "Constant":
-            yield from ((node.output[0], each.t) for each in node.attribute if each.name == "value")
+            yield from (
+                (node.output[0], attribute.t)
+                for attribute in node.attribute
+                if attribute.name == "value"
+            )

@@ -108,9 +108,9 @@ def _read_integer(graph: Any, name: str) -> int | None:
     """Return the value of `name`, if it is a single constant of `graph`."""
     from onnx import numpy_helper
 
-    tensors = [each for each in graph.initializer if each.name == name]
+    tensors = [tensor for tensor in graph.initializer if tensor.name == name]
     for node in graph.node:
         if node.op_type == "Constant" and name in node.output:
-            tensors += [each.t for each in node.attribute if each.name == "value"]
+            tensors += [attribute.t for attribute in node.attribute if attribute.name == "value"]
     arrays = map(numpy_helper.to_array, tensors)
     return next((int(x.item()) for x in arrays if x.size == 1 and x.dtype.kind in "bi"), None)

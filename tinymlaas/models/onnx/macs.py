@@ -33,13 +33,15 @@ def count_macs(node: Any, shapes: Mapping[str, Shape]) -> int:
         return 0
     from onnx import helper
 
-    known = NodeShapes(
+    node_shapes = NodeShapes(
         inputs=tuple(shapes.get(name, ()) for name in node.input),
         outputs=tuple(shapes.get(name, ()) for name in node.output if name),
-        attributes={each.name: helper.get_attribute_value(each) for each in node.attribute},
+        attributes={
+            attribute.name: helper.get_attribute_value(attribute) for attribute in node.attribute
+        },
     )
     try:
-        return formula(known)
+        return formula(node_shapes)
     except (IndexError, ValueError, KeyError):  # an unknown shape
         return 0
 

@@ -33,9 +33,9 @@ def _add_point_differences(nodes: Builder, x: str, points: str) -> str:
     return nodes.add("Sub", x, nodes.add("Unsqueeze", points, nodes.constant([1], np.int64)))
 
 
-def cdist(node: Any, nodes: Builder, given: dict[str, Any]) -> bool:
+def cdist(node: Any, nodes: Builder, node_attributes: dict[str, Any]) -> bool:
     """Rewrite onnxruntime's CDist, the Euclidean or squared distance of rows to points."""
-    metric = given.get("metric", b"sqeuclidean")
+    metric = node_attributes.get("metric", b"sqeuclidean")
     if metric not in (b"euclidean", b"sqeuclidean"):
         return False
     sums = _reduce_last_axis(nodes, "ReduceSumSquare", _add_point_differences(nodes, *node.input))
@@ -51,36 +51,47 @@ def vectorise_scan(node: Any, nodes: Builder, constants: Mapping[str, Any]) -> b
     """
     from onnx import numpy_helper
 
-    given = attributes(node)
-    if given.keys() != {"body", "num_scan_inputs"} or len(node.input) != 2:
+    scan_attributes = attributes(node)
+    if scan_attributes.keys() != {"body", "num_scan_inputs"} or len(node.input) != 2:
         return False
-    body = given["body"]
+    body = scan_attributes["body"]
     points = constants.get(node.input[1])
     if (len(body.input), len(body.output)) != (2, 2):
         return False
     # A Gaussian process scales its points first, so they are no initializer.
     rank = 1 + len(body.input[1].type.tensor_type.shape.dim) if points is None else len(points.dims)
     copied_from = {n.output[0]: n.input[0] for n in body.node if n.op_type == "Identity"}
-    steps = [each for each in body.node if each.op_type not in ("Identity", "Constant")]
-    if [each.op_type for each in steps] not in _DISTANCE_BODIES or (rank, len(node.output)) != (
+    steps = [
+        body_node for body_node in body.node if body_node.op_type not in ("Identity", "Constant")
+    ]
+    if [body_node.op_type for body_node in steps] not in _DISTANCE_BODIES or (
+        rank,
+        len(node.output),
+    ) != (
         2,
         2,
     ):
         return False
-    known = {**constants, **{each.name: each for each in body.initializer}}
-    known |= {n.output[0]: n.attribute[0].t for n in body.node if n.op_type == "Constant"}
-    state, point = (each.name for each in body.input)
+    visible_constants = {**constants, **{tensor.name: tensor for tensor in body.initializer}}
+    visible_constants |= {
+        n.output[0]: n.attribute[0].t for n in body.node if n.op_type == "Constant"
+    }
+    state, point = (body_input.name for body_input in body.input)
     # The body must pass its state on unchanged, and its operators must form one chain from the
     # state to the second output.
-    expected_sources = [state, state, *(each.output[0] for each in steps)]
-    sources = [body.output[0].name, *(each.input[0] for each in steps), body.output[1].name]
-    parameters = [name for each in steps[1:] for name in each.input[1:]]
+    expected_sources = [state, state, *(body_node.output[0] for body_node in steps)]
+    sources = [
+        body.output[0].name,
+        *(body_node.input[0] for body_node in steps),
+        body.output[1].name,
+    ]
+    parameters = [name for body_node in steps[1:] for name in body_node.input[1:]]
     chained = [copied_from.get(name, name) for name in sources] == expected_sources and steps[
         0
     ].input[1] == point
-    if not chained or not known.keys() >= set(parameters):
+    if not chained or not visible_constants.keys() >= set(parameters):
         return False
-    values = {name: numpy_helper.to_array(known[name]) for name in parameters}
+    values = {name: numpy_helper.to_array(visible_constants[name]) for name in parameters}
     reduction = attributes(last := steps[-1])
     axes = values[last.input[1]].tolist() if last.input[1:] else reduction.get("axes")
     is_matrix = len(body.input[0].type.tensor_type.shape.dim) == 2
@@ -88,8 +99,8 @@ def vectorise_scan(node: Any, nodes: Builder, constants: Mapping[str, Any]) -> b
         return False
     value = _add_point_differences(nodes, *node.input)
     for step in steps[1:-1]:
-        more = (nodes.constant(values[name], values[name].dtype) for name in step.input[1:])
-        value = nodes.add(step.op_type, value, *more)
+        operands = (nodes.constant(values[name], values[name].dtype) for name in step.input[1:])
+        value = nodes.add(step.op_type, value, *operands)
     nodes.add("Identity", _reduce_last_axis(nodes, last.op_type, value), output=node.output[1])
     nodes.add("Identity", node.input[0], output=node.output[0])
     return True

@@ -54,17 +54,17 @@ def evaluate(
     )
     model = onnx.helper.make_model(graph, opset_imports=opsets)
     try:
-        given = [each for each in inputs if each is not None]
-        if max_elements < inf and _expanded_size(node, given) > max_elements:
+        present_inputs = [array for array in inputs if array is not None]
+        if max_elements < inf and _expanded_size(node, present_inputs) > max_elements:
             return None
         with np.errstate(all="ignore"):
             results = ReferenceEvaluator(model).run(None, feeds)
     except Exception:  # the device may still compute it
         return None
-    if not all(isinstance(each, np.ndarray | np.generic) for each in results):
+    if not all(isinstance(output, np.ndarray | np.generic) for output in results):
         return None
-    arrays = [np.asarray(each) for each in results]
-    return arrays if all(each.size <= max_elements for each in arrays) else None
+    arrays = [np.asarray(output) for output in results]
+    return arrays if all(array.size <= max_elements for array in arrays) else None
 
 
 def _expanded_size(node: Node, inputs: Sequence[Array]) -> int:
@@ -80,8 +80,8 @@ def _expanded_size(node: Node, inputs: Sequence[Array]) -> int:
         case "Tile":
             return int(inputs[0].size * prod(inputs[1].tolist()))
         case "Range":
-            start, limit, delta = (each.item() for each in inputs)
+            start, limit, delta = (scalar.item() for scalar in inputs)
             return max(0, int((limit - start) / delta))
         case operator if operator in _BROADCAST:
-            return prod(np.broadcast_shapes(*(each.shape for each in inputs)))
+            return prod(np.broadcast_shapes(*(array.shape for array in inputs)))
     return 0

@@ -37,7 +37,7 @@ def check_domains(model: Any, limits: ModelLimits) -> None:
     _check_opset_imports(model.opset_import)
     for function in functions.values():
         _check_opset_imports(function.opset_import, versions=False)
-    for nodes in (model.graph.node, *(each.node for each in functions.values())):
+    for nodes in (model.graph.node, *(definition.node for definition in functions.values())):
         for node in walk_nodes(nodes):
             _check_known_operator(node, functions)
     _check_expansion(model.graph.node, functions, limits)
@@ -45,7 +45,7 @@ def check_domains(model: Any, limits: ModelLimits) -> None:
 
 def default_opset(model: Any) -> int | None:
     """Return the version of the default operator set; None if the model does not use it."""
-    versions = [each.version for each in model.opset_import if each.domain in DEFAULT_DOMAINS]
+    versions = [opset.version for opset in model.opset_import if opset.domain in DEFAULT_DOMAINS]
     return max(versions, default=None)
 
 
@@ -67,18 +67,20 @@ def walk_nodes(nodes: Iterable[Any]) -> Iterable[Any]:
 
 
 def _functions_by_key(model: Any) -> dict[Function, Any]:
-    found: dict[Function, Any] = {}
-    for each in model.functions:
-        key = (each.domain, each.name, each.overload)
-        if each.domain in KNOWN_DOMAINS:
+    functions: dict[Function, Any] = {}
+    for function in model.functions:
+        key = (function.domain, function.name, function.overload)
+        if function.domain in KNOWN_DOMAINS:
             raise InvalidModel(
-                f"function {each.name!r} is defined in domain {each.domain!r}, which is not the "
-                "model's own: give it a domain of its own, or inline it with onnx.inliner"
+                f"function {function.name!r} is defined in domain {function.domain!r}, which is "
+                "not the model's own: give it a domain of its own, or inline it with onnx.inliner"
             )
-        if key in found:
-            raise InvalidModel(f"function {each.name!r} of {each.domain!r} is defined twice")
-        found[key] = each
-    return found
+        if key in functions:
+            raise InvalidModel(
+                f"function {function.name!r} of {function.domain!r} is defined twice"
+            )
+        functions[key] = function
+    return functions
 
 
 def _check_opset_imports(imports: Iterable[Any], versions: bool = True) -> None:
@@ -86,17 +88,18 @@ def _check_opset_imports(imports: Iterable[Any], versions: bool = True) -> None:
 
     newest = onnx.defs.onnx_opset_version()
     # Some exporters write the same line twice, which is harmless.
-    named = {
-        ("" if each.domain in DEFAULT_DOMAINS else each.domain, each.version) for each in imports
+    domain_versions = {
+        ("" if opset.domain in DEFAULT_DOMAINS else opset.domain, opset.version)
+        for opset in imports
     }
-    if versions and not named:
+    if versions and not domain_versions:
         raise InvalidModel("the ONNX model names no operator set (truncated?)")
-    for domain, count in sorted(Counter(domain for domain, _ in named).items()):
+    for domain, count in sorted(Counter(domain for domain, _ in domain_versions).items()):
         if count > 1:
             raise InvalidModel(f"operator set {domain or 'ai.onnx'!r} is imported in two versions")
-    for each in imports:
-        version = each.version
-        if each.domain not in DEFAULT_DOMAINS:
+    for opset_import in imports:
+        version = opset_import.version
+        if opset_import.domain not in DEFAULT_DOMAINS:
             continue
         if 0 < version < OLDEST_OPSET and versions:
             raise InvalidModel(
@@ -126,11 +129,11 @@ def _function_key(node: Any) -> Function:
     return (node.domain, node.op_type, node.overload)
 
 
-def _unknown_message(what: str) -> str:
-    known = ", ".join(sorted(KNOWN_DOMAINS - {""}))
+def _unknown_message(subject: str) -> str:
+    domain_list = ", ".join(sorted(KNOWN_DOMAINS - {""}))
     return (
-        f"{what} is unknown (known are {known}, and functions in the model): express it in "
-        "standard ONNX operators"
+        f"{subject} is unknown (known are {domain_list}, and functions in the model): "
+        "express it in standard ONNX operators"
     )
 
 
@@ -141,11 +144,13 @@ def _check_expansion(
     sizes: dict[Function, int] = {}
     calls = {
         key: Counter(
-            called for n in walk_nodes(each.node) if (called := _function_key(n)) in functions
+            called for n in walk_nodes(function.node) if (called := _function_key(n)) in functions
         )
-        for key, each in functions.items()
+        for key, function in functions.items()
     }
-    own = {key: sum(1 for _ in walk_nodes(each.node)) for key, each in functions.items()}
+    node_counts = {
+        key: sum(1 for _ in walk_nodes(function.node)) for key, function in functions.items()
+    }
     # A depth-first search without recursion. A function is pushed again with True, to be summed
     # once the sizes of all that it calls are known.
     pending = [(key, False) for key in functions]
@@ -153,14 +158,16 @@ def _check_expansion(
     while pending:
         key, finished = pending.pop()
         if finished:
-            sizes[key] = own[key] + sum(sizes[each] * n for each, n in calls[key].items())
+            sizes[key] = node_counts[key] + sum(
+                sizes[callee] * n for callee, n in calls[key].items()
+            )
             entered.discard(key)
         elif key in entered:
             raise InvalidModel(f"function {key[1]!r} of {key[0]!r} calls itself")
         elif key not in sizes:
             entered.add(key)
             pending.append((key, True))
-            pending += [(each, False) for each in calls[key] if each not in sizes]
+            pending += [(callee, False) for callee in calls[key] if callee not in sizes]
     total = sum(1 + sizes.get(_function_key(node), 0) for node in walk_nodes(nodes))
     if total > limits.nodes:
         raise InvalidModel(f"with its functions the model has more than {limits.nodes} nodes")

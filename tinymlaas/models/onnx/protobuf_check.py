@@ -138,53 +138,59 @@ class _WireChecker:
             else:
                 place = self.check_leaf_field(wire_field, name, place, end)
 
-    def check_leaf_field(self, found: WireField, name: str, place: int, end: int) -> int:
+    def check_leaf_field(self, wire_field: WireField, name: str, place: int, end: int) -> int:
         """Validate one protobuf field that is no submessage; return the next field's offset."""
         value: object
-        if found.kind in ("scalar", "enum"):
-            if found.wire == VARINT:
+        if wire_field.kind in ("scalar", "enum"):
+            if wire_field.wire == VARINT:
                 value, after = self.read_varint(place, end, _VALUE_BITS)
             else:
                 value = None
-                after = place + _WIDTHS[found.wire]
+                after = place + _WIDTHS[wire_field.wire]
             if after > end:
-                raise _error(f"field {found.name} of {name} is truncated", place)
-            if found.kind == "enum" and value not in found.values:
-                raise _error(f"field {found.name} of {name} is {value}, which is unknown", place)
+                raise _error(f"field {wire_field.name} of {name} is truncated", place)
+            if wire_field.kind == "enum" and value not in wire_field.values:
+                raise _error(
+                    f"field {wire_field.name} of {name} is {value}, which is unknown", place
+                )
         else:
             after, place = self.read_content_bounds(place, end)
-            value = self.check_field_content(found, name, place, after)
-        if found.watched:
-            self.record_watched_value(name, found, value)
+            value = self.check_field_content(wire_field, name, place, after)
+        if wire_field.watched:
+            self.record_watched_value(name, wire_field, value)
         return after
 
-    def record_watched_value(self, name: str, found: WireField, value: object) -> None:
-        self.walked.watched.setdefault(f"{name}.{found.name}", set()).add(value)
+    def record_watched_value(self, name: str, wire_field: WireField, value: object) -> None:
+        self.walked.watched.setdefault(f"{name}.{wire_field.name}", set()).add(value)
 
-    def check_field_content(self, found: WireField, name: str, place: int, after: int) -> object:
-        what = f"field {found.name} of {name}"
-        if found.kind == "packed":
-            self.check_packed_elements(found, what, place, after)
-        if found.kind != "text":
+    def check_field_content(
+        self, wire_field: WireField, name: str, place: int, after: int
+    ) -> object:
+        field_label = f"field {wire_field.name} of {name}"
+        if wire_field.kind == "packed":
+            self.check_packed_elements(wire_field, field_label, place, after)
+        if wire_field.kind != "text":
             return None
         try:
             text = self.data[place:after].decode("utf-8")
         except UnicodeDecodeError:
-            raise _error(f"{what} is not UTF-8 text", place) from None
+            raise _error(f"{field_label} is not UTF-8 text", place) from None
         if "\0" in text:
-            raise _error(f"{what} holds a NUL", place)
+            raise _error(f"{field_label} holds a NUL", place)
         return text
 
-    def check_packed_elements(self, found: WireField, what: str, place: int, after: int) -> None:
-        if found.wire != VARINT:
-            if (after - place) % _WIDTHS[found.wire]:
-                raise _error(f"{what} is truncated", place)
+    def check_packed_elements(
+        self, wire_field: WireField, field_label: str, place: int, after: int
+    ) -> None:
+        if wire_field.wire != VARINT:
+            if (after - place) % _WIDTHS[wire_field.wire]:
+                raise _error(f"{field_label} is truncated", place)
             return
         content = self.data[place:after]
         if content and content[-1] >= 0x80:
-            raise _error(f"{what} is truncated", place)
+            raise _error(f"{field_label} is truncated", place)
         if _TOO_LONG.search(content):
-            raise _error(f"{what} holds an unterminated number", place)
+            raise _error(f"{field_label} holds an unterminated number", place)
         # Each varint has one byte that is no continuation byte, so this counts them.
         self.packed -= len(content.translate(None, _CONTINUATION_BYTES))
         if self.packed < 0:
@@ -218,7 +224,7 @@ class _WireChecker:
     def unknown_field_error(self, name: str, tag: int, place: int) -> InvalidModel:
         number = tag >> 3
         wire = tag & 7
-        if any(known >> 3 == number for known in self.schema[name]):
+        if any(schema_tag >> 3 == number for schema_tag in self.schema[name]):
             return _error(f"field {number} of {name} has wire type {wire}", place)
         return InvalidModel(
             f"field {number} of {name} at byte {place} is unknown: the file is damaged, or uses a "
@@ -226,5 +232,5 @@ class _WireChecker:
         )
 
 
-def _error(what: str, place: int) -> InvalidModel:
-    return InvalidModel(f"damaged or truncated protobuf: {what} at byte {place}")
+def _error(problem: str, place: int) -> InvalidModel:
+    return InvalidModel(f"damaged or truncated protobuf: {problem} at byte {place}")

@@ -45,7 +45,7 @@ def rewrite_quantisers(model: Any) -> bool:
     graph = model.graph
     if not any(map(is_qonnx_quantiser, graph.node)):
         return False
-    constants = {each.name: numpy_helper.to_array(each) for each in graph.initializer}
+    constants = {tensor.name: numpy_helper.to_array(tensor) for tensor in graph.initializer}
 
     def replace_quantiser(node: Any, nodes: Builder) -> bool:
         if node.op_type == "Constant" and "value" in attributes(node):
@@ -68,8 +68,8 @@ def rewrite_quantisers(model: Any) -> bool:
 
 
 def _read_grid(node: Any, constants: Mapping[str, Array]) -> _Grid:
-    given = attributes(node)
-    rounding = _ROUNDING.get(str(given.get("rounding_mode", "ROUND")).upper())
+    settings = attributes(node)
+    rounding = _ROUNDING.get(str(settings.get("rounding_mode", "ROUND")).upper())
     parameters = [
         constants[name].astype(np.float32) for name in node.input[1:] if name in constants
     ]
@@ -83,8 +83,8 @@ def _read_grid(node: Any, constants: Mapping[str, Array]) -> _Grid:
         )
     scale, zero, _ = parameters
     count = 1 << int(widths[0])
-    narrow = bool(given.get("narrow", 1))
-    if not given.get("signed", 1):
+    narrow = bool(settings.get("narrow", 1))
+    if not settings.get("signed", 1):
         return _Grid(scale, zero, 0, count - 1 - narrow, rounding)
     if count == 2:
         return _Grid(scale, zero)
@@ -98,16 +98,16 @@ def _write_weights(real: Array, grid: _Grid, output: str, nodes: Builder) -> Non
     """
     steps = real / grid.scale + grid.zero
     if grid.rounding is None:
-        whole = np.where(steps >= 0, 1, -1) - grid.zero
+        levels = np.where(steps >= 0, 1, -1) - grid.zero
     else:
-        whole = getattr(np, grid.rounding.lower())(steps.clip(grid.low, grid.high)) - grid.zero
-    first = whole.ndim - grid.scale.ndim
+        levels = getattr(np, grid.rounding.lower())(steps.clip(grid.low, grid.high)) - grid.zero
+    first = levels.ndim - grid.scale.ndim
     axes = [axis for axis, size in enumerate(grid.scale.shape, first) if size > 1]
-    if whole.ndim < 2 or len(axes) > 1 or (whole.clip(-128, 127).round() != whole).any():
-        nodes.add("Identity", nodes.constant(whole * grid.scale), output=output)
+    if levels.ndim < 2 or len(axes) > 1 or (levels.clip(-128, 127).round() != levels).any():
+        nodes.add("Identity", nodes.constant(levels * grid.scale), output=output)
         return
     scale = grid.scale.squeeze()
-    inputs = nodes.constant(whole, np.int8), nodes.constant(scale)
+    inputs = nodes.constant(levels, np.int8), nodes.constant(scale)
     zero = nodes.constant(np.zeros(scale.shape), np.int8)
     nodes.add("DequantizeLinear", *inputs, zero, output=output, axis=axes[0] if axes else 0)
 
@@ -122,17 +122,17 @@ def _write_activation(x: str, grid: _Grid, output: str, nodes: Builder) -> None:
     is_plain = grid.rounding == "Round" and grid.scale.size == 1 and not grid.zero.any()
     if is_plain and grid.high <= np.iinfo(dtype).max:
         affine = nodes.constant(grid.scale.item()), nodes.constant(0, dtype)
-        whole = nodes.add("QuantizeLinear", x, *affine)
+        levels = nodes.add("QuantizeLinear", x, *affine)
         if grid.high - grid.low < np.iinfo(np.uint8).max:
-            whole = nodes.add(
-                "Clip", whole, nodes.constant(grid.low, dtype), nodes.constant(grid.high, dtype)
+            levels = nodes.add(
+                "Clip", levels, nodes.constant(grid.low, dtype), nodes.constant(grid.high, dtype)
             )
-        nodes.add("DequantizeLinear", whole, *affine, output=output)
+        nodes.add("DequantizeLinear", levels, *affine, output=output)
         return
     scale, zero, low, high = map(nodes.constant, (grid.scale, grid.zero, grid.low, grid.high))
     steps = nodes.add("Add", nodes.add("Div", x, scale), zero)
     if grid.rounding is None:
-        whole = nodes.add("Where", nodes.add("Less", steps, nodes.constant(0)), low, high)
+        levels = nodes.add("Where", nodes.add("Less", steps, nodes.constant(0)), low, high)
     else:
-        whole = nodes.add(grid.rounding, nodes.add("Clip", steps, low, high))
-    nodes.add("Mul", nodes.add("Sub", whole, zero), scale, output=output)
+        levels = nodes.add(grid.rounding, nodes.add("Clip", steps, low, high))
+    nodes.add("Mul", nodes.add("Sub", levels, zero), scale, output=output)

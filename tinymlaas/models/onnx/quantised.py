@@ -39,32 +39,40 @@ def quantised_nodes(graph: Any, dtypes: Mapping[str, DType]) -> dict[int, DType]
         if node.op_type not in _CONVERSIONS and real.intersection(node.input):
             real.update(node.output)
     rounded: dict[str, DType] = {}
-    found: dict[int, DType] = {}
+    integer_types: dict[int, DType] = {}
     for index, node in reversed(list(enumerate(graph.node))):
         result = node.output[0] if node.output else ""
         if node.op_type == "QuantizeLinear" and result in dtypes:
             rounded[node.input[0]] = dtypes[result]
         between = node.op_type not in _CONVERSIONS and result in rounded and result not in real
         if between and dtypes.get(result) is DType.FLOAT32:
-            found[index] = rounded[result]
+            integer_types[index] = rounded[result]
             rounded.update(dict.fromkeys(node.input, rounded[result]))
-    return found
+    return integer_types
 
 
 def annotated_quantization(graph: Any, name: str) -> Quantization | None:
     """Return the one scale and int8 zero point that the graph's annotations give a value."""
     from onnx.numpy_helper import to_array
 
-    notes = (each for each in graph.quantization_annotation if each.tensor_name == name)
-    keys = {pair.value: pair.key for each in notes for pair in each.quant_parameter_tensor_names}
-    found = {keys[t.name]: to_array(t) for t in graph.initializer if t.name in keys and not t.dims}
-    if {key: str(each.dtype) for key, each in found.items()} != {
+    notes = (
+        annotation for annotation in graph.quantization_annotation if annotation.tensor_name == name
+    )
+    keys = {
+        pair.value: pair.key
+        for annotation in notes
+        for pair in annotation.quant_parameter_tensor_names
+    }
+    parameters = {
+        keys[t.name]: to_array(t) for t in graph.initializer if t.name in keys and not t.dims
+    }
+    if {key: str(array.dtype) for key, array in parameters.items()} != {
         SCALE: "float32",
         ZERO_POINT: "int8",
     }:
         return None
-    scale = found[SCALE].item()
-    zero = found[ZERO_POINT].item()
+    scale = parameters[SCALE].item()
+    zero = parameters[ZERO_POINT].item()
     return Quantization(scale=scale, zero_point=zero) if 0 < scale < inf else None
 
 

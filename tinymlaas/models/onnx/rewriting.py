@@ -51,17 +51,19 @@ def inline_functions(model: Any) -> bool:
         return False
     from onnx.inliner import inline_local_functions
 
-    if any(each.name.startswith("knn_imputer") for each in model.functions):
+    if any(function.name.startswith("knn_imputer") for function in model.functions):
         raise UnsupportedModel(
             "KNNImputer is not supported, since its shapes depend on which values are missing: "
             "train with SimpleImputer, or export the steps after it"
         )
-    versions = {each.domain: each.version for each in model.opset_import}
-    for each in (each for function in model.functions for each in function.opset_import):
-        if each.domain not in versions:
-            model.opset_import.append(each)
+    versions = {model_opset.domain: model_opset.version for model_opset in model.opset_import}
+    for opset in (
+        function_opset for function in model.functions for function_opset in function.opset_import
+    ):
+        if opset.domain not in versions:
+            model.opset_import.append(opset)
         # The checker has found that the function's operators are the same in both versions.
-        each.version = versions.setdefault(each.domain, each.version)
+        opset.version = versions.setdefault(opset.domain, opset.version)
     try:
         model.CopyFrom(inline_local_functions(model))
     except Exception as error:  # pybind's translation of C++ exceptions
@@ -78,7 +80,7 @@ def rewrite_to_standard(model: Any) -> bool:
         InvalidModel: an operator's attributes are inconsistent.
         UnsupportedModel: an operator cannot be rewritten, and there is a better way; describes it.
     """
-    constants = {each.name: each for each in model.graph.initializer}
+    constants = {tensor.name: tensor for tensor in model.graph.initializer}
     with suppress(*_MALFORMED):  # the trees say so themselves
         join_trees(model)
 
@@ -98,7 +100,9 @@ def rewrite_to_standard(model: Any) -> bool:
 def _rewrite_node(node: Any, nodes: Builder) -> bool:
     from onnx import helper
 
-    attributes = {each.name: helper.get_attribute_value(each) for each in node.attribute}
+    attributes = {
+        attribute.name: helper.get_attribute_value(attribute) for attribute in node.attribute
+    }
     write = _WRITERS[node.domain].get(node.op_type)
     try:
         if write is not None and write(node, nodes, attributes):

@@ -57,8 +57,8 @@ def _qgemm(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
     operands = [nodes.dequantise(node, (0, 1, 2)), nodes.dequantise(node, (3, 4, 5), axis=axis)]
     if len(node.input) > 6 and node.input[6]:
         scale = nodes.add("Mul", node.input[1], node.input[4])
-        whole = nodes.add("Cast", node.input[6], to=1)
-        operands.append(nodes.add("Mul", whole, scale))
+        bias_steps = nodes.add("Cast", node.input[6], to=1)
+        operands.append(nodes.add("Mul", bias_steps, scale))
         attributes["beta"] = attributes.get("alpha", 1.0)  # c joins the sums before alpha
     if len(node.input) > 7 and node.input[7]:
         nodes.quantise(node, nodes.add("Gemm", *operands, **attributes), (7, 8))
@@ -92,11 +92,11 @@ _PARAMETERS = {"LeakyRelu": ("alpha",), "HardSigmoid": ("alpha", "beta"), "Elu":
 
 def _activate(node: Any, nodes: Builder, value: str, activation: str, numbers: list[float]) -> bool:
     if activation == "Clip":
-        limits = [nodes.constant(each) for each in numbers]
+        limits = [nodes.constant(limit) for limit in numbers]
         nodes.add("Clip", value, *limits, output=node.output[0])
         return True
-    named = dict(zip(_PARAMETERS.get(activation, ()), numbers, strict=False))
-    nodes.add(activation or "Identity", value, output=node.output[0], **named)
+    parameters = dict(zip(_PARAMETERS.get(activation, ()), numbers, strict=False))
+    nodes.add(activation or "Identity", value, output=node.output[0], **parameters)
     return True
 
 

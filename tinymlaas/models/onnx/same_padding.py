@@ -23,18 +23,20 @@ def explicit_pads(graph: Any, shapes: Shapes) -> dict[str, list[int]]:
 
     The nodes are identified by the name of their first output.
     """
-    found = {}
+    pads_by_output = {}
     for node in graph.node:
-        given = {each.name: each for each in node.attribute}
+        attributes = {attribute.name: attribute for attribute in node.attribute}
         kernel = kernel_size_of(node, shapes)
-        if not kernel or not given.keys() >= {"auto_pad", "strides"}:
+        if not kernel or not attributes.keys() >= {"auto_pad", "strides"}:
             continue
         # With numbers, ceil_mode would add a window for the unread input.
-        if given["auto_pad"].s not in SAME or ("ceil_mode" in given and given["ceil_mode"].i):
+        if attributes["auto_pad"].s not in SAME or (
+            "ceil_mode" in attributes and attributes["ceil_mode"].i
+        ):
             continue
-        dilations = given["dilations"].ints if "dilations" in given else [1] * len(kernel)
+        dilations = attributes["dilations"].ints if "dilations" in attributes else [1] * len(kernel)
         sizes = shapes.get(node.input[0], ())[2:]
-        strides = given["strides"].ints
+        strides = attributes["strides"].ints
         if not len(sizes) == len(kernel) == len(strides) == len(dilations) or min(strides) < 1:
             continue
         axes = zip(sizes, kernel, strides, dilations, strict=True)
@@ -42,8 +44,8 @@ def explicit_pads(graph: Any, shapes: Shapes) -> dict[str, list[int]]:
             (taps - 1) * dilation - (size - 1) % stride for size, taps, stride, dilation in axes
         ]
         if min(totals) < (0 if node.op_type in POOLS else -1):  # half of -1 moves no window
-            found[node.output[0]] = _split_padding(totals, given["auto_pad"].s)
-    return found
+            pads_by_output[node.output[0]] = _split_padding(totals, attributes["auto_pad"].s)
+    return pads_by_output
 
 
 def transposed_pads(graph: Any, shapes: Callable[[], Shapes]) -> dict[str, list[int]]:
@@ -53,28 +55,30 @@ def transposed_pads(graph: Any, shapes: Callable[[], Shapes]) -> dict[str, list[
     """
     from onnx.helper import get_attribute_value
 
-    found = {}
-    for node in (each for each in graph.node if each.op_type == "ConvTranspose"):
-        given = {each.name: get_attribute_value(each) for each in node.attribute}
-        extra = given.get("output_padding", ())
-        if given.get("auto_pad") not in SAME or not any(extra) or "output_shape" in given:
+    pads_by_output = {}
+    for node in (candidate for candidate in graph.node if candidate.op_type == "ConvTranspose"):
+        attributes = {
+            attribute.name: get_attribute_value(attribute) for attribute in node.attribute
+        }
+        extra = attributes.get("output_padding", ())
+        if attributes.get("auto_pad") not in SAME or not any(extra) or "output_shape" in attributes:
             continue
-        kernel = given.get("kernel_shape") or shapes().get(node.input[1], ())[2:]
-        rest = (given.get(name, [1] * len(extra)) for name in ("dilations", "strides"))
+        kernel = attributes.get("kernel_shape") or shapes().get(node.input[1], ())[2:]
+        rest = (attributes.get(name, [1] * len(extra)) for name in ("dilations", "strides"))
         axes = zip(extra, kernel, *rest, strict=False)
         totals = [
             output_pad + (taps - 1) * dilation + 1 - stride
             for output_pad, taps, dilation, stride in axes
         ]
         if len(totals) == len(extra) and min(totals) >= 0:
-            found[node.output[0]] = _split_padding(totals, given["auto_pad"])
-    return found
+            pads_by_output[node.output[0]] = _split_padding(totals, attributes["auto_pad"])
+    return pads_by_output
 
 
 def _split_padding(totals: Sequence[int], scheme: bytes) -> list[int]:
     """Return ONNX's ``pads``, all starts and then all ends, for each axis's total padding."""
-    less, more = ([(max(total, 0) + up) // 2 for total in totals] for up in (0, 1))
-    return less + more if scheme == b"SAME_UPPER" else more + less
+    less, larger_halves = ([(max(total, 0) + up) // 2 for total in totals] for up in (0, 1))
+    return less + larger_halves if scheme == b"SAME_UPPER" else larger_halves + less
 
 
 def set_pads(graph: Any, pads: Mapping[str, Sequence[int]]) -> None:
@@ -83,6 +87,10 @@ def set_pads(graph: Any, pads: Mapping[str, Sequence[int]]) -> None:
 
     for node in graph.node:
         if node.output and node.output[0] in pads:
-            kept = [each for each in node.attribute if each.name not in ("auto_pad", "pads")]
+            other_attributes = [
+                attribute
+                for attribute in node.attribute
+                if attribute.name not in ("auto_pad", "pads")
+            ]
             del node.attribute[:]
-            node.attribute.extend([*kept, make_attribute("pads", pads[node.output[0]])])
+            node.attribute.extend([*other_attributes, make_attribute("pads", pads[node.output[0]])])

@@ -35,7 +35,7 @@ def unpack_sequences(graph: Any, shapes: Mapping[str, tuple[int, ...]], nodes: B
     """
     from onnx import numpy_helper
 
-    constants = {each.name: each for each in graph.initializer}
+    constants = {tensor.name: tensor for tensor in graph.initializer}
     members: dict[str, list[str]] = {}
 
     def unpack(node: Any, nodes: Builder) -> bool:
@@ -87,24 +87,24 @@ def _use(node: Any, tensors: list[str], position: int | None, nodes: Builder) ->
     `position` is the node's index into the sequence, or None for its end.
     """
     output = node.output[0]
-    at = -1 if position is None else position
-    exists = -len(tensors) <= at < len(tensors)
+    index = -1 if position is None else position
+    exists = -len(tensors) <= index < len(tensors)
     match node.op_type:
         case "SequenceAt" if exists:
-            nodes.add("Identity", tensors[at], output=output)
+            nodes.add("Identity", tensors[index], output=output)
         case "SequenceLength":
             nodes.add("Identity", nodes.constant(len(tensors), np.int64), output=output)
         case "SequenceInsert" if len(tensors) < _MAX_LENGTH:
             tensors.insert(len(tensors) if position is None else position, node.input[1])
             nodes.add("SequenceConstruct", *tensors, output=output)
         case "SequenceErase" if exists and len(tensors) > 1:
-            del tensors[at]
+            del tensors[index]
             nodes.add("SequenceConstruct", *tensors, output=output)
         case "ConcatFromSequence" if tensors:
             axis = attributes(node)["axis"]
             if attributes(node).get("new_axis"):
                 axes = nodes.constant([axis], np.int64)
-                tensors = [nodes.add("Unsqueeze", each, axes) for each in tensors]
+                tensors = [nodes.add("Unsqueeze", tensor, axes) for tensor in tensors]
             nodes.add("Concat", *tensors, axis=axis, output=output)
         case _:
             return False

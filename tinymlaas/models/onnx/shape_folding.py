@@ -37,20 +37,20 @@ def fold_shapes(graph: Any, shapes: dict[str, tuple[int, ...]], opset: int) -> b
     from onnx import numpy_helper
 
     read = {name for node in graph.node if node.op_type in _FOLDED for name in node.input}
-    known = {
-        each.name: numpy_helper.to_array(each)
-        for each in graph.initializer
-        if each.name in read and prod(each.dims) <= _MAX_ELEMENTS
+    constants = {
+        tensor.name: numpy_helper.to_array(tensor)
+        for tensor in graph.initializer
+        if tensor.name in read and prod(tensor.dims) <= _MAX_ELEMENTS
     }
 
     def replace_by_initializers(node: Any, _: Builder) -> bool:
-        values = _fold_node(node, known, shapes, opset)
+        values = _fold_node(node, constants, shapes, opset)
         if values is None:
             return False
-        named = dict(zip(node.output, values, strict=False))
-        known.update(named)
+        folded_outputs = dict(zip(node.output, values, strict=False))
+        constants.update(folded_outputs)
         graph.initializer.extend(
-            numpy_helper.from_array(value, name) for name, value in named.items() if name
+            numpy_helper.from_array(value, name) for name, value in folded_outputs.items() if name
         )
         return True
 
@@ -58,7 +58,7 @@ def fold_shapes(graph: Any, shapes: dict[str, tuple[int, ...]], opset: int) -> b
 
 
 def _fold_node(
-    node: Any, known: dict[str, Array], shapes: dict[str, tuple[int, ...]], opset: int
+    node: Any, constants: dict[str, Array], shapes: dict[str, tuple[int, ...]], opset: int
 ) -> list[Array] | None:
     """Constant-fold an ONNX node: return its outputs, or None if they are not yet known."""
     from onnx.helper import make_opsetid
@@ -70,19 +70,19 @@ def _fold_node(
         return None if shape is None else [_evaluate_shape_or_size(node, shape)]
     if node.op_type == "Constant":
         return _constant_node_value(node)
-    if node.op_type not in _FOLDED or not known.keys() >= {name for name in node.input if name}:
+    if node.op_type not in _FOLDED or not constants.keys() >= {name for name in node.input if name}:
         return None
-    inputs = [known.get(name) for name in node.input]
+    inputs = [constants.get(name) for name in node.input]
     values = evaluate(node, inputs, [make_opsetid("", opset)], max_elements=_MAX_ELEMENTS)
     if values is None or len(values) != len(node.output):
         return None
-    return None if any(each.dtype == object for each in values) else values
+    return None if any(array.dtype == object for array in values) else values
 
 
 def _evaluate_shape_or_size(node: Any, shape: tuple[int, ...]) -> Array:
     if node.op_type == "Size":
         return np.array(prod(shape), np.int64)
-    places = {each.name: each.i for each in node.attribute}
+    places = {attribute.name: attribute.i for attribute in node.attribute}
     return np.array(shape[places.get("start", 0) : places.get("end")], np.int64)
 
 

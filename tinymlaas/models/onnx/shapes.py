@@ -51,7 +51,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     declared = [_declared_input(value) for value in runtime_inputs(model.graph)]
     resolved, shape_notes = resolve(declared, shapes)
     notes = (*notes, *shape_notes)
-    inputs_were_static = all(each.is_static for each in declared)
+    inputs_were_static = all(graph_input.is_static for graph_input in declared)
     if not inputs_were_static:
         for value in runtime_inputs(model.graph):
             _set_dims(value, resolved[value.name])
@@ -66,12 +66,12 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     if has_nms := has_unpadded_nms(model):
         notes = (*notes, pad_nms_rows(model, lambda m: static_shapes(infer(m, forget=True).graph)))
     inferred = infer(model, forget=True)
-    names = [each.name for each in declared]
-    known = static_shapes(inferred.graph)
-    check_kernels(inferred.graph, known, names)
+    names = [graph_input.name for graph_input in declared]
+    inferred_shapes = static_shapes(inferred.graph)
+    check_kernels(inferred.graph, inferred_shapes, names)
     if not find_mark(data):  # a framework's own model has been tried on a batch
-        notes = (*notes, *warn_of_swapped_batch(inferred.graph, known))
-    if pads := explicit_pads(inferred.graph, known):
+        notes = (*notes, *warn_of_swapped_batch(inferred.graph, inferred_shapes))
+    if pads := explicit_pads(inferred.graph, inferred_shapes):
         set_pads(model.graph, pads)
         notes = (*notes, NOTE)
         if reference is not None:
@@ -86,7 +86,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
         reference = with_padded_outputs(reference or data, static_shapes(model.graph))
     changed = not inputs_were_static or model.graph.output != parse_onnx(data).graph.output
     has_dynamic_value_info = not static_shapes(model.graph).keys() >= {
-        each.name for each in model.graph.value_info
+        value_info.name for value_info in model.graph.value_info
     }
     if not (
         changed
@@ -139,7 +139,11 @@ def _measure_outputs(model: Any, inferred: Any) -> dict[str, tuple[int, ...]]:
 def _fix_ceil_mode_pools(model: Any) -> bool:
     """Fix ``ceil_mode`` pools whose last window lies outside the input; True if any was."""
     changed = False
-    if any(each.name == "ceil_mode" and each.i for n in model.graph.node for each in n.attribute):
+    if any(
+        attribute.name == "ceil_mode" and attribute.i
+        for n in model.graph.node
+        for attribute in n.attribute
+    ):
         # Not strictly, since the layers after such a pool do not fit its inferred shape.
         while drop_window_beyond_input(model.graph, _lenient_shapes(model)):
             changed = True
@@ -193,10 +197,10 @@ def _without_declared_shapes(model: Any) -> Any:
     copy = _copy_model(model)
     del copy.graph.value_info[:]
     # For a value that no node computes, onnx takes the output's shape in place of its own.
-    given = {value.name: _static_dims(value) for value in copy.graph.input}
-    given |= {each.name: tuple(each.dims) for each in copy.graph.initializer}
+    source_shapes = {value.name: _static_dims(value) for value in copy.graph.input}
+    source_shapes |= {tensor.name: tuple(tensor.dims) for tensor in copy.graph.initializer}
     for value in copy.graph.output:
-        if (dims := given.get(value.name)) is not None:
+        if (dims := source_shapes.get(value.name)) is not None:
             _set_dims(value, dims)
         elif value.type.HasField("tensor_type"):
             value.type.tensor_type.ClearField("shape")
@@ -232,9 +236,9 @@ def _find_oversized_vector(graph: Any) -> str | None:
 
 def static_shapes(graph: Any) -> dict[str, tuple[int, ...]]:
     """Return all static shapes in a graph, by the name of the value."""
-    found = {value.name: _static_dims(value) for value in all_value_infos(graph)}
-    found |= {each.name: tuple(each.dims) for each in graph.initializer}
-    return {name: dims for name, dims in found.items() if dims is not None}
+    shapes = {value.name: _static_dims(value) for value in all_value_infos(graph)}
+    shapes |= {tensor.name: tuple(tensor.dims) for tensor in graph.initializer}
+    return {name: dims for name, dims in shapes.items() if dims is not None}
 
 
 def _copy_model(model: Any) -> Any:
@@ -265,10 +269,10 @@ def _failed_inside_function(error: str) -> bool:
     """Return whether inference failed inside an operator that onnx itself expands."""
     import onnx
 
-    found = re.search(r"\(op_type:(\w+)", error)
-    if found is None or not onnx.defs.has(found[1]):
+    op_match = re.search(r"\(op_type:(\w+)", error)
+    if op_match is None or not onnx.defs.has(op_match[1]):
         return False
-    return bool(onnx.defs.get_schema(found[1]).has_function) and error.count("op_type:") > 1
+    return bool(onnx.defs.get_schema(op_match[1]).has_function) and error.count("op_type:") > 1
 
 
 def _declared_input(value: Any) -> DeclaredInput:
@@ -327,8 +331,8 @@ def _settle_shape(value: Any, inferred: tuple[int, ...] | None, model: Any, *, t
         )
     if declared is None or not trust:
         needed = _upstream_values(value.name, model.graph)
-        known = static_shapes(model.graph)
-        unknown = (n for n in model.graph.node if needed.intersection(n.output) - known.keys())
+        shapes = static_shapes(model.graph)
+        unknown = (n for n in model.graph.node if needed.intersection(n.output) - shapes.keys())
         node = next(unknown, None)
         if node is not None and node.domain not in DEFAULT_DOMAINS:
             raise UnsupportedModel(f"operator {node.domain}.{node.op_type} is not supported")
@@ -356,15 +360,15 @@ def _refuse_branch_on_input(node: Any, graph: Any) -> None:
 def _find_data_dependent_op(output: str, model: Any) -> str | None:
     """Return the first operator upstream of `output` whose shape depends on input values."""
     graph = model.graph
-    known = static_shapes(graph)
-    constant = {each.name for each in graph.initializer} | {""}
+    shapes = static_shapes(graph)
+    constant = {tensor.name for tensor in graph.initializer} | {""}
     needed = _upstream_values(output, graph)
     for node in graph.node:
         # A tensor's shape does not depend on its values. Everything here is static except the
         # results of operators that were found to depend on data.
         if node.op_type in ("Shape", "Size") or constant.issuperset(names_read_by(node)):
             constant.update(node.output)
-        if node.output and node.output[0] in needed and not known.keys() >= set(node.output):
+        if node.output and node.output[0] in needed and not shapes.keys() >= set(node.output):
             shaping = _SHAPED_BY_VALUES.get(node.op_type, ())
             places = range(len(node.input)) if shaping is None else shaping
             read = (node.input[place] for place in places if place < len(node.input))

@@ -137,8 +137,8 @@ def _constant_node_tensors(graph: Any) -> list[Any]:
 def _to_dtype(name: str, elem_type: int) -> DType:
     import onnx
 
-    known = elem_type in onnx.TensorProto.DataType.values()
-    called = onnx.TensorProto.DataType.Name(elem_type).lower() if known else f"type {elem_type}"
+    is_known = elem_type in onnx.TensorProto.DataType.values()
+    called = onnx.TensorProto.DataType.Name(elem_type).lower() if is_known else f"type {elem_type}"
     aliases = {"float": "float32", "double": "float64"}
     return module_dtype(f"tensor {name!r}", aliases.get(called, called))
 

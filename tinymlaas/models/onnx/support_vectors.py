@@ -21,13 +21,13 @@ def _shared_fields(attributes: dict[str, Any], vectors: int, classes: int) -> di
     kernel = attributes.get("kernel_type", b"LINEAR")
     if kernel not in _KERNELS or attributes.get("post_transform", b"NONE") != b"NONE":
         return None
-    found = {name: attributes[name] for name in ("coefficients", "rho", "support_vectors")}
+    weights = {name: attributes[name] for name in ("coefficients", "rho", "support_vectors")}
     # These only check the sizes: each raises ValueError for a wrong one.
-    np.reshape(found["support_vectors"], (vectors, -1))
-    np.reshape(found["coefficients"], (classes - 1, vectors))
-    np.reshape(found["rho"], classes * (classes - 1) // 2)
+    np.reshape(weights["support_vectors"], (vectors, -1))
+    np.reshape(weights["coefficients"], (classes - 1, vectors))
+    np.reshape(weights["rho"], classes * (classes - 1) // 2)
     parameters = np.reshape(attributes.get("kernel_params") or [0.0] * 3, 3).tolist()
-    return found | {"kernel_type": kernel, "kernel_params": parameters, "domain": _ML}
+    return weights | {"kernel_type": kernel, "kernel_params": parameters, "domain": _ML}
 
 
 def _normalise_classifier(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
@@ -37,18 +37,18 @@ def _normalise_classifier(node: Any, nodes: Builder, attributes: dict[str, Any])
     counts = attributes.get("vectors_per_class") or []
     if len(counts) < 2 or min(counts) < 0:
         return False
-    if (own := _shared_fields(attributes, sum(counts), len(counts))) is None:
+    if (svm_attributes := _shared_fields(attributes, sum(counts), len(counts))) is None:
         return False
     labels = attributes.get("classlabels_ints") or range(len(attributes["classlabels_strings"]))
-    own |= {
+    svm_attributes |= {
         "classlabels_ints": np.reshape(labels, len(counts)).tolist(),
         "vectors_per_class": counts,
     }
     for name in ("prob_a", "prob_b") if attributes.get("prob_a") else ():
-        own[name] = np.reshape(attributes[name], len(own["rho"])).tolist()
+        svm_attributes[name] = np.reshape(attributes[name], len(svm_attributes["rho"])).tolist()
     x = nodes.add("Cast", node.input[0], to=1)
     outputs = [name or f"{x}_{n}" for n, name in enumerate([*node.output, ""][:2])]
-    nodes.append(helper.make_node("SVMClassifier", [x], outputs, node.name, **own))
+    nodes.append(helper.make_node("SVMClassifier", [x], outputs, node.name, **svm_attributes))
     return True
 
 
@@ -59,9 +59,11 @@ def _normalise_regressor(node: Any, nodes: Builder, attributes: dict[str, Any]) 
         plane = {"support_vectors": attributes["coefficients"], "coefficients": [1.0]}
         attributes = attributes | plane | {"kernel_type": b"LINEAR"}
         count = 1
-    if (own := _shared_fields(attributes, count, 2)) is None:
+    if (svm_attributes := _shared_fields(attributes, count, 2)) is None:
         return False
-    y = nodes.add("SVMRegressor", nodes.add("Cast", node.input[0], to=1), n_supports=count, **own)
+    y = nodes.add(
+        "SVMRegressor", nodes.add("Cast", node.input[0], to=1), n_supports=count, **svm_attributes
+    )
     if attributes.get("one_class"):
         inside = nodes.add("Greater", y, nodes.constant(0.0))
         y = nodes.add("Where", inside, nodes.constant(1.0), nodes.constant(-1.0))
@@ -73,7 +75,9 @@ def shape_inference_stand_in(node: Any) -> Any:
     """Return a substitute for an SVM node, with equal output shapes that onnx can infer."""
     from onnx import helper
 
-    sizes = {each.name: len(each.ints) + len(each.floats) for each in node.attribute}
+    sizes = {
+        attribute.name: len(attribute.ints) + len(attribute.floats) for attribute in node.attribute
+    }
     classes = sizes.get("vectors_per_class", 1)
     columns = classes if sizes.get("prob_a") or classes <= 2 else sizes.get("rho", 1)
     # LinearClassifier has a class output first, which a regressor lacks.
@@ -88,7 +92,9 @@ def shape_inference_stand_in(node: Any) -> Any:
 
 def count_parameters(node: Any) -> int:
     """Return the number of float parameters of an ONNX SVM node; 0 for any other node."""
-    return sum(len(each.floats) for each in node.attribute) if node.op_type in WRITERS else 0
+    return (
+        sum(len(attribute.floats) for attribute in node.attribute) if node.op_type in WRITERS else 0
+    )
 
 
 WRITERS: dict[str, Writer] = {

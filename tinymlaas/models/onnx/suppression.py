@@ -45,12 +45,12 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
         UnsupportedModel: there is no maximum, or an output has no row for each box.
     """
     shapes = shapes_of(model)
-    outputs = [each.name for each in model.graph.output]
+    outputs = [output.name for output in model.graph.output]
     rows = {node.output[0]: _max_boxes(model, node, shapes) for node in _unpadded_nodes(model)}
     # For each value, the NonMaxSuppression results that it depends on.
     origins = {name: {name} for name in rows}
     for node in model.graph.node:
-        if upstream := {each for name in names_read_by(node) for each in origins.get(name, ())}:
+        if upstream := {origin for name in names_read_by(node) for origin in origins.get(name, ())}:
             origins |= {name: upstream | origins.get(name, set()) for name in node.output}
     # Infer the shapes for 2 and for 3 boxes. An axis that goes from 2 to 3 has a row for each.
     shapes_for_2, shapes_for_3, final_shapes = (
@@ -59,10 +59,10 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
     )
     nodes = Builder(OPSET, f"{_NAME_PREFIX}_mask")
     masked = {}
-    for value in (each for each in model.graph.output if each.name in origins):
+    for value in (output for output in model.graph.output if output.name in origins):
         name = value.name
         sizes = list(zip(shapes_for_2.get(name, ()), shapes_for_3.get(name, ()), strict=False))
-        growing = [each for each in sizes if each[0] != each[1]]
+        growing = [size_pair for size_pair in sizes if size_pair[0] != size_pair[1]]
         if growing != [(2, 3)] or len(origins[name]) > 1 or name not in final_shapes:
             raise UnsupportedModel(
                 f"output {name!r} depends on {SUPPRESSION}, but does not have one row for each "
@@ -84,10 +84,10 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
     for node in model.graph.node:
         rename_in_node(node, masked)
     model.graph.node.extend(nodes.kept)
-    listed = ", ".join(repr(name[:60]) for name in outputs if name in origins)
+    padded_names = ", ".join(repr(name[:60]) for name in outputs if name in origins)
     return (
         f"{SUPPRESSION} selects at most {max(rows.values()):,} boxes: after the last one, the rows "
-        f"of {listed[:300]} are -1 in integers and 0 in real numbers"
+        f"of {padded_names[:300]} are -1 in integers and 0 in real numbers"
     )
 
 
@@ -113,11 +113,11 @@ def _evaluate_constant(model: Any, name: str, depth: int) -> Array | None:
     for tensor in model.graph.initializer:
         if tensor.name == name:
             return np.asarray(numpy_helper.to_array(tensor))
-    node = next((each for each in model.graph.node if each.output[:1] == [name]), None)
+    node = next((producer for producer in model.graph.node if producer.output[:1] == [name]), None)
     if node is None or not depth or len(node.input) > 2:
         return None
-    inputs = [_evaluate_constant(model, each, depth - 1) for each in node.input]
-    results = all(each is not None for each in inputs) and evaluate(
+    inputs = [_evaluate_constant(model, input_name, depth - 1) for input_name in node.input]
+    results = all(array is not None for array in inputs) and evaluate(
         node, inputs, model.opset_import
     )
     return results[0] if results else None
@@ -135,12 +135,12 @@ def _copy_with_padded_nms(model: Any, rows: Mapping[str, int]) -> Any:
         if (name := node.output[0]) in rows:
             node.output[0] = f"{_NAME_PREFIX}_{name}"
             margin, start, end, shape = (
-                nodes.constant(each, np.int64)
-                for each in ([0, 0, rows[name], 0], [0], [rows[name]], [rows[name], 3])
+                nodes.constant(numbers, np.int64)
+                for numbers in ([0, 0, rows[name], 0], [0], [rows[name]], [rows[name], 3])
             )
             longer = nodes.add("Pad", node.output[0], margin, nodes.constant(-1, np.int64))
             nodes.add("Reshape", nodes.add("Slice", longer, start, end), shape, output=name)
-            if any(name in each.input for each in model.graph.node):
+            if any(name in reader.input for reader in model.graph.node):
                 nodes.add("Max", name, start, output=f"{_NAME_PREFIX}_index_{name}")
         return True
 
@@ -161,8 +161,10 @@ def _mask(
     nodes: Builder, value: Any, unmasked: str, selected: str, shape: Sequence[int], axis: int
 ) -> None:
     """Add nodes that blank the rows of a model output for which no box was selected."""
-    along = [size if at == axis else 1 for at, size in enumerate(shape)]
-    start, end, column = (nodes.constant(n, np.int64) for n in ([0, 0], [shape[axis], 1], along))
+    mask_shape = [size if dimension == axis else 1 for dimension, size in enumerate(shape)]
+    start, end, column = (
+        nodes.constant(n, np.int64) for n in ([0, 0], [shape[axis], 1], mask_shape)
+    )
     images = nodes.add("Reshape", nodes.add("Slice", selected, start, end), column)
     absent = nodes.add("Less", images, nodes.constant(0, np.int64))
     nodes.add("Where", absent, _add_fill_constant(nodes, value), unmasked, output=value.name)
@@ -174,14 +176,16 @@ def pad_outputs(model: Any, shapes: Shapes) -> None:
     for value in model.graph.output:
         name = value.name
         shape = shapes[value.name]
-        own = f"{_NAME_PREFIX}_own_{name}"
+        unpadded_name = f"{_NAME_PREFIX}_own_{name}"
         if not shape or not any(name in node.output for node in model.graph.node):
             continue
         for node in model.graph.node:
-            rename_in_node(node, {name: own})
-        lacking = nodes.add("Sub", nodes.constant(shape, np.int64), nodes.add("Shape", own))
-        margins = nodes.add("Concat", nodes.constant([0] * len(shape), np.int64), lacking, axis=0)
-        nodes.add("Pad", own, margins, _add_fill_constant(nodes, value), output=name)
+            rename_in_node(node, {name: unpadded_name})
+        shortfall = nodes.add(
+            "Sub", nodes.constant(shape, np.int64), nodes.add("Shape", unpadded_name)
+        )
+        margins = nodes.add("Concat", nodes.constant([0] * len(shape), np.int64), shortfall, axis=0)
+        nodes.add("Pad", unpadded_name, margins, _add_fill_constant(nodes, value), output=name)
         value.type.tensor_type.ClearField("shape")
     model.graph.node.extend(nodes.kept)
 

@@ -41,7 +41,7 @@ def remove_text_outputs(model: Any) -> tuple[str, ...]:
         node.domain = ""
         value.type.Clear()
         value.type.tensor_type.elem_type = _FLOAT
-    text = [each for each in graph.output if each.type.tensor_type.elem_type == _TEXT]
+    text = [output for output in graph.output if output.type.tensor_type.elem_type == _TEXT]
     classifiers = [_find_label_classifier(graph, value.name) for value in text]
     if len(text) == len(graph.output) and not any(classifiers):
         text = []  # no output would be left, which the inspection reports
@@ -58,8 +58,10 @@ def remove_text_outputs(model: Any) -> tuple[str, ...]:
             if _has_probabilities(classifier):
                 added.add(value.name)
     # Earlier versions left these out, so they come last, and the other outputs keep their index.
-    graph.output.sort(key=lambda each: each.name in added)
-    if len(classes) == 2 and any(_is_voting_svm_score(graph, each.name) for each in graph.output):
+    graph.output.sort(key=lambda output: output.name in added)
+    if len(classes) == 2 and any(
+        _is_voting_svm_score(graph, output.name) for output in graph.output
+    ):
         notes.append(
             "this SVM gives two scores, and the predicted class has the lower one, as in "
             "onnxruntime; with probability=True it has the higher one"
@@ -83,7 +85,7 @@ def _find_producer(graph: Any, name: str) -> tuple[Any, int]:
 
 
 def _has_probabilities(node: Any) -> bool:
-    return any(each.name == "prob_a" and each.floats for each in node.attribute)
+    return any(attribute.name == "prob_a" and attribute.floats for attribute in node.attribute)
 
 
 def _is_voting_svm(node: Any) -> bool:
@@ -107,8 +109,12 @@ def _find_label_classifier(graph: Any, name: str) -> Any:
     if result != 0:
         return None
     # The declared shape does not tell: RidgeClassifier's has two scores.
-    others = (_find_producer(graph, each.name)[0] for each in graph.output if each.name != name)
-    single = all(each and each.op_type == "ArrayFeatureExtractor" for each in others)
+    other_producers = (
+        _find_producer(graph, output.name)[0] for output in graph.output if output.name != name
+    )
+    single = all(
+        producer and producer.op_type == "ArrayFeatureExtractor" for producer in other_producers
+    )
     decides = node.op_type == "SVMClassifier" or (node.op_type == "LinearClassifier" and single)
     return node if decides else None
 
@@ -117,10 +123,14 @@ def _label_to_class_index(graph: Any, classifier: Any, value: Any) -> None:
     """Turn a classifier's string label output into the index of the predicted class."""
     from onnx import helper
 
-    for labels in [each for each in classifier.attribute if each.name.startswith("classlabels")]:
+    for labels in [
+        attribute for attribute in classifier.attribute if attribute.name.startswith("classlabels")
+    ]:
         places = list(range(len(_class_labels([labels]))))
         labels.CopyFrom(helper.make_attribute("classlabels_ints", places))
-    for stale in [each for each in graph.value_info if each.name == classifier.output[0]]:
+    for stale in [
+        value_info for value_info in graph.value_info if value_info.name == classifier.output[0]
+    ]:
         graph.value_info.remove(stale)
     value.name += class_names.PLACE
     value.type.tensor_type.elem_type = _INT64
@@ -131,9 +141,9 @@ def _label_to_class_index(graph: Any, classifier: Any, value: Any) -> None:
 def _class_labels(attributes: Any) -> list[int | str]:
     return [
         label if isinstance(label, int) else label.decode("utf-8", "replace")
-        for each in attributes
-        if each.name.startswith("classlabels")
-        for label in (*each.ints, *each.strings)
+        for attribute in attributes
+        if attribute.name.startswith("classlabels")
+        for label in (*attribute.ints, *attribute.strings)
     ]
 
 
@@ -145,10 +155,10 @@ def _output_class_labels(graph: Any, name: str) -> list[int | str]:
         if node.op_type not in (*_PASSING, "ArrayFeatureExtractor", "Gather"):
             return _class_labels(node.attribute)
         name = node.input[0]
-    lists = (each.string_data for each in graph.initializer if each.name == name)
+    lists = (tensor.string_data for tensor in graph.initializer if tensor.name == name)
     return [text.decode("utf-8", "replace") for text in next(lists, ())]
 
 
 def _abridge(classes: list[int | str]) -> str:
-    more = ", …" if len(classes) > _LISTED else ""
-    return ", ".join(map(repr, classes[:_LISTED])) + more
+    ellipsis = ", …" if len(classes) > _LISTED else ""
+    return ", ".join(map(repr, classes[:_LISTED])) + ellipsis

@@ -40,8 +40,10 @@ def with_float32_io(model: Any) -> Any:
     copy = type(model)()
     copy.CopyFrom(model)
     graph = copy.graph
-    constants = {each.name for each in graph.initializer}
-    inputs = [each for each in _doubles(graph.input) if each.name not in constants]
+    constants = {tensor.name for tensor in graph.initializer}
+    inputs = [
+        graph_input for graph_input in _doubles(graph.input) if graph_input.name not in constants
+    ]
     outputs = _doubles(graph.output)
     wide = {value.name: f"{value.name} as float64" for value in (*inputs, *outputs)}
     places = count()
@@ -64,7 +66,7 @@ def with_float32_io(model: Any) -> Any:
     del graph.value_info[:]
     for value in (*inputs, *outputs):
         value.type.tensor_type.elem_type = _FLOAT
-    if all(each.domain for each in copy.opset_import):
+    if all(opset.domain for opset in copy.opset_import):
         copy.opset_import.add(domain="", version=13)
     return copy
 
@@ -79,9 +81,9 @@ def round_doubles(model: Any) -> None:
         if node.op_type in OPERATORS:
             _round_thresholds(node)
         tensors += _double_tensors(node).values()
-        for each in node.attribute:
-            if (node.op_type, each.name, each.i) == ("Cast", "to", _DOUBLE):
-                each.i = _FLOAT
+        for attribute in node.attribute:
+            if (node.op_type, attribute.name, attribute.i) == ("Cast", "to", _DOUBLE):
+                attribute.i = _FLOAT
     for tensor in tensors:
         if tensor.data_type == _DOUBLE:
             _store(tensor, _to_array(tensor))
@@ -92,13 +94,16 @@ def _round_thresholds(node: Node) -> None:
     thresholds = tensors.get("nodes_splits") or tensors.get("nodes_values_as_tensor")
     if thresholds is None:
         return
-    stored = next(each for each in node.attribute if each.name == "nodes_modes")
+    stored = next(attribute for attribute in node.attribute if attribute.name == "nodes_modes")
     modes = [text.decode() for text in stored.strings] or [MODES[n] for n in _to_array(stored.t)]
     pairs = zip(_to_array(thresholds).tolist(), modes, strict=True)
     _store(thresholds, [_rounded(value, _DIRECTIONS.get(mode)) for value, mode in pairs])
     if members := tensors.get("membership_values"):  # NaN ends a set
         values = _to_array(members).tolist()
-        _store(members, [each for each in values if isnan(each) or not isnan(_rounded(each, None))])
+        _store(
+            members,
+            [member for member in values if isnan(member) or not isnan(_rounded(member, None))],
+        )
 
 
 def _rounded(value: float, towards: float | None) -> float:
@@ -122,7 +127,11 @@ def _doubles(values: Any) -> list[Any]:
 
 
 def _double_tensors(node: Node) -> dict[str, Any]:
-    return {each.name: each.t for each in node.attribute if each.t.data_type == _DOUBLE}
+    return {
+        attribute.name: attribute.t
+        for attribute in node.attribute
+        if attribute.t.data_type == _DOUBLE
+    }
 
 
 def _to_array(tensor: Any) -> Any:

@@ -36,7 +36,7 @@ MAX_MEMBERS = 2_000_000
 MAX_COLUMNS = 16_384
 _MAX_MERGED_MEMBERS = 1024  # each merge copies the set
 # `MODES` and `_AGGREGATES` are indexed by the integer codes of opset 5.
-MODES = tuple(f"BRANCH_{each}" for each in ("LEQ", "LT", "GTE", "GT", "EQ", "NEQ", "MEMBER"))
+MODES = tuple(f"BRANCH_{test}" for test in ("LEQ", "LT", "GTE", "GT", "EQ", "NEQ", "MEMBER"))
 _AGGREGATES: tuple[Aggregate, ...] = ("average", "sum", "min", "max")
 # Indexed as onnxruntime 1.31 reads the codes. ONNX itself has 1 for SOFTMAX and 2 for LOGISTIC.
 _TRANSFORMS = ("NONE", "LOGISTIC", "SOFTMAX", "SOFTMAX_ZERO", "PROBIT")
@@ -75,13 +75,13 @@ class _StoredTrees:
     def leaves(self) -> Iterator[list[_Votes]]:
         """Yield, for each decision tree, the (score column, weight) pairs of all its leaves."""
         for root in self.roots:
-            seen = {root}
+            reached_keys = {root}
             pending = [root]
             while pending:
                 if test := self.tests.get(pending.pop()):
-                    pending += {test.true, test.false} - seen
-                    seen |= {test.true, test.false}
-            yield [self.votes[key] for key in seen if key not in self.tests]
+                    pending += {test.true, test.false} - reached_keys
+                    reached_keys |= {test.true, test.false}
+            yield [self.votes[key] for key in reached_keys if key not in self.tests]
 
     def always_scored_columns(self) -> set[int]:
         """Return the score columns that the tree ensemble contributes to for every input."""
@@ -95,18 +95,18 @@ def read_ensemble(node: Node) -> Ensemble:
     Raises:
         UnsupportedModel: the trees exceed a limit, or onnxruntime's results are not defined.
     """
-    given = _read_attributes(node)
+    attributes = _read_attributes(node)
     if node.op_type == "TreeEnsembleClassifier":
-        return _build_classifier(_read_trees_by_ids(given, "class"), given)
+        return _build_classifier(_read_trees_by_ids(attributes, "class"), attributes)
     if node.op_type == "TreeEnsemble":
-        stored = _read_opset5(given)
-        aggregate = _AGGREGATES[given.get("aggregate_function", 1)]
+        stored = _read_opset5(attributes)
+        aggregate = _AGGREGATES[attributes.get("aggregate_function", 1)]
     else:
-        stored = _read_trees_by_ids(given, "target")
-        aggregate = given.get("aggregate_function", b"SUM").decode().lower()
+        stored = _read_trees_by_ids(attributes, "target")
+        aggregate = attributes.get("aggregate_function", b"SUM").decode().lower()
     if aggregate not in _AGGREGATES:
         raise ValueError(f"there is no aggregate function {aggregate!r} for tree ensembles")
-    base = _base_scores(given.get("base_values"), given.get("n_targets", 1))
+    base = _base_scores(attributes.get("base_values"), attributes.get("n_targets", 1))
     # A column without votes does not get its base value, unless it is the only column.
     loses_base = len(base) > 1 and any(base) and len(stored.always_scored_columns()) < len(base)
     return _build(stored, Ensemble((), base, aggregate, loses_base or aggregate in ("min", "max")))
@@ -114,9 +114,9 @@ def read_ensemble(node: Node) -> Ensemble:
 
 def post_transform(node: Node) -> str:
     """Return the name of the function that `node` applies to its scores."""
-    for each in node.attribute:
-        if each.name == "post_transform":
-            return str(each.s.decode()) or _TRANSFORMS[each.i]
+    for attribute in node.attribute:
+        if attribute.name == "post_transform":
+            return str(attribute.s.decode()) or _TRANSFORMS[attribute.i]
     return "NONE"
 
 
@@ -127,9 +127,9 @@ def find_out_of_range_sets(node: Node) -> list[int]:
     """
     tests = _read_opset5(_read_attributes(node)).tests.values()
     return [
-        at
-        for at, test in enumerate(tests)
-        if test.mode == "BRANCH_MEMBER" and not all(0 <= each <= 30 for each in test.values)
+        index
+        for index, test in enumerate(tests)
+        if test.mode == "BRANCH_MEMBER" and not all(0 <= member <= 30 for member in test.values)
     ]
 
 
@@ -137,28 +137,30 @@ def _read_attributes(node: Node) -> dict[str, Any]:
     """Return the attributes with tensors as lists, and ``NAME_as_tensor`` under NAME."""
     from onnx import helper, numpy_helper
 
-    given = {}
-    for each in node.attribute:
-        value = helper.get_attribute_value(each)
-        if each.HasField("t"):
-            given[each.name.removesuffix("_as_tensor")] = numpy_helper.to_array(value).tolist()
+    attributes = {}
+    for attribute in node.attribute:
+        value = helper.get_attribute_value(attribute)
+        if attribute.HasField("t"):
+            attributes[attribute.name.removesuffix("_as_tensor")] = numpy_helper.to_array(
+                value
+            ).tolist()
         else:
-            given.setdefault(each.name, value)
-    return given
+            attributes.setdefault(attribute.name, value)
+    return attributes
 
 
-def _read_trees_by_ids(given: Mapping[str, Any], kind: str) -> _StoredTrees:
+def _read_trees_by_ids(attributes: Mapping[str, Any], kind: str) -> _StoredTrees:
     """Read an ONNX-ML tree ensemble of opset 1 or 3, whose nodes have tree and node IDs."""
     names = ("treeids", "nodeids", "modes", "featureids", "values", "truenodeids", "falsenodeids")
-    lists = [given[f"nodes_{name}"] for name in names]
-    missing = given.get("nodes_missing_value_tracks_true") or [0] * len(lists[0])
+    lists = [attributes[f"nodes_{name}"] for name in names]
+    missing = attributes.get("nodes_missing_value_tracks_true") or [0] * len(lists[0])
     tests = dict[Hashable, _StoredBranch]()
     votes = dict[Hashable, _Votes]()
-    for tree, own, mode, feature, value, true, false, nan in zip(*lists, missing, strict=True):
+    for tree, node_id, mode, feature, value, true, false, nan in zip(*lists, missing, strict=True):
         if mode == b"LEAF":
-            votes[tree, own] = []
+            votes[tree, node_id] = []
         else:
-            tests[tree, own] = _StoredBranch(
+            tests[tree, node_id] = _StoredBranch(
                 mode=mode.decode(),
                 feature=feature,
                 values=(value,),
@@ -168,12 +170,17 @@ def _read_trees_by_ids(given: Mapping[str, Any], kind: str) -> _StoredTrees:
             )
     if len(tests.keys() | votes.keys()) < len(missing):
         raise ValueError("two nodes of a tree have the same ID")
-    voters = [given[f"{kind}_{name}"] for name in ("treeids", "nodeids", "ids", "weights")]
-    for tree, own, column, weight in zip(*voters, strict=True):
-        if (tree, own) in votes:
-            votes[tree, own].append((column, weight))
-        elif (tree, own) not in tests:  # old versions of onnxmltools wrote weights for branches too
-            raise ValueError(f"it has a weight for node {own} of tree {tree}, which does not exist")
+    voters = [attributes[f"{kind}_{name}"] for name in ("treeids", "nodeids", "ids", "weights")]
+    for tree, node_id, column, weight in zip(*voters, strict=True):
+        if (tree, node_id) in votes:
+            votes[tree, node_id].append((column, weight))
+        elif (
+            tree,
+            node_id,
+        ) not in tests:  # old versions of onnxmltools wrote weights for branches too
+            raise ValueError(
+                f"it has a weight for node {node_id} of tree {tree}, which does not exist"
+            )
     children = {key for test in tests.values() for key in (test.true, test.false)}
     roots: dict[int, Hashable] = {}
     for key in zip(lists[0], lists[1], strict=True):
@@ -184,22 +191,22 @@ def _read_trees_by_ids(given: Mapping[str, Any], kind: str) -> _StoredTrees:
     return _StoredTrees(tests, votes, [roots[tree] for tree in dict.fromkeys(lists[0])])
 
 
-def _read_opset5(given: Mapping[str, Any]) -> _StoredTrees:
+def _read_opset5(attributes: Mapping[str, Any]) -> _StoredTrees:
     """Read an ONNX-ML tree ensemble of opset 5, which lists branches and leaves apart."""
     names = ("modes", "featureids", "splits", "trueleafs", "truenodeids")
-    lists = [given[f"nodes_{name}"] for name in (*names, "falseleafs", "falsenodeids")]
-    missing = given.get("nodes_missing_value_tracks_true") or [0] * len(lists[0])
-    members = iter(given.get("membership_values", ()))
+    lists = [attributes[f"nodes_{name}"] for name in (*names, "falseleafs", "falsenodeids")]
+    missing = attributes.get("nodes_missing_value_tracks_true") or [0] * len(lists[0])
+    members = iter(attributes.get("membership_values", ()))
     tests = dict[Hashable, _StoredBranch]()
-    for at, (nan, mode, feature, split, *ends) in enumerate(zip(missing, *lists, strict=True)):
+    for index, (nan, mode, feature, split, *ends) in enumerate(zip(missing, *lists, strict=True)):
         values = list(_take_until_nan(members)) if MODES[mode] == "BRANCH_MEMBER" else [split]
         # A node's key is (whether it is a leaf, its index among the leaves or the branches).
         true = (bool(ends[0]), ends[1])
         false = (bool(ends[2]), ends[3])
-        tests[False, at] = _StoredBranch(MODES[mode], feature, values, bool(nan), true, false)
-    weights = enumerate(zip(given["leaf_targetids"], given["leaf_weights"], strict=True))
-    votes: dict[Hashable, _Votes] = {(True, at): [vote] for at, vote in weights}
-    return _StoredTrees(tests, votes, [(False, root) for root in given["tree_roots"]])
+        tests[False, index] = _StoredBranch(MODES[mode], feature, values, bool(nan), true, false)
+    weights = enumerate(zip(attributes["leaf_targetids"], attributes["leaf_weights"], strict=True))
+    votes: dict[Hashable, _Votes] = {(True, leaf_index): [vote] for leaf_index, vote in weights}
+    return _StoredTrees(tests, votes, [(False, root) for root in attributes["tree_roots"]])
 
 
 def _take_until_nan(values: Iterator[float]) -> Iterator[float]:
@@ -209,18 +216,20 @@ def _take_until_nan(values: Iterator[float]) -> Iterator[float]:
         yield value
 
 
-def _base_scores(given: Sequence[float] | None, columns: int) -> tuple[float, ...]:
+def _base_scores(base_values: Sequence[float] | None, columns: int) -> tuple[float, ...]:
     if columns > MAX_COLUMNS:
         raise UnsupportedModel(f"the trees have {columns:,} outputs; the limit is {MAX_COLUMNS:,}")
-    if columns < 1 or (given and len(given) != columns):
-        raise ValueError(f"it has {len(given or ())} base values for {columns} scores")
-    return tuple(given or [0.0] * columns)
+    if columns < 1 or (base_values and len(base_values) != columns):
+        raise ValueError(f"it has {len(base_values or ())} base values for {columns} scores")
+    return tuple(base_values or [0.0] * columns)
 
 
-def _build_classifier(stored: _StoredTrees, given: Mapping[str, Any]) -> Ensemble:
-    labels = tuple(given.get("classlabels_int64s") or range(len(given["classlabels_strings"])))
-    base = given.get("base_values") or []
-    positive = min(given["class_weights"]) >= 0
+def _build_classifier(stored: _StoredTrees, attributes: Mapping[str, Any]) -> Ensemble:
+    labels = tuple(
+        attributes.get("classlabels_int64s") or range(len(attributes["classlabels_strings"]))
+    )
+    base = attributes.get("base_values") or []
+    positive = min(attributes["class_weights"]) >= 0
     if len(labels) == 2:
         return _build_binary_classifier(stored, Ensemble((), tuple(base), labels=labels), positive)
     if len(labels) < 2:
@@ -268,8 +277,10 @@ def _build_binary_classifier(stored: _StoredTrees, ensemble: Ensemble, positive:
         base = (first, 0.0)
         decision = BinaryDecision(1, 0.0)
     if two_bases:  # the votes for the second class are then ignored
-        kept = {key: [vote for vote in votes if not vote[0]] for key, votes in stored.votes.items()}
-        stored = replace(stored, votes=kept)
+        first_class_votes = {
+            key: [vote for vote in votes if not vote[0]] for key, votes in stored.votes.items()
+        }
+        stored = replace(stored, votes=first_class_votes)
     labels = (0, 1) if len(voted) == 2 else ensemble.labels
     return _build(stored, replace(ensemble, base=base, labels=labels, decision=decision))
 
@@ -278,16 +289,18 @@ def _build(stored: _StoredTrees, ensemble: Ensemble) -> Ensemble:
     """Build the decision trees of `ensemble` from their ONNX form, without recursion."""
     builder = _TreeBuilder(ensemble)
     entered = set[Hashable]()
-    made: dict[Hashable, Tree] = {key: builder.leaf(votes) for key, votes in stored.votes.items()}
+    subtrees: dict[Hashable, Tree] = {
+        key: builder.leaf(votes) for key, votes in stored.votes.items()
+    }
     pending = list(stored.roots)
     while pending:
         key = pending[-1]
-        if key in made:
+        if key in subtrees:
             pending.pop()
             continue
         test = stored.tests[key]
-        if test.true in made and test.false in made:
-            made[key] = builder.make_branch(test, made[test.true], made[test.false])
+        if test.true in subtrees and test.false in subtrees:
+            subtrees[key] = builder.make_branch(test, subtrees[test.true], subtrees[test.false])
         elif key in entered:
             raise ValueError("a branch leads back to itself, so its decision tree has a cycle")
         else:
@@ -295,7 +308,7 @@ def _build(stored: _StoredTrees, ensemble: Ensemble) -> Ensemble:
             pending += (test.true, test.false)
     if not stored.roots:
         raise ValueError("it has no trees, and a tree ensemble needs at least one")
-    ensemble = replace(ensemble, trees=tuple(made[root] for root in stored.roots))
+    ensemble = replace(ensemble, trees=tuple(subtrees[root] for root in stored.roots))
     if ensemble.size > MAX_BRANCHES:
         raise UnsupportedModel(
             f"the trees have {ensemble.size:,} branches, and the limit is {MAX_BRANCHES:,}: train "
@@ -335,7 +348,10 @@ class _TreeBuilder:
                 raise ValueError(f"a leaf votes for the score {column}, which does not exist")
             if weight or self._ensemble.counts_absence:
                 weights[column].append(weight)
-        combined = ((at, float(np.float32(self._combine(each)))) for at, each in weights.items())
+        combined = (
+            (score, float(np.float32(self._combine(summands))))
+            for score, summands in weights.items()
+        )
         leaf = Leaf(tuple(sorted(combined)))
         return self._leaves.setdefault(leaf, leaf)
 

@@ -43,12 +43,12 @@ def join_trees(model: Any) -> bool:
     changed = False
     for node in model.graph.node:
         terms = [graph.trace_to_tree(name) for name in node.input] if node.op_type == "Sum" else []
-        found = [each for each in terms if each is not None]
-        trees = {each.tree.output[0] for each in found}
-        if not found or len(trees) < len(terms) or len({each.source for each in found}) > 1:
+        summands = [term for term in terms if term is not None]
+        trees = {term.tree.output[0] for term in summands}
+        if not summands or len(trees) < len(terms) or len({term.source for term in summands}) > 1:
             continue
-        if (weights := graph.evaluate_at_leaves(found, list(node.input))) is not None:
-            node.CopyFrom(_make_ensemble_node(found, weights, node.output[0]))
+        if (weights := graph.evaluate_at_leaves(summands, list(node.input))) is not None:
+            node.CopyFrom(_make_ensemble_node(summands, weights, node.output[0]))
             changed = True
     if changed:
         remove_unused_nodes(model.graph)
@@ -62,7 +62,7 @@ class _GraphIndex:
         self._model = model
         self._nodes = list(model.graph.node)
         self._places = {name: n for n, node in enumerate(self._nodes) for name in node.output}
-        self._constants = {each.name: each for each in model.graph.initializer}
+        self._constants = {tensor.name: tensor for tensor in model.graph.initializer}
 
     def _constant(self, name: str) -> Array | None:
         from onnx import numpy_helper
@@ -86,26 +86,34 @@ class _GraphIndex:
                 if not self._is_elementwise(node):
                     return None
                 places.add(place)
-                todo += [each for each in node.input if each not in self._constants]
+                todo += [operand for operand in node.input if operand not in self._constants]
         if len(trees) != 1:
             return None
         tree = self._nodes[trees.pop()]
-        given = {each.name: get_attribute_value(each) for each in tree.attribute}
-        leaves = given.get("target_nodeids", [])
-        single = len(set(given.get("nodes_treeids", ()))) == given.get("n_targets", 1) == 1
-        plain = given.get("post_transform", b"NONE") == b"NONE" and not given.get("base_values")
-        whole = len(set(leaves)) == len(leaves) == given.get("nodes_modes", []).count(b"LEAF")
-        if not (single and plain and whole and "target_weights" in given):
+        attributes = {
+            attribute.name: get_attribute_value(attribute) for attribute in tree.attribute
+        }
+        leaves = attributes.get("target_nodeids", [])
+        single = (
+            len(set(attributes.get("nodes_treeids", ()))) == attributes.get("n_targets", 1) == 1
+        )
+        plain = attributes.get("post_transform", b"NONE") == b"NONE" and not attributes.get(
+            "base_values"
+        )
+        has_weight_per_leaf = (
+            len(set(leaves)) == len(leaves) == attributes.get("nodes_modes", []).count(b"LEAF")
+        )
+        if not (single and plain and has_weight_per_leaf and "target_weights" in attributes):
             return None
         return _Summand(
-            tree, given, [self._nodes[n] for n in sorted(places)], *self._input_of(tree)
+            tree, attributes, [self._nodes[n] for n in sorted(places)], *self._input_of(tree)
         )
 
     def _is_elementwise(self, node: Any) -> bool:
-        constants = [each for each in map(self._constant, node.input) if each is not None]
+        constants = [array for array in map(self._constant, node.input) if array is not None]
         if node.op_type == "Reshape":
-            return [each.tolist() for each in constants] == [[-1, 1]]
-        return node.op_type in _POINTWISE.split() and all(each.size == 1 for each in constants)
+            return [array.tolist() for array in constants] == [[-1, 1]]
+        return node.op_type in _POINTWISE.split() and all(array.size == 1 for array in constants)
 
     def _input_of(self, tree: Any) -> tuple[str, Array | None]:
         """Return a decision tree's input matrix, and the subset of columns it gets, if any."""
@@ -123,14 +131,14 @@ class _GraphIndex:
 
         from tinymlaas.models.onnx.ort import ort
 
-        nodes = [node for each in terms for node in each.nodes]
+        nodes = [node for term in terms for node in term.nodes]
         read = {name for node in nodes for name in node.input}
-        given = [each.tree.output[0] for each in terms]
+        tree_outputs = [term.tree.output[0] for term in terms]
         inputs, outputs = (
             [helper.make_tensor_value_info(name, TensorProto.FLOAT, [None, 1]) for name in side]
-            for side in (given, names)
+            for side in (tree_outputs, names)
         )
-        constants = [each for name, each in self._constants.items() if name in read]
+        constants = [tensor for name, tensor in self._constants.items() if name in read]
         part = helper.make_model(
             helper.make_graph(nodes, "leaves", inputs, outputs, constants),
             opset_imports=self._model.opset_import,
@@ -143,7 +151,7 @@ class _GraphIndex:
         options.log_severity_level = _SILENT
         try:
             session = ort.InferenceSession(part.SerializeToString(), options)
-            return list(session.run(None, dict(zip(given, leaves, strict=True))))
+            return list(session.run(None, dict(zip(tree_outputs, leaves, strict=True))))
         except Exception:  # its classes have no public common base; the trees then stay apart
             return None
 
@@ -153,20 +161,20 @@ def _make_ensemble_node(terms: list[_Summand], weights: list[Array], output: str
 
     joined = defaultdict[str, list[Any]](list)
     for number, (term, votes) in enumerate(zip(terms, weights, strict=True)):
-        given = term.attributes
-        features = given["nodes_featureids"]
-        count = len(given["nodes_modes"])
+        attributes = term.attributes
+        features = attributes["nodes_featureids"]
+        count = len(attributes["nodes_modes"])
         for name in _OF_NODES:
-            joined[f"nodes_{name}"] += given[f"nodes_{name}"]
+            joined[f"nodes_{name}"] += attributes[f"nodes_{name}"]
         missing = "nodes_missing_value_tracks_true"
-        joined[missing] += given.get(missing) or [0] * count
+        joined[missing] += attributes.get(missing) or [0] * count
         joined["nodes_featureids"] += (
             features if term.columns is None else term.columns[features].tolist()
         )
         joined["nodes_treeids"] += [number] * count
         joined["target_treeids"] += [number] * len(votes)
         joined["target_ids"] += [0] * len(votes)
-        joined["target_nodeids"] += given["target_nodeids"]
+        joined["target_nodeids"] += attributes["target_nodeids"]
         joined["target_weights"] += votes.ravel().tolist()
-    own: dict[str, Any] = {"domain": "ai.onnx.ml", "n_targets": 1, **joined}
-    return helper.make_node(_TREE, [terms[0].source], [output], **own)
+    ensemble_attributes: dict[str, Any] = {"domain": "ai.onnx.ml", "n_targets": 1, **joined}
+    return helper.make_node(_TREE, [terms[0].source], [output], **ensemble_attributes)

@@ -39,9 +39,9 @@ def _add_tree_node(node: Node, nodes: Builder, attributes: dict[str, Any]) -> bo
     ensemble = read_ensemble(node)
     trees = type(node)()
     trees.CopyFrom(node)
-    for at in reversed(range(len(trees.attribute))):
-        if trees.attribute[at].name in ("post_transform", "classlabels_strings"):
-            del trees.attribute[at]
+    for index in reversed(range(len(trees.attribute))):
+        if trees.attribute[index].name in ("post_transform", "classlabels_strings"):
+            del trees.attribute[index]
     if node.op_type == _OF_OPSET_5 and (branches := find_out_of_range_sets(node)):
         _truncate_features(trees, nodes, branches)
     if node.op_type == _CLASSIFIER:
@@ -70,15 +70,19 @@ def _truncate_features(trees: Node, nodes: Builder, branches: list[int]) -> None
 
     The truncated copies are prepended to the input's columns, and all feature IDs are adjusted.
     """
-    features = next(each.ints for each in trees.attribute if each.name == "nodes_featureids")
-    copied = sorted({features[at] for at in branches})
+    features = next(
+        attribute.ints for attribute in trees.attribute if attribute.name == "nodes_featureids"
+    )
+    copied = sorted({features[branch] for branch in branches})
     x = nodes.add("Gather", trees.input[0], nodes.constant(copied, np.int64), axis=1)
-    whole = nodes.add("Cast", nodes.add("Cast", x, to=_INT32), to=_FLOAT)
-    whole = nodes.add("Where", nodes.add("IsNaN", x), x, whole)
-    trees.input[0] = nodes.add("Concat", whole, trees.input[0], axis=1)
+    truncated_features = nodes.add("Cast", nodes.add("Cast", x, to=_INT32), to=_FLOAT)
+    truncated_features = nodes.add("Where", nodes.add("IsNaN", x), x, truncated_features)
+    trees.input[0] = nodes.add("Concat", truncated_features, trees.input[0], axis=1)
     places = {feature: place for place, feature in enumerate(copied)}
-    moved = {at: places[features[at]] for at in branches}
-    features[:] = [moved.get(at, len(copied) + feature) for at, feature in enumerate(features)]
+    moved = {branch: places[features[branch]] for branch in branches}
+    features[:] = [
+        moved.get(branch, len(copied) + feature) for branch, feature in enumerate(features)
+    ]
 
 
 def _effective_transform(transform: str, ensemble: Ensemble, attributes: dict[str, Any]) -> str:
@@ -101,9 +105,9 @@ def shape_inference_stand_in(node: Node) -> Node:
     if node.op_type == _OF_OPSET_5:
         return node
     sizes = (
-        each.i + len(each.ints) + len(each.strings)
-        for each in node.attribute
-        if each.name.startswith(("n_targets", "classlabels"))
+        attribute.i + len(attribute.ints) + len(attribute.strings)
+        for attribute in node.attribute
+        if attribute.name.startswith(("n_targets", "classlabels"))
     )
     columns = max(sizes, default=1)
     return helper.make_node(
@@ -125,20 +129,24 @@ def summarise_trees(graph_nodes: Iterable[Node]) -> tuple[TreeSummary | None, in
     The parameters are the distinct thresholds and weights, since duplicates need not be stored. The
     summary is None if there are no trees.
     """
-    found = [node for node in graph_nodes if node.op_type in OPERATORS and node.domain == _ML]
-    if not found:
+    tree_nodes = [node for node in graph_nodes if node.op_type in OPERATORS and node.domain == _ML]
+    if not tree_nodes:
         return None, 0
-    ensembles = list(map(read_ensemble, found))
-    trees = [tree for each in ensembles for tree in each.trees]
-    numbers = {branch.threshold for each in ensembles for branch in each.branches}
-    numbers |= {weight for each in ensembles for leaf in each.leaves for _, weight in leaf.votes}
-    attributes = [each for node in found for each in node.attribute]
+    ensembles = list(map(read_ensemble, tree_nodes))
+    trees = [tree for ensemble in ensembles for tree in ensemble.trees]
+    numbers = {branch.threshold for ensemble in ensembles for branch in ensemble.branches}
+    numbers |= {
+        weight for ensemble in ensembles for leaf in ensemble.leaves for _, weight in leaf.votes
+    }
+    attributes = [attribute for node in tree_nodes for attribute in node.attribute]
     facts = TreeSummary(
         count=len(trees),
         nodes=sum(2 * tree.size + 1 for tree in trees),
         depth=max(tree.depth for tree in trees),
         missing_values=any(
-            any(each.ints) for each in attributes if each.name == "nodes_missing_value_tracks_true"
+            any(attribute.ints)
+            for attribute in attributes
+            if attribute.name == "nodes_missing_value_tracks_true"
         ),
     )
     return facts, len(numbers)

@@ -109,21 +109,23 @@ def lower_version_numbers(model: Any) -> bool:
     if 0 < model.ir_version < _HIDDEN_CONSTANTS_IR and hidden:
         model.ir_version = _HIDDEN_CONSTANTS_IR
     model.ir_version = min(model.ir_version, onnx.IR_VERSION)
-    known = KNOWN_DOMAINS | _used_domains(model)  # onnxruntime lists all its domains, used or not
-    listed = list(model.opset_import)
-    for index, each in enumerate(listed):
-        if each.domain not in known or each in listed[:index]:
-            model.opset_import.remove(each)
+    valid_domains = KNOWN_DOMAINS | _used_domains(
+        model
+    )  # onnxruntime lists all its domains, used or not
+    opsets = list(model.opset_import)
+    for index, opset in enumerate(opsets):
+        if opset.domain not in valid_domains or opset in opsets[:index]:
+            model.opset_import.remove(opset)
     # QONNX's tools do not list their own domain, which onnx's checker demands.
     qonnx = {node.domain for node in model.graph.node if is_qonnx_quantiser(node)}
-    for domain in sorted(qonnx - {each.domain for each in listed}):
+    for domain in sorted(qonnx - {other_opset.domain for other_opset in opsets}):
         model.opset_import.add(domain=domain, version=1)
-    stated = set_default_onesided(walk_nodes(model.graph.node))
-    return stated or before != (model.ir_version, len(model.opset_import))
+    has_changed_stft = set_default_onesided(walk_nodes(model.graph.node))
+    return has_changed_stft or before != (model.ir_version, len(model.opset_import))
 
 
 def _used_domains(model: Any) -> set[str]:
-    bodies = (model.graph.node, *(each.node for each in model.functions))
+    bodies = (model.graph.node, *(function.node for function in model.functions))
     return {node.domain for body in bodies for node in walk_nodes(body)}
 
 
@@ -164,7 +166,7 @@ def _drop_unused_pad_values(model: Any) -> None:
     The opset converter would make it an input, which only the constant mode accepts.
     """
     for node in walk_nodes(model.graph.node):
-        attributes = {each.name: each for each in node.attribute}
+        attributes = {attribute.name: attribute for attribute in node.attribute}
         mode = attributes.get("mode")
         if node.op_type == "Pad" and "value" in attributes and mode and mode.s != b"constant":
             node.attribute.remove(attributes["value"])
@@ -174,7 +176,7 @@ def _flatten_for_hardmax(node: Any, nodes: Builder) -> bool:
     """Make the flattening of an old Hardmax explicit, since the opset converter drops it."""
     from onnx.helper import make_node
 
-    axis = next((each.i for each in node.attribute if each.name == "axis"), 1)
+    axis = next((attribute.i for attribute in node.attribute if attribute.name == "axis"), 1)
     if node.op_type != "Hardmax" or node.domain not in DEFAULT_DOMAINS or axis == -1:
         return False
     place = len(nodes.kept)
@@ -197,9 +199,9 @@ def _set_legacy_resize_modes(model: Any) -> None:
     from onnx import helper, numpy_helper
 
     scales = {
-        each.name: numpy_helper.to_array(each)
-        for each in model.graph.initializer
-        if len(each.dims) == 1
+        tensor.name: numpy_helper.to_array(tensor)
+        for tensor in model.graph.initializer
+        if len(tensor.dims) == 1
     }
     for node in walk_nodes(model.graph.node):
         if node.op_type == "Constant" and node.attribute[0].name == "value":
@@ -224,7 +226,10 @@ def _failing_ops(model: Any) -> str:
         graph = onnx.shape_inference.infer_shapes(model).graph
     except Exception:  # onnx cannot read the model
         return "it"
-    types = {each.name: each for each in (*graph.input, *graph.value_info, *graph.output)}
+    types = {
+        value_info.name: value_info
+        for value_info in (*graph.input, *graph.value_info, *graph.output)
+    }
     operators = dict.fromkeys(_unconvertible_operators(model, types))
     return ", ".join(operators) or "it"
 
@@ -232,7 +237,7 @@ def _failing_ops(model: Any) -> str:
 def _unconvertible_operators(model: Any, types: dict[str, Any]) -> Iterator[str]:
     from onnx import helper
 
-    constants = {each.name: each for each in model.graph.initializer}
+    constants = {tensor.name: tensor for tensor in model.graph.initializer}
     for node in model.graph.node:
         inputs = [types[name] for name in node.input if name in types and name not in constants]
         alone = helper.make_graph(

@@ -70,7 +70,7 @@ def change_onnx_matrices(
     inputs = runtime_inputs(graph)
     del graph.input[:]
     graph.input.extend(inputs)
-    present = {each.name for each in graph.initializer}  # if the model was rounded before
+    present = {tensor.name for tensor in graph.initializer}  # if the model was rounded before
     graph.initializer.extend(
         numpy_helper.from_array(array, name) for name, array in added.items() if name not in present
     )
@@ -87,7 +87,7 @@ def _multiply_inputs(
     from onnx.helper import make_node
 
     for index, node in reversed(list(enumerate(graph.node))):
-        for body in (each.g for each in node.attribute if each.HasField("g")):
+        for body in (attribute.g for attribute in node.attribute if attribute.HasField("g")):
             _multiply_inputs(body, scaled, constants)
         if (weights := input_at(node, 1)) not in scaled:
             continue
@@ -112,9 +112,9 @@ def find_weights(
     from onnx import numpy_helper
 
     constants = dict(outer)
-    constants |= {each.name: numpy_helper.to_array(each) for each in graph.initializer}
+    constants |= {tensor.name: numpy_helper.to_array(tensor) for tensor in graph.initializer}
     for node in graph.node:
-        bodies = [each.g for each in node.attribute if each.HasField("g")]
+        bodies = [attribute.g for attribute in node.attribute if attribute.HasField("g")]
         for body in bodies:
             yield from find_weights(body, _constants_in_body(node, body, constants), opsets)
         if bodies or node.op_type in NOT_FOLDED:
@@ -133,22 +133,22 @@ def _constants_in_body(node: Node, body: Any, outer: Mapping[str, Array]) -> dic
 
     A Loop's variable counts too, if it starts as a constant and no iteration changes it.
     """
-    own_inputs = {each.name for each in body.input}
+    own_inputs = {body_input.name for body_input in body.input}
     constants = {name: array for name, array in outer.items() if name not in own_inputs}
     if node.op_type == "Loop":
-        copies = {each.output[0]: each.input[0] for each in body.node if each.op_type == "Identity"}
+        copies = {step.output[0]: step.input[0] for step in body.node if step.op_type == "Identity"}
         carried = zip(node.input[2:], body.input[2:], body.output[1:], strict=False)
-        for initial, given, result in carried:
-            if initial in outer and given.name in (result.name, copies.get(result.name)):
-                constants[given.name] = outer[initial]
+        for initial, variable, result in carried:
+            if initial in outer and variable.name in (result.name, copies.get(result.name)):
+                constants[variable.name] = outer[initial]
     return constants
 
 
 def find_input_axis(node: Node, shape: tuple[int, ...]) -> int | None:
     """Return the axis of its weights that a layer sums over; None if they are not a matrix."""
-    given = attributes(node)
+    settings = attributes(node)
     if node.op_type == "Conv":
-        return 1 if prod(shape[2:]) == 1 and given.get("group", 1) == 1 else None
+        return 1 if prod(shape[2:]) == 1 and settings.get("group", 1) == 1 else None
     if node.op_type in ("Gemm", "MatMul"):
-        return int(bool(given.get("transB"))) if len(shape) == 2 else None
+        return int(bool(settings.get("transB"))) if len(shape) == 2 else None
     return 2

@@ -54,13 +54,13 @@ def check_onnx_wire(data: bytes, limits: ModelLimits) -> WireSummary:
         raise InvalidModel("a tensor is stored in segments: save the model with whole tensors")
     if counts["TrainingInfoProto"]:
         raise InvalidModel("the model holds instructions for training: export it for inference")
-    for message, limit, what in (
+    for message, limit, noun in (
         ("NodeProto", limits.nodes, "nodes"),
         ("TensorProto", limits.tensors, "tensors"),
         ("FunctionProto", limits.functions, "functions"),
     ):
         if counts[message] > limit:
-            raise InvalidModel(f"the model has more than {limit} {what}")
+            raise InvalidModel(f"the model has more than {limit} {noun}")
     return walked
 
 
@@ -76,7 +76,9 @@ def onnx_schema() -> Schema:
         if message.name in schema:
             continue
         schema[message.name] = _fields_by_tag(message)
-        pending += [each.message_type for each in message.fields if each.message_type]
+        pending += [
+            descriptor.message_type for descriptor in message.fields if descriptor.message_type
+        ]
     return schema
 
 
@@ -84,24 +86,24 @@ def _fields_by_tag(message: Any) -> dict[int, WireField]:
     """Return the fields of a message's descriptor, by tag."""
     by_tag: dict[int, WireField] = {}
     once: dict[str, int] = {}
-    for each in message.fields:
-        group = each.containing_oneof.name if each.containing_oneof else each.name
-        repeated = _is_repeated(each)
-        kind = _KINDS.get(each.type, "scalar")
-        wire = _wire_type(each.type, kind)
-        by_tag[each.number << 3 | wire] = WireField(
-            name=each.name,
+    for descriptor in message.fields:
+        group = descriptor.containing_oneof.name if descriptor.containing_oneof else descriptor.name
+        repeated = _is_repeated(descriptor)
+        kind = _KINDS.get(descriptor.type, "scalar")
+        wire = _wire_type(descriptor.type, kind)
+        by_tag[descriptor.number << 3 | wire] = WireField(
+            name=descriptor.name,
             wire=wire,
             kind=kind,
             once=0 if repeated else once.setdefault(group, 1 << len(once)),
-            values=frozenset(v.number for v in each.enum_type.values)
+            values=frozenset(v.number for v in descriptor.enum_type.values)
             if kind == "enum"
             else frozenset(),
-            message=each.message_type.name if kind == "message" else "",
-            watched=f"{message.name}.{each.name}" in _WATCHED,
+            message=descriptor.message_type.name if kind == "message" else "",
+            watched=f"{message.name}.{descriptor.name}" in _WATCHED,
         )
         if repeated and kind == "scalar":  # parsers accept both forms, whichever is declared
-            by_tag[each.number << 3 | BYTES] = WireField(each.name, wire, "packed")
+            by_tag[descriptor.number << 3 | BYTES] = WireField(descriptor.name, wire, "packed")
     return by_tag
 
 

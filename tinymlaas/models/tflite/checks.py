@@ -69,12 +69,12 @@ def check_tflite(data: bytes, limits: ModelLimits) -> TfliteModel:
     return model
 
 
-def _error(what: str) -> InvalidModel:
-    return InvalidModel(f"damaged TFLite model: {what}")
+def _error(problem: str) -> InvalidModel:
+    return InvalidModel(f"damaged TFLite model: {problem}")
 
 
 def _reject_precompiled(model: TfliteModel) -> None:
-    for operator in (each for graph in model.graphs for each in graph.operators):
+    for operator in (op for graph in model.graphs for op in graph.operators):
         if operator.name in _COMPILED:
             compiler, accelerator = _COMPILED[operator.name]
             raise UnsupportedModel(
@@ -84,7 +84,7 @@ def _reject_precompiled(model: TfliteModel) -> None:
 
 
 def _reject_audio_front_end(model: TfliteModel) -> None:
-    if any(each.name == _FILTER_BANK for graph in model.graphs for each in graph.operators):
+    if any(operator.name == _FILTER_BANK for graph in model.graphs for operator in graph.operators):
         raise UnsupportedModel(
             "the model is an audio front end of TFLM's Signal operators, like micro_speech's "
             "audio_preprocessor: compile the model that takes its features instead, with "
@@ -122,15 +122,15 @@ def _check_operator_indices(operator: TfliteOperator, tensors: int, graphs: int)
             f"{operator.name} uses a subgraph ({min(foreign)}), which is not supported: convert "
             "the model to TFLite's own operators"
         )
-    wanted = option_table_name(operator.name)
-    if wanted and any(options != wanted for options in operator.options):
-        raise _error(f"{operator.name} has {operator.options[0][:100]}, not {wanted}")
+    table_name = option_table_name(operator.name)
+    if table_name and any(options != table_name for options in operator.options):
+        raise _error(f"{operator.name} has {operator.options[0][:100]}, not {table_name}")
 
 
 def _reject_recursive_calls(model: TfliteModel) -> None:
     """Refuse subgraphs that call themselves, directly or not: no stack would be large enough."""
     calls = [
-        {each for operator in graph.operators for each in operator.subgraphs}
+        {callee for operator in graph.operators for callee in operator.subgraphs}
         for graph in model.graphs
     ]
     settled: set[int] = set()
@@ -143,51 +143,53 @@ def _reject_recursive_calls(model: TfliteModel) -> None:
 def _check_tensor(
     index: int, tensor: TfliteTensor, model: TfliteModel, limits: ModelLimits
 ) -> None:
-    where = f"tensor {index} ({tensor.name!r})"
+    tensor_label = f"tensor {index} ({tensor.name!r})"
     if tensor.buffer >= model.buffers:
-        raise _error(f"{where} refers to a buffer that does not exist")
+        raise _error(f"{tensor_label} refers to a buffer that does not exist")
     if any(dim < 0 for dim in tensor.shape):
-        raise _error(f"{where} has a negative dimension: {tensor.shape}")
+        raise _error(f"{tensor_label} has a negative dimension: {tensor.shape}")
     if (tensor.nbytes or tensor.size) > limits.tensor_bytes:
         raise InvalidModel(
-            f"{where} of shape {tensor.shape} is larger than {limits.tensor_bytes} bytes"
+            f"{tensor_label} of shape {tensor.shape} is larger than {limits.tensor_bytes} bytes"
         )
-    _check_shape_signature(where, tensor)
+    _check_shape_signature(tensor_label, tensor)
     if tensor.data_bytes is not None and tensor.nbytes is None:
         raise InvalidModel(
-            f"{where} is a constant of type {tensor.type}, which is not supported: only numeric "
-            "constants are"
+            f"{tensor_label} is a constant of type {tensor.type}, which is not supported: "
+            "only numeric constants are"
         )
     if tensor.data_bytes not in (None, tensor.nbytes) and not tensor.sparse:
-        raise _error(f"{where} needs {tensor.nbytes} bytes but has {tensor.data_bytes}")
-    _check_quantization(where, tensor)
+        raise _error(f"{tensor_label} needs {tensor.nbytes} bytes but has {tensor.data_bytes}")
+    _check_quantization(tensor_label, tensor)
     if tensor.sparsity is not None:
-        check_sparsity(where, tensor, tensor.sparsity)
+        check_sparsity(tensor_label, tensor, tensor.sparsity)
 
 
-def _check_shape_signature(where: str, tensor: TfliteTensor) -> None:
+def _check_shape_signature(tensor_label: str, tensor: TfliteTensor) -> None:
     # Only the rank must match: converters leave outdated sizes in the signatures of inner tensors.
     signature = tensor.signature
     if signature and (len(signature) != len(tensor.shape) or any(dim < -1 for dim in signature)):
-        raise _error(f"{where} has shape {tensor.shape} but signature {signature}")
+        raise _error(f"{tensor_label} has shape {tensor.shape} but signature {signature}")
 
 
-def _check_quantization(where: str, tensor: TfliteTensor) -> None:
+def _check_quantization(tensor_label: str, tensor: TfliteTensor) -> None:
     parameters = tensor.quantization
     scales = len(parameters.scales)
     if not all(math.isfinite(scale) for scale in parameters.scales):
-        raise _error(f"{where} has a scale that is not finite")
+        raise _error(f"{tensor_label} has a scale that is not finite")
     if parameters.zero_points and len(parameters.zero_points) not in (1, scales):
-        raise _error(f"{where} has {scales} scales and {len(parameters.zero_points)} zero points")
+        raise _error(
+            f"{tensor_label} has {scales} scales and {len(parameters.zero_points)} zero points"
+        )
     low, high = _ZERO_POINTS.get(tensor.type, (-math.inf, math.inf))
     outside = [zero for zero in parameters.zero_points if not low <= zero <= high]
     if outside:
-        raise _error(f"{where} has zero point {outside[0]}, which {tensor.type} cannot hold")
+        raise _error(f"{tensor_label} has zero point {outside[0]}, which {tensor.type} cannot hold")
     if scales > 1:
         # A row has one dimension, whatever the file says: see `declared_shapes`.
-        along = parameters.dimension if len(tensor.shape) != 1 else 0
-        if not 0 <= along < len(tensor.shape) or tensor.shape[along] != scales:
-            raise _error(f"{where} has {scales} scales along dimension {along}")
+        channel_axis = parameters.dimension if len(tensor.shape) != 1 else 0
+        if not 0 <= channel_axis < len(tensor.shape) or tensor.shape[channel_axis] != scales:
+            raise _error(f"{tensor_label} has {scales} scales along dimension {channel_axis}")
 
 
 def _check_execution_order(graph: TfliteGraph) -> None:

@@ -27,16 +27,18 @@ def check_complex_tensors(graph: TfliteGraph) -> None:
     Raises:
         UnsupportedModel: names the input, output or operator that has one.
     """
-    found = {index for index, tensor in enumerate(graph.tensors) if tensor.type == COMPLEX}
+    complex_indices = {
+        index for index, tensor in enumerate(graph.tensors) if tensor.type == COMPLEX
+    }
     for side, indices, advice in (
         ("input", graph.inputs, _INPUT_ADVICE),
         ("output", graph.outputs, _ADVICE),
     ):
-        if names := [graph.tensors[index].name for index in indices if index in found]:
+        if names := [graph.tensors[index].name for index in indices if index in complex_indices]:
             raise UnsupportedModel(f"{side} {names[0]!r} is complex64: {advice}")
     for place, operator in enumerate(graph.operators):
-        known = operator.name in (TRANSFORM, *RESHAPES, *PARTS)
-        if not known and found.intersection((*operator.inputs, *operator.outputs)):
+        is_supported = operator.name in (TRANSFORM, *RESHAPES, *PARTS)
+        if not is_supported and complex_indices.intersection((*operator.inputs, *operator.outputs)):
             advice = _DCT_ADVICE if _has_cosine_transform(graph) else _ADVICE
             raise UnsupportedModel(
                 f"operator {place} ({operator.name}) is not supported for complex64: {advice}"
@@ -45,5 +47,5 @@ def check_complex_tensors(graph: TfliteGraph) -> None:
 
 def _has_cosine_transform(graph: TfliteGraph) -> bool:
     """Return whether only the real part of a complex product is used, as in TensorFlow's DCT."""
-    products = {each.outputs for each in graph.operators if each.name in ("MUL", "CUSTOM.FlexMul")}
-    return {each.name for each in graph.operators if each.inputs in products} & {*PARTS} == {"REAL"}
+    products = {op.outputs for op in graph.operators if op.name in ("MUL", "CUSTOM.FlexMul")}
+    return {op.name for op in graph.operators if op.inputs in products} & {*PARTS} == {"REAL"}

@@ -44,7 +44,7 @@ class _SplitDilatedConv:
 def fuse_dilated_convs(data: bytes) -> bytes:
     """Fuse a TFLite model's SPACE_TO_BATCH, convolution and BATCH_TO_SPACE sequences."""
     graphs = read_tflite(data).graphs
-    if not any(each.name == "BATCH_TO_SPACE_ND" for graph in graphs for each in graph.operators):
+    if not any(op.name == "BATCH_TO_SPACE_ND" for graph in graphs for op in graph.operators):
         return data
     tree = unpack(data)
     changed = False
@@ -64,11 +64,11 @@ class _DilationFuser:
         self._graph = graph
         self._subgraph = subgraph
         self._originals = list(subgraph.operators or ())  # in the places that `graph` knows
-        reads = Counter((*graph.outputs, *(n for each in graph.operators for n in each.inputs)))
+        reads = Counter((*graph.outputs, *(n for op in graph.operators for n in op.inputs)))
         self._writers = {
-            each.outputs[0]: place
-            for place, each in enumerate(graph.operators)
-            if len(each.outputs) == 1 and each.inputs and reads[each.outputs[0]] == 1
+            op.outputs[0]: place
+            for place, op in enumerate(graph.operators)
+            if len(op.outputs) == 1 and op.inputs and reads[op.outputs[0]] == 1
         }
 
     def _find_upstream_operator(self, places: list[int], *names: str) -> int | None:
@@ -131,7 +131,7 @@ class _DilationFuser:
 
         inner = image(self._io_tensors(first)[1].shape), image(self._io_tensors(last)[0].shape)
         shapes_fit = axes in (1, 2) and inner == tuple(
-            each.shape for each in self._io_tensors(conv)
+            tensor.shape for tensor in self._io_tensors(conv)
         )
         if (
             not shapes_fit
@@ -153,7 +153,7 @@ class _DilationFuser:
     def _is_unit_stride_valid(self, conv: int) -> bool:
         options = self._originals[conv].builtinOptions
         steps = ("strideH", "strideW", "dilationHFactor", "dilationWFactor")
-        unit = all(getattr(options, each, 0) == 1 for each in steps)
+        unit = all(getattr(options, step, 0) == 1 for step in steps)
         return unit and options.padding == _VALID
 
     def _absorb_preceding_pad(self, places: list[int], axes: int) -> Array | int:
@@ -187,23 +187,27 @@ class _DilationFuser:
         def add_step(name: str, source: int, numbers: Any, result: int) -> int:
             return new.add_operator(name, source, new.add_constant(numbers, "int32"), result=result)
 
-        given, wanted = split.shapes
+        input_shape, output_shape = split.shapes
         source = split.source
-        if len(tensors[source].shape) != len(given):
-            source = add_step("RESHAPE", source, given, new.add_like(source, given))
+        if len(tensors[source].shape) != len(input_shape):
+            source = add_step("RESHAPE", source, input_shape, new.add_like(source, input_shape))
         options = conv.builtinOptions
         options.dilationHFactor, options.dilationWFactor = map(int, split.dilation)
         reach = split.padding.sum(axis=1)
-        if reach.any() and given[1:3] == wanted[1:3] and (split.padding[:, 0] == reach // 2).all():
+        if (
+            reach.any()
+            and input_shape[1:3] == output_shape[1:3]
+            and (split.padding[:, 0] == reach // 2).all()
+        ):
             options.padding = _SAME
         elif reach.any():
             amounts = np.pad(split.padding, ((1, 1), (0, 0)))
-            padded = new.add_like(source, amounts.sum(axis=1) + given)
+            padded = new.add_like(source, amounts.sum(axis=1) + input_shape)
             source = add_step("PAD", source, amounts, padded)
         conv.inputs = [source, *conv.inputs[1:]]
         conv.outputs = [split.target]
         new.insert(conv)
-        if len(shape := tensors[split.target].shape) != len(wanted):
-            conv.outputs = [new.add_like(split.target, wanted)]
+        if len(shape := tensors[split.target].shape) != len(output_shape):
+            conv.outputs = [new.add_like(split.target, output_shape)]
             add_step("RESHAPE", conv.outputs[0], shape, split.target)
         self._subgraph.operators.remove(last)

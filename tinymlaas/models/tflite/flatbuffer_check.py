@@ -76,22 +76,22 @@ class _Verifier:
         self.left = limits.visited
         self.seen: set[tuple[str, int]] = set()
 
-    def error(self, position: int, what: str) -> InvalidModel:
-        return InvalidModel(f"damaged or truncated flatbuffer: {what} at byte {position}")
+    def error(self, position: int, problem: str) -> InvalidModel:
+        return InvalidModel(f"damaged or truncated flatbuffer: {problem} at byte {position}")
 
-    def check_bounds(self, position: int, count: int, align: int, what: str) -> None:
+    def check_bounds(self, position: int, count: int, align: int, subject: str) -> None:
         if position < 0 or position + count > len(self.data):
-            raise self.error(position, f"{what} points outside the file")
+            raise self.error(position, f"{subject} points outside the file")
         if position % align:
-            raise self.error(position, f"{what} is misaligned")
+            raise self.error(position, f"{subject} is misaligned")
 
     def charge_budget(self, count: int, position: int) -> None:
         self.left -= count
         if self.left < 0:
             raise self.error(position, "too many tables")
 
-    def read_uint32(self, position: int, what: str) -> int:
-        self.check_bounds(position, 4, 4, what)
+    def read_uint32(self, position: int, subject: str) -> int:
+        self.check_bounds(position, 4, 4, subject)
         return int(struct.unpack_from("<I", self.data, position)[0])
 
     def follow_offset(self, position: int) -> int:

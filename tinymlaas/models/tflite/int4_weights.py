@@ -14,29 +14,29 @@ from tinymlaas.models.tflite.model import constant_bytes, read_tflite
 
 def widen_int4_weights(data: bytes) -> bytes:
     """Convert a TFLite model's int4 constants to int8; return it unchanged if it has none."""
-    found = [
+    int4_tensors = [
         (number, index, tensor)
         for number, graph in enumerate(read_tflite(data).graphs)
         for index, tensor in enumerate(graph.tensors)
         if tensor.type == "INT4" and tensor.data_bytes and not tensor.sparse
     ]
-    if not found:
+    if not int4_tensors:
         return data
     from ai_edge_litert import schema_py_generated as schema
 
     tree = unpack(data)
     buffers = constant_bytes(data)
-    made = dict[tuple[int, int], int]()
-    for number, index, tensor in found:
-        if (tensor.buffer, tensor.size) not in made:
+    wide_buffers = dict[tuple[int, int], int]()
+    for number, index, tensor in int4_tensors:
+        if (tensor.buffer, tensor.size) not in wide_buffers:
             pairs = np.frombuffer(buffers[tensor.buffer], np.int8)
             # Shifts of int8 extend the sign, so these are the signed low and high halves.
             values = np.stack([pairs << 4 >> 4, pairs >> 4], axis=1).ravel()[: tensor.size]
-            made[tensor.buffer, tensor.size] = add_buffer(tree, values.tobytes())
+            wide_buffers[tensor.buffer, tensor.size] = add_buffer(tree, values.tobytes())
         edited = tree.subgraphs[number].tensors[index]
         edited.type = schema.TensorType.INT8
-        edited.buffer = made[tensor.buffer, tensor.size]
+        edited.buffer = wide_buffers[tensor.buffer, tensor.size]
     used = {tensor.buffer for graph in tree.subgraphs for tensor in graph.tensors}
-    for buffer in {buffer for buffer, _ in made} - used:
+    for buffer in {buffer for buffer, _ in wide_buffers} - used:
         tree.buffers[buffer].data = None
     return pack(tree)

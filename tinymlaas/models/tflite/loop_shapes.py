@@ -25,8 +25,8 @@ _TRIAL_STEPS = 2
 
 def has_open_loop(graph: TfliteGraph) -> bool:
     """Return whether a WHILE of `graph` has a tensor with an open or unknown shape."""
-    loops = (each for each in graph.operators if each.name == "WHILE")
-    pairs = (pair for each in loops for pair in zip(each.inputs, each.outputs, strict=False))
+    loops = (op for op in graph.operators if op.name == "WHILE")
+    pairs = (pair for loop in loops for pair in zip(loop.inputs, loop.outputs, strict=False))
     tensors = ((graph.tensors[before], graph.tensors[after]) for before, after in pairs)
     return any(-1 in (*x.signature, *y.signature) or x.shape != y.shape for x, y in tensors)
 
@@ -101,7 +101,7 @@ def set_shapes_by_running(data: bytes, inputs: Mapping[int, Shape]) -> bytes:
     with suppress_output():
         details = [interpreter.get_tensor_details(n) for n in range(len(tree.subgraphs))]
     for subgraph, tensors in zip(tree.subgraphs, details, strict=True):
-        shapes = {each["index"]: each["shape"].tolist() for each in tensors}
+        shapes = {detail["index"]: detail["shape"].tolist() for detail in tensors}
         for index, tensor in enumerate(subgraph.tensors or ()):
             tensor.shape = shapes.get(index, tensor.shape)
             tensor.shapeSignature = None
@@ -140,5 +140,5 @@ def _find_varying_slices(body: TfliteGraph) -> list[int]:
     (`Prepare` in its `slice.cc`).
     """
     constants = constant_tensor_indices(body)
-    slices = (each for each in body.operators if each.name == "SLICE")
-    return [each.outputs[0] for each in slices if not constants.issuperset(each.inputs[1:])]
+    slices = (op for op in body.operators if op.name == "SLICE")
+    return [op.outputs[0] for op in slices if not constants.issuperset(op.inputs[1:])]

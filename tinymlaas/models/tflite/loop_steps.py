@@ -60,12 +60,14 @@ def check_loops(data: bytes) -> None:
     counted_loops = []
     for number, graph in enumerate(graphs):
         for place, loop in enumerate(graph.operators):
-            if loop.name != "WHILE" or (counted := analysis.count(graph, loop)) is None:
+            if loop.name != "WHILE" or (loop_count := analysis.count(graph, loop)) is None:
                 continue
-            if counted.steps > MAX_LOOP_STEPS:
-                takes = "never ends" if counted.steps == inf else f"takes {counted.steps:,} steps"
+            if loop_count.steps > MAX_LOOP_STEPS:
+                takes = (
+                    "never ends" if loop_count.steps == inf else f"takes {loop_count.steps:,} steps"
+                )
                 raise long_loop_error(f"operator {place} (WHILE) {takes}")
-            counted_loops.append((number, loop.subgraphs[1], int(counted.steps)))
+            counted_loops.append((number, loop.subgraphs[1], int(loop_count.steps)))
     runs = _count_runs(counted_loops)
     for owner, body_index, steps in counted_loops:
         body = graphs[body_index]
@@ -120,7 +122,7 @@ class LoopAnalysis:
             return None
         condition, body = (self._graphs[number] for number in loop.subgraphs)
         constants = self._follow(body, {})
-        writers = {index: each for each in body.operators for index in each.outputs}
+        writers = {index: op for op in body.operators for index in op.outputs}
         in_body: dict[int, Counter] = {}
         in_condition: dict[int, Counter] = {}
         variables = zip(loop.inputs, condition.inputs, body.inputs, body.outputs, strict=False)
@@ -139,17 +141,19 @@ class LoopAnalysis:
             return None
         return int.from_bytes(self._buffers[tensor.buffer], "little", signed=True)
 
-    def _follow(self, graph: TfliteGraph, given: dict[int, Counter]) -> dict[int, Counter]:
-        """Return the `given` counters, the constants, and all sums and copies of these."""
+    def _follow(self, graph: TfliteGraph, input_counters: dict[int, Counter]) -> dict[int, Counter]:
+        """Return the `input_counters`, the constants, and all sums and copies of these."""
         values = enumerate(map(self._read_constant, graph.tensors))
-        known = {index: Counter(value) for index, value in values if value is not None} | given
+        counters = {
+            index: Counter(value) for index, value in values if value is not None
+        } | input_counters
         for operator in graph.operators:
-            match operator.name, [*map(known.get, operator.inputs)], operator.outputs:
+            match operator.name, [*map(counters.get, operator.inputs)], operator.outputs:
                 case "ADD" | "SUB", [Counter() as a, Counter() as b], [result]:
-                    known[result] = a.plus(b, 1 if operator.name == "ADD" else -1)
+                    counters[result] = a.plus(b, 1 if operator.name == "ADD" else -1)
                 case name, [Counter() as a, *_], [result] if name in _COPIES:
-                    known[result] = a
-        return known
+                    counters[result] = a
+        return counters
 
 
 def _is_integer(tensor: TfliteTensor) -> bool:

@@ -158,7 +158,7 @@ def constant_bytes(data: bytes) -> list[bytes]:
 
     model = tflite.Model.GetRootAs(data)
     buffers = [model.Buffers(index) for index in range(model.BuffersLength())]
-    return [bytes(each.DataAsNumpy()) if each.DataLength() else b"" for each in buffers]
+    return [bytes(buffer.DataAsNumpy()) if buffer.DataLength() else b"" for buffer in buffers]
 
 
 @cache
@@ -204,7 +204,8 @@ class _Reader:
             signatures=self.read_signatures(),
             bound=tuple((graph, tensor) for graph, tensor, _ in bound),
             bound_names=tuple(name for _, _, name in bound),
-            external=external or any(each.Offset() > 1 or each.Size() > 1 for each in buffers),
+            external=external
+            or any(buffer.Offset() > 1 or buffer.Size() > 1 for buffer in buffers),
             constants=sum(self.sizes),
         )
 
@@ -322,8 +323,11 @@ class _Reader:
         )
 
     def read_signatures(self) -> tuple[tuple[str, int], ...]:
-        found = map(self.model.SignatureDefs, range(self.model.SignatureDefsLength()))
-        return tuple((self.read_text(each.SignatureKey()), each.SubgraphIndex()) for each in found)
+        definitions = map(self.model.SignatureDefs, range(self.model.SignatureDefsLength()))
+        return tuple(
+            (self.read_text(signature.SignatureKey()), signature.SubgraphIndex())
+            for signature in definitions
+        )
 
     def read_signature_tensors(self) -> tuple[tuple[int, int, str], ...]:
         bound = []
@@ -333,7 +337,9 @@ class _Reader:
             maps = [signature.Inputs(i) for i in range(signature.InputsLength())]
             maps += [signature.Outputs(i) for i in range(signature.OutputsLength())]
             graph = signature.SubgraphIndex()
-            bound += [(graph, each.TensorIndex(), self.read_text(each.Name())) for each in maps]
+            bound += [
+                (graph, binding.TensorIndex(), self.read_text(binding.Name())) for binding in maps
+            ]
         return tuple(bound)
 
 

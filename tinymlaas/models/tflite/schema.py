@@ -239,9 +239,9 @@ def option_table_name(operator: str) -> str | None:
     """Return the name of a built-in operator's option table; None if it has none."""
     if operator in _OPTIONS:
         return _OPTIONS[operator]
-    wanted = f"{operator}Options".replace("_", "").lower()
+    lower_name = f"{operator}Options".replace("_", "").lower()
     members = (*_parse_tables(_BUILTIN_OPTIONS), *_parse_tables(_BUILTIN_OPTIONS_2))
-    return next((each for each in members if each.lower() == wanted), None)
+    return next((member for member in members if member.lower() == lower_name), None)
 
 
 @cache

@@ -68,7 +68,7 @@ def find_foldable(
     """
     dynamic = _dynamic_shape_tensors(graph) if settled else frozenset((_LEFT_OUT,))
     sizes = shapes or [tensor.shape for tensor in graph.tensors]
-    known = constant_tensor_indices(graph)
+    constants = constant_tensor_indices(graph)
     from_shapes = set[int]()
     pure_operators = set(_PURE.split())
     moving_operators = set(_MOVING.split())
@@ -77,7 +77,7 @@ def find_foldable(
         pure = (
             operator.name in pure_operators
             and operator.inputs
-            and known.issuperset(operator.inputs)
+            and constants.issuperset(operator.inputs)
         )
         small = sum(prod(sizes[index]) for index in operator.outputs) <= _MAX_ELEMENTS
         has_foldable_type = operator.name in moving_operators or all(
@@ -91,20 +91,20 @@ def find_foldable(
         if not (is_shape_query or (pure and small and has_foldable_type)):
             continue
         candidates.append(place)
-        known.update(operator.outputs)
+        constants.update(operator.outputs)
         if is_shape_query or from_shapes.intersection(operator.inputs):
             from_shapes.update(operator.outputs)
-    wanted = set(from_shapes)
-    kept: list[int] = []
+    needed_tensors = set(from_shapes)
+    foldable_places: list[int] = []
     # Fold results of other types than `_SIZE_TYPES` only if they come from a shape, or if another
     # folded operator needs them.
     for place in reversed(candidates):
         operator = graph.operators[place]
         kinds = {graph.tensors[index].type for index in operator.outputs}
-        if wanted.intersection(operator.outputs) or kinds.issubset(_SIZE_TYPES):
-            kept.append(place)
-            wanted.update(operator.inputs)
-    return kept[::-1]
+        if needed_tensors.intersection(operator.outputs) or kinds.issubset(_SIZE_TYPES):
+            foldable_places.append(place)
+            needed_tensors.update(operator.inputs)
+    return foldable_places[::-1]
 
 
 def _dynamic_shape_tensors(graph: TfliteGraph) -> frozenset[int]:
@@ -113,7 +113,9 @@ def _dynamic_shape_tensors(graph: TfliteGraph) -> frozenset[int]:
     dynamic = set[int]()
     for operator in graph.operators:
         places = SHAPED_BY_VALUES.get(operator.name, ())
-        sizes = [operator.inputs[at] for at in places if at < len(operator.inputs)]
+        sizes = [
+            operator.inputs[position] for position in places if position < len(operator.inputs)
+        ]
         if operator.name not in _SHAPE_QUERIES and (
             dynamic.intersection(operator.inputs) or not fixed.issuperset(sizes)
         ):
@@ -202,7 +204,7 @@ def _extract_submodel(
     numbers = {_LEFT_OUT: _LEFT_OUT}
     for place in places:
         operator = graph.operators[place]
-        own = copy(tree.subgraphs[0].operators[place])
+        operator_copy = copy(tree.subgraphs[0].operators[place])
         for index in (*operator.inputs, *operator.outputs):
             if index in numbers:
                 continue
@@ -215,11 +217,11 @@ def _extract_submodel(
                 tensor.buffer = add_buffer(part, values[index].tobytes())
             numbers[index] = len(subgraph.tensors)
             subgraph.tensors.append(tensor)
-        part.operatorCodes.append(tree.operatorCodes[own.opcodeIndex])
-        own.opcodeIndex = len(part.operatorCodes) - 1
-        own.inputs = [numbers[index] for index in operator.inputs]
-        own.outputs = [numbers[index] for index in operator.outputs]
-        subgraph.operators.append(own)
+        part.operatorCodes.append(tree.operatorCodes[operator_copy.opcodeIndex])
+        operator_copy.opcodeIndex = len(part.operatorCodes) - 1
+        operator_copy.inputs = [numbers[index] for index in operator.inputs]
+        operator_copy.outputs = [numbers[index] for index in operator.outputs]
+        subgraph.operators.append(operator_copy)
     written = [index for place in places for index in graph.operators[place].outputs]
     subgraph.outputs = [numbers[index] for index in written]
     return part, numbers

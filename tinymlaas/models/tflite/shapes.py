@@ -50,18 +50,20 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     inputs = [graph.tensors[index] for index in graph.inputs]
     resolved, notes = resolve([_declared_input(tensor, shapes) for tensor in inputs], shapes)
     resized = any(resolved[tensor.name] != tensor.shape for tensor in inputs)
-    if resized and any(each.name == "IF" for each in graph.operators):
+    if resized and any(op.name == "IF" for op in graph.operators):
         raise UnsupportedModel(
             "a TFLite model with branches cannot be resized: convert it with fixed shapes"
         )
-    given = {index: resolved[graph.tensors[index].name] for index in graph.inputs}
+    input_shapes = {index: resolved[graph.tensors[index].name] for index in graph.inputs}
     if has_lists := has_tensor_lists(model):
-        data = replace_tensor_lists(data, given)
+        data = replace_tensor_lists(data, input_shapes)
         notes = (*notes, Code.TENSOR_LISTS_REPLACED())
     if has_lists or (resized and len(model.graphs) > 1) or has_open_loop(graph):
-        data = set_shapes_by_running(data, given)
+        data = set_shapes_by_running(data, input_shapes)
         graph = read_tflite(data).graphs[0]
-        data = _fold_or_reject(data, [each.shape for each in graph.tensors], find_foldable(graph))
+        data = _fold_or_reject(
+            data, [tensor.shape for tensor in graph.tensors], find_foldable(graph)
+        )
     elif resized or find_foldable(graph) or _has_stale_shape(data, graph, resolved):
         data = _propagate_and_fold(data, graph, resolved, resized=resized)
     check_loops(data)  # again, for steps that follow from the shapes
@@ -131,16 +133,18 @@ def _propagate_shapes(
     try:
         interpreter = litert.open_interpreter(data, litert.FAST_KERNELS, shapes, shapes_only=True)
         with suppress_output():
-            details = {each["index"]: each["shape"] for each in interpreter.get_tensor_details()}
+            details = {
+                detail["index"]: detail["shape"] for detail in interpreter.get_tensor_details()
+            }
     except (RuntimeError, ValueError) as error:
         raise UnsupportedModel(
             f"the model cannot take these shapes: {first_line(error)}"
         ) from error
-    return [tuple(map(int, details.get(n, each.shape))) for n, each in enumerate(graph.tensors)]
+    return [tuple(map(int, details.get(n, tensor.shape))) for n, tensor in enumerate(graph.tensors)]
 
 
 def _refuse_random_numbers(model: TfliteModel) -> None:
-    names = (each.name for graph in model.graphs for each in graph.operators)
+    names = (op.name for graph in model.graphs for op in graph.operators)
     if name := next(filter(_RANDOM.match, names), None):
         raise UnsupportedModel(
             f"{name}: random numbers are not supported. Dropout, noise and augmentation layers "
@@ -151,13 +155,17 @@ def _refuse_random_numbers(model: TfliteModel) -> None:
 
 def _refuse_data_dependence(graph: TfliteGraph) -> None:
     """Refuse operators whose output shape depends on values known only at run time."""
-    known = constant_tensor_indices(graph)
+    constants = constant_tensor_indices(graph)
     for operator in graph.operators:
         # With static inputs, SHAPE and everything computed from it are effectively constants.
-        if operator.name in ("SHAPE", "RANK") or known.issuperset(operator.inputs):
-            known.update(operator.outputs)
+        if operator.name in ("SHAPE", "RANK") or constants.issuperset(operator.inputs):
+            constants.update(operator.outputs)
         places = SHAPED_BY_VALUES.get(operator.name, ())
-        if any(operator.inputs[at] not in known for at in places if at < len(operator.inputs)):
+        if any(
+            operator.inputs[position] not in constants
+            for position in places
+            if position < len(operator.inputs)
+        ):
             names = [graph.tensors[index].name for index in operator.outputs[:1]]
-            what = f"output {names[0]!r} of {operator.name}" if names else operator.name
-            raise UnsupportedModel(f"{what} has a shape that depends on the input data")
+            subject = f"output {names[0]!r} of {operator.name}" if names else operator.name
+            raise UnsupportedModel(f"{subject} has a shape that depends on the input data")

@@ -22,8 +22,8 @@ _CALLS = ("thenSubgraphIndex", "elseSubgraphIndex", "condSubgraphIndex", "bodySu
 _CALLED = (*_CALLS, "initSubgraphIndex", "subgraph")
 
 
-def choose_signature(data: bytes, wanted: str | None) -> StaticModel:
-    """Extract the signature `wanted` of a TFLite model, by default its first subgraph's.
+def choose_signature(data: bytes, signature: str | None) -> StaticModel:
+    """Extract the named `signature` of a TFLite model, by default its first subgraph's.
 
     A model without other signatures is returned unchanged.
 
@@ -33,23 +33,27 @@ def choose_signature(data: bytes, wanted: str | None) -> StaticModel:
     model = read_tflite(data)
     names = [name for name, _ in model.signatures]
     notes: tuple[str, ...] = ()
-    if wanted is None:
+    if signature is None:
         if len(names) < 2:
             return StaticModel(data)
-        wanted = next((name for name, graph in model.signatures if graph == 0), names[0])
-        others = [name for name in names if name != wanted]
+        signature = next((name for name, graph in model.signatures if graph == 0), names[0])
+        other_names = [name for name in names if name != signature]
         notes = (
-            f"the model has {len(names)} signatures: using {_format([wanted])}, ignoring "
-            f"{_format(others)}; --signature NAME chooses another",
+            f"the model has {len(names)} signatures: using {_format([signature])}, ignoring "
+            f"{_format(other_names)}; --signature NAME chooses another",
         )
-    elif wanted not in names:
-        raise UsageError(_unknown_signature_message(wanted, names))
-    chosen = dict(reversed(model.signatures))[wanted]  # of equal names, the first counts
-    if not model.graphs[chosen].outputs:
-        raise UsageError(f"signature {wanted!r} has no outputs: choose another of {_format(names)}")
-    if len(names) == 1 and chosen == 0:
+    elif signature not in names:
+        raise UsageError(_unknown_signature_message(signature, names))
+    graph_index = dict(reversed(model.signatures))[signature]  # of equal names, the first counts
+    if not model.graphs[graph_index].outputs:
+        raise UsageError(
+            f"signature {signature!r} has no outputs: choose another of {_format(names)}"
+        )
+    if len(names) == 1 and graph_index == 0:
         return StaticModel(data)
-    return StaticModel(_extract_subgraph_model(data, model, chosen, names.index(wanted)), notes)
+    return StaticModel(
+        _extract_subgraph_model(data, model, graph_index, names.index(signature)), notes
+    )
 
 
 def read_signature_names(data: bytes, summary: ModelSummary) -> dict[str, str]:
@@ -63,37 +67,43 @@ def read_signature_names(data: bytes, summary: ModelSummary) -> dict[str, str]:
         (*graph.inputs, *graph.outputs), (*summary.inputs, *summary.outputs), strict=False
     )
     specs = {(0, tensor): spec.name for tensor, spec in io_pairs}
-    named = zip(model.bound, model.bound_names, strict=True)
-    return pair_names((specs[at], name[:_MAX_KEPT_CHARS]) for at, name in named if at in specs)
+    bindings = zip(model.bound, model.bound_names, strict=True)
+    return pair_names(
+        (specs[location], name[:_MAX_KEPT_CHARS])
+        for location, name in bindings
+        if location in specs
+    )
 
 
 def _format(names: list[str]) -> str:
-    more = ", …" if len(names) > _LISTED else ""
-    return ", ".join(repr(name[:_MAX_NAME]) for name in names[:_LISTED]) + more
+    ellipsis = ", …" if len(names) > _LISTED else ""
+    return ", ".join(repr(name[:_MAX_NAME]) for name in names[:_LISTED]) + ellipsis
 
 
-def _unknown_signature_message(wanted: str, names: list[str]) -> str:
+def _unknown_signature_message(signature: str, names: list[str]) -> str:
     if not names:
-        return f"--signature {wanted}: the model has no signatures; leave the option out"
-    near = get_close_matches(wanted, names, n=1, cutoff=0.5)
+        return f"--signature {signature}: the model has no signatures; leave the option out"
+    near = get_close_matches(signature, names, n=1, cutoff=0.5)
     hint = f"did you mean {near[0]!r}?" if near else f"it has {_format(names)}"
-    return f"--signature {wanted}: the model has no such signature; {hint}"
+    return f"--signature {signature}: the model has no such signature; {hint}"
 
 
-def _extract_subgraph_model(data: bytes, model: TfliteModel, chosen: int, signature: int) -> bytes:
-    """Return the model of subgraph `chosen` and those that it calls, in order of their calls."""
-    kept = [chosen]
-    for number in kept:  # grows in the loop; there are no circles
-        called = {each for op in model.graphs[number].operators for each in op.subgraphs}
-        kept += sorted(called.difference(kept))
-    places = {number: place for place, number in enumerate(kept)}
+def _extract_subgraph_model(
+    data: bytes, model: TfliteModel, main_graph: int, signature: int
+) -> bytes:
+    """Return a model of subgraph `main_graph` and those that it calls, in order of their calls."""
+    reachable_graphs = [main_graph]
+    for number in reachable_graphs:  # grows in the loop; there are no circles
+        called = {callee for op in model.graphs[number].operators for callee in op.subgraphs}
+        reachable_graphs += sorted(called.difference(reachable_graphs))
+    places = {number: place for place, number in enumerate(reachable_graphs)}
     tree = unpack(data)
-    tree.subgraphs = [tree.subgraphs[number] for number in kept]
-    for number, subgraph in zip(kept, tree.subgraphs, strict=True):
-        for operator, known in zip(
+    tree.subgraphs = [tree.subgraphs[number] for number in reachable_graphs]
+    for number, subgraph in zip(reachable_graphs, tree.subgraphs, strict=True):
+        for operator, parsed_operator in zip(
             subgraph.operators or (), model.graphs[number].operators, strict=True
         ):
-            if known.subgraphs:
+            if parsed_operator.subgraphs:
                 _renumber_subgraph_calls(operator.builtinOptions, places)
     tree.signatureDefs = [tree.signatureDefs[signature]]
     tree.signatureDefs[0].subgraphIndex = 0
@@ -110,7 +120,7 @@ def _renumber_subgraph_calls(options: Any, places: dict[int, int]) -> None:
 def _clear_unused_buffers(tree: Any) -> None:
     """Empty a TFLite model's unused data buffers, keeping all buffer indices unchanged."""
     read = {tensor.buffer for subgraph in tree.subgraphs for tensor in subgraph.tensors}
-    read.update(each.buffer for each in tree.metadata or ())
+    read.update(metadata.buffer for metadata in tree.metadata or ())
     for number, buffer in enumerate(tree.buffers):
         if number not in read:
             buffer.data = None

@@ -45,15 +45,17 @@ def densify_weights(data: bytes) -> bytes:
             )
             tensor.buffer = add_buffer(tree, values.tobytes())
             tensor.sparsity = None
-        kept = []
-        for known, operator in zip(graph.operators, edited.operators or (), strict=True):
-            operands = [graph.tensors[n] for n in (*known.inputs, *known.outputs) if n >= 0]
+        remaining_operators = []
+        for parsed_op, operator in zip(graph.operators, edited.operators or (), strict=True):
+            operands = [graph.tensors[n] for n in (*parsed_op.inputs, *parsed_op.outputs) if n >= 0]
             alike = len(operands) == 2 and len({(x.shape, x.type) for x in operands}) == 1
-            if known.name == "DENSIFY" and alike and operands[0].sparse and known.outputs:
-                edited.tensors[known.outputs[0]].buffer = edited.tensors[known.inputs[0]].buffer
+            if parsed_op.name == "DENSIFY" and alike and operands[0].sparse and parsed_op.outputs:
+                edited.tensors[parsed_op.outputs[0]].buffer = edited.tensors[
+                    parsed_op.inputs[0]
+                ].buffer
             else:
-                kept.append(operator)
-        edited.operators = kept
+                remaining_operators.append(operator)
+        edited.operators = remaining_operators
     used = {tensor.buffer for graph in tree.subgraphs for tensor in graph.tensors}
     for buffer in {x.buffer for x in sparse} - used:
         tree.buffers[buffer].data = None

@@ -18,11 +18,11 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.tflite.model import TfliteDimension, TfliteSparsity, TfliteTensor
 
 
-def check_sparsity(where: str, tensor: TfliteTensor, sparsity: TfliteSparsity) -> None:
+def check_sparsity(tensor_label: str, tensor: TfliteTensor, sparsity: TfliteSparsity) -> None:
     """Check that `sparsity` matches the tensor's stored elements, and that all lie inside it.
 
     Raises:
-        InvalidModel: it does not; `where` names the tensor.
+        InvalidModel: it does not; `tensor_label` names the tensor.
     """
     rank = len(tensor.shape)
     blocks = len(sparsity.blocks)
@@ -34,17 +34,17 @@ def check_sparsity(where: str, tensor: TfliteTensor, sparsity: TfliteSparsity) -
         or any(not 0 <= dim < rank for dim in sparsity.blocks)
         or len(set(sparsity.blocks)) != blocks
     ):
-        raise _error(where, "an invalid order of dimensions")
-    sizes = _block_sparse_dims(where, tensor.shape, sparsity)
+        raise _error(tensor_label, "an invalid order of dimensions")
+    sizes = _block_sparse_dims(tensor_label, tensor.shape, sparsity)
     stored = 1
     for position, dimension in zip(sparsity.order, sparsity.dimensions, strict=True):
-        stored = _check_sparse_dimension(where, stored, sizes[position], dimension)
+        stored = _check_sparse_dimension(tensor_label, stored, sizes[position], dimension)
         if stored > tensor.size:
-            raise _error(where, "more elements than its shape")
+            raise _error(tensor_label, "more elements than its shape")
     if tensor.nbytes and tensor.size:
         width, odd = divmod(tensor.nbytes, tensor.size)
         if odd or tensor.data_bytes != stored * width:
-            raise _error(where, f"{tensor.data_bytes} bytes for {stored} elements")
+            raise _error(tensor_label, f"{tensor.data_bytes} bytes for {stored} elements")
 
 
 def dense_positions(shape: Sequence[int], sparsity: TfliteSparsity) -> Array:
@@ -66,7 +66,9 @@ def dense_positions(shape: Sequence[int], sparsity: TfliteSparsity) -> Array:
     return places
 
 
-def _block_sparse_dims(where: str, shape: Sequence[int], sparsity: TfliteSparsity) -> list[int]:
+def _block_sparse_dims(
+    tensor_label: str, shape: Sequence[int], sparsity: TfliteSparsity
+) -> list[int]:
     """Return the dimensions of a block-sparse tensor: its grid of blocks, then one block."""
     rank = len(shape)
     outer = list(shape)
@@ -75,30 +77,32 @@ def _block_sparse_dims(where: str, shape: Sequence[int], sparsity: TfliteSparsit
         place = sparsity.order.index(rank + block)
         size = sparsity.dimensions[place].size
         if size < 1 or outer[dim] % size:
-            raise _error(where, f"blocks of {size} in a dimension of {shape[dim]}")
+            raise _error(tensor_label, f"blocks of {size} in a dimension of {shape[dim]}")
         outer[dim] //= size
         inner.append(size)
     if prod(outer) * prod(inner) != prod(shape):
-        raise _error(where, "blocks that do not fill it")
+        raise _error(tensor_label, "blocks that do not fill it")
     return [*outer, *inner]
 
 
-def _check_sparse_dimension(where: str, rows: int, size: int, dimension: TfliteDimension) -> int:
+def _check_sparse_dimension(
+    tensor_label: str, rows: int, size: int, dimension: TfliteDimension
+) -> int:
     """Check one dimension of a sparse tensor; return the element count that it expands to."""
     if dimension.dense:
         if dimension.size != size:
-            raise _error(where, f"a dense dimension of {dimension.size}, not {size}")
+            raise _error(tensor_label, f"a dense dimension of {dimension.size}, not {size}")
         return rows * size
     segments = dimension.segments
     indices = dimension.indices
     if len(segments) != rows + 1 or segments[0] != 0 or segments[-1] != len(indices):
-        raise _error(where, "segments that do not match its rows")
+        raise _error(tensor_label, "segments that do not match its rows")
     if any(after < before for before, after in pairwise(segments)):
-        raise _error(where, "decreasing segments")
+        raise _error(tensor_label, "decreasing segments")
     if any(not 0 <= index < size for index in indices):
-        raise _error(where, "an index outside its shape")
+        raise _error(tensor_label, "an index outside its shape")
     return len(indices)
 
 
-def _error(where: str, what: str) -> InvalidModel:
-    return InvalidModel(f"damaged TFLite model: {where} is sparse with {what}")
+def _error(tensor_label: str, problem: str) -> InvalidModel:
+    return InvalidModel(f"damaged TFLite model: {tensor_label} is sparse with {problem}")

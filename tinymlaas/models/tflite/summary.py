@@ -55,8 +55,8 @@ def summarise_tflite(model: bytes, digest: str) -> ModelSummary:
         elements[dtypes[index]] += graph.tensors[index].size
     constants = {
         tensor.buffer: tensor
-        for each in parsed.graphs
-        for tensor in each.tensors
+        for subgraph in parsed.graphs
+        for tensor in subgraph.tensors
         if tensor.data_bytes is not None
     }
     weight_bytes = sum(tensor.data_bytes or 0 for tensor in constants.values())
@@ -85,7 +85,7 @@ def summarise_tflite(model: bytes, digest: str) -> ModelSummary:
 def _find_inner_integer_type(graphs: Sequence[TfliteGraph]) -> DType | None:
     """Return the type of the quantised activations, if only loops and branches have any."""
     for number, graph in enumerate(graphs):
-        results = (graph.tensors[index] for each in graph.operators for index in each.outputs)
+        results = (graph.tensors[index] for op in graph.operators for index in op.outputs)
         for x in results:
             if x.type in ("INT8", "INT16") and x.quantization.scales:
                 return DType[x.type] if number else None
@@ -98,8 +98,8 @@ def _needed_weight_bytes(graph: TfliteGraph, buffers: Sequence[bytes]) -> int:
 
     return needed_weight_bytes(
         [
-            OperatorTensors(each.name, names(each.inputs), names(each.outputs))
-            for each in graph.operators
+            OperatorTensors(operator.name, names(operator.inputs), names(operator.outputs))
+            for operator in graph.operators
         ],
         names(graph.inputs),
         names(graph.outputs),
@@ -182,7 +182,7 @@ def _adjust_for_float_storage(
     copies = {name: f"{name} converted" for name in map(str, graph.inputs) if name in real}
     sizes = nbytes | {copies.get(name, name): size for name, size in real.items()}
     converting = [TensorUse((name,), (copy,)) for name, copy in copies.items()]
-    own = [
+    rewired_steps = [
         replace(step, reads=tuple(copies.get(name, name) for name in step.reads)) for step in steps
     ]
-    return converting + own, sizes
+    return converting + rewired_steps, sizes

@@ -76,24 +76,24 @@ def replace_tensor_lists(data: bytes, inputs: Mapping[int, Shape]) -> bytes:
         lists = list(_find_lists(model))
         _require_no_other_use(model, lists)
         shapes: dict[_LoopList, Shape] = {}
-        filled = [each for each in lists if each.write is not None]
-        if len({each.loop for each in filled}) > _MAX_LOOPS:
+        filled = [tensor_list for tensor_list in lists if tensor_list.write is not None]
+        if len({tensor_list.loop for tensor_list in filled}) > _MAX_LOOPS:
             raise _refusal(f"may be filled by at most {_MAX_LOOPS} loops", "a fixed batch size")
-        for _, group in groupby(filled, lambda each: each.loop):
+        for _, group in groupby(filled, lambda tensor_list: tensor_list.loop):
             measured = list(group)
             trial = run_on_zeros(_Rewriter(data, model).rewrite(lists, shapes, measured), inputs)
             shapes |= _measure_lists(trial, model, analysis, measured)
             if sum(map(prod, shapes.values())) > _MAX_TOTAL_ELEMENTS:
-                why = f"may hold at most {_MAX_TOTAL_ELEMENTS:,} numbers together"
-                raise _refusal(why, "shorter sequences")
+                reason = f"may hold at most {_MAX_TOTAL_ELEMENTS:,} numbers together"
+                raise _refusal(reason, "shorter sequences")
         return _Rewriter(data, model).rewrite(lists, shapes)
     except (IndexError, ValueError):  # an operator has the wrong operands
         raise _refusal("are malformed") from None
 
 
-def _refusal(why: str, change: str = _UNROLL) -> UnsupportedModel:
+def _refusal(reason: str, change: str = _UNROLL) -> UnsupportedModel:
     return UnsupportedModel(
-        f"the model has TensorFlow's tensor lists (Flex operators), which {why}: "
+        f"the model has TensorFlow's tensor lists (Flex operators), which {reason}: "
         f"convert it again with {change}"
     )
 
@@ -101,14 +101,14 @@ def _refusal(why: str, change: str = _UNROLL) -> UnsupportedModel:
 def _find_readers(graph: TfliteGraph, tensor: int, kind: str) -> tuple[int, ...]:
     return tuple(
         place
-        for place, each in enumerate(graph.operators)
-        if each.name == _PREFIX + kind and each.inputs[0] == tensor
+        for place, operator in enumerate(graph.operators)
+        if operator.name == _PREFIX + kind and operator.inputs[0] == tensor
     )
 
 
 def _find_lists(model: TfliteModel) -> Iterator[_LoopList]:
     main = model.graphs[0]
-    writers = {x: place for place, each in enumerate(main.operators) for x in each.outputs}
+    writers = {x: place for place, operator in enumerate(main.operators) for x in operator.outputs}
     for place, loop in enumerate(main.operators):
         for position, x in enumerate(loop.inputs if loop.name == "WHILE" else ()):
             if main.tensors[x].type != _LIST:
@@ -117,7 +117,7 @@ def _find_lists(model: TfliteModel) -> Iterator[_LoopList]:
             before, after = body.inputs[position], body.outputs[position]
             source = main.operators[writers[x]].name if x in writers else ""
             writes = _find_readers(body, before, "SetItem")
-            written = [body.operators[each].outputs[0] for each in writes]
+            written = [body.operators[writer].outputs[0] for writer in writes]
             if source == _PREFIX + "Reserve" and written == [after]:
                 stacks = _find_readers(main, loop.outputs[position], "Stack")
                 yield _LoopList(place, position, writers[x], (), writes[0], stacks)
@@ -132,15 +132,17 @@ def _require_no_other_use(model: TfliteModel, lists: Sequence[_LoopList]) -> Non
     main = model.graphs[0]
     if any(main.tensors[x].type == _LIST for x in (*main.inputs, *main.outputs)):
         raise _refusal("are among its inputs or outputs")
-    known: set[tuple[int, int | None]] = set()
-    for each in lists:
-        body = main.operators[each.loop].subgraphs[1]
-        known.update((0, place) for place in (each.loop, each.source, *each.stacks))
-        known.update((body, place) for place in (*each.reads, each.write))
+    list_operators: set[tuple[int, int | None]] = set()
+    for tensor_list in lists:
+        body = main.operators[tensor_list.loop].subgraphs[1]
+        list_operators.update(
+            (0, place) for place in (tensor_list.loop, tensor_list.source, *tensor_list.stacks)
+        )
+        list_operators.update((body, place) for place in (*tensor_list.reads, tensor_list.write))
     for number, graph in enumerate(model.graphs):
         for place, operator in enumerate(graph.operators):
             types = {graph.tensors[x].type for x in (*operator.inputs, *operator.outputs) if x >= 0}
-            if _LIST in types and (number, place) not in known:
+            if _LIST in types and (number, place) not in list_operators:
                 raise _refusal(_OTHER_USE)
 
 
@@ -150,8 +152,8 @@ def _measure_lists(
     """Return the length and item shape of one loop's `lists`, from the interpreter of its trial."""
     main = model.graphs[0]
     loop = main.operators[lists[0].loop]
-    counted = analysis.count(main, loop, lambda index: trial.get_tensor(index).item())
-    if counted is None:
+    loop_count = analysis.count(main, loop, lambda index: trial.get_tensor(index).item())
+    if loop_count is None:
         raise _refusal("are filled by a loop without a fixed number of steps")
     shapes = {}
     for tensor_list in lists:
@@ -163,19 +165,21 @@ def _measure_lists(
         # A list that grows may begin empty.
         if length and not 0 < prod(shapes[tensor_list]) <= _MAX_ELEMENTS:
             raise _refusal(f"must hold 1 to {_MAX_ELEMENTS:,} numbers each")
-        if _find_largest_index(model.graphs[loop.subgraphs[1]], tensor_list, counted) >= length:
+        if _find_largest_index(model.graphs[loop.subgraphs[1]], tensor_list, loop_count) >= length:
             raise _refusal("are written beyond their end", _FULL_SIZE)
     return shapes
 
 
-def _find_largest_index(body: TfliteGraph, tensor_list: _LoopList, counted: CountedLoop) -> float:
+def _find_largest_index(
+    body: TfliteGraph, tensor_list: _LoopList, loop_count: CountedLoop
+) -> float:
     if (
         tensor_list.write is None
-        or body.operators[tensor_list.write].inputs[1] not in counted.counters
+        or body.operators[tensor_list.write].inputs[1] not in loop_count.counters
     ):
         raise _refusal(_OTHER_USE)
-    index = counted.counters[body.operators[tensor_list.write].inputs[1]]
-    return max(index.start, index.start + index.increment * (counted.steps - 1))
+    index = loop_count.counters[body.operators[tensor_list.write].inputs[1]]
+    return max(index.start, index.start + index.increment * (loop_count.steps - 1))
 
 
 def _make_reshape(editor: Appender, source: int, shape: Shape, result: int) -> Any:
@@ -202,14 +206,14 @@ class _Rewriter:
         measured: Sequence[_LoopList] = (),
     ) -> bytes:
         """Return the model with tensors of these `shapes`, or the trial for `measured` lists."""
-        for each in lists:
-            self._replacements[0, each.source] = []
-            if each.write is None:
-                self._replace_reads(each)
+        for tensor_list in lists:
+            self._replacements[0, tensor_list.source] = []
+            if tensor_list.write is None:
+                self._replace_reads(tensor_list)
             else:
-                self._replace_write(each, each.write, shapes.get(each))
-        for each, shape in shapes.items():
-            self._replace_stacks(each, shape)
+                self._replace_write(tensor_list, tensor_list.write, shapes.get(tensor_list))
+        for tensor_list, shape in shapes.items():
+            self._replace_stacks(tensor_list, shape)
         if measured:
             self._end_after_loop(measured)
         self._apply_replacements()
@@ -264,12 +268,16 @@ class _Rewriter:
             row = body.add_tensor((1, *shape[1:]), dtype)
             first = body.add_tensor((1,), "int32")
             start = body.add_tensor((len(shape),), "int32")
-            others = [body.add_constant([0], "int32") for _ in shape[1:]]
+            zero_offsets = [body.add_constant([0], "int32") for _ in shape[1:]]
             operators = [
                 _make_reshape(body, item, (1, *shape[1:]), row),
                 _make_reshape(body, index, (1,), first),
                 body.make_operator(
-                    "CONCATENATION", first, *others, result=start, table="ConcatenationOptions"
+                    "CONCATENATION",
+                    first,
+                    *zero_offsets,
+                    result=start,
+                    table="ConcatenationOptions",
                 ),
                 body.make_operator("DYNAMIC_UPDATE_SLICE", before, row, start, result=after),
             ]
@@ -289,8 +297,11 @@ class _Rewriter:
         operators = self._graphs[0].operators
         loop = lists[0].loop
         self._replacements |= {(0, place): [] for place in range(loop + 1, len(operators))}
-        lengths = sorted({operators[each.source].inputs[1] for each in lists})
-        main.graph.outputs = [*lengths, *(operators[loop].outputs[each.position] for each in lists)]
+        lengths = sorted({operators[tensor_list.source].inputs[1] for tensor_list in lists})
+        main.graph.outputs = [
+            *lengths,
+            *(operators[loop].outputs[tensor_list.position] for tensor_list in lists),
+        ]
         self._tree.signatureDefs = None
 
     def _apply_replacements(self) -> None:

@@ -90,5 +90,5 @@ def has_growing_slice(graph: TfliteGraph) -> bool:
 
     TFLM keeps the declared shape of its result, so it writes beyond it and gives wrong answers.
     """
-    sizes = (index for each in graph.operators if each.name == "SLICE" for index in each.inputs[2:])
+    sizes = (index for op in graph.operators if op.name == "SLICE" for index in op.inputs[2:])
     return any(graph.tensors[index].data_bytes is None for index in sizes)

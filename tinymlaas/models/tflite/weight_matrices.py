@@ -42,10 +42,12 @@ def change_tflite_matrices(
     for graph, edited in zip(read_tflite(data).graphs, tree.subgraphs, strict=True):
         matrices_to_change = list(find_weights(graph, tree))
         # Only the matrices that read the layer's input get factors, not the recurrent ones.
-        of_inputs = (each for each in matrices_to_change if each[1] < _FIRST_RECURRENT_POSITION)
+        of_inputs = (
+            matrix for matrix in matrices_to_change if matrix[1] < _FIRST_RECURRENT_POSITION
+        )
         scaled = {
             index: find_factors(*(weights for _, _, weights in matrices))
-            for index, matrices in groupby(of_inputs, lambda each: each[0])
+            for index, matrices in groupby(of_inputs, lambda matrix: matrix[0])
         }
         # Changed weights go into new tensors, since other layers may read the old ones. This maps
         # (old tensor, name of its factors) to the new tensor.
@@ -68,7 +70,7 @@ def change_tflite_matrices(
             if factors := scaled.get(index):
                 new = Appender(tree, edited, before=layer)
                 layer.inputs[0] = _multiply_input(new, layer, *factors)
-        used = {n for each in edited.operators or () for n in each.inputs} | set(graph.outputs)
+        used = {n for op in edited.operators or () for n in op.inputs} | set(graph.outputs)
         for old in {number for number, _ in replaced} - used:
             edited.tensors[old].buffer = 0
     if len(tree.buffers) == first_new_buffer:
@@ -120,7 +122,7 @@ def read_floats(graph: TfliteGraph, tree: Any, number: int) -> Array | None:
 
 def _empty_unused_buffers(tree: Any) -> None:
     used = {tensor.buffer for graph in tree.subgraphs for tensor in graph.tensors}
-    used |= {each.buffer for each in tree.metadata or ()}
+    used |= {metadata.buffer for metadata in tree.metadata or ()}
     for number, buffer in enumerate(tree.buffers):
         if number not in used:
             buffer.data = None
