@@ -27,7 +27,7 @@ Shape = tuple[int, ...]
 FLOAT = np.dtype(np.float32)
 PLAIN_RANK = 4
 """The highest tensor rank that the kernels of all TFLite interpreters support."""
-_ELEMENT_TYPES = {np.dtype(each.value): each for each in DType}
+_ELEMENT_TYPES = {np.dtype(dtype.value): dtype for dtype in DType}
 _OPTION_DEFAULTS = {"dilation_h_factor": 1, "dilation_w_factor": 1}
 
 
@@ -301,29 +301,31 @@ class Graph:
 
     def tensors(self) -> list[Tensor]:
         """Return each tensor once, in order of first use, without `ABSENT` or subgraphs."""
-        inner = (x for each in self.operators for x in (*each.inputs, *each.outputs))
+        inner = (x for op in self.operators for x in (*op.inputs, *op.outputs))
         return [x for x in dict.fromkeys((*self.inputs, *inner, *self.outputs)) if x is not ABSENT]
 
     def iter_with_subgraphs(self) -> Iterator[Graph]:
         """Yield this graph, then each subgraph that it calls directly or indirectly, once."""
         graphs = [self]
-        seen = {self}
+        visited_graphs = {self}
         for graph in graphs:
             yield graph
-            for called in (each for operator in graph.operators for each in operator.subgraphs):
-                if called not in seen:
-                    seen.add(called)
+            for called in (
+                subgraph for operator in graph.operators for subgraph in operator.subgraphs
+            ):
+                if called not in visited_graphs:
+                    visited_graphs.add(called)
                     graphs.append(called)
 
-    def with_tensors(self, others: Mapping[Tensor, Tensor]) -> Graph:
-        """Return a copy of the graph in which each key of `others` is replaced by its value."""
+    def with_tensors(self, replacements: Mapping[Tensor, Tensor]) -> Graph:
+        """Return a copy of the graph, with each key of `replacements` replaced by its value."""
 
         def mapped(tensors: list[Tensor]) -> list[Tensor]:
-            return [others.get(x, x) for x in tensors]
+            return [replacements.get(x, x) for x in tensors]
 
         operators = [
-            replace(each, inputs=mapped(each.inputs), outputs=mapped(each.outputs))
-            for each in self.operators
+            replace(operator, inputs=mapped(operator.inputs), outputs=mapped(operator.outputs))
+            for operator in self.operators
         ]
         return Graph.of(mapped(self.inputs), operators, mapped(self.outputs))
 
@@ -346,7 +348,7 @@ class Graph:
         input. The output has no quantisation parameters.
         """
         if shape is None:
-            shape = np.broadcast_shapes(*(each.shape for each in inputs))
+            shape = np.broadcast_shapes(*(operand.shape for operand in inputs))
         result = Tensor(tuple(map(int, shape)), np.dtype(dtype or inputs[0].dtype))
         self.append(Operator(name, list(inputs), [result], options, self.origin))
         return result
@@ -410,17 +412,17 @@ class Graph:
 
     def slice(self, x: Tensor, ranges: Sequence[range]) -> Tensor:
         """Return the slice of `x` given by one range for each axis. Steps may be negative."""
-        if all(taken == range(size) for taken, size in zip(ranges, x.shape, strict=True)):
+        if all(span == range(size) for span, size in zip(ranges, x.shape, strict=True)):
             return x
-        begin = indices([each.start for each in ranges])
-        shape = [len(each) for each in ranges]
-        if all(each.step == 1 for each in ranges):
+        begin = indices([span.start for span in ranges])
+        shape = [len(span) for span in ranges]
+        if all(span.step == 1 for span in ranges):
             return self.add_move("SLICE", x, begin, indices(shape), shape=shape)
         end = indices([r.stop for r in ranges])
         steps = indices([r.step for r in ranges])
         # TFLite counts a negative end from the back, so a reversed range that includes index 0
         # needs its bit in the mask.
-        end_mask = sum(1 << axis for axis, each in enumerate(ranges) if each.stop < 0)
+        end_mask = sum(1 << axis for axis, span in enumerate(ranges) if span.stop < 0)
         return self.add_move("STRIDED_SLICE", x, begin, end, steps, shape=shape, end_mask=end_mask)
 
     def pad(self, x: Tensor, pads: Sequence[Sequence[int]], value: float = 0.0) -> Tensor:
@@ -453,7 +455,7 @@ class Graph:
 
     def count_readers(self) -> Counter[Tensor]:
         """Count the operators that read each tensor. Each use as a graph output counts too."""
-        counts = Counter(x for each in self.operators for x in dict.fromkeys(each.inputs))
+        counts = Counter(x for op in self.operators for x in dict.fromkeys(op.inputs))
         return counts + Counter(self.outputs)
 
     def has_single_reader(self, x: Tensor) -> bool:
@@ -491,9 +493,9 @@ class Graph:
         It keeps all the inputs of this graph, even unused ones.
         """
         needed = set(outputs)
-        kept = []
+        live_operators = []
         for operator in reversed(self.operators):
             if needed.intersection(operator.outputs):
                 needed.update(operator.inputs)
-                kept.append(operator)
-        return Graph.of(self.inputs, kept[::-1], outputs)
+                live_operators.append(operator)
+        return Graph.of(self.inputs, live_operators[::-1], outputs)

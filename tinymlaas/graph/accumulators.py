@@ -127,7 +127,7 @@ def fit_layer(layer: Operator) -> Operator:
 def find_overflows(graph: Graph) -> list[Origin]:
     """Return the operators, also within loops, for which some input overflows a 32-bit sum."""
     origins = []
-    for operator in (each for part in graph.iter_with_subgraphs() for each in part.operators):
+    for operator in (op for part in graph.iter_with_subgraphs() for op in part.operators):
         # This skips float operators, and malformed ones, which the compilers explain.
         with suppress(ValueError, LookupError, ArithmeticError), np.errstate(all="ignore"):
             if any((x.overflows() & (x.factors >= _MIN_FACTOR)).any() for x in _read(operator)):
@@ -141,7 +141,7 @@ def find_dynamic_overflows(graph: Graph) -> list[Origin]:
     Such a layer rounds its float input to 8 bits in each inference, and adds its bias in float.
     """
     origins = []
-    for layer in (each for part in graph.iter_with_subgraphs() for each in part.operators):
+    for layer in (op for part in graph.iter_with_subgraphs() for op in part.operators):
         with suppress(ValueError, LookupError):  # as in `find_overflows`
             weights = layer.inputs[1]
             layout = WEIGHTED[layer.name]
@@ -199,7 +199,7 @@ def _read_layer(layer: Operator) -> Sums:
         layer.inputs[layout.source],
         weights,
         _affine(layer.outputs[0]).scale,
-        next((each.data for each in layer.inputs[layout.bias :]), None),
+        next((bias.data for bias in layer.inputs[layout.bias :]), None),
         taps=tuple(axis for axis in range(len(weights.shape)) if axis != layout.axis),
     )
 

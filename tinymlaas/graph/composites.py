@@ -54,7 +54,7 @@ def _if(graph: Graph, operator: Operator) -> list[Tensor]:
     """Compute both branches, and select the results of one."""
     condition, *operands = operator.inputs
     _check_branches(operator)
-    first, second = (_inline_branch(graph, each, operands) for each in operator.subgraphs)
+    first, second = (_inline_branch(graph, branch, operands) for branch in operator.subgraphs)
     condition = graph.reshape(condition, ())
     results = []
     for if_true, if_false, output in zip(first, second, operator.outputs, strict=True):
@@ -68,10 +68,10 @@ def _if(graph: Graph, operator: Operator) -> list[Tensor]:
 def _check_branches(operator: Operator) -> None:
     called = [operator]
     # The list grows during the loop, so nested subgraphs are visited too.
-    for each in called:
-        if each.name in STATEFUL_OPERATORS or each.name == "READ_VARIABLE":
+    for callee in called:
+        if callee.name in STATEFUL_OPERATORS or callee.name == "READ_VARIABLE":
             raise NotExpandable("its branches must not use variables, since both are computed")
-        called += (inner for graph in each.subgraphs for inner in graph.operators)
+        called += (inner for graph in callee.subgraphs for inner in graph.operators)
         if len(called) > DEFAULT_LIMITS.nodes:
             raise NotExpandable(f"its branches call more than {DEFAULT_LIMITS.nodes:,} operators")
 
@@ -79,8 +79,8 @@ def _check_branches(operator: Operator) -> None:
 def _inline_branch(graph: Graph, branch: Graph, operands: list[Tensor]) -> list[Tensor]:
     copies = {x: replace(x, source=None, number=None) for x in branch.tensors()}
     inlined = branch.with_tensors(copies | dict(zip(branch.inputs, operands, strict=True)))
-    for each in inlined.operators:
-        graph.append(replace(each, origin=graph.origin))
+    for operator in inlined.operators:
+        graph.append(replace(operator, origin=graph.origin))
     return inlined.outputs
 
 
@@ -190,14 +190,14 @@ def _resize_bilinear(graph: Graph, operator: Operator) -> list[Tensor]:
     _, new_height, new_width, _ = operator.outputs[0].shape
     lower, upper, shares = _find_neighbours(operator, height, new_height)
     firsts = height * np.arange(batch)[:, None]
-    sequences = [indices((firsts + each).reshape(-1, 1)) for each in (lower, upper)]
+    sequences = [indices((firsts + neighbours).reshape(-1, 1)) for neighbours in (lower, upper)]
     sequences.append(constant(np.tile(shares, batch)[:, None]))
     rows = graph.reshape(x, (batch * height, width * depth))
 
-    above, below, share = (Tensor((1,), each.dtype) for each in sequences)
-    whole = Tensor(rows.shape)
-    body = Graph([above, below, share, whole])
-    row = body.reshape(_interpolate(body, whole, above, below, share), (width, depth))
+    above, below, share = (Tensor((1,), sequence.dtype) for sequence in sequences)
+    all_rows = Tensor(rows.shape)
+    body = Graph([above, below, share, all_rows])
+    row = body.reshape(_interpolate(body, all_rows, above, below, share), (width, depth))
     lower, upper, shares = _find_neighbours(operator, width, new_width)
     body.outputs = [
         _interpolate(body, row, indices(lower), indices(upper), constant(shares[:, None]))
@@ -220,7 +220,9 @@ def _find_neighbours(resize: Operator, before: int, after: int) -> tuple[Array, 
 
 def _interpolate(graph: Graph, rows: Tensor, lower: Tensor, upper: Tensor, share: Tensor) -> Tensor:
     shape = (*lower.shape, rows.shape[1])
-    first, second = (graph.add("GATHER", rows, each, shape=shape) for each in (lower, upper))
+    first, second = (
+        graph.add("GATHER", rows, neighbours, shape=shape) for neighbours in (lower, upper)
+    )
     rest = graph.add("SUB", constant(1), share) if share.data is None else constant(1 - share.data)
     return graph.add("ADD", graph.add("MUL", first, rest), graph.add("MUL", second, share))
 

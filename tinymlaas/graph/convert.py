@@ -47,7 +47,7 @@ def convert_and_check(model: bytes, summary: ModelSummary) -> tuple[bytes, Model
         _check_equivalent(model, summary, data, new_summary)
     except UnsupportedModel as error:
         raise UnsupportedModel(
-            *(f"reads only {other}, and converting fails: {each}" for each in error.reasons)
+            *(f"reads only {other}, and converting fails: {reason}" for reason in error.reasons)
         ) from None
     return data, new_summary
 

@@ -31,26 +31,28 @@ def to_float(graph: Graph, *, activations: bool = False) -> tuple[Graph, int]:
     """
     reals: dict[Tensor, Tensor] = {}
 
-    def real(tensors: list[Tensor], where: Origin | str) -> list[Tensor]:
+    def real(tensors: list[Tensor], location: Origin | str) -> list[Tensor]:
         present = [x for x in tensors if x is not ABSENT]
         for x in present:
             if (x.element_type is None and x.dtype.kind != "c") or x.variable:
-                raise _cannot_quantise_error(where)
+                raise _cannot_quantise_error(location)
             if x not in reals:
                 reals[x] = _dequantise_tensor(x, activations=activations)
         return [reals[x] for x in present]
 
     def converted(part: Graph) -> Graph:
         result = Graph(real(part.inputs, "an input"))
-        for each in part.operators:
-            if (each.subgraphs and each.name != LOOP) or not each.outputs:
-                raise _cannot_quantise_error(each.origin)
-            options = dict(each.options)
+        for operator in part.operators:
+            if (operator.subgraphs and operator.name != LOOP) or not operator.outputs:
+                raise _cannot_quantise_error(operator.origin)
+            options = dict(operator.options)
             options.pop("asymmetric_quantize_inputs", None)  # only hybrid kernels use it
-            inputs = real(each.inputs, each.origin)
-            outputs = real(each.outputs, each.origin)
-            bodies = tuple(map(converted, each.subgraphs))
-            result.append(Operator(each.name, inputs, outputs, options, each.origin, bodies))
+            inputs = real(operator.inputs, operator.origin)
+            outputs = real(operator.outputs, operator.origin)
+            bodies = tuple(map(converted, operator.subgraphs))
+            result.append(
+                Operator(operator.name, inputs, outputs, options, operator.origin, bodies)
+            )
         return result.subgraph(real(part.outputs, "an output"))
 
     result = converted(whiles_to_loops(graph))
@@ -73,8 +75,8 @@ def _dequantise_tensor(x: Tensor, *, activations: bool) -> Tensor:
     )
 
 
-def _cannot_quantise_error(where: Origin | str) -> UnsupportedModel:
+def _cannot_quantise_error(location: Origin | str) -> UnsupportedModel:
     return UnsupportedModel(
-        f"{where}, cannot be quantised: branches, state, text and loops of no fixed length have no "
-        "integer form; quantise the ONNX or Keras model that it was made from"
+        f"{location}, cannot be quantised: branches, state, text and loops of no fixed length "
+        "have no integer form; quantise the ONNX or Keras model that it was made from"
     )

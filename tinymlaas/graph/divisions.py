@@ -17,12 +17,12 @@ def division_factor(dividend: Affine, divisor: Affine, quotient: Affine) -> floa
 
 def find_faulty_divisions(graph: Graph) -> list[Origin]:
     """Return the operators with a DIV that shifts its smallest quotients by more than 31 bits."""
-    found = []
+    origins = []
     for operator in graph.operators:
-        inner = (each for called in operator.subgraphs for each in called.operators)
+        inner = (op for called in operator.subgraphs for op in called.operators)
         if _shifts_too_far(operator) or any(map(_shifts_too_far, inner)):
-            found.append(operator.origin)
-    return found
+            origins.append(operator.origin)
+    return origins
 
 
 def _shifts_too_far(operator: Operator) -> bool:

@@ -37,7 +37,7 @@ def expand(graph: Graph, operator: Operator, expanded: Callable[[Graph], Graph])
     if line is not None or operator.options["function"] is None:
         return line
     function = expanded(operator.options["function"])
-    steps = [each for each in function.operators if each.name != "RESHAPE"]
+    steps = [op for op in function.operators if op.name != "RESHAPE"]
     if len(steps) == 1 == len(steps[0].inputs) and DType.INT8 in traits(steps[0].name).types:
         kernel_affine = traits(steps[0].name).fixed_scale.get(DType.INT8, target)
         result = _add_int8(graph, steps[0].name, kernel_affine, x, **steps[0].options)
@@ -48,8 +48,8 @@ def expand(graph: Graph, operator: Operator, expanded: Callable[[Graph], Graph])
     def inlined(real: Tensor) -> Tensor:
         argument = graph.reshape(real, function.inputs[0].shape)
         copy = function.with_tensors({function.inputs[0]: argument})
-        for each in copy.operators:
-            graph.append(replace(each, origin=graph.origin))
+        for step in copy.operators:
+            graph.append(replace(step, origin=graph.origin))
         return graph.reshape(copy.outputs[0], x.shape)
 
     return compute_in_float(graph, x, target, inlined)
@@ -68,9 +68,9 @@ def expand_relabel(graph: Graph, operator: Operator) -> Tensor | None:
         return None
     pending = [x]
     # The list grows during the loop, which walks back towards the graph's inputs.
-    for each in pending:
-        if each.affine is None and each.dtype == x.dtype:
-            each.affine, writer = target, graph.writers.get(each)
+    for tensor in pending:
+        if tensor.affine is None and tensor.dtype == x.dtype:
+            tensor.affine, writer = target, graph.writers.get(tensor)
             pending += writer.inputs if writer and traits(writer.name).shares_scale else []
     if target.equals(x.affine):
         return x

@@ -27,11 +27,11 @@ def recurrent_to_loop(graph: Graph, operator: Operator) -> Tensor:
     final states are written to the operator's remaining outputs. If the option ``sequence`` is
     false, nothing reads the sequence, and a placeholder of zeros is returned.
     """
-    x, *others = operator.inputs
-    arrays = [np.asarray(each.data) for each in others[:4]]
-    states = others[4:]
+    x, *operands = operator.inputs
+    arrays = [np.asarray(tensor.data) for tensor in operands[:4]]
+    states = operands[4:]
     _, batch, size = states[0].shape
-    initial = [graph.reshape(each, (batch, size)) for each in states]
+    initial = [graph.reshape(state, (batch, size)) for state in states]
     if operator.option("backwards"):
         x = graph.add("REVERSE_V2", x, indices([0]), shape=x.shape)
     cell = _lstm_step if operator.option("kind") == "lstm" else _add_gru_step
@@ -62,7 +62,7 @@ def fused_lstm_to_loop(graph: Graph, operator: Operator) -> Tensor | None:
     if operator.name != _FUSED_LSTM or operator.option(FUSED) != FUSED_TANH:
         return None
     inputs = operator.inputs
-    if any(x is not ABSENT for at, x in enumerate(inputs) if at in _UNSUPPORTED_INPUTS):
+    if any(x is not ABSENT for position, x in enumerate(inputs) if position in _UNSUPPORTED_INPUTS):
         return None
     # The four gates' input weights begin at input 1, their recurrent weights at 5, and their biases
     # at 12. Input 18 is the hidden state.
@@ -96,10 +96,10 @@ def _add_loop(
     Return the final states. With `sequence`, they are followed by the hidden states of all time
     steps, stacked along a new first axis.
     """
-    body = Graph([*(Tensor(each.shape) for each in states), Tensor(x.shape[1:])])
+    body = Graph([*(Tensor(state.shape) for state in states), Tensor(x.shape[1:])])
     body.origin = graph.origin
     body.outputs = cell(body)
-    results = [Tensor(each.shape) for each in states]
+    results = [Tensor(state.shape) for state in states]
     if sequence:
         body.outputs.append(body.outputs[0])
         results.append(Tensor((x.shape[0], *states[0].shape)))
@@ -159,7 +159,7 @@ def _add_gru_step(cell: Graph, arrays: Sequence[Array], reset_after: bool) -> li
 
 
 def _add_dense(cell: Graph, x: Tensor, weights: Array, bias: Array | None = None) -> Tensor:
-    constants = [constant(each) for each in (weights, bias) if each is not None]
+    constants = [constant(array) for array in (weights, bias) if array is not None]
     return cell.add("FULLY_CONNECTED", x, *constants, shape=(x.shape[0], len(weights)))
 
 

@@ -65,16 +65,21 @@ class _Window(NamedTuple):
     def taps(self) -> list[range]:
         """For each tap, its index in the padded input at every window position."""
         starts = range(0, self.size * self.dilation, self.dilation)
-        return [range(at, at + (self.number - 1) * self.stride + 1, self.stride) for at in starts]
+        return [
+            range(start, start + (self.number - 1) * self.stride + 1, self.stride)
+            for start in starts
+        ]
 
-    def tap_fraction(self, counted: Sequence[int]) -> Array:
+    def tap_fraction(self, counted_pads: Sequence[int]) -> Array:
         """Return, for each window position, the fraction of its taps that an average counts.
 
-        A tap counts if it is in the input or in the `counted` (before, after) part of the padding.
+        A tap counts if it is in the input or in `counted_pads`, a (before, after) pair.
         """
         taps = np.array(self.taps)
         before = self.pads[0]
-        inside = (taps >= before - counted[0]) & (taps < before + self.length + counted[1])
+        inside = (taps >= before - counted_pads[0]) & (
+            taps < before + self.length + counted_pads[1]
+        )
         return np.asarray(inside.mean(axis=0))
 
 
@@ -88,11 +93,13 @@ def _windows(operator: Operator, source: Shape, target: Shape, size: Shape) -> l
 
 def _is_same_padding(windows: list[_Window]) -> bool:
     """Return whether there is any padding, and TFLite's SAME reproduces it."""
-    return all(each.is_same_padding for each in windows) and any(any(each.pads) for each in windows)
+    return all(window.is_same_padding for window in windows) and any(
+        any(window.pads) for window in windows
+    )
 
 
 def _pad(graph: Graph, x: Tensor, windows: list[_Window], value: float = 0.0) -> Tensor:
-    return graph.pad(x, [(0, 0), *(each.pads for each in windows), (0, 0)], value)
+    return graph.pad(x, [(0, 0), *(window.pads for window in windows), (0, 0)], value)
 
 
 def convolution(graph: Graph, operator: Operator) -> Tensor:
@@ -110,13 +117,13 @@ def transposed_convolution(graph: Graph, operator: Operator) -> Tensor:
     (_, kernel, x, *bias) = operator.inputs
     shape = operator.outputs[0].shape
     windows = _windows(operator, shape, x.shape, kernel.shape[1:3])
-    if all(each.is_same_padding for each in windows):
+    if all(window.is_same_padding for window in windows):
         return graph.add_copy(operator, operator.inputs, shape, padding=SAME)
-    uncropped = (shape[0], *(each.length + sum(each.pads) for each in windows), shape[3])
+    uncropped = (shape[0], *(window.length + sum(window.pads) for window in windows), shape[3])
     result = graph.add_copy(
         operator, [indices(uncropped), kernel, x, *bias], uncropped, padding=VALID
     )
-    inner = [range(each.pads[0], each.pads[0] + each.length) for each in windows]
+    inner = [range(window.pads[0], window.pads[0] + window.length) for window in windows]
     return graph.slice(result, [range(shape[0]), *inner, range(shape[3])])
 
 
@@ -133,25 +140,27 @@ def pool(graph: Graph, operator: Operator) -> Tensor | None:
     if not isinstance(options["padding"], tuple):
         return None
     average = options.get("average", operator.name == "AVERAGE_POOL_2D")
-    counted = options.get("counted", (0, 0, 0, 0))
+    counted_pads = options.get("counted", (0, 0, 0, 0))
     windows = _windows(
         operator, x.shape, shape, (options["filter_height"], options["filter_width"])
     )
-    dilated = any(each.dilation > 1 for each in windows)
+    dilated = any(window.dilation > 1 for window in windows)
     pool_options = {
         key: options[key] for key in ("stride_h", "stride_w", "filter_height", "filter_width")
     }
     plain = replace(
         operator, name="AVERAGE_POOL_2D" if average else "MAX_POOL_2D", options=pool_options
     )
-    if _is_same_padding(windows) and not any(counted) and not dilated:
+    if _is_same_padding(windows) and not any(counted_pads) and not dilated:
         return graph.add_copy(plain, [x], shape, padding=SAME)
     if not average:
         padded = _pad(graph, x, windows, _max_pool_pad_value(x))
         if dilated:
             return _pool_by_strided_slices(graph, padded, windows, "MAXIMUM")
         return graph.add_copy(plain, [padded], shape, padding=VALID)
-    share = np.outer(windows[0].tap_fraction(counted[::2]), windows[1].tap_fraction(counted[1::2]))
+    share = np.outer(
+        windows[0].tap_fraction(counted_pads[::2]), windows[1].tap_fraction(counted_pads[1::2])
+    )
     if not dilated and (share == 1).all():
         return graph.add_copy(plain, [_pad(graph, x, windows)], shape, padding=VALID)
 
@@ -186,7 +195,7 @@ def _pool_by_strided_slices(graph: Graph, x: Tensor, windows: list[_Window], nam
     """
     batch = range(x.shape[0])
     channels = range(x.shape[3])
-    parts = [graph.slice(x, [batch, *at, channels]) for at in product(*(w.taps for w in windows))]
+    parts = [graph.slice(x, [batch, *tap, channels]) for tap in product(*(w.taps for w in windows))]
     return reduce(lambda a, b: graph.add(name, a, b), parts)
 
 
@@ -196,7 +205,10 @@ def match_resize(matrices: Sequence[Array]) -> tuple[str, dict[str, bool]] | Non
     `matrices` are the interpolation weights for the height and for the width, each of shape (output
     size, input size).
     """
-    axes = [ResizeAxis(each.shape[1], len(each), len(each) / each.shape[1]) for each in matrices]
+    axes = [
+        ResizeAxis(weights.shape[1], len(weights), len(weights) / weights.shape[1])
+        for weights in matrices
+    ]
     for name, option, sampling in _SAMPLINGS:
         pairs = zip(matrices, axes, strict=True)
         if all(np.allclose(matrix, weight_matrix(axis, sampling)) for matrix, axis in pairs):

@@ -63,13 +63,13 @@ def _reshape_to_supported_rank(graph: Graph, operator: Operator) -> Tensor | Non
         stored = non_scalars[0]
         while reshape := graph.find_producer(stored, "RESHAPE"):
             stored = reshape.inputs[0]
-        kept = stored.shape if len(stored.shape) <= PLAIN_RANK else (prod(shape),)
-        shapes = [kept if x in non_scalars else () for x in operands]
+        common_shape = stored.shape if len(stored.shape) <= PLAIN_RANK else (prod(shape),)
+        shapes = [common_shape if x in non_scalars else () for x in operands]
     elif len(shape) > PLAIN_RANK:
         aligned = [(1,) * (len(shape) - len(x.shape)) + x.shape for x in operands]
         non_unit = [axis for axis, size in enumerate(shape) if size > 1]
         runs = [list(run) for _, run in groupby(non_unit, lambda a: [s[a] == 1 for s in aligned])]
-        shapes = [tuple(prod(each[a] for a in run) for run in runs) for each in aligned]
+        shapes = [tuple(prod(sizes[a] for a in run) for run in runs) for sizes in aligned]
     else:
         return None
     inputs = list(map(graph.reshape, operands, shapes))
@@ -81,13 +81,13 @@ def _to_matrix(graph: Graph, operator: Operator) -> Tensor | None:
 
     This is always done for FULLY_CONNECTED, and for the others only above `PLAIN_RANK`.
     """
-    (x, *others) = operator.inputs
+    (x, *parameters) = operator.inputs
     shape = operator.outputs[0].shape
     if len(x.shape) == 2 or (operator.name != "FULLY_CONNECTED" and len(x.shape) <= PLAIN_RANK):
         return None
     rows = graph.reshape(x, (prod(x.shape[:-1]), x.shape[-1]))
     return graph.reshape(
-        graph.add_copy(operator, [rows, *others], (rows.shape[0], shape[-1])), shape
+        graph.add_copy(operator, [rows, *parameters], (rows.shape[0], shape[-1])), shape
     )
 
 

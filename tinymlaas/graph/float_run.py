@@ -50,8 +50,8 @@ def open_graph(
         with suppress(RuntimeError):  # XNNPACK refuses some graphs only after it has taken them
             interpreter = litert.open_interpreter(data, litert.XNNPACK) if fast else None
         interpreter = interpreter or litert.open_interpreter(data, litert.FAST_KERNELS)
-        inputs = [each["index"] for each in interpreter.get_input_details()]
-        outputs = [each["index"] for each in interpreter.get_output_details()]
+        inputs = [details["index"] for details in interpreter.get_input_details()]
+        outputs = [details["index"] for details in interpreter.get_output_details()]
 
         def run(sample: Sequence[Array]) -> list[Array]:
             for index, value in zip(inputs, sample, strict=True):
@@ -79,8 +79,8 @@ def find_ranges(graph: Graph, samples: Sequence[Sequence[Array]]) -> Ranges:
     watched = [x for x in (*graph.inputs, *computed) if x.dtype == FLOAT]
     low, high = np.zeros(len(watched)), np.zeros(len(watched))
     for values in run_samples(graph.subgraph(watched), samples if watched else ()):
-        seen = np.array([min_max(value) for value in values])
-        low, high = np.minimum(low, seen[:, 0]), np.maximum(high, seen[:, 1])
+        sample_ranges = np.array([min_max(value) for value in values])
+        low, high = np.minimum(low, sample_ranges[:, 0]), np.maximum(high, sample_ranges[:, 1])
     return dict(zip(watched, zip(low.tolist(), high.tolist(), strict=True), strict=True))
 
 

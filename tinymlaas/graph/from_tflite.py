@@ -39,7 +39,10 @@ def read(data: bytes) -> Graph:
     if not stored:
         raise InvalidModel("the TFLite file holds no subgraph")
     try:
-        graphs = [_read_subgraph(each, root.Subgraphs(n), buffers) for n, each in enumerate(stored)]
+        graphs = [
+            _read_subgraph(subgraph, root.Subgraphs(n), buffers)
+            for n, subgraph in enumerate(stored)
+        ]
     except (struct.error, IndexError, TypeError, ValueError) as error:
         raise InvalidModel(f"the TFLite file is damaged: {error}") from None
     for graph, stored_graph in zip(graphs, stored, strict=True):
@@ -64,16 +67,18 @@ def _read_subgraph(stored: tflite_model.TfliteGraph, table: Any, buffers: list[b
         return [by_number[number] for number in numbers]
 
     graph = Graph(tensors(stored.inputs))
-    for place, each in enumerate(stored.operators):
-        inputs = tensors(each.inputs, optional=True)
-        outputs = tensors(each.outputs)
-        if each.name in WEIGHTED and inputs[WEIGHTED[each.name].bias :] == [ABSENT]:
+    for place, stored_operator in enumerate(stored.operators):
+        inputs = tensors(stored_operator.inputs, optional=True)
+        outputs = tensors(stored_operator.outputs)
+        if stored_operator.name in WEIGHTED and inputs[WEIGHTED[stored_operator.name].bias :] == [
+            ABSENT
+        ]:
             inputs.pop()
         for position, x in enumerate(outputs):
-            x.source = TensorSource(place, position, each.name)
-        options = _read_options(each, table.Operators(place))
-        origin = Origin(place, each.name, result=outputs[0].name if outputs else "")
-        graph.append(Operator(each.name, inputs, outputs, options, origin))
+            x.source = TensorSource(place, position, stored_operator.name)
+        options = _read_options(stored_operator, table.Operators(place))
+        origin = Origin(place, stored_operator.name, result=outputs[0].name if outputs else "")
+        graph.append(Operator(stored_operator.name, inputs, outputs, options, origin))
     graph.outputs = tensors(stored.outputs)
     return graph
 

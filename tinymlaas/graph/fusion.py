@@ -16,7 +16,7 @@ from tinymlaas.graph.substitutes import is_quantised
 from tinymlaas.models.arrays import Array
 
 _DILATIONS = ("dilation_h_factor", "dilation_w_factor")
-_FUSING = [name for name, each in OPERATORS.items() if each.fuses]
+_FUSING = [name for name, op_traits in OPERATORS.items() if op_traits.fuses]
 
 
 def fuse_operators(graph: Graph) -> Graph:
@@ -121,7 +121,7 @@ def _match_scale_offset(operator: Operator) -> tuple[Tensor, Array, Array] | Non
     if operator.name not in ("ADD", "SUB", "MUL") or is_quantised(operator):
         return None
     (x, other) = operator.inputs
-    one = np.ones((), FLOAT)
+    unity = np.ones((), FLOAT)
     zero = np.zeros((), FLOAT)
     if swapped := x.data is not None:
         x, other = other, x
@@ -130,8 +130,8 @@ def _match_scale_offset(operator: Operator) -> tuple[Tensor, Array, Array] | Non
     if operator.name == "MUL":
         return x, other.data, zero
     if operator.name == "ADD":
-        return x, one, other.data
-    return (x, -one, other.data) if swapped else (x, one, -other.data)
+        return x, unity, other.data
+    return (x, -unity, other.data) if swapped else (x, unity, -other.data)
 
 
 def _per_channel_values(value: Array, x: Tensor, channels: int) -> Array | None:
@@ -198,10 +198,10 @@ def _scale_producer(
     )
     if factor is None or offset is None or weights is None or bias is None:
         return None
-    along = [-1 if axis == layout.axis else 1 for axis in range(weights.ndim)]
+    channel_shape = [-1 if axis == layout.axis else 1 for axis in range(weights.ndim)]
     inputs = [*before.inputs[: layout.bias], constant(bias * factor + offset)]
     if (factor != 1).any():
-        inputs[1] = constant(weights * factor.reshape(along))
+        inputs[1] = constant(weights * factor.reshape(channel_shape))
     return graph.reshape(_copy_with_activation(graph, before, inputs, activation), x.shape)
 
 
@@ -209,9 +209,9 @@ def _match_scalar_operation(graph: Graph, x: Tensor, name: str, value: float) ->
     """Return y if `x` is the result of the operator `name` on y and the constant `value`."""
     producer = graph.find_producer(x, name)
     if producer is not None and not producer.options.get(FUSED):
-        for one, other in (producer.inputs, producer.inputs[::-1]):
+        for operand, other in (producer.inputs, producer.inputs[::-1]):
             if other.data is not None and np.allclose(other.data, value):
-                return one
+                return operand
     return None
 
 

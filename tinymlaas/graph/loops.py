@@ -47,7 +47,7 @@ def make_loop(
 
 def unroll_loops(graph: Graph) -> Graph:
     """Return `graph` with every LOOP unrolled. The iterations share their constant tensors."""
-    if not any(each.name == LOOP for each in graph.operators):
+    if not any(op.name == LOOP for op in graph.operators):
         return graph
     flat = Graph(graph.inputs)
     loops = count()
@@ -104,12 +104,12 @@ def _unroll_loop(
             begin = indices([turn, *[0] * len(sequence.shape[1:])])
             add("SLICE", [sequence, begin, indices(row.shape)], [row], turn)
             add("RESHAPE", [row, indices(inner.shape)], [copies[inner]], turn)
-        for each in body.operators:
-            copies |= {x: replace(x) for x in each.outputs}
+        for operator in body.operators:
+            copies |= {x: replace(x) for x in operator.outputs}
             inputs, outputs = (
-                [copies.get(x, x) for x in side] for side in (each.inputs, each.outputs)
+                [copies.get(x, x) for x in side] for side in (operator.inputs, operator.outputs)
             )
-            add(each.name, inputs, outputs, turn, **each.options)
+            add(operator.name, inputs, outputs, turn, **operator.options)
         results = [copies.get(x, x) for x in body.outputs]
         states = results[:state_count]
         rows.append([as_row(x) for x in loop.outputs[state_count:]])
@@ -158,14 +158,14 @@ class _LoopReroller:
         self._stacks: list[Operator] = []
         self._turns: dict[Tensor, LoopIteration] = {}
         columns = defaultdict[int, dict[int, Operator]](dict)
-        for each in operators:
-            turn = each.origin.turn
+        for operator in operators:
+            turn = operator.origin.turn
             assert turn is not None  # noqa: S101 - for the type checker
             if turn.number == _STACK:
-                self._stacks.append(each)
+                self._stacks.append(operator)
             else:
-                columns[turn.place][turn.number] = each
-                self._turns |= dict.fromkeys(each.outputs, turn)
+                columns[turn.place][turn.number] = operator
+                self._turns |= dict.fromkeys(operator.outputs, turn)
         self._count = 1 + max((turn.number for turn in self._turns.values()), default=0)
         if self._count < _MIN_ITERATIONS or any(len(c) != self._count for c in columns.values()):
             raise _CannotRoll
@@ -173,7 +173,7 @@ class _LoopReroller:
         self.members: dict[Tensor, list[Tensor]] = {}
         self._inner: dict[Tensor, Tensor] = {}  # unrolled tensor -> body tensor
         for column in self._columns:
-            for results in zip(*(each.outputs for each in column), strict=True):
+            for results in zip(*(op.outputs for op in column), strict=True):
                 self._inner |= dict.fromkeys(results, self._new_tensor(results))
         # The three kinds of loop input. `_states` maps a body output to the body input that it
         # feeds and to the initial value.
@@ -194,9 +194,9 @@ class _LoopReroller:
         Return None for the SLICE that reads a row of a sequence: its result becomes a body input.
         """
         first = column[0]
-        if any((each.name, each.options) != (first.name, first.options) for each in column):
+        if any((op.name, op.options) != (first.name, first.options) for op in column):
             raise _CannotRoll
-        inputs = list(zip(*(each.inputs for each in column), strict=True))
+        inputs = list(zip(*(op.inputs for op in column), strict=True))
         outputs = [self._inner[x] for x in first.outputs]
         if first.name == "SLICE" and not _are_equal_tensors(inputs[1]):
             if first.inputs[0] in self._turns:
@@ -234,9 +234,9 @@ class _LoopReroller:
     def replace_with_loop(self, graph: Graph) -> Graph:
         """Return `graph` with the unrolled operators replaced by one LOOP."""
         in_loop = set(self._operators)
-        others = [each for each in graph.operators if each not in in_loop]
-        stacked = {each.outputs[0]: self._input(each.inputs) for each in self._stacks}
-        for x in (*graph.outputs, *(x for each in others for x in each.inputs)):
+        outer_operators = [op for op in graph.operators if op not in in_loop]
+        stacked = {stack.outputs[0]: self._input(stack.inputs) for stack in self._stacks}
+        for x in (*graph.outputs, *(x for op in outer_operators for x in op.inputs)):
             if x not in self._turns:
                 continue
             if self._turns[x].number != self._count - 1:
@@ -258,10 +258,15 @@ class _LoopReroller:
         loop.origin = replace(self._operators[0].origin, turn=None)
         # Insert the loop right after the last operator that produces one of its inputs. No reader
         # of its results may come before that point.
-        place = max((at + 1 for at, op in enumerate(others) if {*op.outputs} & {*outer}), default=0)
-        if any({*op.inputs} & {*loop.outputs} for op in others[:place]):
+        place = max(
+            (index + 1 for index, op in enumerate(outer_operators) if {*op.outputs} & {*outer}),
+            default=0,
+        )
+        if any({*op.inputs} & {*loop.outputs} for op in outer_operators[:place]):
             raise _CannotRoll
-        return Graph.of(graph.inputs, [*others[:place], loop, *others[place:]], graph.outputs)
+        return Graph.of(
+            graph.inputs, [*outer_operators[:place], loop, *outer_operators[place:]], graph.outputs
+        )
 
 
 def _are_equal_tensors(tensors: Sequence[Tensor]) -> bool:

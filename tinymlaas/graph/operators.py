@@ -236,7 +236,7 @@ _OWN: dict[str, Traits] = {
     "TREES": Traits(),  # an ensemble of decision trees
     "FOREIGN": Traits(),  # an ONNX node that was not translated; the option reason says why
 }
-OPERATORS |= {name: replace(each, own=True) for name, each in _OWN.items()}
+OPERATORS |= {name: replace(op_traits, own=True) for name, op_traits in _OWN.items()}
 _UNKNOWN = Traits()
 
 
@@ -245,7 +245,7 @@ def traits(name: str) -> Traits:
     return OPERATORS.get(name, _UNKNOWN)
 
 
-WEIGHTED = {name: each.weights for name, each in OPERATORS.items() if each.weights}
+WEIGHTED = {name: op_traits.weights for name, op_traits in OPERATORS.items() if op_traits.weights}
 """The operand layout of each operator that has weights."""
 
 MIN_NONZERO_WEIGHTS = 0.3

@@ -73,17 +73,17 @@ def weight_matrix(axis: ResizeAxis, sampling: SamplingSettings) -> Array:
     """
     # On the border between two elements the last digit decides, so it is onnxruntime's: float32.
     real = np.float32 if sampling.mode == "nearest" else np.float64
-    at = source_positions(axis, sampling.coordinate_transformation_mode, real)
+    positions = source_positions(axis, sampling.coordinate_transformation_mode, real)
     matrix = np.zeros((axis.after, axis.before))
     rows = np.arange(axis.after)
     if sampling.mode == "nearest":
-        matrix[rows, _nearest_index(at, axis, sampling.nearest_mode)] = 1.0
+        matrix[rows, _nearest_index(positions, axis, sampling.nearest_mode)] = 1.0
         return matrix
     kernel, support = _interpolation_kernel(sampling)
     stretch = min(axis.scale, 1.0) if sampling.antialias else 1.0
     reach = int(np.ceil(support / stretch)) + 1
-    neighbours = np.floor(at)[:, None] + np.arange(-reach, reach + 1)[None, :]
-    values = kernel(np.abs(neighbours - at[:, None]) * stretch)
+    neighbours = np.floor(positions)[:, None] + np.arange(-reach, reach + 1)[None, :]
+    values = kernel(np.abs(neighbours - positions[:, None]) * stretch)
     if sampling.exclude_outside:
         values[(neighbours < 0) | (neighbours >= axis.before)] = 0.0
     if sampling.exclude_outside or sampling.antialias:
@@ -93,7 +93,7 @@ def weight_matrix(axis: ResizeAxis, sampling: SamplingSettings) -> Array:
     return matrix
 
 
-def _nearest_index(at: Array, axis: ResizeAxis, mode: str) -> npt.NDArray[Any]:
+def _nearest_index(positions: Array, axis: ResizeAxis, mode: str) -> npt.NDArray[Any]:
     """Return the index of the input element that nearest-neighbour resizing picks."""
     rounding: dict[str, Callable[[Array], Array]] = {
         "round_prefer_floor": lambda p: np.ceil(p.astype(float) - 0.5 - _HALF_WAY),
@@ -103,7 +103,7 @@ def _nearest_index(at: Array, axis: ResizeAxis, mode: str) -> npt.NDArray[Any]:
     }
     if mode not in rounding:
         raise ValueError(f"unknown nearest_mode {mode}")
-    return np.clip(rounding[mode](at), 0, axis.before - 1).astype(int)
+    return np.clip(rounding[mode](positions), 0, axis.before - 1).astype(int)
 
 
 def _interpolation_kernel(sampling: SamplingSettings) -> tuple[Callable[[Array], Array], float]:
@@ -116,7 +116,7 @@ def _interpolation_kernel(sampling: SamplingSettings) -> tuple[Callable[[Array],
 
     def cubic(d: Array) -> Array:
         near = ((a + 2) * d - (a + 3)) * d * d + 1
-        far = ((a * d - 5 * a) * d + 8 * a) * d - 4 * a
-        return np.where(d < 1, near, np.where(d < 2, far, 0.0))
+        outer = ((a * d - 5 * a) * d + 8 * a) * d - 4 * a
+        return np.where(d < 1, near, np.where(d < 2, outer, 0.0))
 
     return cubic, 2.0

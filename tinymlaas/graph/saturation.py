@@ -50,7 +50,7 @@ def mark_saturating_operators(graph: Graph, *, by_value: bool = True) -> None:
 
     Without `by_value`, the result is the same for any constants, so no guard is recognised.
     """
-    operators = [each for part in graph.iter_with_subgraphs() for each in part.operators]
+    operators = [op for part in graph.iter_with_subgraphs() for op in part.operators]
     huge = _find_sources(operators, by_value=by_value)
     count = 0
     while count < len(huge):  # loops and variables lead back to earlier operators
@@ -67,7 +67,7 @@ def _find_sources(operators: list[Operator], *, by_value: bool) -> set[Tensor]:
     """Return the huge constants, and the results that can be infinite for ordinary operands."""
     sources = set()
     signs = {}
-    for x in {x for each in operators for x in each.inputs if by_value}:
+    for x in {x for op in operators for x in op.inputs if by_value}:
         if x.data is not None and x.dtype.kind == "f":
             least = float(x.data.min(initial=1))
             # Each condition that holds moves one step from ANY towards POSITIVE.
@@ -121,7 +121,7 @@ def _find_sign(operator: Operator, signs: dict[Tensor, _Sign]) -> _Sign:
 
 def _spread(operators: list[Operator], huge: set[Tensor]) -> None:
     """Add to `huge` the tensors that are computed from its members, in one pass."""
-    stored = {x for each in operators if each.name == "ASSIGN_VARIABLE" for x in each.inputs}
+    stored = {x for op in operators if op.name == "ASSIGN_VARIABLE" for x in op.inputs}
     for operator in operators:
         read = {*operator.inputs, *(x for part in operator.subgraphs for x in part.outputs)}
         if operator.name == "READ_VARIABLE":

@@ -31,7 +31,7 @@ def fold_constants(graph: Graph, run: Callable[[Graph], list[Array]] = _run_in_l
     part.inputs = []
     for x, value in zip(foldable, run(part), strict=True):
         x.data = constant(value, x.dtype).data
-    graph.operators = [each for each in graph.operators if each.outputs[0] not in foldable]
+    graph.operators = [op for op in graph.operators if op.outputs[0] not in foldable]
     return graph
 
 

@@ -21,7 +21,7 @@ _MAX_FRAMED_VALUES = 1 << 22  # of one signal; recognising its frames takes an i
 
 def replace_complex_operators(graph: Graph) -> Graph:
     """Return `graph` without the complex tensors that follow from RFFT2D; itself if it has none."""
-    if not any(each.name == TRANSFORM for each in graph.operators):
+    if not any(op.name == TRANSFORM for op in graph.operators):
         return graph
     new = Graph(graph.inputs)
     new.outputs = graph.outputs
@@ -49,19 +49,21 @@ def find_spectrum_operators(graph: Graph) -> set[Operator]:
     """
     in_float: set[Operator] = set()
     spectra: set[Tensor] = set()
-    for each in graph.operators:
-        is_complex = any(x.dtype.kind == "c" for x in (*each.inputs, *each.outputs))
-        reads_spectrum = not spectra.isdisjoint(each.inputs)
-        if is_complex or (reads_spectrum and each.name == "LOG"):
-            in_float.add(each)
-        if is_complex or (reads_spectrum and not _is_trained_layer(each)):
-            spectra.update(each.outputs)
+    for operator in graph.operators:
+        is_complex = any(x.dtype.kind == "c" for x in (*operator.inputs, *operator.outputs))
+        reads_spectrum = not spectra.isdisjoint(operator.inputs)
+        if is_complex or (reads_spectrum and operator.name == "LOG"):
+            in_float.add(operator)
+        if is_complex or (reads_spectrum and not _is_trained_layer(operator)):
+            spectra.update(operator.outputs)
     # Walk backwards, and add the operators that lead to these, as far as a trained layer.
     read: set[Tensor] = set()
-    for each in reversed(graph.operators):
-        if each in in_float or not (read.isdisjoint(each.outputs) or _is_trained_layer(each)):
-            in_float.add(each)
-            read.update(each.inputs)
+    for operator in reversed(graph.operators):
+        if operator in in_float or not (
+            read.isdisjoint(operator.outputs) or _is_trained_layer(operator)
+        ):
+            in_float.add(operator)
+            read.update(operator.inputs)
     return in_float
 
 
@@ -107,7 +109,7 @@ def _add_transform(graph: Graph, x: Tensor, height: int, width: int) -> Tensor:
 def _transform_rows(graph: Graph, x: Tensor, points: int) -> Tensor:
     """Add a FOURIER for the rows of `x`, which absorbs any framing, window and padding."""
     frames, window = _skip_window(graph, _skip_padding(graph, x))
-    taken = min(frames.shape[-1], points)
+    sample_count = min(frames.shape[-1], points)
     count = prod(frames.shape[:-1])
     signal, rows, step = _skip_framing(graph, frames) or (frames, count, 0)
     shape = (rows, count // rows, points // 2 + 1, 2)
@@ -118,9 +120,9 @@ def _transform_rows(graph: Graph, x: Tensor, points: int) -> Tensor:
         input_shape=(rows, prod(signal.shape) // rows, 1),
         output_shape=shape,
         points=points,
-        taken=taken,
+        taken=sample_count,
         step=step,
-        window=None if window is None else window[:taken],
+        window=None if window is None else window[:sample_count],
     )
 
 
@@ -128,8 +130,10 @@ def _find_binary_producer(graph: Graph, x: Tensor, name: str) -> Operator | None
     """Return the operator `name` that computes `x` from two inputs, looking through reshapes."""
     while (reshape := graph.find_producer(x, *RESHAPES)) and reshape.inputs:
         x = reshape.inputs[0]
-    found = graph.find_producer(x, name)
-    return found if found and len(found.inputs) == 2 and not found.option(FUSED) else None
+    producer = graph.find_producer(x, name)
+    return (
+        producer if producer and len(producer.inputs) == 2 and not producer.option(FUSED) else None
+    )
 
 
 def _skip_padding(graph: Graph, x: Tensor) -> Tensor:
@@ -163,10 +167,16 @@ def _skip_framing(graph: Graph, frames: Tensor) -> tuple[Tensor, int, int] | Non
     positions = _evaluate_positions(graph, gather.inputs[1], _MAX_FRAMED_VALUES // max(block, 1))
     if positions is None or not positions.size or positions.size * block % length:
         return None
-    taken = np.add.outer(positions.astype(np.int64) * block, np.arange(block)).reshape(-1, length)
-    step = int(taken[1, 0]) if len(taken) > 1 else 1
-    regular = np.add.outer(step * np.arange(len(taken)), np.arange(length))
-    if step < 1 or not np.array_equal(taken, regular) or taken.max() >= prod(signal.shape[axis:]):
+    sample_indices = np.add.outer(positions.astype(np.int64) * block, np.arange(block)).reshape(
+        -1, length
+    )
+    step = int(sample_indices[1, 0]) if len(sample_indices) > 1 else 1
+    regular = np.add.outer(step * np.arange(len(sample_indices)), np.arange(length))
+    if (
+        step < 1
+        or not np.array_equal(sample_indices, regular)
+        or sample_indices.max() >= prod(signal.shape[axis:])
+    ):
         return None
     return signal, prod(signal.shape[:axis]), step
 
@@ -174,7 +184,7 @@ def _skip_framing(graph: Graph, frames: Tensor) -> tuple[Tensor, int, int] | Non
 def _evaluate_positions(graph: Graph, x: Tensor, limit: int) -> Array | None:
     """Return up to `limit` constant indices. With an open batch they are a sum of two constants."""
     add = _find_binary_producer(graph, x, "ADD")
-    starts, offsets = (each.data for each in add.inputs) if add else (x.data, np.array(0))
+    starts, offsets = (term.data for term in add.inputs) if add else (x.data, np.array(0))
     if starts is None or offsets is None or np.broadcast(starts, offsets).size > limit:
         return None
     return np.asarray(starts + offsets)

@@ -36,8 +36,8 @@ def substitute_operators(graph: Graph, table: dict[str, Rule]) -> Graph:
     """Rewrite each float operator of `graph` by the rule that `table` has for its type."""
 
     def rule(new: Graph, operator: Operator) -> Tensor | None:
-        found = table.get(operator.name)
-        return found(new, operator) if found and not is_quantised(operator) else None
+        substitute = table.get(operator.name)
+        return substitute(new, operator) if substitute and not is_quantised(operator) else None
 
     return graph.apply_rule(rule)
 
@@ -248,9 +248,9 @@ def _reduce_prod(graph: Graph, operator: Operator) -> Tensor | None:
         return None
     for axis in sorted(set((axes.ravel() % len(x.shape)).tolist())):
 
-        def part(whole: Tensor, taken: range, axis: int = axis) -> Tensor:
+        def part(whole: Tensor, span: range, axis: int = axis) -> Tensor:
             sizes = enumerate(whole.shape)
-            return graph.slice(whole, [taken if at == axis else range(n) for at, n in sizes])
+            return graph.slice(whole, [span if dim == axis else range(n) for dim, n in sizes])
 
         while (size := x.shape[axis]) > 1:
             half = size // 2

@@ -25,9 +25,9 @@ _TO_NHWC = (0, 2, 3, 1)
 _COMPARISONS = ("EQUAL", "GREATER", "GREATER_EQUAL", "LESS", "LESS_EQUAL")
 _ELEMENTWISE = {
     **{
-        name: each.onnx
-        for name, each in OPERATORS.items()
-        if each.onnx and name not in _COMPARISONS
+        name: op_traits.onnx
+        for name, op_traits in OPERATORS.items()
+        if op_traits.onnx and name not in _COMPARISONS
     },
     **{"ELU": "Elu", "LEAKY_RELU": "LeakyRelu", "QUANTIZE": "Identity", "DEQUANTIZE": "Identity"},
     **dict.fromkeys(ACTIVATION, "Identity"),  # `_elementwise` writes these as Relu or Clip
@@ -48,8 +48,8 @@ class _Writer:
         self.nodes: list[onnx.NodeProto] = []
         self.constants: list[onnx.TensorProto] = []
         self.biases: set[Tensor] = set()
-        named = zip(inputs, names, strict=False)
-        self.written = {(x, False): self.add_fake_quantisation(x, name) for x, name in named}
+        input_names = zip(inputs, names, strict=False)
+        self.written = {(x, False): self.add_fake_quantisation(x, name) for x, name in input_names}
 
     def node(self, kind: str, *inputs: str, **attributes: Any) -> str:
         """Add a node of the type `kind`, and return the name of its output."""
@@ -115,7 +115,7 @@ class _Writer:
         if activation == ACTIVATION["RELU"]:
             return self.node("Relu", name)
         if activation in _LIMITS:
-            low, high = (self.constant(each, np.float32) for each in _LIMITS[activation])
+            low, high = (self.constant(limit, np.float32) for limit in _LIMITS[activation])
             return self.node("Clip", name, low, high)
         return name
 
@@ -135,7 +135,7 @@ def _window_attrs(op: Operator, kernel: Sequence[int], dilations: Sequence[int])
             sizes, strides, kernel, dilations, strict=True
         )
     ]
-    pads = [each // 2 for each in total] + [each - each // 2 for each in total]
+    pads = [amount // 2 for amount in total] + [amount - amount // 2 for amount in total]
     return {"kernel_shape": kernel, "strides": strides, "pads": pads}
 
 
@@ -198,13 +198,13 @@ def _reduction(w: _Writer, op: Operator) -> Result:
 def _pad(w: _Writer, op: Operator) -> Result:
     x, pads, *value = op.inputs
     amounts = w.constant(_constant_of(pads).T.reshape(-1), np.int64)
-    filling = (w.constant(_constant_of(each).reshape(())) for each in value)
+    filling = (w.constant(_constant_of(fill).reshape(())) for fill in value)
     return w.node("Pad", w.name_of(x), amounts, *filling), False
 
 
 def _slice(w: _Writer, op: Operator) -> Result:
     starts = _constant_of(op.inputs[1])
-    bounds = (w.constant(each, np.int64) for each in (starts, starts + op.outputs[0].shape))
+    bounds = (w.constant(bound, np.int64) for bound in (starts, starts + op.outputs[0].shape))
     return w.node("Slice", w.name_of(op.inputs[0]), *bounds), False
 
 

@@ -28,14 +28,14 @@ def write(graph: Graph, names: Sequence[str] = (), description: str = "") -> byt
     model.version = _SCHEMA_VERSION
     model.description = description
     model.buffers, graphs = [schema.BufferT()], list(loops_to_whiles(graph).iter_with_subgraphs())
-    kinds = list(dict.fromkeys(operator.name for each in graphs for operator in each.operators))
+    kinds = list(dict.fromkeys(operator.name for part in graphs for operator in part.operators))
     model.operatorCodes = [_build_operator_code(schema, name) for name in kinds]
-    named = dict(zip((*graph.inputs, *graph.outputs), names, strict=False))
+    io_names = dict(zip((*graph.inputs, *graph.outputs), names, strict=False))
     buffers: dict[bytes, int] = {}
 
     def tensor(x: Tensor, number: int) -> Any:
         entry = schema.TensorT()
-        entry.name = named.get(x, f"t{number}")
+        entry.name = io_names.get(x, f"t{number}")
         entry.shape = list(x.shape)
         entry.type = getattr(schema.TensorType, x.dtype.name.upper())
         if x.data is not None:
@@ -48,15 +48,15 @@ def write(graph: Graph, names: Sequence[str] = (), description: str = "") -> byt
         return entry
 
     model.subgraphs = []
-    for each in graphs:
+    for subgraph in graphs:
         stored = schema.SubGraphT()
-        numbers = {x: n for n, x in enumerate(each.tensors())}
+        numbers = {x: n for n, x in enumerate(subgraph.tensors())}
         stored.tensors = [tensor(x, number) for x, number in numbers.items()]
         stored.inputs, stored.outputs = (
-            [numbers[x] for x in s] for s in (each.inputs, each.outputs)
+            [numbers[x] for x in s] for s in (subgraph.inputs, subgraph.outputs)
         )
         stored.operators = []
-        for operator in each.operators:
+        for operator in subgraph.operators:
             stored_operator = _build_operator(
                 schema, operator, [graphs.index(g) for g in operator.subgraphs]
             )

@@ -38,10 +38,12 @@ def _build_while(outside: Graph, loop: Operator) -> Operator:
     step = Graph(list(map(_tensor_like, initial)))
     counter, *carried = step.inputs
     inner = carried[: len(body.inputs)]
-    for at in range(states, states + rows):
-        whole = carried[at]
-        inner[at] = _move(step, "GATHER", whole, counter, shape=(1, *whole.shape[1:]), axis=0)
-        inner[at] = _add_reshape(step, inner[at], body.inputs[at].shape)
+    for position in range(states, states + rows):
+        sequence = carried[position]
+        inner[position] = _move(
+            step, "GATHER", sequence, counter, shape=(1, *sequence.shape[1:]), axis=0
+        )
+        inner[position] = _add_reshape(step, inner[position], body.inputs[position].shape)
     body = body.with_tensors(dict(zip(body.inputs, inner, strict=True)))
     for operator in body.operators:
         step.append(operator)
@@ -50,15 +52,17 @@ def _build_while(outside: Graph, loop: Operator) -> Operator:
     # one by one, so an output that is also an input could be overwritten before it is read.
     step.outputs += [_add_reshape(step, x, x.shape) for x in body.outputs[:states]]
     step.outputs += carried[states : len(body.inputs)]
-    for whole, x in zip(carried[len(body.inputs) :], body.outputs[states:], strict=True):
+    for sequence, x in zip(carried[len(body.inputs) :], body.outputs[states:], strict=True):
         # Drop the first row of the buffer and append the new one. After the last iteration, row t
         # holds the result of iteration t.
-        length, *shape = whole.shape
+        length, *shape = sequence.shape
         begin = indices([1, *[0] * len(shape)])
         size = indices([length - 1, *shape])
-        older = _move(step, "SLICE", whole, begin, size, shape=(length - 1, *shape))
+        older = _move(step, "SLICE", sequence, begin, size, shape=(length - 1, *shape))
         newest = _add_reshape(step, x, (1, *shape))
-        step.outputs.append(_move(step, "CONCATENATION", older, newest, shape=whole.shape, axis=0))
+        step.outputs.append(
+            _move(step, "CONCATENATION", older, newest, shape=sequence.shape, axis=0)
+        )
 
     unread = list(map(_tensor_like, initial[1 + states : 1 + len(body.inputs)]))
     results = [_tensor_like(initial[0]), *loop.outputs[:states], *unread, *loop.outputs[states:]]

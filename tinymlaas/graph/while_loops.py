@@ -73,47 +73,51 @@ def while_to_loop(operator: Operator) -> tuple[Operator, dict[Tensor, Tensor]]:
     condition, body = _condition_and_body(operator)
     counters = _counter_values(initial, body)
     turns = _count_iterations(condition, counters)
-    known = _fold_indices(body, {body.inputs[at]: each[:turns] for at, each in counters.items()})
+    turn_values = _fold_indices(
+        body, {body.inputs[slot]: series[:turns] for slot, series in counters.items()}
+    )
     # Sort the loop variables that are no counters, by their position: `fixed` ones never change,
     # `written` ones collect a row in each iteration, and the rest are `states`.
-    others = [at for at in range(len(initial)) if at not in counters]
-    fixed = [at for at in others if body.inputs[at] == body.outputs[at]]
-    body = _convert_after_gathers(body, known)
+    data_slots = [slot for slot in range(len(initial)) if slot not in counters]
+    fixed = [slot for slot in data_slots if body.inputs[slot] == body.outputs[slot]]
+    body = _convert_after_gathers(body, turn_values)
     written = {}
-    for at in others:
-        if (row := _find_written_row(body, at, known, turns)) is not None:
-            written[at] = _convert_like(body, row, body.outputs[at])
-    states = [at for at in others if at not in fixed and at not in written]
+    for position in data_slots:
+        if (row := _find_written_row(body, position, turn_values, turns)) is not None:
+            written[position] = _convert_like(body, row, body.outputs[position])
+    states = [slot for slot in data_slots if slot not in fixed and slot not in written]
     # `outer` maps each unchanging body input to its tensor outside the loop. `read` maps each row
     # that the body reads to its sequence.
-    outer = {body.inputs[at]: initial[at] for at in fixed}
-    read = {op.outputs[0]: outer[op.inputs[0]] for op in _row_gathers(body, outer, known, turns)}
-    wanted = (*(body.outputs[at] for at in states), *written.values())
-    carried = tuple(body.inputs[at] for at in states)
+    outer = {body.inputs[slot]: initial[slot] for slot in fixed}
+    read = {
+        op.outputs[0]: outer[op.inputs[0]] for op in _row_gathers(body, outer, turn_values, turns)
+    }
+    body_results = (*(body.outputs[slot] for slot in states), *written.values())
+    carried = tuple(body.inputs[slot] for slot in states)
     steps = []
     for op in body.operators:
-        step, positions = _slice_to_gather(op, known, turns) or (_skip_empty_parts(op), {})
+        step, positions = _slice_to_gather(op, turn_values, turns) or (_skip_empty_parts(op), {})
         steps.append(step)
         read |= positions
     body = Graph.of(body.inputs, steps, body.outputs)
-    operators, captured = _find_needed_operators(body, wanted, {*carried, *read})
+    operators, captured = _find_needed_operators(body, body_results, {*carried, *read})
     if captured - outer.keys():
         raise Unconvertible(
             "its body may use the loop counter only to read and write rows in their order"
         )
     invariants = sorted((x for x in captured if outer[x].data is None), key=lambda x: x.number or 0)
-    part = Graph.of((*carried, *read, *invariants), operators, wanted)
+    part = Graph.of((*carried, *read, *invariants), operators, body_results)
     # A `Source` refers to an operator of the main subgraph, so the body's tensors must have none.
     tensors = {x: replace(x, source=None) for x in part.tensors()}
     for x in captured & tensors.keys():
         tensors[x].data = outer[x].data
-    inputs = (*(initial[at] for at in states), *read.values(), *(outer[x] for x in invariants))
-    outputs = [results[at] for at in (*states, *written)]
+    inputs = (*(initial[slot] for slot in states), *read.values(), *(outer[x] for x in invariants))
+    outputs = [results[slot] for slot in (*states, *written)]
     loop = make_loop(part.with_tensors(tensors), inputs, outputs, turns, (len(states), len(read)))
-    copies = {results[at]: initial[at] for at in fixed}
-    for at, values in counters.items():
-        last = constant(values[turns].reshape(results[at].shape), np.int32)
-        copies[results[at]] = replace(last, name="count")
+    copies = {results[slot]: initial[slot] for slot in fixed}
+    for position, values in counters.items():
+        last = constant(values[turns].reshape(results[position].shape), np.int32)
+        copies[results[position]] = replace(last, name="count")
     return replace(loop, origin=operator.origin), copies
 
 
@@ -124,10 +128,10 @@ def _condition_and_body(operator: Operator) -> tuple[Graph, Graph]:
         raise Unconvertible("a loop inside a loop, or without its subgraphs, is not supported")
     condition, body = operator.subgraphs
     sides = (operator.inputs, operator.outputs, body.inputs, body.outputs)
-    kinds = {tuple((each.shape, each.element_type) for each in side) for side in sides}
+    kinds = {tuple((tensor.shape, tensor.element_type) for tensor in side) for side in sides}
     if len(kinds) > 1 or len(condition.inputs) != len(body.inputs):
         raise Unconvertible("its tensors must keep their shapes and types between iterations")
-    if any(each.element_type is None for each in sides[0]):
+    if any(tensor.element_type is None for tensor in sides[0]):
         raise Unconvertible("its tensors must hold numbers")
     return condition, _without_idle_operators(body)
 
@@ -156,10 +160,10 @@ def _counter_values(initial: list[Tensor], body: Graph) -> dict[int, Array]:
         Unconvertible: the body changes a counter other than by adding a constant.
     """
     counters = {}
-    for at, (before, after) in enumerate(zip(body.inputs, body.outputs, strict=True)):
-        start = initial[at].data
+    for position, (before, after) in enumerate(zip(body.inputs, body.outputs, strict=True)):
+        start = initial[position].data
         step = 0
-        if start is None or start.size != 1 or initial[at].element_type is not DType.INT32:
+        if start is None or start.size != 1 or initial[position].element_type is not DType.INT32:
             continue
         if before != after:
             add = body.find_producer(after, "ADD")
@@ -168,16 +172,18 @@ def _counter_values(initial: list[Tensor], body: Graph) -> dict[int, Array]:
             if data is None:
                 raise Unconvertible("its integers must grow by a constant in each iteration")
             step = data.item()
-        counters[at] = start.item() + step * np.arange(MAX_LOOP_STEPS + 1)[:, None]
+        counters[position] = start.item() + step * np.arange(MAX_LOOP_STEPS + 1)[:, None]
     return counters
 
 
 def _count_iterations(condition: Graph, counters: dict[int, Array]) -> int:
     """Return the number of iterations: the first index at which the condition is false."""
-    known = _fold_indices(condition, {condition.inputs[at]: each for at, each in counters.items()})
-    if condition.outputs[0] not in known:
+    turn_values = _fold_indices(
+        condition, {condition.inputs[slot]: series for slot, series in counters.items()}
+    )
+    if condition.outputs[0] not in turn_values:
         raise Unconvertible("the number of its iterations must not depend on the model's inputs")
-    turns = int(np.argmin(known[condition.outputs[0]][:, 0]))
+    turns = int(np.argmin(turn_values[condition.outputs[0]][:, 0]))
     if not turns:
         raise Unconvertible(f"it must have 1 to {MAX_LOOP_STEPS:,} iterations")
     return turns
@@ -189,51 +195,55 @@ def _fold_indices(graph: Graph, counters: _Known) -> _Known:
     Operators that read more than 16 elements are skipped, since every value is kept for all
     iterations.
     """
-    known = {
+    turn_values = {
         x: x.data.reshape(1, -1)
         for x in graph.tensors()
         if x.data is not None and x.element_type in _COUNTING
     }
-    known |= counters
+    turn_values |= counters
     for op in graph.operators:
-        operands = [known[x] for x in op.inputs if x in known]
-        small = sum(each.shape[1] for each in operands) <= _MAX_INDEX_ELEMENTS
+        operands = [turn_values[x] for x in op.inputs if x in turn_values]
+        small = sum(operand.shape[1] for operand in operands) <= _MAX_INDEX_ELEMENTS
         if op.name in _ARITHMETIC and len(operands) == len(op.inputs) and small:
-            known[op.outputs[0]] = _ARITHMETIC[op.name](*operands)
-    return known
+            turn_values[op.outputs[0]] = _ARITHMETIC[op.name](*operands)
+    return turn_values
 
 
 def _broadcast_turns(parts: Sequence[Array]) -> list[Array]:
-    return [np.broadcast_to(each, (max(map(len, parts)), each.shape[1])) for each in parts]
+    return [np.broadcast_to(part, (max(map(len, parts)), part.shape[1])) for part in parts]
 
 
-def _always_equals(known: _Known, x: Tensor, turns: int, first: Array | int, others: int) -> bool:
-    """Return whether in every iteration `x` is known to be [`first`, `others`, `others`, ...].
+def _always_equals(
+    turn_values: _Known, x: Tensor, turns: int, first: Array | int, rest: int
+) -> bool:
+    """Return whether in every iteration `x` is known to be [`first`, `rest`, `rest`, ...].
 
     `first` is a number, or an array with one number for each iteration.
     """
-    if x not in known:
+    if x not in turn_values:
         return False
-    values = np.broadcast_to(known[x], (turns, known[x].shape[1]))
-    return bool((values[:, 0] == first).all() and (values[:, 1:] == others).all())
+    values = np.broadcast_to(turn_values[x], (turns, turn_values[x].shape[1]))
+    return bool((values[:, 0] == first).all() and (values[:, 1:] == rest).all())
 
 
-def _convert_after_gathers(body: Graph, known: _Known) -> Graph:
+def _convert_after_gathers(body: Graph, turn_values: _Known) -> Graph:
     """Return a copy of `body` that first reads the row at a counter, and then quantises it."""
     new = Graph.of(body.inputs, [], body.outputs)
     for op in body.operators:
         conversions: list[Operator] = []
         moved = op
-        reads_row = op.name == "GATHER" and op.inputs[1] in known and op.inputs[1].data is None
+        reads_row = (
+            op.name == "GATHER" and op.inputs[1] in turn_values and op.inputs[1].data is None
+        )
         while reads_row and (conversion := new.find_producer(moved.inputs[0], *_CONVERSIONS)):
-            whole = conversion.inputs[0]
-            if whole.data is not None:
+            sequence = conversion.inputs[0]
+            if sequence.data is not None:
                 break
-            row = Tensor(op.outputs[0].shape, whole.dtype, affine=whole.affine)
+            row = Tensor(op.outputs[0].shape, sequence.dtype, affine=sequence.affine)
             conversions.insert(0, replace(conversion, inputs=[row], outputs=moved.outputs))
-            moved = replace(op, inputs=[whole, op.inputs[1]], outputs=[row])
-        for each in (moved, *conversions):
-            new.append(each)
+            moved = replace(op, inputs=[sequence, op.inputs[1]], outputs=[row])
+        for operator in (moved, *conversions):
+            new.append(operator)
     return new
 
 
@@ -249,14 +259,16 @@ def _convert_like(body: Graph, row: Tensor, sequence: Tensor) -> Tensor:
 def _skip_conversions(body: Graph, x: Tensor, scale: Affine | None) -> Tensor:
     """Return `x` before the conversions to and from `scale`, which keep values on that scale."""
     while scale and (op := body.find_producer(x, *_CONVERSIONS)):
-        if not all(each.dtype.kind == "f" or scale.equals(each.affine) for each in (*op.inputs, x)):
+        if not all(
+            tensor.dtype.kind == "f" or scale.equals(tensor.affine) for tensor in (*op.inputs, x)
+        ):
             break
         x = op.inputs[0]
     return x
 
 
 def _row_gathers(
-    body: Graph, fixed: dict[Tensor, Tensor], known: _Known, turns: int
+    body: Graph, fixed: dict[Tensor, Tensor], turn_values: _Known, turns: int
 ) -> list[Operator]:
     """Return the GATHERs that read row t of a loop-invariant (`fixed`) tensor in iteration t."""
     return [
@@ -267,12 +279,12 @@ def _row_gathers(
         and op.inputs[0].shape[:1] >= (turns,)
         and not op.option("axis")
         and np.prod(op.inputs[1].shape) == 1
-        and _always_equals(known, op.inputs[1], turns, np.arange(turns), 0)
+        and _always_equals(turn_values, op.inputs[1], turns, np.arange(turns), 0)
     ]
 
 
 def _slice_to_gather(
-    op: Operator, known: _Known, turns: int
+    op: Operator, turn_values: _Known, turns: int
 ) -> tuple[Operator, dict[Tensor, Tensor]] | None:
     """Return a GATHER for the STRIDED_SLICE ``x[t]`` or ``x[:, t]``; None for anything else.
 
@@ -281,12 +293,12 @@ def _slice_to_gather(
     if op.name != "STRIDED_SLICE" or len(op.inputs) != 4:
         return None
     x, begin, _, strides = op.inputs
-    is_counted = begin.data is None and begin in known
-    if not is_counted or not _always_equals(known, strides, turns, 1, 1):
+    is_counted = begin.data is None and begin in turn_values
+    if not is_counted or not _always_equals(turn_values, strides, turns, 1, 1):
         return None
     # The masks have a bit for each axis. One axis must be indexed, and all others kept whole.
     indexed_mask = op.option("shrink_axis_mask")
-    count = known[begin].shape[1]
+    count = turn_values[begin].shape[1]
     whole_mask = op.option("begin_mask") & op.option("end_mask")
     if (
         indexed_mask.bit_count() != 1
@@ -301,7 +313,7 @@ def _slice_to_gather(
     ):
         return None
     axis = indexed_mask.bit_length() - 1
-    positions = np.broadcast_to(known[begin][:, axis], turns)
+    positions = np.broadcast_to(turn_values[begin][:, axis], turns)
     length = x.shape[axis]
     if positions.min() < -length or positions.max() >= length:
         return None
@@ -310,17 +322,17 @@ def _slice_to_gather(
     return gather, {index: indices(positions % length)}
 
 
-def _find_written_row(body: Graph, at: int, known: _Known, turns: int) -> Tensor | None:
-    """Return the body tensor that becomes row t of the loop variable `at` in iteration t, or None.
+def _find_written_row(body: Graph, position: int, turn_values: _Known, turns: int) -> Tensor | None:
+    """Return the tensor that iteration t writes to row t of loop variable `position`, or None.
 
     Three patterns are recognised: dropping the first row and appending the new one (as `to_while`
     does), a DYNAMIC_UPDATE_SLICE, and concatenating the rows before t, the new row and the rows
     after t.
     """
-    whole = body.inputs[at]
-    join = body.writers.get(body.outputs[at])
+    sequence = body.inputs[position]
+    join = body.writers.get(body.outputs[position])
     turn = np.arange(turns)
-    shape = whole.shape
+    shape = sequence.shape
     if join is not None and join.name in _CONVERSIONS:
         join = body.writers.get(join.inputs[0])
     if join is None or len(join.inputs) not in (2, 3) or shape[:1] != (turns,):
@@ -330,26 +342,28 @@ def _find_written_row(body: Graph, at: int, known: _Known, turns: int) -> Tensor
     dequantise = body.find_producer(join.inputs[1], "DEQUANTIZE")
     scale = (dequantise.inputs[0] if dequantise else join.inputs[1]).affine
     unconverted = partial(_skip_conversions, body, scale=scale)
-    if unconverted(body.outputs[at]) is not join.outputs[0]:
+    if unconverted(body.outputs[position]) is not join.outputs[0]:
         return None
 
     def is_slice(x: Tensor, begin: Array | int, size: Array | int) -> bool:
         op = body.find_producer(unconverted(x), "SLICE")
-        if op is None or unconverted(op.inputs[0]) != whole:
+        if op is None or unconverted(op.inputs[0]) != sequence:
             return False
         begins, sizes = op.inputs[1:]
-        return _always_equals(known, begins, turns, begin, 0) and _always_equals(
-            known, sizes, turns, size, -1
+        return _always_equals(turn_values, begins, turns, begin, 0) and _always_equals(
+            turn_values, sizes, turns, size, -1
         )
 
     if len(join.inputs) == 2:  # the first row is dropped, and the new one appended
         older = body.find_producer(join.inputs[0], "SLICE")
-        if older is None or older.inputs[0] != whole or join.name != "CONCATENATION":
+        if older is None or older.inputs[0] != sequence or join.name != "CONCATENATION":
             return None
-        matches = not join.option("axis") and _always_equals(known, older.inputs[1], turns, 1, 0)
+        matches = not join.option("axis") and _always_equals(
+            turn_values, older.inputs[1], turns, 1, 0
+        )
     elif join.name == "DYNAMIC_UPDATE_SLICE":
-        matches = unconverted(join.inputs[0]) == whole
-        matches = matches and _always_equals(known, join.inputs[2], turns, turn, 0)
+        matches = unconverted(join.inputs[0]) == sequence
+        matches = matches and _always_equals(turn_values, join.inputs[2], turns, turn, 0)
     else:
         matches = join.name == "CONCATENATION" and not join.option("axis")
         matches = (
@@ -370,13 +384,13 @@ def _skip_empty_parts(op: Operator) -> Operator:
 
 
 def _find_needed_operators(
-    body: Graph, wanted: Sequence[Tensor], given: set[Tensor]
+    body: Graph, outputs: Sequence[Tensor], inputs: set[Tensor]
 ) -> tuple[tuple[Operator, ...], set[Tensor]]:
-    """Return the operators that compute `wanted` from `given`, and the other body inputs read."""
-    needed = set(wanted) - given
+    """Return the operators that compute `outputs` from `inputs`, and the other body inputs read."""
+    needed = set(outputs) - inputs
     operators = list[Operator]()
     for op in reversed(body.operators):
         if needed.intersection(op.outputs):
             operators.insert(0, op)
-            needed |= set(op.inputs) - given
+            needed |= set(op.inputs) - inputs
     return tuple(operators), needed.intersection(body.inputs)

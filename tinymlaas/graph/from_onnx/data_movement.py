@@ -53,28 +53,28 @@ def transpose(values: Values, node: Node) -> None:
         values.held[node.output[0]] = _permute_axis_order(values.stored(name), permutation)
 
 
-def _permute_axis_order(held: StoredValue, permutation: Sequence[int]) -> StoredValue:
-    return StoredValue(held.tensor, tuple(map(permutation.index, held.order)))
+def _permute_axis_order(stored_value: StoredValue, permutation: Sequence[int]) -> StoredValue:
+    return StoredValue(stored_value.tensor, tuple(map(permutation.index, stored_value.order)))
 
 
 def reshape(values: Values, node: Node) -> None:
     """Read Reshape, Flatten, Squeeze and Unsqueeze."""
-    held = values.stored(node.input[0])
-    values.held[node.output[0]] = reshape_value(values, held, values.shape(node.output[0]))
+    source = values.stored(node.input[0])
+    values.held[node.output[0]] = reshape_value(values, source, values.shape(node.output[0]))
 
 
-def reshape_value(values: Values, held: StoredValue, shape: Shape) -> StoredValue:
-    """Return `held` reshaped to `shape`, which is in ONNX's axis order.
+def reshape_value(values: Values, source: StoredValue, shape: Shape) -> StoredValue:
+    """Return `source` reshaped to `shape`, which is in ONNX's axis order.
 
     A transpose is added only if the reshape merges axes that are not stored next to each other and
     in order.
     """
-    before = permute(held.tensor.shape, np.argsort(held.order).tolist())
-    order = _order_after_reshape(held.order, before, shape)
+    before = permute(source.tensor.shape, np.argsort(source.order).tolist())
+    order = _order_after_reshape(source.order, before, shape)
     if order is None:
-        held = StoredValue(values.in_order(held, identity_order(len(before))), ())
+        source = StoredValue(values.in_order(source, identity_order(len(before))), ())
         order = identity_order(len(shape))
-    return StoredValue(values.graph.reshape(held.tensor, permute(shape, order)), order)
+    return StoredValue(values.graph.reshape(source.tensor, permute(shape, order)), order)
 
 
 def _order_after_reshape(order: Shape, before: Shape, after: Shape) -> Shape | None:
@@ -157,18 +157,22 @@ def concat(values: Values, node: Node) -> None:
     )
 
 
-def slice_value(values: Values, held: StoredValue, ranges: Mapping[int, range]) -> StoredValue:
-    """Return a slice of `held`. `ranges` maps ONNX axes to ranges; other axes are kept whole."""
-    x, order = held
-    taken = [ranges.get(axis, range(size)) for axis, size in zip(order, x.shape, strict=True)]
-    return StoredValue(values.graph.slice(x, taken), order)
+def slice_value(values: Values, source: StoredValue, ranges: Mapping[int, range]) -> StoredValue:
+    """Return a slice of `source`. `ranges` maps ONNX axes to ranges; other axes are kept whole."""
+    x, order = source
+    stored_ranges = [
+        ranges.get(axis, range(size)) for axis, size in zip(order, x.shape, strict=True)
+    ]
+    return StoredValue(values.graph.slice(x, stored_ranges), order)
 
 
 def slice_(values: Values, node: Node) -> None:
     """Read Slice with constant bounds."""
     starts, ends, axes, steps = (
-        values.require_constant(node.input[at], "bounds").tolist() if input_at(node, at) else []
-        for at in range(1, 5)
+        values.require_constant(node.input[position], "bounds").tolist()
+        if input_at(node, position)
+        else []
+        for position in range(1, 5)
     )
     shape = values.shape(node.input[0])
     bounds = zip(axes or range(len(starts)), starts, ends, steps or [1] * len(starts), strict=True)
@@ -183,12 +187,12 @@ def slice_(values: Values, node: Node) -> None:
 
 def split(values: Values, node: Node) -> None:
     """Read Split."""
-    held = values.stored(node.input[0])
+    source = values.stored(node.input[0])
     start = 0
-    axis = attributes(node).get("axis", 0) % len(held.order)
+    axis = attributes(node).get("axis", 0) % len(source.order)
     for name in node.output:
         end = start + values.shape(name)[axis]
-        values.held[name] = slice_value(values, held, {axis: range(start, end)})
+        values.held[name] = slice_value(values, source, {axis: range(start, end)})
         start = end
 
 
@@ -215,8 +219,8 @@ def pad(values: Values, node: Node) -> None:
     axes = values.require_constant(node.input[3], "axes") if input_at(node, 3) else slice(None)
     pads[axes] = values.require_constant(node.input[1], "pads").reshape(2, -1).T
     cut = np.maximum(-pads, 0).tolist()
-    kept = {axis: range(first, shape[axis] - last) for axis, (first, last) in enumerate(cut)}
-    x, order = slice_value(values, values.stored(name), kept)
+    crop_ranges = {axis: range(first, shape[axis] - last) for axis, (first, last) in enumerate(cut)}
+    x, order = slice_value(values, values.stored(name), crop_ranges)
     added = np.maximum(pads, 0)[list(order)]
     padded = permute(values.shape(node.output[0]), order)
     if not added.any():

@@ -30,8 +30,8 @@ def dynamic_quantize(values: Values, node: Node) -> None:
     steps, scale, zero = node.output
     products = values.readers[steps]
     factors = _weight_scales(values, scale)
-    rescalings = [_find_rescaling_mul(values, each, steps, zero) for each in products]
-    used = [name for each in rescalings for name in each.input if name in factors]
+    rescalings = [_find_rescaling_mul(values, reader, steps, zero) for reader in products]
+    used = [name for mul in rescalings for name in mul.input if name in factors]
     if (
         values.for_tflite
         or not values.outputs.isdisjoint((*node.output, *factors))
@@ -44,7 +44,7 @@ def dynamic_quantize(values: Values, node: Node) -> None:
     origin = values.graph.origin
     try:
         for product, rescaling, factor in zip(products, rescalings, used, strict=True):
-            place = next(i for i, each in enumerate(rewriter.nodes) if each is product)
+            place = next(i for i, candidate in enumerate(rewriter.nodes) if candidate is product)
             values.graph.origin = Origin(rewriter.origins[place], product.op_type, product.name)
             _read_int_product(values, product, node.input[0], factors[factor], rescaling.output[0])
     finally:
@@ -57,10 +57,10 @@ def _weight_scales(values: Values, scale: str) -> dict[str, Array]:
     """
     scales = {}
     for node in values.readers[scale]:
-        others = [name for name in node.input if name != scale]
-        if operator_name(node) != "Mul" or len(others) != 1:
+        other_inputs = [name for name in node.input if name != scale]
+        if operator_name(node) != "Mul" or len(other_inputs) != 1:
             raise Refusal(_ONLY_PRODUCTS)
-        scales[node.output[0]] = values.require_constant(others[0], "weight scale")
+        scales[node.output[0]] = values.require_constant(other_inputs[0], "weight scale")
     return scales
 
 
@@ -89,7 +89,7 @@ def _read_int_product(values: Values, product: Node, x: str, scales: Array, resu
         raise Refusal("its weights must be a matrix")
     if kind == "Conv" and attributes(product).get("group", 1) > 1 and stored.shape[1] > 1:
         raise Refusal("groups are not supported in a dynamically quantised convolution")
-    along = (1, -1) if kind == "MatMul" else (-1, *[1] * (stored.ndim - 1))
+    channel_shape = (1, -1) if kind == "MatMul" else (-1, *[1] * (stored.ndim - 1))
     channel_scales = weighted.per_channel_values(
         scales, values.shape(result), -1 if kind == "MatMul" else 1
     )
@@ -97,10 +97,10 @@ def _read_int_product(values: Values, product: Node, x: str, scales: Array, resu
         raise Refusal("its weights must have one scale, or one for each output channel")
     steps = stored.astype(np.int16)
     if zero := input_at(product, 3):
-        steps = steps - values.require_constant(zero, "zero point").reshape(along)
+        steps = steps - values.require_constant(zero, "zero point").reshape(channel_shape)
     # The weights get a new name, because products may share weights but not scales.
     weights = values.rewriter.const(stored)
-    values.weights[weights] = steps, channel_scales.reshape(along)
+    values.weights[weights] = steps, channel_scales.reshape(channel_shape)
     plain = values.rewriter.make_node(kind, x, weights, outputs=[result], **attributes(product))
     first = len(values.graph.operators)
     if kind == "Conv":

@@ -94,8 +94,8 @@ def _try_add_lookup(values: Values, node: Node, names: Sequence[str], formula: F
     Return whether it was added. The table is computed by evaluating the ONNX node on all 256 input
     values. `formula` is recorded with it, for TFLite, which has no lookup operator.
     """
-    known = {name: values.constant_value(name) for name in node.input if name}
-    varying = [name for name, data in known.items() if data is None or data.size > 1]
+    constants = {name: values.constant_value(name) for name in node.input if name}
+    varying = [name for name, data in constants.items() if data is None or data.size > 1]
     target = affine_for(values, varying, node.output[0]) or _relu_input_affine(values, node)
     if target is None or [*map(values.shape, varying)] != [values.shape(node.output[0])]:
         return False
@@ -103,7 +103,7 @@ def _try_add_lookup(values: Values, node: Node, names: Sequence[str], formula: F
     assert x.affine is not None  # noqa: S101 - for the type checker
     arrays = {
         name: np.asarray(data, values.dtype(name)).reshape(())
-        for name, data in known.items()
+        for name, data in constants.items()
         if name not in varying
     }
     arrays[varying[0]] = x.affine.dequantise(EVERY_INT8)
@@ -161,10 +161,10 @@ def _try_int8(values: Values, node: Node, operator: str) -> bool:
 def clip_(values: Values, node: Node) -> None:
     """Read Clip with constant bounds."""
     low, high = (
-        float(values.require_constant(node.input[at], "bounds").item())
-        if input_at(node, at)
+        float(values.require_constant(node.input[position], "bounds").item())
+        if input_at(node, position)
         else bound
-        for at, bound in ((1, -inf), (2, inf))
+        for position, bound in ((1, -inf), (2, inf))
     )
     (x, order) = values.stored(node.input[0])
     dtype = values.dtype(node.input[0])

@@ -60,7 +60,7 @@ def dft(values: Values, node: Node) -> None:
     expected = (*shape[:axis], bins, *shape[axis + 1 : last], 2)
     if axis == last or shape[last] > 2 or result != expected:
         raise Refusal(f"input shape {shape} does not match output shape {result}")
-    order = (*(each for each in range(last) if each != axis), axis, last)
+    order = (*(other_axis for other_axis in range(last) if other_axis != axis), axis, last)
     rows = prod(shape[:last]) // shape[axis]
     spectrum = values.add(
         "FOURIER",
@@ -75,5 +75,5 @@ def dft(values: Values, node: Node) -> None:
     values.put(node.output[0], spectrum, order)
 
 
-def _required_int(values: Values, name: str, what: str) -> int:
-    return int(values.require_constant(name, what).item())
+def _required_int(values: Values, name: str, operand: str) -> int:
+    return int(values.require_constant(name, operand).item())

@@ -32,29 +32,31 @@ def gather(values: Values, node: Node) -> None:
     stored_axis = order.index(axis)
     if positions is None:
         sizes = permute(values.shape(result), result_order)
-        taken = values.graph.add_move(
+        selection = values.graph.add_move(
             "TAKE", x, values.raw(index_name), shape=sizes, axis=stored_axis
         )
-        values.put(result, taken, result_order)
+        values.put(result, selection, result_order)
         return
     if ((positions >= shape[axis]) | (positions < -shape[axis])).any():
         raise Refusal("its indices must name elements of its input")
-    taken = gather_constant(values, x, positions.ravel() % shape[axis], stored_axis)
+    selection = gather_constant(values, x, positions.ravel() % shape[axis], stored_axis)
     if positions.size == 1:  # such as the last step of a sequence
-        values.held[result] = reshape_value(values, StoredValue(taken, order), values.shape(result))
+        values.held[result] = reshape_value(
+            values, StoredValue(selection, order), values.shape(result)
+        )
     else:
-        values.put(result, taken, result_order)
+        values.put(result, selection, result_order)
 
 
 def gather_nd(values: Values, node: Node) -> None:
     """Read GatherND."""
-    x, at = node.input
-    if values.rewriter.constant(at) is not None or attributes(node).get("batch_dims"):
+    x, index_name = node.input
+    if values.rewriter.constant(index_name) is not None or attributes(node).get("batch_dims"):
         read_selection(values, node)
         return
     shape = values.shape(node.output[0])
-    taken = values.graph.add_move("TAKE_ND", values.get(x), values.raw(at), shape=shape)
-    values.put(node.output[0], taken)
+    selection = values.graph.add_move("TAKE_ND", values.get(x), values.raw(index_name), shape=shape)
+    values.put(node.output[0], selection)
 
 
 def read_selection(values: Values, node: Node) -> None:
@@ -64,9 +66,11 @@ def read_selection(values: Values, node: Node) -> None:
     input element each output element is, and becomes a gather from the flattened input.
     """
     shape = values.shape(node.input[0])
-    others = [values.require_constant(name, "indices") if name else None for name in node.input[1:]]
+    constants = [
+        values.require_constant(name, "indices") if name else None for name in node.input[1:]
+    ]
     flat_indices = np.arange(prod(shape)).reshape(shape)
-    places = evaluate(node, [flat_indices, *others], values.rewriter.opsets)
+    places = evaluate(node, [flat_indices, *constants], values.rewriter.opsets)
     if places is None:
         raise Refusal("ONNX's reference does not accept its attributes or inputs")
     flat = values.graph.reshape(values.get(node.input[0]), [flat_indices.size])
@@ -79,20 +83,23 @@ def scatter(values: Values, node: Node) -> None:
         raise Refusal("a reduction is not supported")
     shape = values.shape(node.input[0])
     dtype = values.dtype(node.input[0])
-    at = values.rewriter.constant(node.input[1])
-    if at is None:
+    positions = values.rewriter.constant(node.input[1])
+    if positions is None:
         operands = [values.raw(node.input[position]) for position in (0, 2, 1)]
         values.put(node.output[0], values.graph.add_move("SCATTER_AT", *operands, shape=shape))
         return
     data = values.stored(node.input[0])
     updates = values.stored(node.input[2])
-    indexed_sizes = shape[: at.shape[-1]]
-    if not at.size or ((at >= indexed_sizes) | (at < np.negative(indexed_sizes))).any():
+    indexed_sizes = shape[: positions.shape[-1]]
+    if (
+        not positions.size
+        or ((positions >= indexed_sizes) | (positions < np.negative(indexed_sizes))).any()
+    ):
         raise Refusal("its indices must name elements of its input")
     flat_indices = (
         np.arange(prod(shape)).reshape(data.tensor.shape).transpose(np.argsort(data.order))
     )
-    targets = flat_indices[tuple(np.moveaxis(at, -1, 0))].transpose(updates.order)
-    inputs = [values.convert_type(each.tensor, dtype) for each in (data, updates)]
+    targets = flat_indices[tuple(np.moveaxis(positions, -1, 0))].transpose(updates.order)
+    inputs = [values.convert_type(operand.tensor, dtype) for operand in (data, updates)]
     written = values.graph.add_move("SCATTER", *inputs, shape=data.tensor.shape, targets=targets)
     values.put(node.output[0], written, data.order)

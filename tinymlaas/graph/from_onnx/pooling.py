@@ -40,25 +40,25 @@ def pool(values: Values, node: Node) -> None:
         return
     windows = read_windows(node, shape, values.shape(result), attrs.get("kernel_shape", shape[2:]))
     padded = any(windows.padding)
-    counted = padded and attrs.get("count_include_pad")
+    is_padding_counted = padded and attrs.get("count_include_pad")
     has_window_in_padding = any(
         pad >= windows.size[side % 2] for side, pad in enumerate(windows.padding)
     )
     needs_general_pool = (
         has_window_in_padding
-        or (counted and windows.overhangs_padding)
+        or (is_padding_counted and windows.overhangs_padding)
         or max(windows.dilation) > 1
     )
     source = values.affine(name)
     target = affine_for(values, [name], result)
     rescales = average and target is not None and (values.updatable or not target.equals(source))
-    if needs_general_pool or (counted and not target):
-        counts = windows.declared if counted else NO_PADDING
+    if needs_general_pool or (is_padding_counted and not target):
+        counts = windows.declared if is_padding_counted else NO_PADDING
         options = windows.dilation_options() | {"average": average, "counted": counts}
         _add_pool(values, node, "GENERAL_POOL_2D", windows, on_int8=False, **options)
     elif rescales and not padded and windows.size == windows.source[1:3]:
         add_reduction(values, node, "MEAN", range(2, len(shape)))
-    elif counted or (rescales and not padded):
+    elif is_padding_counted or (rescales and not padded):
         weight = _FINE_WEIGHT if values.updatable else 1
         weights = np.full((shape[1], *windows.size, 1), weight, np.int64)
         shares = np.full(shape[1], 1 / (weight * prod(windows.size)))

@@ -28,8 +28,8 @@ def _read_affine(values: Values, node: Node, integers: str) -> Affine:
     if scale.size != 1 or not 0 < scale.item() < np.inf:
         raise Refusal("an activation must have one positive scale")
     zero = values.require_constant(node.input[2], "zero point").item() if input_at(node, 2) else 0
-    found = Affine.of(scale.item(), zero - (128 if dtype == UINT8 else 0))
-    return values.affines.setdefault(node.output[0], found)
+    affine = Affine.of(scale.item(), zero - (128 if dtype == UINT8 else 0))
+    return values.affines.setdefault(node.output[0], affine)
 
 
 def affine_of_readers(values: Values, name: str) -> Affine | None:
@@ -37,11 +37,11 @@ def affine_of_readers(values: Values, name: str) -> Affine | None:
     affines = list[Affine]()
     names = [name]
     # The list grows during the loop, which follows the value through commuting operators.
-    for each in names:
-        if each in values.outputs:
+    for value_name in names:
+        if value_name in values.outputs:
             return None
-        for node in values.readers[each]:
-            if node.input[0] != each or node.op_type not in {*_COMMUTING, "QuantizeLinear"}:
+        for node in values.readers[value_name]:
+            if node.input[0] != value_name or node.op_type not in {*_COMMUTING, "QuantizeLinear"}:
                 return None
             if node.op_type in _COMMUTING:
                 names.append(node.output[0])
@@ -94,8 +94,8 @@ def add_lookup(
 
     `function` computes the same on floats. It may be omitted only for a clamped linear function.
     """
-    how = {"table": int8_codes(results, target), "results": results, "function": function}
-    return values.add("LOOKUP", x, shape=x.shape, affine=target, **how)
+    options = {"table": int8_codes(results, target), "results": results, "function": function}
+    return values.add("LOOKUP", x, shape=x.shape, affine=target, **options)
 
 
 def quantise_to_int8(values: Values, x: Tensor, target: Affine, *, shared: bool = False) -> Tensor:
@@ -116,8 +116,8 @@ def quantize(values: Values, node: Node) -> None:
     (x, order) = values.stored(node.input[0])
     target = _read_affine(values, node, node.output[0])
     shared = values.updatable and any(
-        node.input[0] in each.output and each.op_type in _RESHAPING
-        for each in values.rewriter.nodes
+        node.input[0] in writer.output and writer.op_type in _RESHAPING
+        for writer in values.rewriter.nodes
     )
     values.held[node.output[0]] = StoredValue(
         quantise_to_int8(values, x, target, shared=shared), order
@@ -132,13 +132,13 @@ def dequantize(values: Values, node: Node) -> None:
         affine = _read_affine(values, node, node.input[0])
         values.held[node.output[0]] = StoredValue(values.reinterpret_as_int8(x, affine), order)
         return
-    given = attributes(node)
+    attrs = attributes(node)
     scales = values.require_constant(node.input[1], "scale")
-    if given.get("block_size") or data.dtype.kind not in "iu" or scales.dtype != FLOAT:
+    if attrs.get("block_size") or data.dtype.kind not in "iu" or scales.dtype != FLOAT:
         raise Refusal("only integers with a float32 scale, or one for each channel, are supported")
     shape = [1] * data.ndim
     if scales.size > 1:
-        shape[given.get("axis", 1)] = -1
+        shape[attrs.get("axis", 1)] = -1
     steps = data.astype(np.int64)
     if input_at(node, 2):
         steps = steps - values.require_constant(node.input[2], "zero point").reshape(shape)

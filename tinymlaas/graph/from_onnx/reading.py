@@ -101,8 +101,8 @@ def translate(data: bytes, *, quantising: bool = True) -> Graph:
         return _translate_nodes(
             Rewriter(data, FOR_TFLITE, for_tflite=True), "converted", "form in TFLite"
         )
-    kept = {name: rewrite for name, rewrite in FOR_TFLITE.items() if name not in _RECURRENT}
-    rewriter = Rewriter(data, kept, for_tflite=True)
+    rewrites = {name: rewrite for name, rewrite in FOR_TFLITE.items() if name not in _RECURRENT}
+    rewriter = Rewriter(data, rewrites, for_tflite=True)
     try:
         return _translate_nodes(rewriter, "quantised", "integer form")
     except UnsupportedModel:
@@ -122,25 +122,28 @@ def _translate_nodes(rewriter: Rewriter, done: str, form: str) -> Graph:
     from tinymlaas.graph.expansion import expand_to_tflite  # also loads the onnx package
 
     _prune_and_fold(rewriter)
-    lacking = NOT_QUANTISED if done == "quantised" else NOT_IN_TFLITE
+    unsupported_operators = NOT_QUANTISED if done == "quantised" else NOT_IN_TFLITE
     faults = [
         (_node_origin(rewriter, index, node), f"{operator_name(node)} has no {form}")
         for index, node in zip(rewriter.origins, rewriter.nodes, strict=True)
-        if operator_name(node) not in READERS or operator_name(node) in lacking
+        if operator_name(node) not in READERS or operator_name(node) in unsupported_operators
     ]
     if not faults:
         graph = _build_graph(Values(rewriter, rewriter.outputs, for_tflite=True), {})
         graph = expand_to_tflite(graph.subgraph(graph.outputs))
         faults = [
-            (each.origin, each.options.get("reason") or f"{each.origin.label} has no {form}")
-            for each in graph.operators
-            if traits(each.name).own
+            (
+                operator.origin,
+                operator.options.get("reason") or f"{operator.origin.label} has no {form}",
+            )
+            for operator in graph.operators
+            if traits(operator.name).own
         ]
         if not faults:
             return graph
     reasons: dict[str, str] = {}
-    for origin, why in faults:
-        reasons.setdefault(why, f"{origin}, cannot be {done}: {why}")
+    for origin, reason in faults:
+        reasons.setdefault(reason, f"{origin}, cannot be {done}: {reason}")
     raise UnsupportedModel(*reasons.values())
 
 
@@ -151,15 +154,15 @@ def _prune_and_fold(rewriter: Rewriter) -> None:
     store them.
     """
     needed = set(rewriter.outputs)
-    kept = []
+    live_nodes = []
     for node in reversed(rewriter.nodes):
         if needed.intersection(node.output):
             needed.update(node.input)
     for index, node in zip(rewriter.origins, rewriter.nodes, strict=True):
         if needed.intersection(node.output) and not _fold_constant_node(rewriter, node):
-            kept.append((index, node))
-    rewriter.origins = [index for index, _ in kept]
-    rewriter.nodes = [node for _, node in kept]
+            live_nodes.append((index, node))
+    rewriter.origins = [index for index, _ in live_nodes]
+    rewriter.nodes = [node for _, node in live_nodes]
 
 
 def _fold_constant_node(rewriter: Rewriter, node: Node) -> bool:
@@ -242,14 +245,16 @@ def _translate_node(values: Values, node: Node, reason: str | None) -> None:
     read = tuple(name for name in dict.fromkeys((*names, *outer_refs(node))) if name in values.held)
     inputs = list(map(values.as_declared, read))
     outputs = list(map(values.declare_tensor, written))
-    why = reason or "not supported"
-    values.append_operator("FOREIGN", inputs, outputs, reason=why, reads=read, writes=written)
+    explanation = reason or "not supported"
+    values.append_operator(
+        "FOREIGN", inputs, outputs, reason=explanation, reads=read, writes=written
+    )
 
 
 def _read_rolled_loop(values: Values, node: Node) -> None:
     """Read a Loop that `roll_loop` has made."""
-    given = attributes(node)
-    model = OnnxModel(serialise_body(given[ROLLED_BODY], values.rewriter), refused=())
+    attrs = attributes(node)
+    model = OnnxModel(serialise_body(attrs[ROLLED_BODY], values.rewriter), refused=())
     body = model.read(
         integers=values.integers, updatable=values.updatable, bound_sums=values.bound_sums
     )
@@ -257,17 +262,17 @@ def _read_rolled_loop(values: Values, node: Node) -> None:
         x.source = None  # it would refer to a node of the main graph
     inputs = list(map(values.as_declared, node.input))
     outputs = list(map(values.declare_tensor, node.output))
-    loop = make_loop(body, inputs, outputs, given["turns"], (given["states"], given["rows"]))
+    loop = make_loop(body, inputs, outputs, attrs["turns"], (attrs["states"], attrs["rows"]))
     values.graph.append(replace(loop, origin=values.graph.origin))
 
 
 def _copy_if_aliased(values: Values, name: str) -> None:
     """Copy the value `name` if its tensor already represents another value of the file."""
-    held = values.held.get(name)
-    if held is not None and held.tensor.source is not None:
-        x = held.tensor
-        own = values.graph.add_move("RESHAPE", x, indices(x.shape), shape=x.shape)
-        values.held[name] = StoredValue(own, held.order)
+    stored_value = values.held.get(name)
+    if stored_value is not None and stored_value.tensor.source is not None:
+        x = stored_value.tensor
+        copy = values.graph.add_move("RESHAPE", x, indices(x.shape), shape=x.shape)
+        values.held[name] = StoredValue(copy, stored_value.order)
 
 
 def _name_tensors(graph: Graph, first: int, name: str) -> None:
@@ -285,10 +290,10 @@ def _set_tensor_sources(values: Values, node: Node) -> None:
     """
     origin = values.graph.origin
     for position, name in enumerate(node.output):
-        held = values.held.get(name)
-        if held is None or held.tensor.source is not None:
+        stored_value = values.held.get(name)
+        if stored_value is None or stored_value.tensor.source is not None:
             continue
-        x, order = held
+        x, order = stored_value
         if x.affine is None or values.rewriter.dtype(name).kind != "f":
             axes = () if order == identity_order(len(order)) else order
             x.name, x.source = name, TensorSource(origin.place, position, origin.label, axes)

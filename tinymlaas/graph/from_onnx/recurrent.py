@@ -17,7 +17,7 @@ _PEEPHOLES = 7
 
 def recurrent(values: Values, node: Node) -> None:
     """Read LSTM or GRU."""
-    given = attributes(node)
+    attrs = attributes(node)
     state_count = 2 if node.op_type == "LSTM" else 1
     weights = [values.require_constant(name, "weights") for name in node.input[1:3]]
     (directions, rows, size) = weights[1].shape
@@ -48,15 +48,15 @@ def recurrent(values: Values, node: Node) -> None:
             [x, *map(constant, arrays), *states],
             results[-1],
             kind=node.op_type.lower(),
-            backwards=direction == 1 or given.get("direction") == "reverse",
-            reset_after=bool(given.get("linear_before_reset")),
+            backwards=direction == 1 or attrs.get("direction") == "reverse",
+            reset_after=bool(attrs.get("linear_before_reset")),
             sequence=is_output_read[0],
-            gate_clip=given.get("clip", 0.0),
+            gate_clip=attrs.get("clip", 0.0),
             peepholes=tuple(peepholes[direction].tolist()),
         )
     for position in np.flatnonzero(is_output_read):
         name = node.output[position]
-        parts = [each[position] for each in results]
+        parts = [outputs[position] for outputs in results]
         shape = values.shape(name)
         values.put(
             name, values.graph.add("CONCATENATION", *parts, shape=shape, axis=len(shape) - 3)
@@ -64,17 +64,17 @@ def recurrent(values: Values, node: Node) -> None:
 
 
 def _check_supported(values: Values, node: Node, directions: int, steps: int) -> None:
-    given = attributes(node)
+    attrs = attributes(node)
     default_activations = ["Sigmoid", "Tanh", "Tanh"][
         : 3 if node.op_type == "LSTM" else 2
     ] * directions
-    special = any(given.get(name) for name in ("input_forget", "layout"))
+    special = any(attrs.get(name) for name in ("input_forget", "layout"))
     if values.for_tflite:  # the LOOP that it is expanded to supports neither clip nor peepholes
-        special = special or bool(given.get("clip") or input_at(node, _PEEPHOLES))
+        special = special or bool(attrs.get("clip") or input_at(node, _PEEPHOLES))
     if (
         special
-        or given.get("clip", 0) < 0
-        or given.get("activations", default_activations) != default_activations
+        or attrs.get("clip", 0) < 0
+        or attrs.get("activations", default_activations) != default_activations
     ):
         raise Refusal(
             "only the usual gates are supported, with the time axis first: use the default "

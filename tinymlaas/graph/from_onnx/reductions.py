@@ -31,12 +31,12 @@ def make_reduction_reader(operator: str) -> Reader:
     """Return a reader that translates an ONNX reduction node to the graph `operator`."""
 
     def read(values: Values, node: Node) -> None:
-        given = attributes(node)
+        attrs = attributes(node)
         rank = len(values.shape(node.input[0]))
-        axes = given.get("axes", [])
+        axes = attrs.get("axes", [])
         if input_at(node, 1):
             axes = values.require_constant(node.input[1], "axes").ravel().tolist()
-        if not rank or (not axes and given.get("noop_with_empty_axes")):
+        if not rank or (not axes and attrs.get("noop_with_empty_axes")):
             values.held[node.output[0]] = values.stored(node.input[0])
         else:
             add_reduction(values, node, operator, {axis % rank for axis in axes} or range(rank))
@@ -68,9 +68,9 @@ def add_reduction(values: Values, node: Node, operator: str, axes: Collection[in
         if not can_sum(values, prod(x.shape[axis] for axis in places), [name]):
             target = None
     x = x if target else values.raw(name, order)
-    made = values.graph.add(operator, x, indices(places), shape=stored, keep_dims=keep)
-    made.affine = target
-    values.put(result, made, result_order)
+    output = values.graph.add(operator, x, indices(places), shape=stored, keep_dims=keep)
+    output.affine = target
+    values.put(result, output, result_order)
 
 
 def _order_without_axes(order: Shape, axes: Collection[int]) -> Shape:
@@ -82,22 +82,24 @@ def make_arg_min_max_reader(operator: str) -> Reader:
     """Return the reader of ArgMax or ArgMin. Quantised values are compared as they are stored."""
 
     def read(values: Values, node: Node) -> None:
-        given = attributes(node)
+        attrs = attributes(node)
         (x, order) = values.stored(node.input[0])
         graph = values.graph
-        axis = given.get("axis", 0) % len(order)
-        at = order.index(axis)
-        if last := given.get("select_last_index"):
+        axis = attrs.get("axis", 0) % len(order)
+        stored_axis = order.index(axis)
+        if last := attrs.get("select_last_index"):
             ranges = [range(size) for size in x.shape]
-            x = graph.slice(x, [*ranges[:at], ranges[at][::-1], *ranges[at + 1 :]])
-        shape = x.shape[:at] + x.shape[at + 1 :]
+            x = graph.slice(
+                x, [*ranges[:stored_axis], ranges[stored_axis][::-1], *ranges[stored_axis + 1 :]]
+            )
+        shape = x.shape[:stored_axis] + x.shape[stored_axis + 1 :]
         position = graph.add(
-            operator, x, indices(at), shape=shape, dtype=np.int64, output_type=_INT64
+            operator, x, indices(stored_axis), shape=shape, dtype=np.int64, output_type=_INT64
         )
         if last:
-            position = graph.add("SUB", constant(x.shape[at] - 1, np.int64), position)
-        kept = order if given.get("keepdims", 1) else _order_without_axes(order, [axis])
-        values.put(node.output[0], position, kept)
+            position = graph.add("SUB", constant(x.shape[stored_axis] - 1, np.int64), position)
+        result_order = order if attrs.get("keepdims", 1) else _order_without_axes(order, [axis])
+        values.put(node.output[0], position, result_order)
 
     return read
 
@@ -105,19 +107,19 @@ def make_arg_min_max_reader(operator: str) -> Reader:
 def softmax(values: Values, node: Node) -> None:
     """Read Softmax. It is computed on int8 if the result's steps are no finer than 1/256."""
     classes = values.shape(node.input[0])[attributes(node).get("axis", -1)]
-    wanted = affine_for(values, node.input, node.output[0])
+    output_affine = affine_for(values, node.input, node.output[0])
     # Calibration often ends just below 1. The kernel's error then is still less than a step.
     finest = _PROBABILITIES.scale / (1.5 if values.updatable else 1)
-    coarse = wanted and wanted.scale >= finest and classes <= _MAX_SOFTMAX_CLASSES
+    coarse = output_affine and output_affine.scale >= finest and classes <= _MAX_SOFTMAX_CLASSES
     _add_along_axis(values, node, "SOFTMAX", _PROBABILITIES if coarse else None, beta=1.0)
 
 
 def log_softmax(values: Values, node: Node) -> None:
     """Read LogSoftmax; on int8 only if its output has the kernel's fixed range, down to −16."""
     kernel_affine = traits("LOG_SOFTMAX").fixed_scale[DType.INT8]
-    wanted = affine_for(values, node.input, node.output[0])
+    output_affine = affine_for(values, node.input, node.output[0])
     _add_along_axis(
-        values, node, "LOG_SOFTMAX", kernel_affine if kernel_affine.equals(wanted) else None
+        values, node, "LOG_SOFTMAX", kernel_affine if kernel_affine.equals(output_affine) else None
     )
 
 
@@ -126,8 +128,8 @@ def lp_normalization(values: Values, node: Node) -> None:
     if attributes(node).get("p", 2) != 2:
         raise Refusal("only the norm with p = 2 is supported")
     kernel_affine = traits("L2_NORMALIZATION").fixed_scale[DType.INT8]
-    wanted = affine_for(values, node.input, node.output[0])
-    coarse = wanted and wanted.scale >= kernel_affine.scale
+    output_affine = affine_for(values, node.input, node.output[0])
+    coarse = output_affine and output_affine.scale >= kernel_affine.scale
     _add_along_axis(values, node, "L2_NORMALIZATION", kernel_affine if coarse else None)
 
 
@@ -139,5 +141,5 @@ def _add_along_axis(
     """
     order = move_axis_last(values.axis_order(node.input[0]), attributes(node).get("axis", -1))
     x = values.get_operand(node.input[0], order, target)
-    made = values.add(operator, x, shape=x.shape, affine=target, **options)
-    values.put(node.output[0], made, order)
+    output = values.add(operator, x, shape=x.shape, affine=target, **options)
+    values.put(node.output[0], output, order)

@@ -29,7 +29,7 @@ def resize(values: Values, node: Node) -> None:
     order = channels_last(len(values.shape(name)))
     source = values.affine(name)
     target = affine_for(values, [name], result)
-    only_copies = all(np.isin(each, (0, 1)).all() for each in interpolation)
+    only_copies = all(np.isin(matrix, (0, 1)).all() for matrix in interpolation)
     precise_enough = source and target and source.scale <= _MAX_SCALE_RATIO * target.scale
     x = values.get(name, order) if only_copies or precise_enough else values.raw(name, order)
     image = values.graph.reshape(x, to_nhwc_shape(values.shape(name)))

@@ -43,11 +43,11 @@ def non_max_suppression(values: Values, node: Node) -> None:
             raise Refusal("the shape of its output depends on input values")
     overlap, threshold = (
         float(values.require_constant(name, "thresholds").item())
-        if (name := input_at(node, at))
+        if (name := input_at(node, position))
         else None
-        for at in (3, 4)
+        for position in (3, 4)
     )
-    chosen = values.graph.add(
+    selected_boxes = values.graph.add(
         "SUPPRESSION",
         *(values.get_operand(name, identity_order(3), None) for name in node.input[:2]),
         shape=values.shape(last.output[0]),
@@ -56,4 +56,4 @@ def non_max_suppression(values: Values, node: Node) -> None:
         threshold=threshold,
         centred=bool(attributes(node).get("center_point_box")),
     )
-    values.put(last.output[0], chosen)
+    values.put(last.output[0], selected_boxes)

@@ -48,7 +48,11 @@ def _reduction_entry(operator: str) -> Row:
 
 
 ELEMENTWISE: dict[str, Row] = {
-    **{each.onnx: _row(name) for name, each in OPERATORS.items() if each.onnx and each.elementwise},
+    **{
+        op_traits.onnx: _row(name)
+        for name, op_traits in OPERATORS.items()
+        if op_traits.onnx and op_traits.elementwise
+    },
     "And": _row("LOGICAL_AND"),
     "Celu": Row("SCALED_ELU", make_formula_reader(elementwise.celu)),
     "Clip": Row("CLIP", elementwise.clip_),
@@ -70,7 +74,11 @@ ELEMENTWISE: dict[str, Row] = {
 }
 TABULATED = frozenset(
     (
-        *(each.onnx for each in OPERATORS.values() if each.onnx and each.function),
+        *(
+            op_traits.onnx
+            for op_traits in OPERATORS.values()
+            if op_traits.onnx and op_traits.function
+        ),
         *("Celu", "Clip", "Div", "Elu", "Gelu", "HardSigmoid", "LeakyRelu", "Pow"),
         *("Ceil", "Floor", "Round", "Selu", "Shrink", "ThresholdedRelu"),
     )

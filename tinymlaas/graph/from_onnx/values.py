@@ -55,7 +55,7 @@ def channels_last(rank: int) -> Shape:
 def move_axis_last(order: Shape, axis: int) -> Shape:
     """Return `order` with `axis` moved to its end."""
     axis %= len(order)
-    return (*(each for each in order if each != axis), axis)
+    return (*(other_axis for other_axis in order if other_axis != axis), axis)
 
 
 def permute(items: Sequence[int], order: Sequence[int]) -> Shape:
@@ -139,15 +139,15 @@ class Values:
         steps, scales = self.weights[name]
         return np.asarray(steps * scales.astype(np.float64))
 
-    def require_constant(self, name: str, what: str) -> Array:
+    def require_constant(self, name: str, operand: str) -> Array:
         """Return the value of the constant `name`.
 
         Raises:
-            Refusal: it is not constant. `what` names the operand in the message, such as "axes".
+            Refusal: it is not constant. `operand` names it in the message, such as "axes".
         """
         data = self.constant_value(name)
         if data is None:
-            raise Refusal(f"its {what} must be constant")
+            raise Refusal(f"its {operand} must be constant")
         return data
 
     # Adding operators.
@@ -242,18 +242,20 @@ class Values:
 
     def get(self, name: str, order: Shape | None = None) -> Tensor:
         """Return `name` in its stored element type, in the axis `order` (by default ONNX's)."""
-        held = self.stored(name)
-        return self.in_order(held, identity_order(len(held.order)) if order is None else order)
+        stored_value = self.stored(name)
+        return self.in_order(
+            stored_value, identity_order(len(stored_value.order)) if order is None else order
+        )
 
-    def in_order(self, held: StoredValue, order: Shape) -> Tensor:
-        """Return the tensor of `held` with its axes in `order`, reusing an earlier transpose.
+    def in_order(self, stored_value: StoredValue, order: Shape) -> Tensor:
+        """Return the tensor of `stored_value` in the axis `order`, reusing an earlier transpose.
 
         If `order` has more axes than the value, leading axes of size 1 are added, as in
         broadcasting.
         """
-        x = held.tensor
-        extra_axes = len(order) - len(held.order)
-        stored = (*range(extra_axes), *(axis + extra_axes for axis in held.order))
+        x = stored_value.tensor
+        extra_axes = len(order) - len(stored_value.order)
+        stored = (*range(extra_axes), *(axis + extra_axes for axis in stored_value.order))
         shape = (1,) * extra_axes + x.shape
         permutation = tuple(stored.index(axis) for axis in order)
         moved = [axis for axis in permutation if shape[axis] > 1]

@@ -47,9 +47,9 @@ class Weights:
 
     def int8_output_affine(self, values: Values, source: str) -> Affine | None:
         """Return the quantisation of the result if int8 weights and int32 sums can compute it."""
-        if (found := self._read_sums(values, source)) is None:
+        if (sums_and_target := self._read_sums(values, source)) is None:
             return None
-        sums, target = found
+        sums, target = sums_and_target
         are_int8 = self.weights.min() >= -128 and self.weights.max() <= 127
         fits = are_int8 and _biases_and_results_fit_int32(sums)
         # Rounding the bias must leave the result within its one step.
@@ -80,9 +80,9 @@ class Weights:
 
     def _fit_sums(self, values: Values, source: str) -> Weights:
         """Return the weights with the channels rescaled or folded whose sums could overflow."""
-        if not values.bound_sums or (found := self._read_sums(values, source)) is None:
+        if not values.bound_sums or (sums_and_target := self._read_sums(values, source)) is None:
             return self
-        sums, target = found
+        sums, target = sums_and_target
         # Released updatable modules have a float layer for such scales, which new weights must get.
         stays_float = values.updatable and not _biases_and_results_fit_int32(sums)
         if stays_float or not sums.overflows().any():
@@ -178,7 +178,7 @@ def _weights(values: Values, name: str, order: Shape) -> tuple[Array, Array]:
     Quantised weights stay integers if they have at most one scale for each such index.
     """
     if name in values.weights:
-        steps, scales = (each.transpose(order) for each in values.weights[name])
+        steps, scales = (array.transpose(order) for array in values.weights[name])
         if scales.size == len(scales):
             return steps, np.ones(len(steps)) * scales.ravel()
     weights = values.require_constant(name, "weights").transpose(order)
@@ -191,17 +191,17 @@ def _fold_weights(values: Values, node: Node, weights: Array, factors: Array, ax
     The layer's result has its channels along `axis`.
     """
     bias = np.zeros(len(weights))
-    given = attributes(node)
+    attrs = attributes(node)
     if input_at(node, 2):
         offsets = per_channel_values(
             values.require_constant(node.input[2], "bias"), (1, len(weights)), 1
         )
         if offsets is None:
             raise Refusal("its bias must be the same for all rows")
-        bias = bias + offsets * given.get("beta", 1.0)
-    factors = factors * given.get("alpha", 1.0)
+        bias = bias + offsets * attrs.get("beta", 1.0)
+    factors = factors * attrs.get("alpha", 1.0)
     result = node.output[0]
-    if given.get("alpha", 1.0) != 1 and _overflows_float32(weights, factors):
+    if attrs.get("alpha", 1.0) != 1 and _overflows_float32(weights, factors):
         raise Refusal("its weights times alpha are beyond float32")
     integers = weights.dtype.kind == "i"
     unfolded = factors
@@ -236,8 +236,8 @@ def per_channel_values(data: Array | None, shape: Shape, axis: int) -> Array | N
     """
     if data is None or data.ndim > len(shape):
         return None
-    along = ((1,) * (len(shape) - data.ndim) + data.shape)[axis]
-    return data.ravel() if data.size == along and along in (1, shape[axis]) else None
+    axis_size = ((1,) * (len(shape) - data.ndim) + data.shape)[axis]
+    return data.ravel() if data.size == axis_size and axis_size in (1, shape[axis]) else None
 
 
 def _match_scale_offset(
@@ -252,7 +252,7 @@ def _match_scale_offset(
         return -np.ones(1), np.zeros(1)
     if node.op_type not in ("Add", "Div", "Mul", "Sub"):
         return None
-    (other,) = (each for each in node.input if each != name)
+    (other,) = (operand for operand in node.input if operand != name)
     data = per_channel_values(values.constant_value(other), values.shape(name), axis)
     return None if data is None else _as_scale_offset(node.op_type, data, node.input[0] == name)
 
@@ -293,23 +293,23 @@ def _is_depthwise(windows: Windows, ohwi: Shape) -> bool:
     return ohwi[3] == 1 < windows.source[3]
 
 
-def add_conv(values: Values, name: str, windows: Windows, found: Weights, kernel: str = "") -> None:
+def add_conv(values: Values, name: str, windows: Windows, layer: Weights, kernel: str = "") -> None:
     """Add a convolution of the value `name` with OHWI weights.
 
     If these are the model's float constant `kernel`, all its readers share one tensor.
     """
-    found = found.fit_to_int8(values, name)
-    target = found.int8_output_affine(values, name)
+    layer = layer.fit_to_int8(values, name)
+    target = layer.int8_output_affine(values, name)
     order = channels_last(len(values.shape(name)))
     x = values.graph.reshape(values.get_operand(name, order, target), windows.source)
-    axis = 3 if _is_depthwise(windows, found.weights.shape) else 0
-    weights, bias = found.weight_and_bias_tensors(values, x, axis)
-    if kernel and not found.has_channel_factors:
+    axis = 3 if _is_depthwise(windows, layer.weights.shape) else 0
+    weights, bias = layer.weight_and_bias_tensors(values, x, axis)
+    if kernel and not layer.has_channel_factors:
         weights = values.filters.setdefault((kernel, axis), weights)
-    made = _add_conv(
-        values, windows, found.weights.shape, target, x, weights, bias, **found.options
+    output = _add_conv(
+        values, windows, layer.weights.shape, target, x, weights, bias, **layer.options
     )
-    values.put(found.result, made, order)
+    values.put(layer.result, output, order)
 
 
 def _add_conv(
@@ -318,10 +318,10 @@ def _add_conv(
     ohwi: Shape,
     target: Affine | None,
     *inputs: Tensor,
-    **more: bool,
+    **extra_options: bool,
 ) -> Tensor:
     operator = "CONV_2D"
-    options = windows.options() | windows.dilation_options() | more
+    options = windows.options() | windows.dilation_options() | extra_options
     if _is_depthwise(windows, ohwi):
         operator = "DEPTHWISE_CONV_2D"
         options["depth_multiplier"] = windows.target[3] // windows.source[3]
@@ -344,8 +344,8 @@ def conv_transpose(values: Values, node: Node) -> None:
     rows, columns = windows.dilation
     for group in range(groups):
         kernel[group, :, ::rows, ::columns, group] = grouped[:, :, :, group]
-    whole = kernel.reshape(-1, *spans, shape[0])
-    layer = _fold_weights(values, node, whole, np.tile(factors, groups), 1).fit_to_int8(
+    ungrouped_kernel = kernel.reshape(-1, *spans, shape[0])
+    layer = _fold_weights(values, node, ungrouped_kernel, np.tile(factors, groups), 1).fit_to_int8(
         values, name
     )
     target = layer.int8_output_affine(values, name)
@@ -354,16 +354,16 @@ def conv_transpose(values: Values, node: Node) -> None:
     filters, bias = layer.weight_and_bias_tensors(values, x)
     inputs = (indices(windows.source), filters, x, bias)
     options = windows.options()
-    made = values.add("TRANSPOSE_CONV", *inputs, shape=windows.source, affine=target, **options)
-    values.put(layer.result, made, order)
+    output = values.add("TRANSPOSE_CONV", *inputs, shape=windows.source, affine=target, **options)
+    values.put(layer.result, output, order)
 
 
 def gemm(values: Values, node: Node) -> None:
     """Read Gemm with constant weights."""
-    given = attributes(node)
-    weights = _weights(values, node.input[1], (0, 1) if given.get("transB") else (1, 0))
+    attrs = attributes(node)
+    weights = _weights(values, node.input[1], (0, 1) if attrs.get("transB") else (1, 0))
     layer = _fold_weights(values, node, *weights, 1)
-    _add_dense(values, node.input[0], (1, 0) if given.get("transA") else (0, 1), layer, (0, 1))
+    _add_dense(values, node.input[0], (1, 0) if attrs.get("transA") else (0, 1), layer, (0, 1))
 
 
 def dense(values: Values, node: Node, side: int, *, dynamic: bool = False) -> None:
@@ -376,28 +376,28 @@ def dense(values: Values, node: Node, side: int, *, dynamic: bool = False) -> No
     _add_dense(values, name, order, layer, order)
 
 
-def _add_dense(values: Values, name: str, order: Shape, found: Weights, after: Shape) -> None:
-    found = found.fit_to_int8(values, name)
-    target = found.int8_output_affine(values, name)
+def _add_dense(values: Values, name: str, order: Shape, layer: Weights, after: Shape) -> None:
+    layer = layer.fit_to_int8(values, name)
+    target = layer.int8_output_affine(values, name)
     x = values.get_operand(name, order, target)
-    weights, bias = found.weight_and_bias_tensors(values, x)
-    inputs = (x, weights, bias) if target or found.bias.any() else (x, weights)
-    shape = (*x.shape[:-1], len(found.bias))
-    options = found.options
-    if found.are_scaled_int8 and not values.for_tflite:
+    weights, bias = layer.weight_and_bias_tensors(values, x)
+    inputs = (x, weights, bias) if target or layer.bias.any() else (x, weights)
+    shape = (*x.shape[:-1], len(layer.bias))
+    options = layer.options
+    if layer.are_scaled_int8 and not values.for_tflite:
         options["int8_weights"] = True
-    made = values.add("FULLY_CONNECTED", *inputs, shape=shape, affine=target, **options)
-    values.put(found.result, made, after)
+    output = values.add("FULLY_CONNECTED", *inputs, shape=shape, affine=target, **options)
+    values.put(layer.result, output, after)
 
 
 def _batch_norm_scale_offset(values: Values, node: Node) -> tuple[Array, Array] | None:
     """Return factor and offset of a BatchNormalization with constant statistics."""
-    known = [data for data in map(values.constant_value, node.input[1:]) if data is not None]
-    given = attributes(node)
-    if len(known) != 4 or count_used_outputs(node) > 1 or given.get("training_mode"):
+    parameters = [data for data in map(values.constant_value, node.input[1:]) if data is not None]
+    attrs = attributes(node)
+    if len(parameters) != 4 or count_used_outputs(node) > 1 or attrs.get("training_mode"):
         return None
-    scale, bias, mean, variance = (data.astype(np.float64) for data in known)
-    factor = scale / np.sqrt(variance + given.get("epsilon", 1e-5))
+    scale, bias, mean, variance = (data.astype(np.float64) for data in parameters)
+    factor = scale / np.sqrt(variance + attrs.get("epsilon", 1e-5))
     return factor, bias - mean * factor
 
 
@@ -428,6 +428,6 @@ def batch_normalization(values: Values, node: Node) -> None:
     order = values.axis_order(name)
     x = values.get_operand(name, order, None)
     for operator, data in zip(("MUL", "ADD"), scale_offset, strict=True):
-        each = constant(data.reshape([-1 if axis == 1 else 1 for axis in order]), FLOAT)
-        x = values.graph.add(operator, x, each)
+        channel_values = constant(data.reshape([-1 if axis == 1 else 1 for axis in order]), FLOAT)
+        x = values.graph.add(operator, x, channel_values)
     values.put(node.output[0], x, order)

@@ -54,9 +54,9 @@ class Windows:
         return {"dilation_h_factor": self.dilation[0], "dilation_w_factor": self.dilation[1]}
 
 
-def _as_pair(given: Sequence[int], default: int = 1) -> Shape:
+def _as_pair(per_axis: Sequence[int], default: int = 1) -> Shape:
     """Return one or two per-axis values as a pair, filled from the left with `default`."""
-    return (default, default, *given)[-2:]
+    return (default, default, *per_axis)[-2:]
 
 
 def to_nhwc_shape(shape: Shape) -> Shape:

@@ -35,16 +35,16 @@ def roll_loop(node: Node, rewriter: Rewriter, rewrites: Mapping[str, Rewrite]) -
     body = attributes(node)["body"]
     # A body's inputs are the iteration number, the condition and the carried values. Its outputs
     # are the condition, the next carried values and the rows of the scan outputs.
-    carried = [each.name for each in body.input[2:]]
-    results = [each.name for each in body.output[1:]]
-    copies = {each.output[0]: each.input[0] for each in body.node if each.op_type == "Identity"}
+    carried = [body_input.name for body_input in body.input[2:]]
+    results = [body_output.name for body_output in body.output[1:]]
+    copies = {step.output[0]: step.input[0] for step in body.node if step.op_type == "Identity"}
     next_value_names = dict(zip(carried, results, strict=False))
     initial = dict(zip(carried, node.input[2:], strict=True))
     # The loop-invariant values: maps each name inside the body to its name outside.
     fixed = {name: name for name in sorted(names_read_by(node)) if name in rewriter.types}
     fixed |= {x: initial[x] for x, y in next_value_names.items() if x in (y, copies.get(y))}
     constants = {x: data for x, y in fixed.items() if (data := rewriter.constant(y)) is not None}
-    constants |= {each.name: numpy_helper.to_array(each) for each in body.initializer}
+    constants |= {tensor.name: numpy_helper.to_array(tensor) for tensor in body.initializer}
     changing = [x for x in carried if x not in fixed]
     states = [x for x in changing if rewriter.dtype(initial[x]).kind == "f"]
     counters = [x for x in changing if x not in states]
@@ -52,24 +52,26 @@ def roll_loop(node: Node, rewriter: Rewriter, rewrites: Mapping[str, Rewrite]) -
     if len(turns) < _MIN_TURNS:
         return
     rows = {
-        each.output[0]: each
-        for each in body.node
-        if _selects_current_row(each, turns)
-        and each.input[0] in fixed
-        and rewriter.shape(fixed[each.input[0]])[0] == len(turns)
+        step.output[0]: step
+        for step in body.node
+        if _selects_current_row(step, turns)
+        and step.input[0] in fixed
+        and rewriter.shape(fixed[step.input[0]])[0] == len(turns)
     }
     # Build the new body, without the counters and the Gathers of rows.
-    wanted = [*(next_value_names[x] for x in states), *results[len(carried) :]]
+    body_outputs = [*(next_value_names[x] for x in states), *results[len(carried) :]]
     graph = helper.make_graph(
-        [each for each in body.node if each.output[0] not in rows],
+        [step for step in body.node if step.output[0] not in rows],
         "body",
         [],
-        [helper.make_empty_tensor_value_info(name) for name in wanted],
+        [helper.make_empty_tensor_value_info(name) for name in body_outputs],
         [numpy_helper.from_array(data, name) for name, data in constants.items()],
     )
     remove_unused_nodes(graph)
-    read = {name for each in graph.node for name in names_read_by(each)}.union(wanted)
-    if not wanted or read.intersection([*counters, *(each.name for each in body.input[:2])]):
+    read = {name for step in graph.node for name in names_read_by(step)}.union(body_outputs)
+    if not body_outputs or read.intersection(
+        [*counters, *(body_input.name for body_input in body.input[:2])]
+    ):
         return
     invariants = {x: y for x, y in fixed.items() if x in read and x not in constants}
     sequences = {x: fixed[gather.input[0]] for x, gather in rows.items()}
@@ -85,10 +87,10 @@ def roll_loop(node: Node, rewriter: Rewriter, rewrites: Mapping[str, Rewrite]) -
     names = [name or rewriter.fresh_name() for name in node.output]
     finals = dict(zip(carried, names, strict=False))
     outputs = [*(finals[x] for x in states), *names[len(carried) :]]
-    for at, (inner, outer) in enumerate(zip(wanted, outputs, strict=True)):
+    for position, (inner, outer) in enumerate(zip(body_outputs, outputs, strict=True)):
         shape = (
             body_rewriter.shape(inner)
-            if at < len(states)
+            if position < len(states)
             else (len(turns), *body_rewriter.shape(inner))
         )
         rewriter.types[outer] = _type_like(body_rewriter, inner, shape)
@@ -125,7 +127,7 @@ def _evaluate_counters(
     The list is empty if the counters depend on the data, or if there are too many iterations.
     """
     body = attributes(node)["body"]
-    number, condition = (each.name for each in body.input[:2])
+    number, condition = (body_input.name for body_input in body.input[:2])
     limit = rewriter.constant(node.input[0]) if node.input[0] else np.array(MAX_LOOP_STEPS + 1)
     first = (input_at(node, 1) or rewriter.const(np.array(True)), *node.input[2:])
     ends = zip(body.input[1:], first, body.output, strict=False)
@@ -137,25 +139,29 @@ def _evaluate_counters(
     while limit is not None and len(current) == len(links) and len(turns) <= MAX_LOOP_STEPS:
         if len(turns) >= limit.item() or not current[condition].item():
             return turns
-        known = unchanging | current | {number: np.array(len(turns), np.int64)}
-        turns.append(_fold_known_nodes(body, known, rewriter))
+        turn_values = unchanging | current | {number: np.array(len(turns), np.int64)}
+        turns.append(_fold_known_nodes(body, turn_values, rewriter))
         current = {x: turns[-1][y] for x, _, y in links if y in turns[-1]}
     return []
 
 
-def _fold_known_nodes(body: Any, known: _Known, rewriter: Rewriter) -> _Known:
-    """Constant-fold the loop `body`: add each computable tensor to `known`, and return `known`."""
+def _fold_known_nodes(body: Any, known_values: _Known, rewriter: Rewriter) -> _Known:
+    """Constant-fold the loop `body`: add each computable tensor to `known_values`; return it."""
     for node in body.node:
-        is_new = node.op_type not in NOT_FOLDED and node.output[0] not in known
-        if is_new and all(name in known for name in node.input if name):
-            results = evaluate(node, [known.get(name) for name in node.input], rewriter.opsets)
-            known.update(zip(filter(None, node.output), results or (), strict=False))
-    return known
+        is_new = node.op_type not in NOT_FOLDED and node.output[0] not in known_values
+        if is_new and all(name in known_values for name in node.input if name):
+            results = evaluate(
+                node, [known_values.get(name) for name in node.input], rewriter.opsets
+            )
+            known_values.update(zip(filter(None, node.output), results or (), strict=False))
+    return known_values
 
 
 def _selects_current_row(node: Node, turns: Sequence[_Known]) -> bool:
     """Return whether `node` is a Gather that reads row t in each iteration t of its loop."""
     if node.op_type != "Gather" or attributes(node).get("axis"):
         return False
-    places = (known.get(node.input[1]) for known in turns)
-    return all(at is not None and at.size == 1 and at.item() == t for t, at in enumerate(places))
+    places = (turn_values.get(node.input[1]) for turn_values in turns)
+    return all(
+        row is not None and row.size == 1 and row.item() == t for t, row in enumerate(places)
+    )

@@ -68,9 +68,9 @@ def compare_or_equal(node: Node, rewriter: Rewriter) -> None:
 def isinf(node: Node, rewriter: Rewriter) -> None:
     """Rewrite IsInf as a comparison with the infinity of the signs that it detects."""
     x = node.input[0]
-    given = attributes(node)
-    negative = given.get("detect_negative", 1)
-    positive = given.get("detect_positive", 1)
+    attrs = attributes(node)
+    negative = attrs.get("detect_negative", 1)
+    positive = attrs.get("detect_positive", 1)
     if not negative and not positive:
         rewriter.const(np.zeros(rewriter.shape(x), dtype=np.bool_), node.output[0])
         return
@@ -83,12 +83,12 @@ def sign(node: Node, rewriter: Rewriter) -> None:
     """Rewrite Sign as two comparisons. NaN stays NaN, as in onnxruntime."""
     x = node.input[0]
     op = rewriter.add_op
-    zero, one, minus = (add_scalar_like(rewriter, x, value) for value in (0, 1, -1))
+    zero, plus, minus = (add_scalar_like(rewriter, x, value) for value in (0, 1, -1))
     otherwise = x
     if rewriter.for_tflite:  # selecting x itself would force its coarse int8 scale on the result
         otherwise = op("Mul", x, zero) if rewriter.dtype(x).kind == "f" else zero
     below = op("Where", op("Less", x, zero), minus, otherwise)
-    set_output(node, rewriter, op("Where", op("Greater", x, zero), one, below))
+    set_output(node, rewriter, op("Where", op("Greater", x, zero), plus, below))
 
 
 def clip(node: Node, rewriter: Rewriter) -> None:

@@ -34,9 +34,9 @@ def dft(node: Node, rewriter: Rewriter) -> None:
         raise UnsupportedModel("DFT: the inverse transform is not supported")
     onesided = attrs.get("onesided", 0)
     bins = size // 2 + 1 if onesided else size
-    taken = min(size, shape[axis])  # zero padding adds nothing to the sums
-    cosine, sine = (rewriter.const(wave) for wave in _dft_matrices(size, taken, bins))
-    parts = _split_real_imaginary(rewriter, x, axis, taken)
+    sample_count = min(size, shape[axis])  # zero padding adds nothing to the sums
+    cosine, sine = (rewriter.const(wave) for wave in _dft_matrices(size, sample_count, bins))
+    parts = _split_real_imaginary(rewriter, x, axis, sample_count)
     real = rewriter.add_op("MatMul", parts[0], cosine)
     imaginary = rewriter.add_op("MatMul", parts[0], sine)
     imaginary = rewriter.add_op("Neg", imaginary)
@@ -74,9 +74,9 @@ def stft(node: Node, rewriter: Rewriter) -> None:
     stack(rewriter, halves, -1, node.output)
 
 
-def _dft_matrices(size: int, taken: int, bins: int) -> tuple[Array, Array]:
-    """Return cosine and sine of 2πkn/size, [taken, bins] each."""
-    angles = 2 * np.pi * np.outer(np.arange(taken), np.arange(bins)) / size
+def _dft_matrices(size: int, sample_count: int, bins: int) -> tuple[Array, Array]:
+    """Return cosine and sine of 2πkn/size, [sample_count, bins] each."""
+    angles = 2 * np.pi * np.outer(np.arange(sample_count), np.arange(bins)) / size
     return np.cos(angles).astype(np.float32), np.sin(angles).astype(np.float32)
 
 
@@ -94,14 +94,18 @@ def _required_int(rewriter: Rewriter, name: str) -> int:
     return int(value.item())
 
 
-def _split_real_imaginary(rewriter: Rewriter, x: str, axis: int, taken: int) -> list[str]:
+def _split_real_imaginary(rewriter: Rewriter, x: str, axis: int, sample_count: int) -> list[str]:
     """Split a DFT's input into real and imaginary parts, with the DFT's axis cut and last."""
     shape = rewriter.shape(x)
     rank = len(shape) - 1
 
-    if taken < shape[axis]:
+    if sample_count < shape[axis]:
         x = rewriter.add_op(
-            "Slice", x, add_ints(rewriter, 0), add_ints(rewriter, taken), add_ints(rewriter, axis)
+            "Slice",
+            x,
+            add_ints(rewriter, 0),
+            add_ints(rewriter, sample_count),
+            add_ints(rewriter, axis),
         )
     halves = unstack(rewriter, x, rank)
     return [rewriter.add_op("Transpose", half, perm=_swap_order(rank, axis)) for half in halves]

@@ -76,7 +76,7 @@ def is_constant(rewriter: Rewriter, name: str) -> bool:
     """Return whether `name` is a constant, or is dequantised from one."""
     if rewriter.constant(name) is not None:
         return True
-    writer = next((each for each in reversed(rewriter.nodes) if name in each.output), None)
+    writer = next((node for node in reversed(rewriter.nodes) if name in node.output), None)
     if writer is None or writer.op_type != "DequantizeLinear":
         return False
     return all(rewriter.constant(x) is not None for x in writer.input if x)

@@ -28,11 +28,14 @@ def one_hot(node: Node, rewriter: Rewriter) -> None:
     shape = list(rewriter.shape(indices))
     axis = attributes(node).get("axis", -1) % (len(shape) + 1)
     count = int(depth.item())
-    whole = rewriter.cast(indices, np.int64)
+    int_indices = rewriter.cast(indices, np.int64)
     size = rewriter.const(np.array(count, dtype=np.int64))
     zero = rewriter.const(np.array(0, dtype=np.int64))
     back = rewriter.add_op(
-        "Where", rewriter.add_op("Less", whole, zero), rewriter.add_op("Add", whole, size), whole
+        "Where",
+        rewriter.add_op("Less", int_indices, zero),
+        rewriter.add_op("Add", int_indices, size),
+        int_indices,
     )
     classes = [1] * (len(shape) + 1)
     classes[axis] = count
@@ -55,8 +58,8 @@ def compress(node: Node, rewriter: Rewriter) -> None:
     if axis is None:
         x = reshape(rewriter, x, [int(np.prod(rewriter.shape(x)))])
         axis = 0
-    chosen = rewriter.const(np.flatnonzero(condition).astype(np.int64))
-    rewriter.add_op("Gather", x, chosen, outputs=node.output, axis=axis)
+    positions = rewriter.const(np.flatnonzero(condition).astype(np.int64))
+    rewriter.add_op("Gather", x, positions, outputs=node.output, axis=axis)
 
 
 def cumsum(node: Node, rewriter: Rewriter) -> None:
@@ -92,8 +95,8 @@ def trilu(node: Node, rewriter: Rewriter) -> None:
     if rewriter.for_tflite:
         set_output(node, rewriter, rewriter.add_op("Mul", x, rewriter.const(mask[0])))
     else:  # a product would turn a masked infinity into NaN
-        kept = rewriter.const(mask[0].astype(np.bool_))
-        rewriter.add_op("Where", kept, x, add_scalar_like(rewriter, x, 0), outputs=node.output)
+        bool_mask = rewriter.const(mask[0].astype(np.bool_))
+        rewriter.add_op("Where", bool_mask, x, add_scalar_like(rewriter, x, 0), outputs=node.output)
 
 
 def pad(node: Node, rewriter: Rewriter) -> None:
@@ -115,9 +118,9 @@ def hardmax(node: Node, rewriter: Rewriter) -> None:
     """Rewrite Hardmax as a comparison of each position with the ArgMax."""
     x = node.input[0]
     axis = attributes(node).get("axis", -1)
-    along = [1] * len(rewriter.shape(x))
-    along[axis] = -1
-    numbers = rewriter.const(np.arange(rewriter.shape(x)[axis]).reshape(along))
+    axis_shape = [1] * len(rewriter.shape(x))
+    axis_shape[axis] = -1
+    numbers = rewriter.const(np.arange(rewriter.shape(x)[axis]).reshape(axis_shape))
     rewriter.cast(
         rewriter.add_op("Equal", rewriter.add_op("ArgMax", x, axis=axis), numbers),
         np.float32,

@@ -88,15 +88,15 @@ def group_normalization(node: Node, rewriter: Rewriter) -> None:
         rows = reshape(rewriter, x, [batch, groups, prod(shape[1:]) // groups])
         result = reshape(rewriter, _standardise(node, rewriter, rows, [2])[0], shape)
         for operation, name in affine:
-            at = np.arange(channels) * rewriter.shape(name)[0] // channels
-            each = rewriter.add_op("Gather", name, rewriter.const(at))
-            result = rewriter.add_op(operation, result, per_channel_view(rewriter, each, x))
+            parameter_indices = np.arange(channels) * rewriter.shape(name)[0] // channels
+            parameter = rewriter.add_op("Gather", name, rewriter.const(parameter_indices))
+            result = rewriter.add_op(operation, result, per_channel_view(rewriter, parameter, x))
     else:  # this form needs no transposition, whichever way the channels are stored
         blocks = reshape(rewriter, x, [batch, groups, channels // groups, prod(rest)])
         result = _standardise(node, rewriter, blocks, [2, 3])[0]
         for operation, name in affine:  # before opset 21, there is one value for each group
-            each = reshape(rewriter, name, [groups, rewriter.shape(name)[0] // groups, 1])
-            result = rewriter.add_op(operation, result, each)
+            parameter = reshape(rewriter, name, [groups, rewriter.shape(name)[0] // groups, 1])
+            result = rewriter.add_op(operation, result, parameter)
     set_output(node, rewriter, reshape(rewriter, result, shape))
 
 
@@ -152,9 +152,9 @@ def _batch_normalization_in_training(node: Node, rewriter: Rewriter) -> None:
     momentum = attrs.get("momentum", 0.9)
     for output, old, new in zip(node.output[1:3], (old_mean, old_var), (mean, var), strict=False):
         flat = reshape(rewriter, new, rewriter.shape(old))
-        kept = rewriter.add_op("Mul", old, add_float(rewriter, momentum))
+        decayed_statistic = rewriter.add_op("Mul", old, add_float(rewriter, momentum))
         added = rewriter.add_op("Mul", flat, add_float(rewriter, 1 - momentum))
-        rewriter.add_op("Add", kept, added, outputs=[output])
+        rewriter.add_op("Add", decayed_statistic, added, outputs=[output])
 
 
 def lp_normalization(node: Node, rewriter: Rewriter) -> None:

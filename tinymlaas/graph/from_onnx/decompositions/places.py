@@ -20,10 +20,10 @@ from tinymlaas.models.onnx.node_evaluation import evaluate
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
 
-def _wrap_indices(rewriter: Rewriter, at: str, sizes: int | Sequence[int]) -> str:
-    """Return the indices `at` as int64 modulo `sizes`, so that negative ones count from the end."""
+def _wrap_indices(rewriter: Rewriter, indices: str, sizes: int | Sequence[int]) -> str:
+    """Return `indices` as int64 modulo `sizes`, so that negative ones count from the end."""
     return rewriter.add_op(
-        "Mod", rewriter.cast(at, np.int64), rewriter.const(np.array(sizes, np.int64))
+        "Mod", rewriter.cast(indices, np.int64), rewriter.const(np.array(sizes, np.int64))
     )
 
 
@@ -32,26 +32,26 @@ def gather_elements(node: Node, rewriter: Rewriter) -> None:
 
     In our compiler, an index out of range reads the nearest element.
     """
-    (x, at) = node.input
+    (x, indices) = node.input
     axis = attributes(node).get("axis", 0)
-    if rewriter.constant(at) is not None:
+    if rewriter.constant(indices) is not None:
         return
     if not rewriter.for_tflite:
         size = rewriter.shape(x)[axis]
-        least, most = (rewriter.const(np.array(each, np.int64)) for each in (-size, size - 1))
-        at = rewriter.add_op(
-            "Min", rewriter.add_op("Max", rewriter.cast(at, np.int64), least), most
+        least, greatest = (rewriter.const(np.array(bound, np.int64)) for bound in (-size, size - 1))
+        indices = rewriter.add_op(
+            "Min", rewriter.add_op("Max", rewriter.cast(indices, np.int64), least), greatest
         )
-    set_output(node, rewriter, _add_gather_elements(rewriter, x, at, axis))
+    set_output(node, rewriter, _add_gather_elements(rewriter, x, indices, axis))
 
 
-def _add_gather_elements(rewriter: Rewriter, x: str, at: str, axis: int) -> str:
-    """Return the value of GatherElements(`x`, `at`, `axis`), built from a flat Gather."""
+def _add_gather_elements(rewriter: Rewriter, x: str, indices: str, axis: int) -> str:
+    """Return the value of GatherElements(`x`, `indices`, `axis`), built from a flat Gather."""
     shape = rewriter.shape(x)
-    firsts = np.indices(rewriter.shape(at))
+    firsts = np.indices(rewriter.shape(indices))
     firsts[axis] = 0
     stride = rewriter.const(np.array(prod(shape[axis:]) // shape[axis], np.int64))
-    steps = rewriter.add_op("Mul", _wrap_indices(rewriter, at, shape[axis]), stride)
+    steps = rewriter.add_op("Mul", _wrap_indices(rewriter, indices, shape[axis]), stride)
     places = rewriter.add_op(
         "Add", steps, rewriter.const(np.ravel_multi_index(tuple(firsts), shape))
     )
@@ -66,7 +66,7 @@ def dynamic_slice_as_gather(node: Node, rewriter: Rewriter) -> None:
     x, start, end = node.input[:3]
     if rewriter.constant(end) is not None or rewriter.shape(end) != (1,):
         return
-    added = next((each for each in reversed(rewriter.nodes) if end in each.output), None)
+    added = next((writer for writer in reversed(rewriter.nodes) if end in writer.output), None)
     if added is None or added.op_type != "Add" or start not in added.input:
         return
     length = rewriter.constant(added.input[1] if start == added.input[0] else added.input[0])
@@ -85,31 +85,37 @@ def scatter(node: Node, rewriter: Rewriter) -> None:
 
     A scatter with a reduction is left as it is.
     """
-    (x, at, updates) = node.input
+    (x, indices, updates) = node.input
     attrs = attributes(node)
     if attrs.get("reduction", "none") != "none":
         return
     shape = rewriter.shape(x)
-    if rewriter.constant(at) is not None:
+    if rewriter.constant(indices) is not None:
         old, new = (
             np.arange(prod(rewriter.shape(n))).reshape(rewriter.shape(n)) for n in (x, updates)
         )
-        places = evaluate(node, [old, rewriter.constant(at), new + old.size], rewriter.opsets)
+        places = evaluate(node, [old, rewriter.constant(indices), new + old.size], rewriter.opsets)
         if places is not None:
             _add_concat_and_gather(node, rewriter, x, updates, places[0])
     elif node.op_type == "ScatterElements":
         set_output(
-            node, rewriter, _scatter(rewriter, x, at, updates, attrs.get("axis", 0) % len(shape))
+            node,
+            rewriter,
+            _scatter(rewriter, x, indices, updates, attrs.get("axis", 0) % len(shape)),
         )
     else:
-        outer = shape[: rewriter.shape(at)[-1]]
+        outer = shape[: rewriter.shape(indices)[-1]]
         strides = add_ints(rewriter, *(prod(outer[axis + 1 :]) for axis in range(len(outer))))
-        steps = rewriter.add_op("Mul", _wrap_indices(rewriter, at, outer), strides)
-        at = reshape(rewriter, rewriter.add_op("ReduceSum", steps, add_ints(rewriter, -1)), [-1, 1])
+        steps = rewriter.add_op("Mul", _wrap_indices(rewriter, indices, outer), strides)
+        indices = reshape(
+            rewriter, rewriter.add_op("ReduceSum", steps, add_ints(rewriter, -1)), [-1, 1]
+        )
         rows, put = (
             reshape(rewriter, name, [-1, prod(shape[len(outer) :])]) for name in (x, updates)
         )
-        set_output(node, rewriter, reshape(rewriter, _scatter(rewriter, rows, at, put, 0), shape))
+        set_output(
+            node, rewriter, reshape(rewriter, _scatter(rewriter, rows, indices, put, 0), shape)
+        )
 
 
 def tensor_scatter(node: Node, rewriter: Rewriter) -> None:
@@ -130,20 +136,24 @@ def tensor_scatter(node: Node, rewriter: Rewriter) -> None:
     )
 
 
-def _scatter(rewriter: Rewriter, x: str, at: str, updates: str, axis: int) -> str:
-    """Return `x` with `updates` written at the run-time indices `at` along `axis`.
+def _scatter(rewriter: Rewriter, x: str, indices: str, updates: str, axis: int) -> str:
+    """Return `x` with `updates` written at the run-time `indices` along `axis`.
 
-    `at` is broadcast over the other axes. If an index occurs twice, the last update wins.
+    `indices` is broadcast over the other axes. If an index occurs twice, the last update wins.
     """
     op = rewriter.add_op
     shape = rewriter.shape(x)
-    at = op("Unsqueeze", _wrap_indices(rewriter, at, shape[axis]), add_ints(rewriter, axis))
+    indices = op(
+        "Unsqueeze", _wrap_indices(rewriter, indices, shape[axis]), add_ints(rewriter, axis)
+    )
     ones = [1] * (len(shape) - axis - 1)
     # Number the old elements and then the updates. Each position takes the highest number that is
     # written to it, which is its index in `x` joined with `updates`.
     old = rewriter.const(np.arange(shape[axis]).reshape(-1, 1, *ones))
     new = rewriter.const(np.arange(rewriter.shape(updates)[axis]).reshape(-1, *ones) + shape[axis])
-    last = reduce(rewriter, "ReduceMax", op("Where", op("Equal", at, old), new, old), [axis + 1])
+    last = reduce(
+        rewriter, "ReduceMax", op("Where", op("Equal", indices, old), new, old), [axis + 1]
+    )
     sources = op(
         "Add",
         op("Squeeze", last, add_ints(rewriter, axis + 1)),
@@ -154,12 +164,12 @@ def _scatter(rewriter: Rewriter, x: str, at: str, updates: str, axis: int) -> st
 
 def max_unpool(node: Node, rewriter: Rewriter) -> None:
     """Rewrite MaxUnpool with constant indices as a Gather from a zero joined with the input."""
-    if (at := rewriter.constant(node.input[1])) is not None:
+    if (indices := rewriter.constant(node.input[1])) is not None:
         output_shape = rewriter.constant(node.input[2]) if input_at(node, 2) else None
         places = np.zeros(
             rewriter.infer_shape(node) if output_shape is None else output_shape, np.int64
         )
-        places.flat[at.ravel()] = np.arange(at.size) + 1
+        places.flat[indices.ravel()] = np.arange(indices.size) + 1
         _add_concat_and_gather(
             node, rewriter, rewriter.const(np.zeros(1, FLOAT)), node.input[0], places
         )

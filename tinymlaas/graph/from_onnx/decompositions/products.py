@@ -21,17 +21,17 @@ from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
 def gemm(node: Node, rewriter: Rewriter) -> None:
     """Rewrite Gemm as MatMul, Mul and Add."""
-    given = attributes(node)
+    attrs = attributes(node)
     a, b = (
-        rewriter.add_op("Transpose", name) if given.get(flag) else name
+        rewriter.add_op("Transpose", name) if attrs.get(flag) else name
         for name, flag in zip(node.input, ("transA", "transB"), strict=False)
     )
 
     def scaled(name: str, factor: str) -> str:
         return (
             name
-            if given.get(factor, 1) == 1
-            else rewriter.add_op("Mul", name, add_float(rewriter, given[factor]))
+            if attrs.get(factor, 1) == 1
+            else rewriter.add_op("Mul", name, add_float(rewriter, attrs[factor]))
         )
 
     result = scaled(rewriter.add_op("MatMul", a, b), "alpha")
@@ -78,8 +78,8 @@ def einsum(node: Node, rewriter: Rewriter) -> None:
         )
     output_indices = output_indices.replace("...", digits)
     if any(len(set(term)) < len(term) for term in terms):
-        why = "cannot be quantised" if rewriter.for_tflite else "are not supported"
-        raise UnsupportedModel(f"Einsum: diagonals {why}")
+        refusal = "cannot be quantised" if rewriter.for_tflite else "are not supported"
+        raise UnsupportedModel(f"Einsum: diagonals {refusal}")
     x, x_indices = _sum_out_indices(
         rewriter, node.input[0], terms[0], "".join(terms[1:]) + output_indices
     )
@@ -91,8 +91,8 @@ def einsum(node: Node, rewriter: Rewriter) -> None:
         sizes = dict(zip(x_indices + y_indices, rewriter.shape(x) + rewriter.shape(y), strict=True))
         # An index of both operands is a batch axis if it is needed later, and else is summed out.
         batch, inner = (
-            [c for c in x_indices if c in y_indices and (c in needed_later) is kept]
-            for kept in (True, False)
+            [c for c in x_indices if c in y_indices and (c in needed_later) is is_needed]
+            for is_needed in (True, False)
         )
         rows, columns = (
             [c for c in x_indices if c not in y_indices],
@@ -115,9 +115,11 @@ def _sum_out_indices(rewriter: Rewriter, x: str, x_indices: str, needed: str) ->
     return x, "".join(letter for letter in x_indices if letter in needed)
 
 
-def _transpose_indices(rewriter: Rewriter, x: str, x_indices: str, wanted: Sequence[str]) -> str:
+def _transpose_indices(
+    rewriter: Rewriter, x: str, x_indices: str, new_indices: Sequence[str]
+) -> str:
     return (
-        rewriter.add_op("Transpose", x, perm=[x_indices.index(letter) for letter in wanted])
+        rewriter.add_op("Transpose", x, perm=[x_indices.index(letter) for letter in new_indices])
         if x_indices
         else x
     )

@@ -117,16 +117,16 @@ class _Direction:
         return self.apply_activation(number, x)
 
     def apply_activation(self, number: int, x: str) -> str:
-        (name, given) = self.activations[number]
+        (name, parameters) = self.activations[number]
         rewriter = self.rewriter
         if name not in _PARAMETERS:
             raise UnsupportedModel(f"activation {name} of a recurrent layer is not supported")
         if name not in ("Affine", "ScaledTanh"):
-            return rewriter.add_op(name, x, **given)
-        if len(given) < 2:
+            return rewriter.add_op(name, x, **parameters)
+        if len(parameters) < 2:
             raise UnsupportedModel(f"activation {name} of a recurrent layer needs alpha, beta")
-        alpha = add_float(rewriter, given["alpha"])
-        beta = add_float(rewriter, given["beta"])
+        alpha = add_float(rewriter, parameters["alpha"])
+        beta = add_float(rewriter, parameters["beta"])
         if name == "Affine":
             return self.add(rewriter.add_op("Mul", x, alpha), beta)
         return rewriter.add_op(

@@ -25,14 +25,14 @@ def make_reduction_rewrite(inner: str, outer: str = "Identity") -> Rewrite:
     """Return a rewrite of a reduction as ``outer(ReduceSum(inner(x)))``; Mul squares x."""
 
     def rewrite(node: Node, rewriter: Rewriter) -> None:
-        given = attributes(node)
+        attrs = attributes(node)
         x = node.input[0]
-        axes = [add_ints(rewriter, *given.pop("axes"))] if "axes" in given else node.input[1:]
+        axes = [add_ints(rewriter, *attrs.pop("axes"))] if "axes" in attrs else node.input[1:]
         terms = rewriter.add_op(inner, *[x] * (2 if inner == "Mul" else 1))
         set_output(
             node,
             rewriter,
-            rewriter.add_op(outer, rewriter.add_op("ReduceSum", terms, *axes, **given)),
+            rewriter.add_op(outer, rewriter.add_op("ReduceSum", terms, *axes, **attrs)),
         )
 
     return rewrite
@@ -40,8 +40,8 @@ def make_reduction_rewrite(inner: str, outer: str = "Identity") -> Rewrite:
 
 def reduced_axes(node: Node, rewriter: Rewriter) -> list[int]:
     """Return the `axes` of a node such as ReduceSum, from 0; [] if absent or not constant."""
-    given = rewriter.constant(input_at(node, 1))
-    axes = attributes(node).get("axes", []) if given is None else given.ravel().tolist()
+    axes_input = rewriter.constant(input_at(node, 1))
+    axes = attributes(node).get("axes", []) if axes_input is None else axes_input.ravel().tolist()
     return [axis % len(rewriter.shape(node.input[0])) for axis in axes]
 
 

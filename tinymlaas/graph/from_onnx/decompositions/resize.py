@@ -34,8 +34,8 @@ def resize(node: Node, rewriter: Rewriter) -> None:
         matrix = resampling.weight_matrix(axis, sampling)
         bias = np.zeros(axis.after)
         if crops:
-            at = resampling.source_positions(axis, sampling.coordinate_transformation_mode)
-            beyond = (at < 0) | (at > axis.before - 1)
+            positions = resampling.source_positions(axis, sampling.coordinate_transformation_mode)
+            beyond = (positions < 0) | (positions > axis.before - 1)
             matrix[beyond] = 0.0
             bias[beyond] = outside
         x = _apply_axis_matrix(
@@ -146,8 +146,8 @@ def explicit_aligned_sizes(node: Node, rewriter: Rewriter) -> None:
 
     onnxruntime, which the result is compared with, aligns whole numbers of elements.
     """
-    given = attributes(node)
-    if given.get("coordinate_transformation_mode") == "align_corners" and not input_at(node, 3):
+    attrs = attributes(node)
+    if attrs.get("coordinate_transformation_mode") == "align_corners" and not input_at(node, 3):
         shape = rewriter.infer_shape(node)
-        sizes = add_ints(rewriter, *(shape[axis] for axis in given.get("axes", range(len(shape)))))
-        rewriter.add_op("Resize", node.input[0], "", "", sizes, outputs=node.output, **given)
+        sizes = add_ints(rewriter, *(shape[axis] for axis in attrs.get("axes", range(len(shape)))))
+        rewriter.add_op("Resize", node.input[0], "", "", sizes, outputs=node.output, **attrs)

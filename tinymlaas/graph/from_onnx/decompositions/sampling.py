@@ -34,8 +34,8 @@ def grid_sample(node: Node, rewriter: Rewriter) -> None:
     last = rewriter.add_op(
         "Transpose", reshape(rewriter, node.input[0], [batch, channels, -1]), perm=[0, 2, 1]
     )
-    taken = rewriter.add_op("Gather", reshape(rewriter, last, [-1, channels]), places)
-    terms = rewriter.add_op("Mul", taken, weights)
+    neighbours = rewriter.add_op("Gather", reshape(rewriter, last, [-1, channels]), places)
+    terms = rewriter.add_op("Mul", neighbours, weights)
     sums = reshape(
         rewriter, rewriter.add_op("ReduceSum", terms, add_ints(rewriter, 1)), [batch, -1, channels]
     )
@@ -54,9 +54,9 @@ def _constant_neighbours(node: Node, rewriter: Rewriter, grid: Array) -> tuple[s
     points = grid.reshape(-1, len(sizes))
     places = np.repeat(np.arange(batch), len(points) // batch)[:, None]
     weights: Array = np.ones(places.shape, FLOAT)
-    for size, along in zip(sizes, points.T[::-1], strict=True):
-        at, shares = _grid_sample_taps(node, rewriter, size, along)
-        places = (places[:, :, None] * size + at[:, None]).reshape(len(points), -1)
+    for size, coordinates in zip(sizes, points.T[::-1], strict=True):
+        taps, shares = _grid_sample_taps(node, rewriter, size, coordinates)
+        places = (places[:, :, None] * size + taps[:, None]).reshape(len(points), -1)
         weights = (weights[:, :, None] * shares[:, None]).reshape(len(points), -1)
     return rewriter.const(places), rewriter.const(weights[:, :, None])
 
@@ -74,9 +74,11 @@ def _computed_neighbours(node: Node, rewriter: Rewriter) -> tuple[str, str]:
         np.repeat(np.arange(batch, dtype=np.int32), count // batch)[:, None, None]
     )
     weights = ""
-    for size, along in zip(sizes, split(rewriter, points, [1] * len(sizes), 2)[::-1], strict=True):
-        at, shares = _computed_taps(node, rewriter, size, along)
-        places = op("Add", op("Mul", places, rewriter.const(np.array(size, np.int32))), at)
+    for size, coordinates in zip(
+        sizes, split(rewriter, points, [1] * len(sizes), 2)[::-1], strict=True
+    ):
+        taps, shares = _computed_taps(node, rewriter, size, coordinates)
+        places = op("Add", op("Mul", places, rewriter.const(np.array(size, np.int32))), taps)
         places = reshape(rewriter, places, [count, -1, 1])
         weights = reshape(
             rewriter, op("Mul", weights, shares) if weights else shares, [count, -1, 1]
@@ -84,10 +86,10 @@ def _computed_neighbours(node: Node, rewriter: Rewriter) -> tuple[str, str]:
     return reshape(rewriter, places, [count, -1]), weights
 
 
-def _computed_taps(node: Node, rewriter: Rewriter, size: int, along: str) -> tuple[str, str]:
+def _computed_taps(node: Node, rewriter: Rewriter, size: int, coordinates: str) -> tuple[str, str]:
     """Add nodes for the int32 indices and the weights with which GridSample interpolates one axis.
 
-    `along` names the grid coordinates on an axis of length `size`. Both results have the shape
+    `coordinates` names the grid's values on an axis of length `size`. Both results have the shape
     [point, 1, neighbour].
     """
     attrs = attributes(node)
@@ -100,9 +102,9 @@ def _computed_taps(node: Node, rewriter: Rewriter, size: int, along: str) -> tup
     aligned = attrs.get("align_corners", 0)
     mode = attrs.get("mode", "linear")
     if aligned:
-        x = op("Mul", op("Add", along, 1), (size - 1) / 2)
+        x = op("Mul", op("Add", coordinates, 1), (size - 1) / 2)
     else:
-        x = op("Mul", op("Sub", op("Mul", op("Add", along, 1), size), 1), 0.5)
+        x = op("Mul", op("Sub", op("Mul", op("Add", coordinates, 1), size), 1), 0.5)
     if mode == "nearest":
         taps = op("Round", x)
         weights = rewriter.const(np.ones(rewriter.shape(x), FLOAT))
@@ -113,10 +115,10 @@ def _computed_taps(node: Node, rewriter: Rewriter, size: int, along: str) -> tup
         distance = op("Abs", op("Sub", x, taps))
         # Each tap has its own polynomial in its distance; these are the rows of coefficients.
         near = [_CUBIC + 2, -_CUBIC - 3, 0, 1]
-        far = _CUBIC * np.array([1, -5, 8, -4])
-        rows = np.array([far, near, near, far] if cubic else [[-1, 1]], FLOAT).T
-        weights, *others = (rewriter.const(np.ascontiguousarray(row)) for row in rows)
-        for coefficients in others:
+        outer = _CUBIC * np.array([1, -5, 8, -4])
+        rows = np.array([outer, near, near, outer] if cubic else [[-1, 1]], FLOAT).T
+        weights, *lower_terms = (rewriter.const(np.ascontiguousarray(row)) for row in rows)
+        for coefficients in lower_terms:
             weights = op("Add", op("Mul", distance, weights), coefficients)
     padding = attrs.get("padding_mode", "zeros")
     if padding == "reflection" and size > 1:
@@ -131,11 +133,11 @@ def _computed_taps(node: Node, rewriter: Rewriter, size: int, along: str) -> tup
 
 
 def _grid_sample_taps(
-    node: Node, rewriter: Rewriter, size: int, along: Array
+    node: Node, rewriter: Rewriter, size: int, coordinates: Array
 ) -> tuple[Array, Array]:
     """Return the input indices and the weights with which GridSample interpolates one axis.
 
-    `along` holds the grid coordinates on an axis of length `size`. Both results have the shape
+    `coordinates` holds the grid's values on an axis of length `size`. Both results have the shape
     (points, taps). They are measured by running the node in onnxruntime on a unit impulse at each
     index, which covers every interpolation and padding mode.
     """
@@ -143,7 +145,7 @@ def _grid_sample_taps(
 
     inputs = {
         node.input[0]: np.repeat(np.eye(size, dtype=FLOAT)[None, :, None], 3, axis=2),
-        node.input[1]: np.stack([along, 0 * along], axis=1)[None, None].astype(FLOAT),
+        node.input[1]: np.stack([coordinates, 0 * coordinates], axis=1)[None, None].astype(FLOAT),
     }
     result = helper.make_value_info(node.output[0], TypeProto())
     tensors = [numpy_helper.from_array(value, name) for name, value in inputs.items()]
@@ -170,18 +172,18 @@ def deform_conv(node: Node, rewriter: Rewriter) -> None:
     groups = batch * attrs.get("offset_group", 1)
     shape = offsets.shape[2:]
     strides, dilations = (attrs.get(key, [1] * rank) for key in ("strides", "dilations"))
-    taps, starts = (np.indices(each).reshape(rank, -1).T for each in (extent, shape))
+    taps, starts = (np.indices(dims).reshape(rank, -1).T for dims in (extent, shape))
     undeformed = (
         (taps * dilations)[:, None] + starts * strides - attrs.get("pads", [0] * rank)[:rank]
     )
     points = undeformed + offsets.reshape(groups, len(taps), rank, -1).swapaxes(2, 3)
     grid = rewriter.const(((2 * points + 1) / sizes - 1)[..., ::-1].astype(FLOAT))
-    taken = rewriter.add_op("GridSample", reshape(rewriter, x, [groups, -1, *sizes]), grid)
+    samples = rewriter.add_op("GridSample", reshape(rewriter, x, [groups, -1, *sizes]), grid)
     if input_at(node, 4):
-        taken = rewriter.add_op(
-            "Mul", taken, reshape(rewriter, node.input[4], [groups, 1, len(taps), -1])
+        samples = rewriter.add_op(
+            "Mul", samples, reshape(rewriter, node.input[4], [groups, 1, len(taps), -1])
         )
-    columns = reshape(rewriter, taken, [batch, channels * len(taps), *shape])
+    columns = reshape(rewriter, samples, [batch, channels * len(taps), *shape])
     flat = reshape(rewriter, kernel, [count, -1, *[1] * rank])
     bias = filter(None, node.input[3:4])
     rewriter.add_op("Conv", columns, flat, *bias, outputs=node.output, group=attrs.get("group", 1))

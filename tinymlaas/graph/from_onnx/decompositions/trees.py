@@ -45,9 +45,11 @@ class _TreeTable:
 
     def __init__(self, ensemble: Ensemble) -> None:
         self.leaves = list(dict.fromkeys(ensemble.leaves))
-        self.rows = [_NodeRow(0, -inf, inf, False, at, at) for at in range(len(self.leaves))]
+        self.rows = [
+            _NodeRow(0, -inf, inf, False, index, index) for index in range(len(self.leaves))
+        ]
         self._depths = [0] * len(self.rows)
-        self._places: dict[Tree, int] = {leaf: at for at, leaf in enumerate(self.leaves)}
+        self._places: dict[Tree, int] = {leaf: index for index, leaf in enumerate(self.leaves)}
         self.roots = [self._row_index(tree) for tree in ensemble.trees]
         self.depth = max(self._depths)
 
@@ -58,8 +60,10 @@ class _TreeTable:
         bounds = [(-inf, node.threshold)]
         if node.members is not None:  # a set takes a level for each member
             bounds = [(member, member) for member in node.members] or [(inf, -inf)]
-        for least, most in bounds:
-            self.rows.append(_NodeRow(node.feature, least, most, node.missing_left, left, right))
+        for least, greatest in bounds:
+            self.rows.append(
+                _NodeRow(node.feature, least, greatest, node.missing_left, left, right)
+            )
             self._depths.append(1 + max(self._depths[left], self._depths[right]))
             right = len(self.rows) - 1
         self._places[node] = right
@@ -74,32 +78,40 @@ def _reached_leaves(rewriter: Rewriter, x: str, table: _TreeTable) -> str:
         )
     types = (np.int32, np.float32, np.float32, np.bool_, np.int32, np.int32)
     columns = zip(zip(*table.rows, strict=True), types, strict=True)
-    features, least, most, missing, left, right = (
-        rewriter.const(np.array(*each)) for each in columns
+    features, least, greatest, missing, left, right = (
+        rewriter.const(np.array(*column)) for column in columns
     )
-    at = rewriter.const(np.tile(np.array(table.roots, np.int32), (rewriter.shape(x)[0], 1)))
+    current_rows = rewriter.const(
+        np.tile(np.array(table.roots, np.int32), (rewriter.shape(x)[0], 1))
+    )
     has_sets = any(row.least > -inf for row in table.rows)
     has_missing = any(row.missing_left for row in table.rows)
     for _ in range(max(table.depth, 1)):
         value = rewriter.add_op(
-            "GatherElements", x, rewriter.add_op("Gather", features, at), axis=1
+            "GatherElements", x, rewriter.add_op("Gather", features, current_rows), axis=1
         )
-        passes = rewriter.add_op("LessOrEqual", value, rewriter.add_op("Gather", most, at))
+        passes = rewriter.add_op(
+            "LessOrEqual", value, rewriter.add_op("Gather", greatest, current_rows)
+        )
         if has_sets:
-            above = rewriter.add_op("GreaterOrEqual", value, rewriter.add_op("Gather", least, at))
+            above = rewriter.add_op(
+                "GreaterOrEqual", value, rewriter.add_op("Gather", least, current_rows)
+            )
             passes = rewriter.add_op("And", passes, above)
         if has_missing:
             is_missing = rewriter.add_op(
-                "And", rewriter.add_op("IsNaN", value), rewriter.add_op("Gather", missing, at)
+                "And",
+                rewriter.add_op("IsNaN", value),
+                rewriter.add_op("Gather", missing, current_rows),
             )
             passes = rewriter.add_op("Or", passes, is_missing)
-        at = rewriter.add_op(
+        current_rows = rewriter.add_op(
             "Where",
             passes,
-            rewriter.add_op("Gather", left, at),
-            rewriter.add_op("Gather", right, at),
+            rewriter.add_op("Gather", left, current_rows),
+            rewriter.add_op("Gather", right, current_rows),
         )
-    return at
+    return current_rows
 
 
 def _add_scores(rewriter: Rewriter, x: str, ensemble: Ensemble) -> tuple[str, str]:
@@ -112,10 +124,10 @@ def _add_scores(rewriter: Rewriter, x: str, ensemble: Ensemble) -> tuple[str, st
     neutral = {"min": inf, "max": -inf}.get(ensemble.aggregate, 0.0)
     weights = np.full((len(table.leaves), ensemble.columns), neutral, np.float32)
     voted = np.zeros_like(weights)
-    for at, leaf in enumerate(table.leaves):
+    for leaf_index, leaf in enumerate(table.leaves):
         for column, weight in leaf.votes:
-            weights[at, column] = weight
-            voted[at, column] = 1
+            weights[leaf_index, column] = weight
+            voted[leaf_index, column] = 1
     reached = _reached_leaves(rewriter, x, table)
 
     def summed(values: Array) -> str:

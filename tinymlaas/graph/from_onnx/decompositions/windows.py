@@ -32,38 +32,38 @@ def explicit_pool_pads(node: Node, rewriter: Rewriter) -> None:
     if count_used_outputs(node) > 1:
         raise UnsupportedModel("MaxPool: its second output (Indices) is not supported")
     x = node.input[0]
-    given = attributes(node)
-    scheme = given.pop("auto_pad", "NOTSET")
-    ceiling = given.pop("ceil_mode", 0)
+    attrs = attributes(node)
+    scheme = attrs.pop("auto_pad", "NOTSET")
+    ceiling = attrs.pop("ceil_mode", 0)
     if not (ceiling or scheme.startswith("SAME")):
         return
     sizes = np.array(rewriter.shape(x)[2:])
     counts = np.array(rewriter.infer_shape(node)[2:])
-    reach = (np.array(given["kernel_shape"]) - 1) * given.get("dilations", 1) + 1
-    needed = np.maximum((counts - 1) * given.get("strides", 1) + reach - sizes, 0)
-    before, declared = np.reshape(given.pop("pads", [0] * 2 * len(sizes)), (2, -1))
+    reach = (np.array(attrs["kernel_shape"]) - 1) * attrs.get("dilations", 1) + 1
+    needed = np.maximum((counts - 1) * attrs.get("strides", 1) + reach - sizes, 0)
+    before, declared = np.reshape(attrs.pop("pads", [0] * 2 * len(sizes)), (2, -1))
     if scheme.startswith("SAME"):
         before = (needed + (scheme == "SAME_LOWER")) // 2
         declared = needed
     after = np.maximum(needed - before, 0)
-    if given.get("count_include_pad") and (after > declared).any():
+    if attrs.get("count_include_pad") and (after > declared).any():
         # A mean counts the declared padding, but not what its last window has beyond it.
-        counted = np.minimum(after, declared)
-        x = rewriter.add_op("Pad", x, add_ints(rewriter, 0, 0, *before, 0, 0, *counted))
+        counted_pads = np.minimum(after, declared)
+        x = rewriter.add_op("Pad", x, add_ints(rewriter, 0, 0, *before, 0, 0, *counted_pads))
         before = 0 * before
-        after = after - counted
-        given["count_include_pad"] = 0
+        after = after - counted_pads
+        attrs["count_include_pad"] = 0
     pads = [*before.tolist(), *after.tolist()]
     rewriter.keep_node(
-        rewriter.make_node(node.op_type, x, outputs=node.output[:1], pads=pads, **given)
+        rewriter.make_node(node.op_type, x, outputs=node.output[:1], pads=pads, **attrs)
     )
 
 
 def explicit_transposed_pads(node: Node, rewriter: Rewriter) -> None:
     """Replace ``output_shape`` of a ConvTranspose by pads."""
     attrs = attributes(node)
-    wanted = attrs.pop("output_shape", None)
-    if wanted is None:
+    output_shape = attrs.pop("output_shape", None)
+    if output_shape is None:
         return
     sizes = rewriter.shape(node.input[0])[2:]
     kernel = attrs.get("kernel_shape") or rewriter.shape(node.input[1])[2:]
@@ -74,7 +74,7 @@ def explicit_transposed_pads(node: Node, rewriter: Rewriter) -> None:
     upper = attrs.pop("auto_pad", "NOTSET") == "SAME_UPPER"
     begins = []
     ends = []
-    for i, size in enumerate(wanted[-rank:]):
+    for i, size in enumerate(output_shape[-rank:]):
         full = strides[i] * (sizes[i] - 1) + extra[i] + (kernel[i] - 1) * dilations[i] + 1
         total = full - size
         if total < 0:  # the output is larger than the inputs produce: append zeros
@@ -93,16 +93,16 @@ def col2im(node: Node, rewriter: Rewriter) -> None:
     image, block = map(rewriter.constant, node.input[1:])
     if image is None or block is None:
         return
-    given = attributes(node)
+    attrs = attributes(node)
     rank = len(block)
     size = int(block.prod())
-    strides, dilations = (np.array(given.get(key, [1] * rank)) for key in ("strides", "dilations"))
-    pads = np.reshape(given.get("pads", [0] * 2 * rank), (2, rank))
+    strides, dilations = (np.array(attrs.get(key, [1] * rank)) for key in ("strides", "dilations"))
+    pads = np.reshape(attrs.get("pads", [0] * 2 * rank), (2, rank))
     last, rest = np.divmod(image + pads.sum(axis=0) - dilations * (block - 1) - 1, strides)
     batch, depth, _ = rewriter.shape(node.input[0])
     blocks = reshape(rewriter, node.input[0], [batch * depth // size, size, *(last + 1).tolist()])
     places = rewriter.const(np.eye(size, dtype=np.float32).reshape(size, 1, *block))
-    planes = rewriter.add_op("ConvTranspose", blocks, places, output_padding=rest.tolist(), **given)
+    planes = rewriter.add_op("ConvTranspose", blocks, places, output_padding=rest.tolist(), **attrs)
     set_output(node, rewriter, reshape(rewriter, planes, [batch, depth // size, *image.tolist()]))
 
 
@@ -132,13 +132,13 @@ def is_sparse_without_stride(node: Node, rewriter: Rewriter) -> bool:
 
     TFLite's transposed convolution has no groups or dilations, so zero weights stand for them.
     """
-    given = attributes(node)
+    attrs = attributes(node)
     weights = rewriter.constant(node.input[1])
-    if weights is None or has_computed_bias(node, rewriter) or max(given.get("strides", [1])) > 1:
+    if weights is None or has_computed_bias(node, rewriter) or max(attrs.get("strides", [1])) > 1:
         return False
     kernel = np.array(weights.shape[2:])
-    spans = (kernel - 1) * given.get("dilations", 1) + 1
-    return bool(kernel.prod() < MIN_NONZERO_WEIGHTS * given.get("group", 1) * spans.prod())
+    spans = (kernel - 1) * attrs.get("dilations", 1) + 1
+    return bool(kernel.prod() < MIN_NONZERO_WEIGHTS * attrs.get("group", 1) * spans.prod())
 
 
 def transposed_convolution(node: Node, rewriter: Rewriter) -> None:
@@ -151,10 +151,10 @@ def transposed_convolution(node: Node, rewriter: Rewriter) -> None:
     if weights is None or has_computed_bias(node, rewriter):
         convolution(node, rewriter)
         return
-    given = attributes(node)
-    groups = given.get("group", 1)
+    attrs = attributes(node)
+    groups = attrs.get("group", 1)
     kernel = weights.shape[2:]
-    dilations = given.get("dilations", [1] * len(kernel))
+    dilations = attrs.get("dilations", [1] * len(kernel))
     x = node.input[0]
     pads = np.zeros((2, len(kernel)), np.int64)
     for axis, taps in enumerate(_window_taps(node, rewriter, kernel)):
@@ -209,19 +209,19 @@ def _window_taps(node: Node, rewriter: Rewriter, kernel: Sequence[int]) -> list[
 
     Those outside the input are padding.
     """
-    given = attributes(node)
+    attrs = attributes(node)
     rank = len(kernel)
     transposed = node.op_type == "ConvTranspose"
     sizes = rewriter.shape(node.input[0])[2:]
     counts = rewriter.infer_shape(node)[2:]
     taps_by_axis = []
     for axis, (size, count, length) in enumerate(zip(sizes, counts, kernel, strict=True)):
-        stride, dilation = (given.get(key, [1] * rank)[axis] for key in ("strides", "dilations"))
+        stride, dilation = (attrs.get(key, [1] * rank)[axis] for key in ("strides", "dilations"))
         offsets = np.arange(length)[:, None] * dilation
-        before = given.get("pads", [0] * rank)[axis]
-        if (scheme := given.get("auto_pad", "")).startswith("SAME"):
+        before = attrs.get("pads", [0] * rank)[axis]
+        if (scheme := attrs.get("auto_pad", "")).startswith("SAME"):
             windows, covered = (size, count) if transposed else (count, size)
-            covered -= given.get("output_padding", [0] * rank)[axis]
+            covered -= attrs.get("output_padding", [0] * rank)[axis]
             needed = max((windows - 1) * stride + int(offsets.max()) + 1 - covered, 0)
             before = (needed + (scheme == "SAME_LOWER")) // 2
         if transposed:
@@ -277,17 +277,17 @@ def max_pool(node: Node, rewriter: Rewriter) -> None:
 def average_pool(node: Node, rewriter: Rewriter) -> None:
     """Rewrite AveragePool as a Gather, a ReduceSum and a Div for each spatial axis."""
     x = node.input[0]
-    given = attributes(node)
-    rank = len(given["kernel_shape"])
-    for axis, taps in enumerate(_window_taps(node, rewriter, given["kernel_shape"]), 2):
+    attrs = attributes(node)
+    rank = len(attrs["kernel_shape"])
+    for axis, taps in enumerate(_window_taps(node, rewriter, attrs["kernel_shape"]), 2):
         size = rewriter.shape(x)[axis]
-        if not given.get("count_include_pad"):
-            counted = (taps >= 0) & (taps < size)
-        elif given.get("auto_pad", "").startswith("SAME"):
-            counted = np.ones_like(taps)
+        if not attrs.get("count_include_pad"):
+            is_counted = (taps >= 0) & (taps < size)
+        elif attrs.get("auto_pad", "").startswith("SAME"):
+            is_counted = np.ones_like(taps)
         else:  # with ceil_mode, the last window may reach beyond the padding
-            counted = taps < size + given.get("pads", [0] * 2 * rank)[rank + axis - 2]
-        counts = np.maximum(counted.sum(axis=0), 1).reshape(-1, *[1] * (rank + 1 - axis))
+            is_counted = taps < size + attrs.get("pads", [0] * 2 * rank)[rank + axis - 2]
+        counts = np.maximum(is_counted.sum(axis=0), 1).reshape(-1, *[1] * (rank + 1 - axis))
         divisor = rewriter.const(counts.astype(rewriter.dtype(x)))
         x = rewriter.add_op("Div", _sum_windows(rewriter, x, axis, taps), divisor)
     set_output(node, rewriter, x)
@@ -296,15 +296,15 @@ def average_pool(node: Node, rewriter: Rewriter) -> None:
 def lp_pool(node: Node, rewriter: Rewriter) -> None:
     """Rewrite LpPool or GlobalLpPool as the root of each window's sum of powers."""
     x = node.input[0]
-    given = attributes(node)
-    power = given.pop("p", 2)
+    attrs = attributes(node)
+    power = attrs.pop("p", 2)
     sums = rewriter.add_op("Pow", rewriter.add_op("Abs", x), add_float(rewriter, power))
-    kernel = given.setdefault("kernel_shape", rewriter.shape(x)[2:])
-    if given.get("ceil_mode") or "dilations" in given:  # AveragePool's windows would differ
+    kernel = attrs.setdefault("kernel_shape", rewriter.shape(x)[2:])
+    if attrs.get("ceil_mode") or "dilations" in attrs:  # AveragePool's windows would differ
         for axis, taps in enumerate(_window_taps(node, rewriter, kernel), 2):
             sums = _sum_windows(rewriter, sums, axis, taps)
     else:
-        means = rewriter.add_op("AveragePool", sums, count_include_pad=1, **given)
+        means = rewriter.add_op("AveragePool", sums, count_include_pad=1, **attrs)
         sums = rewriter.add_op("Mul", means, add_float(rewriter, prod(kernel)))
     set_output(node, rewriter, rewriter.add_op("Pow", sums, add_float(rewriter, 1 / power)))
 
@@ -313,10 +313,10 @@ def lrn(node: Node, rewriter: Rewriter) -> None:
     """Rewrite LRN, which divides by a power of the sum of squares of neighbouring channels."""
     x = node.input[0]
     op = rewriter.add_op
-    given = attributes(node)
-    size = given["size"]
+    attrs = attributes(node)
+    size = attrs["size"]
     taps = np.arange(rewriter.shape(x)[1]) + np.arange(size)[:, None] - (size - 1) // 2
     sums = _sum_windows(rewriter, op("Mul", x, x), 1, taps)
-    scaled = op("Mul", sums, add_float(rewriter, given.get("alpha", 1e-4) / size))
-    base = op("Add", scaled, add_float(rewriter, given.get("bias", 1.0)))
-    op("Div", x, op("Pow", base, add_float(rewriter, given.get("beta", 0.75))), outputs=node.output)
+    scaled = op("Mul", sums, add_float(rewriter, attrs.get("alpha", 1e-4) / size))
+    base = op("Add", scaled, add_float(rewriter, attrs.get("bias", 1.0)))
+    op("Div", x, op("Pow", base, add_float(rewriter, attrs.get("beta", 0.75))), outputs=node.output)
