@@ -48,8 +48,8 @@ class UserSamples:
         stream: StreamRequest | None = None,
     ) -> UserSamples:
         """Read each of the `files` once, except those that are too large to be passed whole."""
-        small = {each.digest: each for each in files if each.size <= _MAX_COMPARED_BYTES}.values()
-        read = tuple(SampleFile(each.name, each.whole().pieces[0][1]) for each in small)
+        small = {file.digest: file for file in files if file.size <= _MAX_COMPARED_BYTES}.values()
+        read = tuple(SampleFile(file.name, file.whole().pieces[0][1]) for file in small)
         return UserSamples(read, sensor, shapes, features=features, stream=stream)
 
 

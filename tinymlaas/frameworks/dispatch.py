@@ -57,7 +57,9 @@ class FileConverter:
 
 def find_object_converter(model: object) -> ObjectConverter | None:
     """Return the converter for a model in memory; None if it is of no known framework."""
-    return next((each for each in _OBJECT_CONVERTERS if each.recognises(model)), None)
+    return next(
+        (converter for converter in _OBJECT_CONVERTERS if converter.recognises(model)), None
+    )
 
 
 def convert_file(
@@ -71,16 +73,18 @@ def convert_file(
         UsageError: a library is missing, or the file is not trusted to be loaded.
         Rejection: it cannot be loaded or converted, or the result computes something else.
     """
-    converter = next((each for each in _FILE_CONVERTERS if each.recognises(data)), None)
+    converter = next(
+        (candidate for candidate in _FILE_CONVERTERS if candidate.recognises(data)), None
+    )
     if converter is None:
         return None
     if not is_linux() and not (named_by_user and name.lower().endswith(converter.suffixes)):
-        how = "give the path of that file itself, not of its folder or ZIP file"
+        advice = "give the path of that file itself, not of its folder or ZIP file"
         if named_by_user:
-            how = f"give it as a file whose name ends in {' or '.join(converter.suffixes)}"
+            advice = f"give it as a file whose name ends in {' or '.join(converter.suffixes)}"
         raise UsageError(
             f"{name}: is {converter.kind}, which can run code when it is loaded, and this system "
-            f"has no sandbox: if you trust it, {how}"
+            f"has no sandbox: if you trust it, {advice}"
         )
     converter.require_libraries(data)
     if not is_linux() and not converter.parsed_natively:  # a pickle may need the user's classes
@@ -104,8 +108,8 @@ def _convert_in_subprocess(
 
     configure_sandbox()
     step = sandbox.WorkKind.QUANTISE
-    what = "converting the model"
-    return sandbox.call(converter.convert, data, name, samples, step=step, what=what)
+    activity = "converting the model"
+    return sandbox.call(converter.convert, data, name, samples, step=step, what=activity)
 
 
 def _convert_keras_model(model: object, example: object, samples: UserSamples) -> Conversion:

@@ -11,15 +11,15 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.static_shapes import format_shape_option
 
 
-def check_input_names(shapes: Iterable[str], known: Sequence[str]) -> None:
+def check_input_names(shapes: Iterable[str], input_names: Sequence[str]) -> None:
     """Reject a ``--shape`` option that names an input which the model does not have.
 
     Raises:
         UsageError: lists the existing inputs.
     """
-    unknown = sorted(set(shapes) - set(known))
+    unknown = sorted(set(shapes) - set(input_names))
     if unknown:
-        raise UsageError(f"--shape: there is no input '{unknown[0]}'; it has {list(known)}")
+        raise UsageError(f"--shape: there is no input '{unknown[0]}'; it has {list(input_names)}")
 
 
 def input_spec(

@@ -104,7 +104,9 @@ class KerasModel:
         self.reference = reference
         self._original = original
         self._model = in_float32
-        self.tolerance = max(ROUNDING_TOLERANCES.get(each, NEAR) for each in ("float32", *types))
+        self.tolerance = max(
+            ROUNDING_TOLERANCES.get(float_type, NEAR) for float_type in ("float32", *types)
+        )
         self._state = RecurrentState(self._tf, self._model)
         self._predict = tf.function(partial(self._call_keras, original), autograph=False)
         notes = (Code.COMPUTED_IN_FLOAT32(types=" and ".join(types)),) if types else ()
@@ -123,7 +125,7 @@ class KerasModel:
         inputs = self._list_inputs()
         shapes = match_shapes(shapes, [tensor.name for tensor in inputs])
         check_input_names(shapes, [tensor.name for tensor in inputs])
-        given = [
+        input_specs = [
             input_spec(
                 tensor.name,
                 list(tensor.shape),
@@ -133,19 +135,21 @@ class KerasModel:
             )
             for tensor in inputs
         ]
-        pairs = [declare_state(each) for each in self._state.names]
+        pairs = [declare_state(state_name) for state_name in self._state.names]
         for (first, _), variable in zip(pairs, self._state.variables, strict=True):
-            given.append(TensorSpec(name=first, shape=tuple(variable.shape), dtype=DType.FLOAT32))
-        answers = self.run([np.zeros(spec.shape, spec.dtype.value) for spec in given])
+            input_specs.append(
+                TensorSpec(name=first, shape=tuple(variable.shape), dtype=DType.FLOAT32)
+            )
+        answers = self.run([np.zeros(spec.shape, spec.dtype.value) for spec in input_specs])
         exported = self._name_outputs()
         names = [*(name for name, _ in exported), *(second for _, second in pairs)]
         outputs = tuple(
             TensorSpec(name=n, shape=tuple(a.shape), dtype=DType(a.dtype.name))
             for n, a in zip(names, answers, strict=True)
         )
-        named = [(tensor.name, tensor.name) for tensor in inputs]
-        named += exported
-        return ModelInterface(tuple(given), outputs, user_names=pair_names(named))
+        name_pairs = [(tensor.name, tensor.name) for tensor in inputs]
+        name_pairs += exported
+        return ModelInterface(tuple(input_specs), outputs, user_names=pair_names(name_pairs))
 
     def _call_keras(self, model: Any, *inputs: Any) -> list[Any]:
         nest = self._tf.nest
@@ -175,7 +179,7 @@ class KerasModel:
         """
         every = self._model._flatten_layers()
         unrolled |= any(hasattr(x, "mask_value") or getattr(x, "mask_zero", False) for x in every)
-        layers = [each for each in self._model._flatten_layers() if hasattr(each, "unroll")]
+        layers = [part for part in self._model._flatten_layers() if hasattr(part, "unroll")]
         before = [(x.unroll, getattr(x, "_could_use_gpu_kernel", False)) for x in layers]
         for layer in layers if unrolled else ():
             layer.unroll = True
@@ -205,12 +209,14 @@ def copy_in_float32(model: Any, saved: Any) -> tuple[Any, list[str]]:
 
     `saved` is the configuration in its file.
     """
-    types = sorted({each[key].removeprefix("mixed_") for each, key in _find_other_floats(saved)})
+    types = sorted(
+        {holder[key].removeprefix("mixed_") for holder, key in _find_other_floats(saved)}
+    )
     if not types:
         return model, types
     config = model.get_config()
-    for each, key in _find_other_floats(config):
-        each[key] = "float32"
+    for container, key in _find_other_floats(config):
+        container[key] = "float32"
     copy = type(model).from_config(config)
     copy.set_weights(
         [x if x.dtype.kind in "iub" else x.astype(np.float32) for x in model.get_weights()]
@@ -221,9 +227,9 @@ def copy_in_float32(model: Any, saved: Any) -> tuple[Any, list[str]]:
 def _find_other_floats(config: Any) -> list[tuple[dict[str, Any], str]]:
     """Return the objects and keys where a configuration names a float type other than float32."""
     places = []
-    for each in _iter_json_objects(config):
-        is_policy = str(each.get("class_name")).endswith("Policy")
-        holder, key = (each["config"], "name") if is_policy else (each, "dtype")
+    for json_object in _iter_json_objects(config):
+        is_policy = str(json_object.get("class_name")).endswith("Policy")
+        holder, key = (json_object["config"], "name") if is_policy else (json_object, "dtype")
         if holder.get(key) in _OTHER_FLOATS:
             places.append((holder, key))
     return places
@@ -236,21 +242,21 @@ def _suspend_cell_dropout(model: Any) -> Iterator[None]:
     Keras 3 draws their masks also in inference. It uses none of them, but that writes the state of
     a random generator, which TensorFlow cannot freeze.
     """
-    cells = [each for each in model._flatten_layers() if hasattr(each, "get_dropout_mask")]
-    rates = [(each.dropout, each.recurrent_dropout) for each in cells]
+    cells = [layer for layer in model._flatten_layers() if hasattr(layer, "get_dropout_mask")]
+    rates = [(part.dropout, part.recurrent_dropout) for part in cells]
     try:
         for cell in cells:
             cell.dropout = cell.recurrent_dropout = 0.0
         yield
     finally:
-        for cell, own in zip(cells, rates, strict=True):
-            cell.dropout, cell.recurrent_dropout = own
+        for cell, cell_rates in zip(cells, rates, strict=True):
+            cell.dropout, cell.recurrent_dropout = cell_rates
 
 
 def _reject_unknown_layers(config: Any, keras: Any, name: str) -> None:
     """Name a custom layer of a file that Keras cannot load; not all files give a class's module."""
-    for each in _iter_json_objects(config):
-        layers = each.get("layers")
+    for json_object in _iter_json_objects(config):
+        layers = json_object.get("layers")
         for layer in layers if isinstance(layers, list) else ():
             if not isinstance(layer, dict) or str(layer.get("module")).startswith(
                 ("keras", "tf_keras")
@@ -300,13 +306,13 @@ def reject_custom_code(config: Any, name: str) -> None:
     Raises:
         UnsupportedModel: names the layer or module.
     """
-    for each in _iter_json_objects(config):
-        kind = each.get("class_name")
-        inner = each.get("config")
+    for json_object in _iter_json_objects(config):
+        kind = json_object.get("class_name")
+        inner = json_object.get("config")
         if kind in _LAMBDAS:
             called = f" '{inner['name']}'" if isinstance(inner, dict) and "name" in inner else ""
             raise UnsupportedModel(f"{name}: layer{called} is a Lambda: {_NO_CODE}")
-        module = each.get("module")
+        module = json_object.get("module")
         if kind and isinstance(module, str) and module.partition(".")[0] not in _KERAS_OWN:
             raise UnsupportedModel(
                 f"{name}: {str(kind)[:80]} is a custom class from {module[:80]}: {_NO_CODE}"

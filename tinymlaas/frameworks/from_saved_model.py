@@ -70,12 +70,12 @@ class SavedModel:
             ) from error
         self._signature = _choose_signature(self._loaded.signatures, name)
         _reject_external_access(_iter_node_types(self._signature.graph.as_graph_def()), name)
-        given = self._signature.structured_input_signature[1]
-        shapes = match_shapes(shapes, list(given))
-        check_input_names(shapes, list(given))
+        input_specs = self._signature.structured_input_signature[1]
+        shapes = match_shapes(shapes, list(input_specs))
+        check_input_names(shapes, list(input_specs))
         inputs = tuple(
             input_spec(key, list(spec.shape), spec.dtype.name, name, shapes.get(key))
-            for key, spec in given.items()
+            for key, spec in input_specs.items()
         )
         self._input_names = [spec.name for spec in inputs]
         self._output_names = list(self._signature.structured_outputs)
@@ -137,11 +137,13 @@ def _iter_node_types(graph: Any) -> Iterator[str]:
 
 
 def _reject_external_access(kinds: Any, name: str, own: frozenset[str] = frozenset()) -> None:
-    found = sorted({kind for kind in kinds if _EXTERNAL_ACCESS_OPERATORS.search(kind)} - own)
-    if found:
+    forbidden_kinds = sorted(
+        {kind for kind in kinds if _EXTERNAL_ACCESS_OPERATORS.search(kind)} - own
+    )
+    if forbidden_kinds:
         raise UnsupportedModel(
             f"{name}: its graph accesses files, data sets, Python or other machines "
-            f"({', '.join(found[:5])}): save one that only computes"
+            f"({', '.join(forbidden_kinds[:5])}): save one that only computes"
         )
 
 
@@ -152,8 +154,8 @@ def _choose_signature(signatures: Any, name: str) -> Any:
         return signatures[_SERVING]
     if len(names) == 1:
         return signatures[names[0]]
-    found = f"has {', '.join(names)}" if names else "has no signature"
+    finding = f"has {', '.join(names)}" if names else "has no signature"
     raise UnsupportedModel(
-        f"{name}: {found}, but none named {_SERVING}: save it with model.export(), or with "
+        f"{name}: {finding}, but none named {_SERVING}: save it with model.export(), or with "
         f"tf.saved_model.save(…, signatures={{'{_SERVING}': function}})"
     )

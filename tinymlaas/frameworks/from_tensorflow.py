@@ -45,12 +45,14 @@ def convert_and_inspect(
         raise UsageError(f"--signature {signature}: only TFLite models have signatures")
     model = _load_model(data, name, shapes, Path.cwd())
     conversion = ComparedConversion(model, name)
-    found = conversion.inspected
+    inspection = conversion.inspected
     (inputs, weakness) = conversion.compare_on_generated()
-    data = add_mark(found.model, model.reference, inputs)
-    summary = found.summary.model_copy(update={"digest": sha256(data)})
+    data = add_mark(inspection.model, model.reference, inputs)
+    summary = inspection.summary.model_copy(update={"digest": sha256(data)})
     notes = (f"converted to TFLite, and compared with {model.reference}", *model.boundary.notes)
-    return replace(found, model=data, summary=summary, notes=(*notes, *weakness, *found.notes))
+    return replace(
+        inspection, model=data, summary=summary, notes=(*notes, *weakness, *inspection.notes)
+    )
 
 
 def compare_on_samples(data: bytes, samples: UserSamples) -> int:

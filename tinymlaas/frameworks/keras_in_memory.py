@@ -75,7 +75,7 @@ def convert_model(model: Any, example: object, samples: UserSamples) -> Conversi
 
 def _trace(live: _LiveModel, samples: UserSamples) -> Conversion:
     conversion = ComparedConversion(live, _NAME)
-    operators = (each.name for each in conversion.inspected.summary.operators)
+    operators = (operator.name for operator in conversion.inspected.summary.operators)
     if samples.quantises and any("SEQUENCE" in name for name in operators):
         conversion = ComparedConversion(live, _NAME, unrolled=True)  # fused, it has no int8 form
     inputs, weakness = conversion.compare_on_generated()
@@ -122,27 +122,30 @@ def _save_for_tensorflow(model: Any, keras: Any, *, is_plain: bool) -> Conversio
         "build it with KERAS_BACKEND=tensorflow, load its weights with load_weights, and pass that"
     )
     if not is_plain:
-        own = _find_own_code(model) or "an example"
-        raise UnsupportedModel(f"{_NAME} has {own}, which needs TensorFlow's back end: {advice}")
+        obstacle = _find_own_code(model) or "an example"
+        raise UnsupportedModel(
+            f"{_NAME} has {obstacle}, which needs TensorFlow's back end: {advice}"
+        )
     data, copy = _save_and_load(model, keras)
     generator = np.random.Generator(np.random.Philox(0))
     batch = [
-        generator.random([each or 8 for each in tensor.shape]).astype(tensor.dtype)
+        generator.random([size or 8 for size in tensor.shape]).astype(tensor.dtype)
         for tensor in model.inputs
     ]
-    if not any(getattr(each, "stateful", False) for each in model._flatten_layers()):
+    if not any(getattr(layer, "stateful", False) for layer in model._flatten_layers()):
         with contextlib.suppress(ValueError):  # an open dimension may need to be larger
-            wanted, got = (
+            original_outputs, copy_outputs = (
                 [
                     *map(
                         keras.ops.convert_to_numpy,
-                        keras.tree.flatten(each(batch if batch[1:] else batch[0])),
+                        keras.tree.flatten(network(batch if batch[1:] else batch[0])),
                     )
                 ]
-                for each in (model, copy)
+                for network in (model, copy)
             )
             if not all(
-                np.allclose(*pair, equal_nan=True) for pair in zip(wanted, got, strict=True)
+                np.allclose(*pair, equal_nan=True)
+                for pair in zip(original_outputs, copy_outputs, strict=True)
             ):
                 raise UnsupportedModel(f"{_NAME} gives other results once it is saved: {advice}")
     return Conversion(data, layer_names=keras_names.name_layers(model, _list_output_layers(model)))
@@ -162,9 +165,9 @@ def _find_own_code(model: Any) -> str:
         functions = (
             x for x in vars(layer).values() if hasattr(x, "__code__") or hasattr(x, "func")
         )
-        for each in (type(layer), *(() if hasattr(layer, "layers") else functions)):
-            if str(getattr(each, "__module__", "")).partition(".")[0] not in _LIBRARIES:
-                return f"your own code ({getattr(each, '__name__', layer.name)})"
+        for definition in (type(layer), *(() if hasattr(layer, "layers") else functions)):
+            if str(getattr(definition, "__module__", "")).partition(".")[0] not in _LIBRARIES:
+                return f"your own code ({getattr(definition, '__name__', layer.name)})"
     return ""
 
 
@@ -191,9 +194,9 @@ class _LiveModel(KerasModel):
         # that before it asks `_name_outputs`.
         self._result = None
         self._structure, self._tensors = self._find_inputs(example, samples)
-        policies = [each.dtype_policy for each in model._flatten_layers()]
+        policies = [layer.dtype_policy for layer in model._flatten_layers()]
         types = sorted(
-            {each.compute_dtype for each in policies} & {"float16", "bfloat16", "float64"}
+            {policy.compute_dtype for policy in policies} & {"float16", "bfloat16", "float64"}
         )
         shapes: Shapes = samples.shapes
         try:
@@ -201,10 +204,10 @@ class _LiveModel(KerasModel):
         except TinymlaasError:
             raise
         except Exception as error:  # the user's code may raise anything
-            given = ", ".join(str(tuple(each.shape)) for each in self._tensors)
+            shape_list = ", ".join(str(tuple(tensor.shape)) for tensor in self._tensors)
             raise UsageError(
-                f"{_NAME} does not accept float inputs of the shape {given} ({_cause(error)}): "
-                "give one input as example, with a batch of one"
+                f"{_NAME} does not accept float inputs of the shape {shape_list} "
+                f"({_cause(error)}): give one input as example, with a batch of one"
             ) from None
 
     def _find_inputs(self, example: object, samples: UserSamples) -> tuple[Any, list[Any]]:
@@ -218,19 +221,19 @@ class _LiveModel(KerasModel):
         if _is_functional(model):
             structure = getattr(model, "input", None)
             if isinstance(example, Mapping) and not isinstance(structure, Mapping):
-                example = [example.get(each.name) for each in model.inputs]
-            given = [np.shape(each) for each in nest.flatten(example)]
-            if example is not None and len(given) != len(model.inputs):
+                example = [example.get(model_input.name) for model_input in model.inputs]
+            example_shapes = [np.shape(array) for array in nest.flatten(example)]
+            if example is not None and len(example_shapes) != len(model.inputs):
                 raise UsageError(
-                    f"{_NAME} has {len(model.inputs)} inputs, its example {len(given)}"
+                    f"{_NAME} has {len(model.inputs)} inputs, its example {len(example_shapes)}"
                 )
             return structure, [
                 SimpleNamespace(
                     name=x.name,
                     dtype=x.dtype,
-                    shape=_fill(x.shape, given[at] if example is not None else ()),
+                    shape=_fill(x.shape, example_shapes[index] if example is not None else ()),
                 )
-                for at, x in enumerate(model.inputs)
+                for index, x in enumerate(model.inputs)
             ]
         structure = find_input_structure(model, example)
         is_open = structure is None or any(None in np.shape(x)[1:] for x in nest.flatten(structure))
@@ -269,16 +272,20 @@ class _LiveModel(KerasModel):
         if isinstance(self._result, Mapping) and len(self._result) == count:
             return [(str(key), str(key)) for key in sorted(self._result)]
         if _is_functional(self.object) and len(self.object.outputs) == count:
-            taken = {each.name for each in self._tensors}
-            return [(name + "_" * (name in taken), name) for name in name_outputs(self.object)]
+            input_names = {tensor.name for tensor in self._tensors}
+            return [
+                (name + "_" * (name in input_names), name) for name in name_outputs(self.object)
+            ]
         return [(f"output_{number}", "") for number in range(count)]
 
     def _call_keras(self, model: Any, *inputs: Any) -> list[Any]:
         tf = self._tf
-        given = [tf.cast(x, own.dtype) for x, own in zip(inputs, self._tensors, strict=True)]
-        result = model(tf.nest.pack_sequence_as(self._structure, given), training=False)
+        cast_inputs = [
+            tf.cast(x, spec.dtype) for x, spec in zip(inputs, self._tensors, strict=True)
+        ]
+        result = model(tf.nest.pack_sequence_as(self._structure, cast_inputs), training=False)
         self._result = tf.nest.map_structure(lambda _: 0, result)
-        return [tf.cast(each, _narrow(each.dtype.name)) for each in tf.nest.flatten(result)]
+        return [tf.cast(output, _narrow(output.dtype.name)) for output in tf.nest.flatten(result)]
 
     def _call_model(self, *inputs: Any) -> list[Any]:
         with _compute_in_float32(self.object):
@@ -292,19 +299,19 @@ class _LiveModel(KerasModel):
         if _is_functional(self.object):
             return keras_names.name_layers(self.object, _list_output_layers(self.object))
         outputs = frozen.outputs[: len(self.boundary.outputs)]  # taking gradients appends others
-        sources = [each.op.inputs[0].name for each in outputs if each.op.inputs]
-        return keras_names.name_layers(self.object, [f"/{each}" for each in sources])
+        sources = [output.op.inputs[0].name for output in outputs if output.op.inputs]
+        return keras_names.name_layers(self.object, [f"/{source}" for source in sources])
 
 
-def _fill(declared: Sequence[int | None], given: Sequence[int]) -> tuple[int | None, ...]:
-    """Fill the unknown dimensions of the `declared` shape from `given`, if their ranks match."""
-    if len(given) != len(declared):
+def _fill(declared: Sequence[int | None], example_shape: Sequence[int]) -> tuple[int | None, ...]:
+    """Fill the unknown dimensions of `declared` from `example_shape`, if their ranks match."""
+    if len(example_shape) != len(declared):
         return tuple(declared)
-    return tuple(own or other for own, other in zip(declared, given, strict=True))
+    return tuple(size or other for size, other in zip(declared, example_shape, strict=True))
 
 
-def _choose_type(given: Any) -> str:
-    kind = given.dtype if isinstance(given, Dimensions) else np.asarray(given).dtype.name
+def _choose_type(example: Any) -> str:
+    kind = example.dtype if isinstance(example, Dimensions) else np.asarray(example).dtype.name
     return _narrow(kind)
 
 

@@ -18,11 +18,11 @@ def name_layers(model: Any, output_layers: Sequence[str]) -> tuple[tuple[str, st
 
     `output_layers` has the layer of each output, or else the name of its tensor in TensorFlow.
     """
-    is_keras_2 = any(each.__module__.startswith("tf_keras") for each in type(model).__mro__)
+    is_keras_2 = any(base.__module__.startswith("tf_keras") for base in type(model).__mro__)
     every = model._flatten_layers(include_self=False)
     layers = [x for x in every if hasattr(x, "cell") or not hasattr(x, "state_size")]  # no cells
-    names = {f"{each.name}_#/": each.name for each in layers}
-    names |= {f"{each.name}/": each.name for each in layers if is_keras_2}
+    names = {f"{layer.name}_#/": layer.name for layer in layers}
+    names |= {f"{layer.name}/": layer.name for layer in layers if is_keras_2}
     for place, name in enumerate(output_layers):
         names[f"/output {place}"] = find_layer(name, names, ()) if "/" in name else name
     return tuple(names.items())
@@ -37,5 +37,5 @@ def find_layer(tensor: str, names: Mapping[str, str], outputs: Sequence[str]) ->
     if tensor in outputs:
         return names.get(f"/output {outputs.index(tensor)}", "")
     *scopes, _ = tensor.partition(";")[0].split("/")
-    found = (names.get(f"{x}/") or names.get(_NUMBER.sub("_#", x) + "/") for x in scopes)
-    return ".".join(dict.fromkeys(filter(None, found)))
+    layer_path = (names.get(f"{x}/") or names.get(_NUMBER.sub("_#", x) + "/") for x in scopes)
+    return ".".join(dict.fromkeys(filter(None, layer_path)))

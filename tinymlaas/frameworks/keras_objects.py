@@ -21,10 +21,10 @@ EXPORT_ADVICE = "save it with model.export('folder'), and compile that folder"
 _LEFT_OUT = {"metadata.json": "date_saved", "config.json": "compile_config"}
 
 
-def is_model(given: object) -> bool:
-    """Return whether `given` is a model of Keras 2 or 3, without importing either."""
+def is_model(candidate: object) -> bool:
+    """Return whether `candidate` is a model of Keras 2 or 3, without importing either."""
     loaded = filter(None, map(sys.modules.get, ("keras", "tf_keras")))
-    return any(isinstance(given, getattr(keras, "Model", ())) for keras in loaded)
+    return any(isinstance(candidate, getattr(keras, "Model", ())) for keras in loaded)
 
 
 def find_input_structure(model: Any, example: object) -> Any:
@@ -42,8 +42,8 @@ def find_input_structure(model: Any, example: object) -> Any:
 def _open_batches(shapes: Any) -> Any:
     """Return the nested `shapes` with each batch dimension set to None."""
     if isinstance(shapes, Mapping):
-        return {key: _open_batches(each) for key, each in shapes.items()}
-    if shapes is not None and all(isinstance(each, int | None) for each in shapes):
+        return {key: _open_batches(shape) for key, shape in shapes.items()}
+    if shapes is not None and all(isinstance(size, int | None) for size in shapes):
         return Dimensions((None, *shapes[1:]))
     return shapes and [*map(_open_batches, shapes)]
 
@@ -63,7 +63,7 @@ def list_input_shapes(model: Any, example: object) -> list[tuple[int | None, ...
         if isinstance(nested, Mapping):
             nested = [nested[key] for key in sorted(nested)]
         if isinstance(nested, tuple | list):
-            return [leaf for each in nested for leaf in flatten(each)]
+            return [leaf for part in nested for leaf in flatten(part)]
         return [nested] if hasattr(nested, "shape") else []
 
     declared = getattr(model, "inputs", None) if example is None else None

@@ -47,11 +47,11 @@ class RecurrentState:
         first = 0
         returned = [layer.return_state for layer in self._layers]
         for layer in self._layers:
-            own = slice(first, first + len(self._tf.nest.flatten(layer.states)))
-            vars(layer)["call"] = self._wrap_call(layer, current, own)
+            state_slice = slice(first, first + len(self._tf.nest.flatten(layer.states)))
+            vars(layer)["call"] = self._wrap_call(layer, current, state_slice)
             layer.stateful = False
             layer.return_state = True
-            first = own.stop
+            first = state_slice.stop
         try:
             yield current
         finally:
@@ -60,17 +60,17 @@ class RecurrentState:
                 layer.stateful = True
                 layer.return_state = return_state
 
-    def _wrap_call(self, layer: Any, current: list[Any], own: slice) -> Callable[..., Any]:
-        """Return a `call` for `layer` that reads and writes its `own` part of `current`."""
+    def _wrap_call(self, layer: Any, current: list[Any], state_slice: slice) -> Callable[..., Any]:
+        """Return a `call` for `layer` that reads and writes its `state_slice` of `current`."""
         nest = self._tf.nest
         original = layer.call
         returns_state = layer.return_state
 
         def call(*args: Any, initial_state: Any = None, **kwargs: Any) -> Any:
             if initial_state is None:
-                initial_state = nest.pack_sequence_as(layer.states, current[own])
+                initial_state = nest.pack_sequence_as(layer.states, current[state_slice])
             result = original(*args, initial_state=initial_state, **kwargs)
-            current[own] = nest.flatten(list(result[1:]))
+            current[state_slice] = nest.flatten(list(result[1:]))
             return result if returns_state else result[0]
 
         return call

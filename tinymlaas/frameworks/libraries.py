@@ -58,8 +58,10 @@ def version(distribution: str) -> str:
 
 def runtime_versions() -> str:
     """Return names and versions of the libraries that run float and integer models."""
-    found = [dist for module, dist in _REFERENCES.items() if importlib.util.find_spec(module)]
-    return ", ".join(f"{dist} {version(dist)}" for dist in found)
+    distributions = [
+        dist for module, dist in _REFERENCES.items() if importlib.util.find_spec(module)
+    ]
+    return ", ".join(f"{dist} {version(dist)}" for dist in distributions)
 
 
 def import_tensorflow() -> Any:

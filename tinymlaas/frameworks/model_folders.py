@@ -65,12 +65,12 @@ def find_model(folder: Path, name: str, limit: int) -> Path:
     Raises:
         Rejection: it holds no model, or several.
     """
-    found = _search(folder, name, limit)
-    if find_kind(found.name) is _MLFLOW:
-        found = _read_mlflow_path(found, name)
-        if found.is_dir():
-            found = _search(found, name, limit)
-    return found.parent if find_kind(found.name) is _SAVED_MODEL else found
+    model_path = _search(folder, name, limit)
+    if find_kind(model_path.name) is _MLFLOW:
+        model_path = _read_mlflow_path(model_path, name)
+        if model_path.is_dir():
+            model_path = _search(model_path, name, limit)
+    return model_path.parent if find_kind(model_path.name) is _SAVED_MODEL else model_path
 
 
 def _search(folder: Path, name: str, limit: int) -> Path:
@@ -78,16 +78,22 @@ def _search(folder: Path, name: str, limit: int) -> Path:
         return graph
     files = _list_model_files(folder, name)
     for rank in sorted({kind.rank for kind in files.values()}):
-        found = [path for path, kind in files.items() if kind.rank == rank]
+        candidates = [path for path, kind in files.items() if kind.rank == rank]
         if rank == _C_ARRAY.rank:
-            found = [x for x in found if extract_tflite(read_input(x, "model", limit), x.name)]
+            candidates = [
+                x for x in candidates if extract_tflite(read_input(x, "model", limit), x.name)
+            ]
         # Keras' checkpoints hold no network. One alone is returned, so that its reader says so.
-        found = [x for x in found if not x.name.endswith(".weights.h5")] or found
-        if len(found) == 1:
-            return found[0]
-        if found:
-            listed = ", ".join(x.relative_to(folder).as_posix() for x in found[:_LISTED_MODELS])
-            raise UsageError(f"{name}: holds {len(found):,} models ({listed}): give only one")
+        candidates = [x for x in candidates if not x.name.endswith(".weights.h5")] or candidates
+        if len(candidates) == 1:
+            return candidates[0]
+        if candidates:
+            name_list = ", ".join(
+                x.relative_to(folder).as_posix() for x in candidates[:_LISTED_MODELS]
+            )
+            raise UsageError(
+                f"{name}: holds {len(candidates):,} models ({name_list}): give only one"
+            )
     if any(any(folder.glob(f"{below}*_compiled.cpp")) for below in _EON_FOLDERS):
         raise UsageError(f"cannot read the model {name}: it looks like {EON_EXPORT}")
     kinds = ", ".join(kind.name for kind in MODEL_KINDS)
@@ -101,11 +107,11 @@ def _list_model_files(folder: Path, name: str) -> dict[Path, ModelKind]:
 
     Raises UsageError, which calls the folder `name`, if it has too many files.
     """
-    found = {}
-    seen = 0
+    kind_by_path = {}
+    entry_count = 0
     for parent, folders, files in os.walk(folder):
-        seen += len(folders) + len(files)
-        if seen > FARM_LIMITS.members:
+        entry_count += len(folders) + len(files)
+        if entry_count > FARM_LIMITS.members:
             raise UsageError(
                 f"{name}: has more than {FARM_LIMITS.members:,} files: give the model's own file"
             )
@@ -114,8 +120,8 @@ def _list_model_files(folder: Path, name: str) -> dict[Path, ModelKind]:
         for file in sorted(files):
             path = Path(parent, file)
             if file[0] != "." and (kind := find_kind(file)) and path.is_file():
-                found[path] = kind
-    return found
+                kind_by_path[path] = kind
+    return kind_by_path
 
 
 def _read_mlflow_path(mlmodel: Path, name: str) -> Path:
@@ -128,8 +134,15 @@ def _read_mlflow_path(mlmodel: Path, name: str) -> Path:
     text = read_input(mlmodel, "file", MAX_MLMODEL_BYTES)
     try:
         flavours = yaml.load(text, yaml.BaseLoader)["flavors"]  # noqa: S506 - it makes only strings
-        own = [keys for flavour, keys in flavours.items() if flavour != "python_function"]
-        paths = [x[key].replace("\\", "/") for x in own for key in _MLFLOW_PATH_KEYS if key in x]
+        native_flavours = [
+            keys for flavour, keys in flavours.items() if flavour != "python_function"
+        ]
+        paths = [
+            x[key].replace("\\", "/")
+            for x in native_flavours
+            for key in _MLFLOW_PATH_KEYS
+            if key in x
+        ]
     except (yaml.YAMLError, RecursionError, KeyError, TypeError, AttributeError):
         raise UsageError(f"{name}: its file MLmodel is damaged: give the model's file") from None
     if not paths:

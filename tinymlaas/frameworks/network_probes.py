@@ -64,32 +64,34 @@ def find_learnt_ranges(front: Differentiable, like: Sequence[Array]) -> list[Inp
     def find_slopes(values: Sequence[Array | float]) -> list[Array]:
         pairs = zip(like, values, strict=True)
         outputs, backward = front([(0 * x + v * _is_float(x)).astype(x.dtype) for x, v in pairs])
-        return [each.astype(np.float64) for each in backward(outputs)]
+        return [gradient.astype(np.float64) for gradient in backward(outputs)]
 
     with suppress(Exception), np.errstate(all="ignore"):  # a user's layer may raise anything
         ranges = []
-        at_zero, far = (find_slopes([value] * len(like)) for value in (0.0, _FAR_INPUT))
-        for first, second in zip(at_zero, far, strict=True):
+        at_zero, at_far_input = (find_slopes([value] * len(like)) for value in (0.0, _FAR_INPUT))
+        for first, second in zip(at_zero, at_far_input, strict=True):
             curvature = (second - first) / _FAR_INPUT
             used = curvature > 0
             spread = np.where(used, curvature**-0.5, 1)
             ranges.append(InputRange(np.where(used, -first / curvature, 0), spread))
-        slopes = find_slopes([each.centre + each.spread for each in ranges])
+        slopes = find_slopes([input_range.centre + input_range.spread for input_range in ranges])
         return [
-            each if _is_scaling(each, slope) else None
-            for each, slope in zip(ranges, slopes, strict=True)
+            input_range if _is_scaling(input_range, slope) else None
+            for input_range, slope in zip(ranges, slopes, strict=True)
         ]
     return [None] * len(like)
 
 
-def _is_scaling(found: InputRange, slope: Array) -> bool:
-    """Return whether `found` is a real normalisation, and not the identity.
+def _is_scaling(input_range: InputRange, slope: Array) -> bool:
+    """Return whether `input_range` is a real normalisation, and not the identity.
 
     `slope` is the gradient at centre + spread, which must be about 1 / spread.
     """
-    is_parabola = np.median(np.abs(slope * found.spread - 1)) < 0.05
-    is_identity = np.allclose(found.centre, 0, atol=0.01) and np.allclose(found.spread, 1, 0.01)
-    return bool(is_parabola and np.isfinite(found.centre).all() and not is_identity)
+    is_parabola = np.median(np.abs(slope * input_range.spread - 1)) < 0.05
+    is_identity = np.allclose(input_range.centre, 0, atol=0.01) and np.allclose(
+        input_range.spread, 1, 0.01
+    )
+    return bool(is_parabola and np.isfinite(input_range.centre).all() and not is_identity)
 
 
 def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls:
@@ -100,11 +102,11 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
     gradients.
     """
     score_output = next(
-        (at for at, y in enumerate(outputs[0]) if _is_float(y) and _is_row(y)), None
+        (index for index, y in enumerate(outputs[0]) if _is_float(y) and _is_row(y)), None
     )
     if score_output is None:
         return []
-    values = np.array([each[score_output].ravel() for each in outputs])
+    values = np.array([call_outputs[score_output].ravel() for call_outputs in outputs])
     if values.shape[1] > MAX_SEARCHED_CLASSES and not _are_probabilities(values):
         return []
     threshold = 0.5 * _are_probabilities(values)
@@ -112,19 +114,21 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
     if values.shape[1] > 1 and _are_probabilities(values):
         scores = np.log(np.maximum(scores, _MIN_PROBABILITY))
     margins = scores - scores.max(axis=1, keepdims=True)
-    spreads = [np.std(each, axis=0) for each in zip(*calls, strict=True)]
+    spreads = [np.std(input_values, axis=0) for input_values in zip(*calls, strict=True)]
     new_inputs = []
     total_steps = 0
     with suppress(Exception):  # not every operator has a gradient
-        for wanted in range(min(scores.shape[1], MAX_SEARCHED_CLASSES)):
-            inputs = calls[int(margins[:, wanted].argmax())]
+        for target_class in range(min(scores.shape[1], MAX_SEARCHED_CLASSES)):
+            inputs = calls[int(margins[:, target_class].argmax())]
             results, backward = model(inputs)
             for step in range(_MAX_STEPS_FOR_A_CLASS):
                 class_scores = _to_class_scores(results[score_output].reshape(1, -1), threshold)[0]
-                if step and (class_scores.argmax() == wanted or total_steps >= _MAX_STEPS):
+                if step and (class_scores.argmax() == target_class or total_steps >= _MAX_STEPS):
                     break
                 weights = [np.zeros_like(y) for y in results]
-                weights[score_output] += _weigh_lead(class_scores, wanted, results[score_output])
+                weights[score_output] += _weigh_lead(
+                    class_scores, target_class, results[score_output]
+                )
                 size = _FIRST_STEP * _STEP_GROWTH**step
                 total_steps = total_steps + 1
                 moved = [
@@ -135,19 +139,19 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
                 if not are_finite(results) or all(map(np.array_equal, moved, inputs)):
                     break
                 inputs = moved
-            if not any(inputs is each for each in calls):
+            if not any(inputs is call for call in calls):
                 new_inputs.append(inputs)
     return new_inputs
 
 
-def _weigh_lead(scores: Array, wanted: int, output: Array) -> Array:
-    """Return the gradient of class `wanted`'s score minus the best other class's score.
+def _weigh_lead(scores: Array, target_class: int, output: Array) -> Array:
+    """Return the gradient of the score of `target_class` minus the best other class's score.
 
     It is taken with respect to the model's `output`, from which `scores` come. Probabilities are
     compared by their logarithms.
     """
     weights = np.zeros_like(scores)
-    weights[wanted] = 1
+    weights[target_class] = 1
     weights[np.where(weights == 0, scores, -np.inf).argmax()] = -1
     if output.size > 1 and _are_probabilities(scores[None]):
         weights /= np.maximum(scores, _MIN_PROBABILITY)  # the logarithm's lead does not saturate
@@ -161,21 +165,21 @@ def describe_weakness(outputs: Calls, framework: str) -> tuple[str, ...]:
     they never change.
     """
     compared = f"the {len(outputs):,} generated inputs for the comparison with {framework}"
-    for each in zip(*outputs, strict=True):
-        values = np.array(each, np.float64).reshape(len(each), -1)
-        why = f"{compared} all give the same output" * bool((values == values[0]).all())
-        if _is_float(each[0]) and _is_row(each[0]) and _are_probabilities(values):
+    for output_series in zip(*outputs, strict=True):
+        values = np.array(output_series, np.float64).reshape(len(output_series), -1)
+        reason = f"{compared} all give the same output" * bool((values == values[0]).all())
+        if _is_float(output_series[0]) and _is_row(output_series[0]) and _are_probabilities(values):
             scores = _to_class_scores(values, 0.5)
             if (reached := len(set(scores.argmax(axis=1)))) < scores.shape[1]:
-                why = f"{compared} reach only {reached:,} of {scores.shape[1]:,} classes"
-        if why and values.size:
-            return (Code.WEAK_CHECK(why=why, advice=_ADVICE),)
+                reason = f"{compared} reach only {reached:,} of {scores.shape[1]:,} classes"
+        if reason and values.size:
+            return (Code.WEAK_CHECK(why=reason, advice=_ADVICE),)
     return ()
 
 
 def are_finite(outputs: Sequence[Array]) -> bool:
     """Return whether the `outputs` of a call have neither NaN nor infinity."""
-    return all(np.isfinite(each).all() for each in outputs)
+    return all(np.isfinite(output).all() for output in outputs)
 
 
 def _is_float(array: Array) -> bool:

@@ -39,8 +39,10 @@ def read_user_samples(
     tensors = ModelTensors(inputs, sensor=samples.sensor, any_labels=True)
     for file in samples.files:
         with suppress(UsageError):
-            found = load_model_inputs(file, samples, tensors, MAX_USER_SAMPLES, spread=not in_order)
-            yield found.to_samples().samples
+            loaded_samples = load_model_inputs(
+                file, samples, tensors, MAX_USER_SAMPLES, spread=not in_order
+            )
+            yield loaded_samples.to_samples().samples
 
 
 def load_model_inputs(
@@ -72,25 +74,32 @@ def play_calls(
 
     The state begins as zeros, as in a module.
     """
-    kept: Sequence[Array] = [np.zeros(spec.shape, spec.dtype.value) for spec in state]
+    state_values: Sequence[Array] = [np.zeros(spec.shape, spec.dtype.value) for spec in state]
     results = []
     for inputs in calls:
-        outputs = run([*inputs, *kept])
-        shown = len(outputs) - len(state)
-        results.append(list(outputs[:shown]))
-        kept = outputs[shown:]
+        outputs = run([*inputs, *state_values])
+        visible_count = len(outputs) - len(state)
+        results.append(list(outputs[:visible_count]))
+        state_values = outputs[visible_count:]
     return results
 
 
-def drop_worst_calls(wanted: Calls, got: Calls) -> tuple[Calls, Calls]:
+def drop_worst_calls(expected: Calls, actual: Calls) -> tuple[Calls, Calls]:
     """Return the outputs of a framework and a conversion without the tenth that differs most.
 
     This is for a framework that rounds to 8 or 16 bits: near a tie, that can change a decision.
     """
-    errors = np.zeros(len(wanted))
-    for ones, others in zip(zip(*wanted, strict=True), zip(*got, strict=True), strict=False):
-        one, other = (np.array(each, np.float64).reshape(len(each), -1) for each in (ones, others))
-        if one.size and one.shape == other.shape:
-            errors = np.maximum(errors, np.abs(one - other).max(axis=1) / (np.ptp(one) or 1))
-    kept = np.argsort(errors)[: len(errors) - len(errors) // 10]
-    return [wanted[at] for at in kept], [got[at] for at in kept]
+    errors = np.zeros(len(expected))
+    for expected_series, actual_series in zip(
+        zip(*expected, strict=True), zip(*actual, strict=True), strict=False
+    ):
+        reference, other = (
+            np.array(series, np.float64).reshape(len(series), -1)
+            for series in (expected_series, actual_series)
+        )
+        if reference.size and reference.shape == other.shape:
+            errors = np.maximum(
+                errors, np.abs(reference - other).max(axis=1) / (np.ptp(reference) or 1)
+            )
+    best_calls = np.argsort(errors)[: len(errors) - len(errors) // 10]
+    return [expected[index] for index in best_calls], [actual[index] for index in best_calls]

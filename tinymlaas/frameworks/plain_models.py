@@ -50,21 +50,21 @@ class _ExternalWeights:
         self._files = files
         self._opened: dict[str, tuple[int, int]] = {}
 
-    def read(self, wanted: ExternalRange) -> bytes:
-        """Return the `wanted` byte range of an ONNX model's external weight file.
+    def read(self, byte_range: ExternalRange) -> bytes:
+        """Return the `byte_range` of an ONNX model's external weight file.
 
         Raises:
             UsageError: see `read_plain_model`.
         """
-        if wanted.name not in self._opened:
-            self._opened[wanted.name] = self._open(wanted.name)
-        file, size = self._opened[wanted.name]
-        length = size - wanted.offset if wanted.length is None else wanted.length
-        if length < 0 or wanted.offset + length > size:
+        if byte_range.name not in self._opened:
+            self._opened[byte_range.name] = self._open(byte_range.name)
+        file, size = self._opened[byte_range.name]
+        length = size - byte_range.offset if byte_range.length is None else byte_range.length
+        if length < 0 or byte_range.offset + length > size:
             raise UsageError(
-                f"the model {self._model} needs bytes {wanted.offset:,} to "
-                f"{wanted.offset + max(length, 0):,} of {wanted.name}, which has {size:,}: the two "
-                "files are from different exports, or one is truncated"
+                f"the model {self._model} needs bytes {byte_range.offset:,} to "
+                f"{byte_range.offset + max(length, 0):,} of {byte_range.name}, "
+                f"which has {size:,}: the two files are from different exports, or one is truncated"
             )
         self._left -= length
         if self._left < 0:
@@ -73,10 +73,10 @@ class _ExternalWeights:
                 f"{self._limit:,} bytes"
             )
         with open(file, "rb", closefd=False) as stream:
-            stream.seek(wanted.offset)
+            stream.seek(byte_range.offset)
             data = stream.read(length)
         if len(data) != length:
-            raise UsageError(f"cannot read {wanted.name} beside {self._model}: it has changed")
+            raise UsageError(f"cannot read {byte_range.name} beside {self._model}: it has changed")
         return data
 
     def _open(self, name: str) -> tuple[int, int]:
@@ -102,7 +102,7 @@ class _ExternalWeights:
             reason = getattr(error, "strerror", None) or "it is a broken link"
             raise UsageError(f"{says}, which cannot be read: {reason}") from None
         self._files.callback(os.close, file)
-        found = os.fstat(file)
-        if not stat.S_ISREG(found.st_mode):
+        status = os.fstat(file)
+        if not stat.S_ISREG(status.st_mode):
             raise UsageError(f"{says}, which is not a file")
-        return file, found.st_size
+        return file, status.st_size

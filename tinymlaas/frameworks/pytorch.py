@@ -53,18 +53,22 @@ def require_libraries() -> None:
         )
 
 
-def is_model(given: object) -> bool:
-    """Return whether `given` is an `nn.Module` or an exported program, without importing torch."""
+def is_model(candidate: object) -> bool:
+    """Return whether `candidate` is an `nn.Module` or an exported program; imports no torch."""
     torch = sys.modules.get("torch")
-    return torch is not None and isinstance(given, torch.nn.Module | torch.export.ExportedProgram)
+    return torch is not None and isinstance(
+        candidate, torch.nn.Module | torch.export.ExportedProgram
+    )
 
 
-def is_state_dict(given: object) -> bool:
-    """Return whether `given` is a state dict, or a checkpoint that holds one."""
+def is_state_dict(candidate: object) -> bool:
+    """Return whether `candidate` is a state dict, or a checkpoint that holds one."""
     torch = sys.modules.get("torch")
-    if torch is None or not isinstance(given, Mapping):
+    if torch is None or not isinstance(candidate, Mapping):
         return False
-    return any(isinstance(each, torch.Tensor) or is_state_dict(each) for each in given.values())
+    return any(
+        isinstance(member, torch.Tensor) or is_state_dict(member) for member in candidate.values()
+    )
 
 
 def convert_file_to_onnx(data: bytes, name: str, samples: UserSamples = NO_SAMPLES) -> Conversion:
@@ -128,7 +132,7 @@ def _convert(model: Any, module: Any, example: Arguments, samples: UserSamples) 
     try:
         with preserve_state(module):
             output_names = pytorch_names.name_outputs(call_module(module, example))
-        calls = [partial(call_module, module, each) for each in vary_example(example)]
+        calls = [partial(call_module, module, arguments) for arguments in vary_example(example)]
         written = pytorch_state.observe_written_buffers(module, calls)
     except UnsupportedModel:
         raise
@@ -144,19 +148,21 @@ def _convert(model: Any, module: Any, example: Arguments, samples: UserSamples) 
         raise UnsupportedModel(
             f"torch cannot export the model to ONNX: {_cause(error)}; torch.onnx.export shows more"
         ) from error
-    named = [
+    name_pairs = [
         *zip(proto.graph.input, pytorch_names.name_inputs(module, example[0]), strict=False),
         *zip(proto.graph.output, output_names, strict=False),
     ]
-    if names := user_names.pair_names((value.name, name) for value, name in named):
+    if names := user_names.pair_names((value.name, name) for value, name in name_pairs):
         proto.metadata_props.add(key=user_names.METADATA_KEY, value=user_names.encode_names(names))
     layers = pytorch_names.name_layers(proto.graph)
     _remove_source_references(proto)
     data = bytes(proto.SerializeToString(deterministic=True))
-    generated, own, notes = compare_with_pytorch(data, module, example, states, samples)
+    generated, compared_samples, notes = compare_with_pytorch(
+        data, module, example, states, samples
+    )
     notes += () if states else warn_of_mixed_rows(module, example)
     marked = add_mark(data, f"PyTorch {torch.__version__}", generated)
-    return Conversion(marked, own, layer_names=layers, notes=notes)
+    return Conversion(marked, compared_samples, layer_names=layers, notes=notes)
 
 
 def _export_with_state(
@@ -168,7 +174,7 @@ def _export_with_state(
     """
     import torch
 
-    if written and any(isinstance(each, torch.jit.ScriptModule) for each in module.modules()):
+    if written and any(isinstance(layer, torch.jit.ScriptModule) for layer in module.modules()):
         raise UnsupportedModel(
             f"the model keeps state between calls in its buffer {written[0]}, which TorchScript "
             "cannot export: pass the nn.Module that it was made of"
@@ -182,9 +188,9 @@ def _export_with_state(
     with preserve_state(module):
         exposed, _ = _export_onnx(stateless, (*list_tensors(example), *state.values()), {})
     inputs, outputs = zip(*map(declare_state, state), strict=True)
-    names = [each.name for each in proto.graph.input] + [*inputs]
-    names += [each.name for each in proto.graph.output] + [*outputs]
-    values = [each.name for each in (*exposed.graph.input, *exposed.graph.output)]
+    names = [graph_input.name for graph_input in proto.graph.input] + [*inputs]
+    names += [output.name for output in proto.graph.output] + [*outputs]
+    values = [io_value.name for io_value in (*exposed.graph.input, *exposed.graph.output)]
     pytorch_names.give_names(exposed.graph, dict(zip(values, names, strict=True)))
     return exposed, len(state)
 
@@ -204,10 +210,10 @@ def _export_onnx(model: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> t
         args = (*args, {})  # both exporters take a last dictionary for the keyword arguments
     older = (torch.jit.ScriptModule, FakeQuantizeBase, Quantize)
     layers = list(model.modules()) if isinstance(model, torch.nn.Module) else []
-    if not any(isinstance(each, older) for each in layers):
-        made = torch.onnx.export(model, args, kwargs=kwargs, dynamo=True, verbose=False)
-        signature = made.exported_program.graph_signature
-        return made.model_proto, set(signature.buffers_to_mutate.values())
+    if not any(isinstance(layer, older) for layer in layers):
+        onnx_program = torch.onnx.export(model, args, kwargs=kwargs, dynamo=True, verbose=False)
+        signature = onnx_program.exported_program.graph_signature
+        return onnx_program.model_proto, set(signature.buffers_to_mutate.values())
     file = io.BytesIO()
     torch.onnx.export(model, args, file, kwargs=kwargs, dynamo=False)
     return onnx.load_from_string(file.getvalue()), set()
@@ -217,7 +223,7 @@ def _reject_fused_observers(module: Any) -> None:
     """Refuse a module with the fused observers of training, which no exporter takes."""
     from torch.ao.quantization import FusedMovingAvgObsFakeQuantize
 
-    if any(isinstance(each, FusedMovingAvgObsFakeQuantize) for each in module.modules()):
+    if any(isinstance(layer, FusedMovingAvgObsFakeQuantize) for layer in module.modules()):
         raise UnsupportedModel(
             "the model is still prepared for quantisation-aware training: pass what "
             "torch.ao.quantization.convert(model.eval()) returns"
@@ -230,10 +236,12 @@ def _reject_training_mode(program: Any) -> None:
         schema = getattr(node.target, "_schema", None)
         if schema is None:
             continue
-        given = dict(zip((each.name for each in schema.arguments), node.args, strict=False))
-        given |= node.kwargs
-        drops = given.get("train") and (given.get("p") or given.get("dropout"))
-        if drops or (given.get("training") and given.get("running_mean") is not None):
+        arguments = dict(
+            zip((parameter.name for parameter in schema.arguments), node.args, strict=False)
+        )
+        arguments |= node.kwargs
+        drops = arguments.get("train") and (arguments.get("p") or arguments.get("dropout"))
+        if drops or (arguments.get("training") and arguments.get("running_mean") is not None):
             raise UnsupportedModel(
                 f"the program was exported in training mode ({schema.name}): call model.eval() "
                 "before torch.export.export"
@@ -250,10 +258,15 @@ def _remove_source_references(proto: Any) -> None:
     while graphs:
         graph = graphs.pop()
         values = (*graph.input, *graph.output, *graph.value_info, *graph.initializer)
-        for each in (graph, *graph.node, *values):
-            each.ClearField("metadata_props")
-            each.ClearField("doc_string")
-        graphs += [each.g for node in graph.node for each in node.attribute if each.HasField("g")]
+        for message in (graph, *graph.node, *values):
+            message.ClearField("metadata_props")
+            message.ClearField("doc_string")
+        graphs += [
+            attribute.g
+            for node in graph.node
+            for attribute in node.attribute
+            if attribute.HasField("g")
+        ]
 
 
 @contextlib.contextmanager
@@ -264,7 +277,7 @@ def _evaluation_mode(module: Any) -> Iterator[None]:
     if not hasattr(module, "training"):  # frozen TorchScript, which is in evaluation mode for good
         yield
         return
-    modes = [(each, each.training) for each in module.modules()]
+    modes = [(child, child.training) for child in module.modules()]
     try:
         module.eval()
     except NotImplementedError:  # a module made of an exported program keeps the mode that it had
@@ -276,8 +289,8 @@ def _evaluation_mode(module: Any) -> Iterator[None]:
             module.apply(disable_observer)
             yield
     finally:
-        for each, training in modes:  # parents come first, so each child has the last word
-            each.train(training)
+        for layer, training in modes:  # parents come first, so each child has the last word
+            layer.train(training)
 
 
 @contextlib.contextmanager

@@ -24,23 +24,23 @@ def warn_of_mixed_rows(module: Any, example: Arguments) -> tuple[str, ...]:
     """
     import torch
 
-    own = list_tensors(example)
-    if not own or not all(_begins_with_batch(x.shape) for x in own):
+    example_tensors = list_tensors(example)
+    if not example_tensors or not all(_begins_with_batch(x.shape) for x in example_tensors):
         return ()
     results = []
     for other in vary_example(example, 2):
-        batch = map(torch.cat, zip(list_tensors(other), own, strict=True))
+        batch = map(torch.cat, zip(list_tensors(other), example_tensors, strict=True))
         try:
             with preserve_state(module):
                 results.append(list_tensors(call_module(module, replace_tensors(example, batch))))
         except Exception:  # the user's code takes only the example's shape
             return ()
-    rows = len(own[0])
-    for one, other in zip(*results, strict=False):
-        is_batch = one.is_floating_point() and one.numel() and one.shape[:1] == (2 * rows,)
-        if is_batch and one.shape == other.shape:
-            difference = (one - other)[rows:].abs().max()
-            if difference > _TOLERANCE * one.abs().max():
+    rows = len(example_tensors[0])
+    for output, other in zip(*results, strict=False):
+        is_batch = output.is_floating_point() and output.numel() and output.shape[:1] == (2 * rows,)
+        if is_batch and output.shape == other.shape:
+            difference = (output - other)[rows:].abs().max()
+            if difference > _TOLERANCE * output.abs().max():
                 return (Code.MIXES_ROWS(),)
     return ()
 

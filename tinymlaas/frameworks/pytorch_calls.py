@@ -20,7 +20,7 @@ def list_tensors(nested: object) -> list[Any]:
     import torch
     from torch.utils._pytree import tree_leaves
 
-    return [each for each in tree_leaves(nested) if isinstance(each, torch.Tensor)]
+    return [leaf for leaf in tree_leaves(nested) if isinstance(leaf, torch.Tensor)]
 
 
 def replace_tensors(example: Arguments, tensors: Iterable[Any]) -> Arguments:
@@ -35,7 +35,7 @@ def replace_tensors(example: Arguments, tensors: Iterable[Any]) -> Arguments:
 
 def clone_tensors(arguments: Arguments) -> Arguments:
     """Return `arguments` with a copy of each tensor."""
-    return replace_tensors(arguments, [each.clone() for each in list_tensors(arguments)])
+    return replace_tensors(arguments, [tensor.clone() for tensor in list_tensors(arguments)])
 
 
 def vary_example(example: Arguments, count: int = 4) -> list[Arguments]:

@@ -62,7 +62,7 @@ def compare_with_pytorch(
     """
     comparison = _Comparison(model, module, example, states)
     varied = vary_example(example, STATEFUL_CALLS if states else _GENERATED_CALLS)
-    calls = [to_arrays(each) for each in varied]
+    calls = [to_arrays(arguments) for arguments in varied]
     outputs = comparison.check(calls, "")
     all_outputs = list(outputs)
     # The example may lie far outside the learnt ranges, where large outputs would hide a fault.
@@ -76,8 +76,8 @@ def compare_with_pytorch(
             comparison.check([*calls, *class_inputs], "")[len(calls) :] if class_inputs else []
         )
     compared_samples = 0
-    for given in read_user_samples(samples, comparison.inputs, in_order=bool(states)):
-        compared_samples += comparison.check_if_accepted(given)
+    for user_calls in read_user_samples(samples, comparison.inputs, in_order=bool(states)):
+        compared_samples += comparison.check_if_accepted(user_calls)
     return (
         len(all_outputs),
         compared_samples,
@@ -93,8 +93,10 @@ def _draw_in_learnt_ranges(
     generator = np.random.Generator(np.random.Philox(0))
     return [
         [
-            own.place(generator.standard_normal(x.shape).astype(x.dtype)) if own else x
-            for x, own in zip(inputs, ranges, strict=True)
+            input_range.place(generator.standard_normal(x.shape).astype(x.dtype))
+            if input_range
+            else x
+            for x, input_range in zip(inputs, ranges, strict=True)
         ]
         for inputs in calls
         if any(ranges)
@@ -116,7 +118,7 @@ class _Comparison:
         self._quantised = any(node.op_type == "QuantizeLinear" for node in proto.graph.node)
         self._tolerance = max(
             QUANTISED_TOLERANCE if self._quantised else _FLOAT_TOLERANCE,
-            *(ROUNDING_TOLERANCES.get(each, 0) for each in ("float32", *types)),
+            *(ROUNDING_TOLERANCES.get(float_type, 0) for float_type in ("float32", *types)),
         )
 
         def describe(value: Any, shape: Sequence[int]) -> TensorSpec:
@@ -125,12 +127,12 @@ class _Comparison:
             return TensorSpec(name=value.name, shape=tuple(shape), dtype=dtype)
 
         values = runtime_inputs(proto.graph)
-        given = values[: len(values) - states]
-        kept = values[len(values) - states :]
-        self.inputs = [*map(describe, given, (x.shape for x in list_tensors(example)))]
+        data_inputs = values[: len(values) - states]
+        state_inputs = values[len(values) - states :]
+        self.inputs = [*map(describe, data_inputs, (x.shape for x in list_tensors(example)))]
         self._state = [
-            describe(each, [dim.dim_value for dim in each.type.tensor_type.shape.dim])
-            for each in kept
+            describe(state_input, [dim.dim_value for dim in state_input.type.tensor_type.shape.dim])
+            for state_input in state_inputs
         ]
 
     def check_if_accepted(self, calls: Calls) -> int:
@@ -146,18 +148,18 @@ class _Comparison:
         """Whether PyTorch computes in float32 or better; rounding decides near a class's border."""
         return self._tolerance <= _FLOAT_TOLERANCE
 
-    def check(self, calls: Calls, where: str) -> list[list[Array]]:
+    def check(self, calls: Calls, context: str) -> list[list[Array]]:
         """Check that both give the same for `calls` in a row, and return PyTorch's outputs.
 
-        `where` is for the message.
+        `context` is for the message.
         """
         outputs = self._run_pytorch(calls)
-        wanted: Calls = outputs
+        expected: Calls = outputs
         try:
-            got: Calls = play_calls(OnnxReference(self._model).run, calls, self._state)
+            actual: Calls = play_calls(OnnxReference(self._model).run, calls, self._state)
             if not self.is_exact:
-                wanted, got = drop_worst_calls(wanted, got)
-            error = compare(wanted, got, [self._tolerance] * len(wanted[0])).max_rel_error
+                expected, actual = drop_worst_calls(expected, actual)
+            error = compare(expected, actual, [self._tolerance] * len(expected[0])).max_rel_error
         except (TinymlaasError, ValueError) as failure:
             raise UnsupportedModel(
                 "the ONNX model that torch exported cannot be compared with it: "
@@ -165,7 +167,7 @@ class _Comparison:
             ) from None
         if error > self._tolerance:
             raise UnsupportedModel(
-                f"exported to ONNX, the model gives other results than in PyTorch{where} (off by "
+                f"exported to ONNX, the model gives other results than in PyTorch{context} (off by "
                 f"{error:.2g} of the output's range): {self._advise()}"
             )
         return outputs
@@ -177,7 +179,9 @@ class _Comparison:
         results = []
         with preserve_state(self._module):
             for inputs in calls:
-                tensors = (torch.tensor(x).to(own) for x, own in zip(inputs, like, strict=True))
+                tensors = (
+                    torch.tensor(x).to(template) for x, template in zip(inputs, like, strict=True)
+                )
                 result = call_module(self._module, replace_tensors(self._example, tensors))
                 results.append(to_arrays(result))
         return results

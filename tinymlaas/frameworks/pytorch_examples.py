@@ -31,8 +31,10 @@ def list_input_shapes(model: Any, example: object) -> list[tuple[int, ...] | Non
     if example is None:
         example = getattr(model, "example_inputs", None)  # of an exported program
     if example is not None:
-        return [tuple(each.shape) for each in tree_leaves(example) if hasattr(each, "shape")]
-    return [None] * sum(each.default is each.empty for each in _list_forward_arguments(model))
+        return [tuple(leaf.shape) for leaf in tree_leaves(example) if hasattr(leaf, "shape")]
+    return [None] * sum(
+        parameter.default is parameter.empty for parameter in _list_forward_arguments(model)
+    )
 
 
 def make_arguments(module: Any, example: object, samples: UserSamples) -> Arguments:
@@ -61,7 +63,7 @@ def make_arguments(module: Any, example: object, samples: UserSamples) -> Argume
             errors.append(error)
         else:
             return arguments
-    shapes = ", ".join(str(each.shape) for each in first.values())
+    shapes = ", ".join(str(array.shape) for array in first.values())
     raise UsageError(
         f"the PyTorch model does not accept the first sample, of the shape {shapes} "
         f"({first_line(errors[0])[:200]}): give an example, as in {_GIVE_EXAMPLE}"
@@ -76,42 +78,52 @@ def _guess_examples(first: Mapping[str, Array]) -> Iterator[object]:
         return
     ((name, x),) = first.items()
     # A sample that is not float is tried as it is, and then as float32.
-    for each in (x, x.astype(np.float32))[: 1 if x.dtype.kind == "f" else 2]:
-        yield each
-        yield {name: each}
-        yield each[:, None]  # one channel
-        if each.ndim > 2:
-            yield np.moveaxis(each, -1, 1)
+    for sample in (x, x.astype(np.float32))[: 1 if x.dtype.kind == "f" else 2]:
+        yield sample
+        yield {name: sample}
+        yield sample[:, None]  # one channel
+        if sample.ndim > 2:
+            yield np.moveaxis(sample, -1, 1)
 
 
 def _to_arguments(module: Any, example: object) -> Arguments:
     import torch
     from torch.utils._pytree import tree_map_only
 
-    weights = next((each for each in module.parameters() if each.is_floating_point()), None)
+    weights = next(
+        (parameter for parameter in module.parameters() if parameter.is_floating_point()), None
+    )
 
     def tensor(array: Array) -> Any:
         # NumPy computes in float64 by default, and torch refuses to mix that with float32.
-        own = torch.float32 if weights is None else weights.dtype
-        dtype = own if array.dtype.kind == "f" else None
+        float_type = torch.float32 if weights is None else weights.dtype
+        dtype = float_type if array.dtype.kind == "f" else None
         return torch.tensor(array.copy(), dtype=dtype)
 
-    given = tree_map_only(np.ndarray, tensor, example)
+    tensors = tree_map_only(np.ndarray, tensor, example)
     if weights is not None:
-        given = tree_map_only(torch.Tensor, lambda each: each.to(weights.device), given)
-    if not isinstance(given, Mapping):
-        return (tuple(given) if isinstance(given, tuple | list) else (given,)), {}
-    needed = [each.name for each in _list_forward_arguments(module) if each.default is each.empty]
-    if len(needed) == 1 and needed[0] not in given:  # as in forward(self, batch)
-        return (dict(given),), {}
-    return (), _order_keywords(module, given)
+        tensors = tree_map_only(torch.Tensor, lambda leaf: leaf.to(weights.device), tensors)
+    if not isinstance(tensors, Mapping):
+        return (tuple(tensors) if isinstance(tensors, tuple | list) else (tensors,)), {}
+    needed = [
+        parameter.name
+        for parameter in _list_forward_arguments(module)
+        if parameter.default is parameter.empty
+    ]
+    if len(needed) == 1 and needed[0] not in tensors:  # as in forward(self, batch)
+        return (dict(tensors),), {}
+    return (), _order_keywords(module, tensors)
 
 
 def _list_forward_arguments(module: Any) -> list[inspect.Parameter]:
     """Return the parameters of `forward` that can be given by position; none for TorchScript."""
     with suppress(AttributeError, TypeError, ValueError):
         parameters = inspect.signature(module.forward).parameters.values()
-        return [each for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD]
+        return [
+            parameter
+            for parameter in parameters
+            if parameter.kind <= parameter.POSITIONAL_OR_KEYWORD
+        ]
     return []
 
 
@@ -121,5 +133,5 @@ def _order_keywords(module: Any, keywords: Mapping[str, Any]) -> dict[str, Any]:
     That is the signature's for TorchScript, and the caller's for other modules.
     """
     schema = getattr(getattr(module, "forward", None), "schema", None)
-    names = [each.name for each in schema.arguments] if schema else []
+    names = [argument.name for argument in schema.arguments] if schema else []
     return {name: keywords[name] for name in names if name in keywords} | dict(keywords)

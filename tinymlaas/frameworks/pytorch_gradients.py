@@ -28,8 +28,8 @@ def differentiate(module: Any, example: Arguments, *, front: bool = False) -> Di
 
     def call(inputs: Sequence[Array]) -> tuple[list[Array], Backward]:
         pairs = zip(inputs, list_tensors(example), strict=True)
-        tensors = [torch.tensor(x).to(own) for x, own in pairs]
-        floats = [each.requires_grad_() for each in tensors if each.is_floating_point()]
+        tensors = [torch.tensor(x).to(template) for x, template in pairs]
+        floats = [tensor.requires_grad_() for tensor in tensors if tensor.is_floating_point()]
         with preserve_state(module), torch.enable_grad():
             _copy_buffers(module)
             run = partial(call_module, module, replace_tensors(example, tensors))
@@ -40,7 +40,7 @@ def differentiate(module: Any, example: Arguments, *, front: bool = False) -> Di
                 products = (
                     torch.tensor(w).to(y) * y for w, y in zip(weights, outputs, strict=True)
                 )
-                total = torch.stack([each.sum().float() for each in products]).sum()
+                total = torch.stack([product.sum().float() for product in products]).sum()
             slopes = iter(torch.autograd.grad(total, floats, materialize_grads=True))
             return to_arrays([next(slopes) if x.is_floating_point() else 0 * x for x in tensors])
 

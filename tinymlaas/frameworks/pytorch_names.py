@@ -39,36 +39,46 @@ def name_inputs(module: Any, args: Sequence[Any]) -> list[str]:
     if len(args) == 1 and isinstance(args[0], Mapping):
         return name_outputs(args[0])
     if schema := getattr(module.forward, "schema", None):  # TorchScript
-        names = [each.name for each in schema.arguments[1:]]
+        names = [argument.name for argument in schema.arguments[1:]]
     else:
         parameters = inspect.signature(module.forward).parameters.values()
-        names = [each.name for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD]
-    plain = len(args) <= len(names) and all(isinstance(each, torch.Tensor) for each in args)
+        names = [
+            parameter.name
+            for parameter in parameters
+            if parameter.kind is parameter.POSITIONAL_OR_KEYWORD
+        ]
+    plain = len(args) <= len(names) and all(isinstance(argument, torch.Tensor) for argument in args)
     return names[: len(args)] if plain else []
 
 
-def give_names(graph: Any, wanted: Mapping[str, str]) -> None:
-    """Give values of a ``GraphProto`` the `wanted` names, and keep all names unique.
+def give_names(graph: Any, new_names: Mapping[str, str]) -> None:
+    """Give values of a ``GraphProto`` their `new_names`, and keep all names unique.
 
     Where two values want one name, an input keeps it; any other value makes way.
     """
     messages = list(iter_messages(graph))
-    nodes = [each for each in messages if each.DESCRIPTOR.name == "NodeProto"]
-    named = [each for each in messages if each.DESCRIPTOR.name in ("ValueInfoProto", "TensorProto")]
-    present = {each.name for each in named} | {name for node in nodes for name in node.output}
-    taken = {each.name for each in graph.input} - wanted.keys()
+    nodes = [message for message in messages if message.DESCRIPTOR.name == "NodeProto"]
+    named_values = [
+        message
+        for message in messages
+        if message.DESCRIPTOR.name in ("ValueInfoProto", "TensorProto")
+    ]
+    present = {named_value.name for named_value in named_values} | {
+        name for node in nodes for name in node.output
+    }
+    used_names = {graph_input.name for graph_input in graph.input} - new_names.keys()
     names: dict[str, str] = {}
-    for old, new in wanted.items():
-        names[old] = _make_unique(new, taken)
-        taken.add(names[old])
+    for old, new in new_names.items():
+        names[old] = _make_unique(new, used_names)
+        used_names.add(names[old])
     for old in sorted(present.intersection(names.values()) - names.keys()):
-        names[old] = _make_unique(old, taken | present)
-        taken.add(names[old])
+        names[old] = _make_unique(old, used_names | present)
+        used_names.add(names[old])
     rename_in_graph(graph, names)
 
 
-def _make_unique(name: str, taken: set[str]) -> str:
-    while name in taken:
+def _make_unique(name: str, used_names: set[str]) -> str:
+    while name in used_names:
         name += "_"
     return name
 
@@ -78,12 +88,14 @@ def name_layers(graph: Any) -> tuple[tuple[str, str], ...]:
 
     The exporter notes for each node the modules around it, from the outermost, and then its call.
     """
-    found = []
+    layer_names = []
     for index, node in enumerate(graph.node):
-        notes = {each.key: each.value for each in node.metadata_props}
+        notes = {note.key: note.value for note in node.metadata_props}
         scopes = ast.literal_eval(notes.get("pkg.torch.onnx.name_scopes", "[]"))
         # A convolution with a folded batch norm has the notes of the norm, but its own weights.
-        owners = [each.removesuffix(".weight") for each in node.input if each.endswith(".weight")]
+        owners = [
+            operand.removesuffix(".weight") for operand in node.input if operand.endswith(".weight")
+        ]
         if name := next(filter(None, (*owners, *scopes[-2:])), ""):
-            found += [(f"{node.op_type} {index}", name), (node.name or name, name)]
-    return tuple(found)
+            layer_names += [(f"{node.op_type} {index}", name), (node.name or name, name)]
+    return tuple(layer_names)

@@ -66,7 +66,7 @@ def observe_written_buffers(module: Any, calls: Sequence[Callable[[], object]]) 
     first, *later = calls
     with preserve_state(module):
         buffers = dict(module.named_buffers())
-        layouts = {name: (each.shape, each.dtype) for name, each in buffers.items()}
+        layouts = {name: (buffer.shape, buffer.dtype) for name, buffer in buffers.items()}
         at_start = _record(buffers)
         first()
         # What only the first call sets is a cache. If not, the comparison with the export shows it.
@@ -109,13 +109,15 @@ def expose_state(
 
     finite = {name for name, x in initial.items() if x.is_floating_point() and x.isfinite().all()}
 
-    def begin(name: str, given: Any, started: Any) -> Any:
-        """Return the `given` state, or the initial content of the buffer unless `started` is 1."""
+    def begin(name: str, previous_state: Any, started: Any) -> Any:
+        """Return `previous_state`, or the initial content of the buffer unless `started` is 1."""
         first = initial[name]
-        started = started.reshape([1] * given.dim())
+        started = started.reshape([1] * previous_state.dim())
         if name in finite:
-            return given + first * (1 - started).to(first.dtype)  # exact, and can be quantised
-        return torch.where(started > 0, given, first)
+            return previous_state + first * (1 - started).to(
+                first.dtype
+            )  # exact, and can be quantised
+        return torch.where(started > 0, previous_state, first)
 
     def forward(self: Any, *tensors: Any) -> tuple[Any, ...]:
         args, kwargs = replace_tensors(example, tensors[: -len(state)])
@@ -163,13 +165,13 @@ def _find_attributes(module: Any) -> list[tuple[str, Any, str]]:
     """Return the full name, layer and key of each plain attribute that is not torch's own."""
     import torch
 
-    own = {*vars(torch.nn.Module()), "_flat_weights", "_flat_weight_refs"}  # those of an RNN
+    torch_keys = {*vars(torch.nn.Module()), "_flat_weights", "_flat_weight_refs"}  # those of an RNN
     return [
         (f"{path}.{key}".lstrip("."), layer, key)
         for path, layer in module.named_modules()
         if not isinstance(layer, torch.jit.ScriptModule)
         for key in vars(layer)
-        if key not in own
+        if key not in torch_keys
     ]
 
 
@@ -211,14 +213,16 @@ def _changed_names(before: dict[str, list[Any]], values: dict[str, Any]) -> list
     ]
 
 
-def _is_equal(one: Any, other: Any) -> bool:
+def _is_equal(array: Any, other: Any) -> bool:
     """Return whether two tensors or arrays have the same content; NaN equals NaN."""
     import torch
 
-    if isinstance(one, np.ndarray):
-        return bool(one.tobytes() == other.tobytes())
-    if type(one) not in (torch.Tensor, torch.nn.Parameter) or one.layout is not torch.strided:
+    if isinstance(array, np.ndarray):
+        return bool(array.tobytes() == other.tobytes())
+    if type(array) not in (torch.Tensor, torch.nn.Parameter) or array.layout is not torch.strided:
         return True  # such as torchao's weights, which have no comparison
-    if one.shape != other.shape or one.dtype != other.dtype:
+    if array.shape != other.shape or array.dtype != other.dtype:
         return False
-    return bool(one.equal(other) or ((one == other) | (one != one) & (other != other)).all())  # noqa: PLR0124
+    return bool(
+        array.equal(other) or ((array == other) | (array != array) & (other != other)).all()  # noqa: PLR0124
+    )

@@ -85,7 +85,7 @@ class ComparedConversion:
         outputs = self._model.predict(calls)
         # Inputs near a class boundary magnify rounding, so quantised models are not tested on them.
         if self._tolerance <= NEAR and not self._state:
-            finite = [each for each in zip(calls, outputs, strict=True) if are_finite(each[1])]
+            finite = [pair for pair in zip(calls, outputs, strict=True) if are_finite(pair[1])]
             starts = [x for x, _ in finite]
             results = [y for _, y in finite]
             function = differentiate(tf, self.frozen)
@@ -117,9 +117,9 @@ class ComparedConversion:
             reference.reset()  # TFLite's fused LSTM keeps state even if Keras's does not
             return reference.run(inputs)
 
-        wanted = self._model.predict(calls)
-        got = play_calls(run, calls, self._state)
-        return compare_outputs(wanted, got, self._model.reference, self._tolerance)
+        expected = self._model.predict(calls)
+        actual = play_calls(run, calls, self._state)
+        return compare_outputs(expected, actual, self._model.reference, self._tolerance)
 
 
 def _convert(model: TensorFlowModel, name: str, *, unrolled: bool) -> tuple[InspectedModel, Any]:
@@ -127,8 +127,8 @@ def _convert(model: TensorFlowModel, name: str, *, unrolled: bool) -> tuple[Insp
     return inspect(data, name), frozen
 
 
-def compare_outputs(wanted: Calls, got: Calls, framework: str, tolerance: float) -> Calls:
-    """Check a conversion's outputs (`got`) against the framework's (`wanted`).
+def compare_outputs(expected: Calls, actual: Calls, framework: str, tolerance: float) -> Calls:
+    """Check a conversion's outputs (`actual`) against the framework's (`expected`).
 
     Returns the framework's finite outputs. Calls for which it gives NaN or infinity, as for the
     root of a negative number, are skipped.
@@ -136,15 +136,17 @@ def compare_outputs(wanted: Calls, got: Calls, framework: str, tolerance: float)
     Raises:
         UnsupportedModel: they differ.
     """
-    finite = [each for each in zip(wanted, got, strict=True) if are_finite(each[0])]
+    finite = [pair for pair in zip(expected, actual, strict=True) if are_finite(pair[0])]
     if finite:
-        wanted = [each[0] for each in finite]
-        got = [each[1] for each in finite]
+        expected = [pair[0] for pair in finite]
+        actual = [pair[1] for pair in finite]
     if tolerance > NEAR:
-        wanted, got = drop_worst_calls(wanted, got)
-    ours, theirs = ([*map(np.stack, zip(*each, strict=True))] for each in (got, wanted))
-    reject_different_outputs(ours, theirs, framework, (), tolerance)
-    return [each[0] for each in finite]
+        expected, actual = drop_worst_calls(expected, actual)
+    actual_arrays, expected_arrays = (
+        [*map(np.stack, zip(*calls, strict=True))] for calls in (actual, expected)
+    )
+    reject_different_outputs(actual_arrays, expected_arrays, framework, (), tolerance)
+    return [pair[0] for pair in finite]
 
 
 def split_inputs(boundary: ModelInterface) -> tuple[Sequence[TensorSpec], Sequence[TensorSpec]]:
@@ -198,5 +200,5 @@ def _find_ranges(specs: Sequence[TensorSpec], frozen: Any) -> Sequence[InputRang
 def _is_cast_to_float(frozen: Any, place: int) -> bool:
     """Return whether the integer input at `place` is used as numbers, and not as indices."""
     readers = frozen.inputs[place].consumers() if frozen else ()
-    is_gathered = frozen and any("Gather" in each.type for each in frozen.graph.get_operations())
-    return not is_gathered and any(each.outputs[0].dtype.is_floating for each in readers)
+    is_gathered = frozen and any("Gather" in op.type for op in frozen.graph.get_operations())
+    return not is_gathered and any(reader.outputs[0].dtype.is_floating for reader in readers)

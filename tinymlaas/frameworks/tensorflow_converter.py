@@ -34,7 +34,7 @@ def _freeze(
 
 def is_quantisation_aware(frozen: Any) -> bool:
     """Return whether a `frozen` function has the rounding of quantisation-aware training."""
-    return any(each.type.startswith("FakeQuant") for each in frozen.graph.get_operations())
+    return any(op.type.startswith("FakeQuant") for op in frozen.graph.get_operations())
 
 
 def convert(tf: Any, function: Callable[..., Any], boundary: ModelInterface) -> tuple[bytes, Any]:

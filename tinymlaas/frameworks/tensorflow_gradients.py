@@ -21,19 +21,19 @@ def differentiate(tf: Any, function: Callable[..., Sequence[Any]]) -> Differenti
     """Wrap a TensorFlow `function` as a NumPy one that returns outputs and a backward pass."""
 
     def call(inputs: Sequence[Array]) -> tuple[list[Array], Backward]:
-        tensors = [tf.constant(each) for each in inputs]
+        tensors = [tf.constant(array) for array in inputs]
         with tf.GradientTape() as tape:
-            tape.watch([each for each in tensors if each.dtype.is_floating])
+            tape.watch([tensor for tensor in tensors if tensor.dtype.is_floating])
             outputs = function(*tensors)
 
         def backward(weights: Sequence[Array]) -> list[Array]:
-            places = [at for at, each in enumerate(outputs) if each.dtype.is_floating]
-            floats = [each for each in tensors if each.dtype.is_floating]
+            places = [index for index, output in enumerate(outputs) if output.dtype.is_floating]
+            floats = [tensor for tensor in tensors if tensor.dtype.is_floating]
             slopes = iter(
                 tape.gradient(
-                    [outputs[at] for at in places],
+                    [outputs[index] for index in places],
                     floats,
-                    [tf.constant(weights[at]) for at in places],
+                    [tf.constant(weights[index]) for index in places],
                     unconnected_gradients="zero",
                 )
             )
@@ -42,7 +42,7 @@ def differentiate(tf: Any, function: Callable[..., Sequence[Any]]) -> Differenti
                 for x in tensors
             ]
 
-        return [np.asarray(each) for each in outputs], backward
+        return [np.asarray(output) for output in outputs], backward
 
     return call
 
@@ -50,15 +50,17 @@ def differentiate(tf: Any, function: Callable[..., Sequence[Any]]) -> Differenti
 def cut_after_scaling(frozen: Any) -> Callable[..., Sequence[Any]] | None:
     """Return the part of a `frozen` function that only scales its inputs; None if it has none."""
     left = list(frozen.inputs)
-    seen = set()
+    visited_names = set()
     ends = []
     while left:
         tensor = left.pop()
-        if tensor.name in seen:
+        if tensor.name in visited_names:
             continue
-        seen.add(tensor.name)
-        readers = [each for each in tensor.consumers() if each.type != "Shape"]
-        left += [each.outputs[0] for each in readers if each.type in _SCALING]
-        if tensor.op.type != "Placeholder" and any(each.type not in _SCALING for each in readers):
+        visited_names.add(tensor.name)
+        readers = [op for op in tensor.consumers() if op.type != "Shape"]
+        left += [reader.outputs[0] for reader in readers if reader.type in _SCALING]
+        if tensor.op.type != "Placeholder" and any(
+            reader.type not in _SCALING for reader in readers
+        ):
             ends.append(tensor)
     return frozen.prune(frozen.inputs, ends) if ends else None

@@ -54,30 +54,30 @@ class TextColumn:
     def list_taken_codes(self) -> list[int]:
         """Return the category indices that all the column's encoders accept; -1 is unknown text."""
         codes = range(UNKNOWN_CATEGORY if self.takes_unknown else 0, len(self.values))
-        return [each for each in codes if each not in self.refused]
+        return [code for code in codes if code not in self.refused]
 
     def add(self, values: Iterable[Any]) -> None:
         """Append the texts in `values` that are not yet categories, except None and NaN."""
         values = list(values)
-        if any(each is None for each in values) and not any(map(_is_nan, values)):
+        if any(text is None for text in values) and not any(map(_is_nan, values)):
             self.missing = None
-        known = (each for each in values if each is not None and not _is_nan(each))
-        self.values = list(dict.fromkeys((*self.values, *known)))
+        present_texts = (text for text in values if text is not None and not _is_nan(text))
+        self.values = list(dict.fromkeys((*self.values, *present_texts)))
 
     def encode(self, values: Iterable[Any]) -> list[float]:
         """Return the index of each text in `values`: -1 if it is unknown, NaN if it is missing."""
-        codes = {each: code for code, each in enumerate(self.values)}
+        codes = {category: code for code, category in enumerate(self.values)}
         return [
-            np.nan if each is None or _is_nan(each) else codes.get(each, UNKNOWN_CATEGORY)
-            for each in values
+            np.nan if text is None or _is_nan(text) else codes.get(text, UNKNOWN_CATEGORY)
+            for text in values
         ]
 
     def decode(self, codes: Array) -> Array:
         """Return the text of each code; NaN gives `missing`, and other numbers an unknown text."""
         table = np.array([*self.values, _UNKNOWN_TEXT, self.missing], object)
-        known = np.isin(codes, np.arange(len(self.values)))
+        is_category = np.isin(codes, np.arange(len(self.values)))
         return np.asarray(
-            table[np.where(known, codes, len(self.values) + np.isnan(codes)).astype(int)]
+            table[np.where(is_category, codes, len(self.values) + np.isnan(codes)).astype(int)]
         )
 
 
@@ -99,10 +99,10 @@ class NumberedModel:
 
     def describe_columns(self, names: Sequence[str]) -> list[InputColumn]:
         """Describe the text columns and the unused ones. `names` has all headings, or is empty."""
-        found = []
+        columns = []
         for place in sorted((*self.texts, *self.dropped)):
             column = self.texts.get(place, TextColumn(takes_unknown=False))
-            found.append(
+            columns.append(
                 InputColumn(
                     place=place,
                     name=_to_text(names[place]) if names else "",
@@ -110,7 +110,7 @@ class NumberedModel:
                     takes_unknown=column.takes_unknown,
                 )
             )
-        return found
+        return columns
 
 
 def number_categories(model: Any, count: int) -> NumberedModel:
@@ -137,7 +137,9 @@ def number_categories(model: Any, count: int) -> NumberedModel:
     # A step may be used several times, but is prepared once.
     for step, sources in {id(step): (step, sources) for step, sources in uses}.values():
         texts = {
-            at: numbered.texts[each] for at, each in enumerate(sources) if each in numbered.texts
+            position: numbered.texts[origin]
+            for position, origin in enumerate(sources)
+            if origin in numbered.texts
         }
         prepare_step(step, texts)
     return numbered
@@ -181,9 +183,9 @@ def _number_imputer(imputer: Any, texts: Mapping[int, TextColumn]) -> None:
     missing = [float(marker) if isinstance(marker, int | float | np.number) else np.nan] * len(
         fills
     )
-    for at, column in texts.items():
+    for position, column in texts.items():
         column.add([marker])
-        fills[at], missing[at] = column.encode([fills[at], marker])
+        fills[position], missing[position] = column.encode([fills[position], marker])
     if _has_text(fills):
         raise UnsupportedModel(
             "a SimpleImputer fills in text that no encoder of scikit-learn takes: put a "
@@ -201,21 +203,21 @@ def _tabulate_encoder(encoder: Any, texts: Mapping[int, TextColumn]) -> None:
     total = _encode(encoder, valid_row, 0, valid_row[:1]).shape[1]
     widths = getattr(encoder, "_n_features_outs", [total // len(categories)] * len(categories))
     lookups = []
-    for at, (values, end) in enumerate(zip(categories, np.cumsum(widths), strict=True)):
-        column = texts.get(at)
-        _check_categories(values, str(names[at]), is_numbered=column is not None)
+    for position, (values, end) in enumerate(zip(categories, np.cumsum(widths), strict=True)):
+        column = texts.get(position)
+        _check_categories(values, str(names[position]), is_numbered=column is not None)
         if column is not None:  # None and NaN are two categories, and a module has one NaN
-            ignored = _is_nan if column.missing is None else lambda each: each is None
-            values = [each for each in values if not ignored(each)]  # noqa: PLW2901
+            ignored = _is_nan if column.missing is None else lambda category: category is None
+            values = [category for category in values if not ignored(category)]  # noqa: PLW2901
         keys = np.array(column.encode(values) if column else values, float)
-        output_columns = slice(end - widths[at], end)
+        output_columns = slice(end - widths[position], end)
         # For a numeric column, take a number that is larger than every category.
         unknown = _UNKNOWN_TEXT if column else 2 * np.abs(np.nan_to_num(keys)).max() + 1
         try:
-            unknown_output = _encode(encoder, valid_row, at, [unknown])[:, output_columns]
+            unknown_output = _encode(encoder, valid_row, position, [unknown])[:, output_columns]
         except ValueError:  # the model stops with an error here, and a module cannot
             unknown_output = np.full(
-                (1, widths[at]), -1.0 if is_kind(encoder, "OrdinalEncoder") else 0.0
+                (1, widths[position]), -1.0 if is_kind(encoder, "OrdinalEncoder") else 0.0
             )
             if column is not None:
                 column.takes_unknown = False
@@ -224,12 +226,15 @@ def _tabulate_encoder(encoder: Any, texts: Mapping[int, TextColumn]) -> None:
             Lookup(
                 keys,
                 np.vstack(
-                    [unknown_output, _encode(encoder, valid_row, at, values)[:, output_columns]]
+                    [
+                        unknown_output,
+                        _encode(encoder, valid_row, position, values)[:, output_columns],
+                    ]
                 ),
             )
         )
     encoder.lookups_ = lookups
-    encoder.categories_ = [each.keys for each in lookups]
+    encoder.categories_ = [lookup.keys for lookup in lookups]
 
 
 def _check_categories(values: Any, name: str, *, is_numbered: bool) -> None:
@@ -245,20 +250,22 @@ def _check_categories(values: Any, name: str, *, is_numbered: bool) -> None:
         )
 
 
-def _encode(encoder: Any, row: Sequence[Any], at: int, values: Sequence[Any]) -> Array:
-    """Run a scikit-learn `encoder` on copies of `row` with column `at` set to each of `values`.
+def _encode(encoder: Any, row: Sequence[Any], position: int, values: Sequence[Any]) -> Array:
+    """Run `encoder` on copies of `row` with the column at `position` set to each of `values`.
 
     The result is a float32 matrix with one encoded row for each value.
     """
     rows = np.array([row] * len(values), object)
-    rows[:, at] = values
-    is_numeric = all(each.dtype.kind in "biuf" for each in encoder.categories_)
-    found = encoder.transform(rows.astype(float) if is_numeric else rows)
-    return np.asarray(found.toarray() if hasattr(found, "toarray") else found, np.float32)
+    rows[:, position] = values
+    is_numeric = all(categories.dtype.kind in "biuf" for categories in encoder.categories_)
+    encoded_rows = encoder.transform(rows.astype(float) if is_numeric else rows)
+    return np.asarray(
+        encoded_rows.toarray() if hasattr(encoded_rows, "toarray") else encoded_rows, np.float32
+    )
 
 
 def _has_text(values: Iterable[Any]) -> bool:
-    return any(isinstance(each, str) for each in values)
+    return any(isinstance(cell, str) for cell in values)
 
 
 def _is_nan(value: Any) -> bool:

@@ -27,14 +27,14 @@ def trace_columns(model: Any, count: int) -> list[tuple[Any, Sources]]:
 def list_branches(step: Any) -> Iterator[tuple[str, Any, list[int]]]:
     """Yield the name, transformer and columns of each part of a ColumnTransformer that has any."""
     for name, branch, _ in step.transformers_:
-        places = [int(at) for at in step._transformer_to_input_indices[name]]
+        places = [int(column) for column in step._transformer_to_input_indices[name]]
         if places and branch != "drop":
             yield name, branch, places
 
 
 def find_imputed_columns(imputer: Any) -> list[int]:
     """Return the columns that a SimpleImputer keeps; it drops those that were always missing."""
-    return [at for at, value in enumerate(imputer.statistics_) if value == value]  # noqa: PLR0124
+    return [column for column, value in enumerate(imputer.statistics_) if value == value]  # noqa: PLR0124
 
 
 def _trace(model: Any, sources: Sources, uses: list[tuple[Any, Sources]]) -> Sources:
@@ -48,15 +48,15 @@ def _trace_step(step: Any, sources: Sources, uses: list[tuple[Any, Sources]]) ->
         results: list[int | None] = []
         for name, branch, places in list_branches(step):
             part = step.output_indices_[name]
-            found = _trace(branch, _pick(sources, places), uses)
-            results += _pick(found, range(part.stop - part.start))
+            branch_sources = _trace(branch, _pick(sources, places), uses)
+            results += _pick(branch_sources, range(part.stop - part.start))
         return results
     if is_kind(step, "FunctionTransformer") and step.func is None:
         return sources
     members = list_members(step)
-    for member, own in members:
-        taken = sources if own is None else _pick(sources, own)
-        uses.append((None, _trace(member, taken, uses)))
+    for member, member_columns in members:
+        member_sources = sources if member_columns is None else _pick(sources, member_columns)
+        uses.append((None, _trace(member, member_sources, uses)))
     if not members or getattr(step, "passthrough", False) or members[0][1] is not None:
         uses.append((step, sources))
     if is_kind(step, "SimpleImputer"):
@@ -67,4 +67,4 @@ def _trace_step(step: Any, sources: Sources, uses: list[tuple[Any, Sources]]) ->
 
 
 def _pick(sources: Sources, places: Sequence[int]) -> Sources:
-    return [sources[at] if at < len(sources) else None for at in places]
+    return [sources[place] if place < len(sources) else None for place in places]

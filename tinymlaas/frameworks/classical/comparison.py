@@ -83,7 +83,7 @@ class Comparison:
         if first.exact:
             score = self.predictions[1].compute if len(self.predictions) > 1 else None
             generated += probes.find_class_rows(self.features, first.compute, score, list(labels))
-        inputs = sum(self.count_agreeing(rows, what) for what, rows in generated)
+        inputs = sum(self.count_agreeing(rows, description) for description, rows in generated)
         if not inputs:
             first.compute(np.ones((1, len(self.features))))  # its error says more
             raise UnsupportedModel(
@@ -98,54 +98,64 @@ class Comparison:
         if missing:
             names = ", ".join(missing[:_MAX_NAMED_CLASSES])
             names += ", …" * (len(missing) > _MAX_NAMED_CLASSES)
-            why = f"{start}, no input got the class{'es' * (len(missing) > 1)} {names}"
-            return (Code.WEAK_CHECK(why=why, advice="give samples of each class with --data"),)
+            reason = f"{start}, no input got the class{'es' * (len(missing) > 1)} {names}"
+            return (Code.WEAK_CHECK(why=reason, advice="give samples of each class with --data"),)
         if not labels and len(self._answers) < 2:
-            why = f"{start}, all inputs got the same answer"
-            return (Code.WEAK_CHECK(why=why, advice="give varied samples with --data"),)
+            reason = f"{start}, all inputs got the same answer"
+            return (Code.WEAK_CHECK(why=reason, advice="give varied samples with --data"),)
         return ()
 
-    def count_agreeing(self, rows: Array, what: str) -> int:
+    def count_agreeing(self, rows: Array, description: str) -> int:
         """Return on how many of `rows` both agree; 0 if the library refuses them.
 
         Raises:
-            UnsupportedModel: they differ; names the method and `what` the rows are.
+            UnsupportedModel: they differ; names the method, and the rows by their `description`.
         """
         try:
-            wanted = [each.compute(rows.astype(float)) for each in self.predictions]
+            expected_outputs = [method.compute(rows.astype(float)) for method in self.predictions]
         except Exception:  # each library has errors of its own, for NaN or an unknown category
             return 0
-        finite = np.all([np.abs(each).max(axis=1) < 1e30 for each in wanted], axis=0)
+        finite = np.all([np.abs(output).max(axis=1) < 1e30 for output in expected_outputs], axis=0)
         rows = rows[finite]
-        wanted = [each[finite] for each in wanted]
+        expected_outputs = [output[finite] for output in expected_outputs]
         if not len(rows):
             return 0
         results = zip(*(self.reference.run([row[None]]) for row in rows), strict=True)
         agree = np.ones(len(rows), bool)
-        for prediction, want, result in zip(self.predictions, wanted, results, strict=True):
-            got = np.array(result, float).reshape(len(rows), -1)
-            if got.shape != want.shape:
+        for prediction, expected, result in zip(
+            self.predictions, expected_outputs, results, strict=True
+        ):
+            actual = np.array(result, float).reshape(len(rows), -1)
+            if actual.shape != expected.shape:
                 raise UnsupportedModel(
-                    f"the converted model gives {got.shape[1]} values for a row, but the "
-                    f"original's {prediction.method} gives {want.shape[1]}"
+                    f"the converted model gives {actual.shape[1]} values for a row, but the "
+                    f"original's {prediction.method} gives {expected.shape[1]}"
                 )
-            bound = np.zeros_like(want) if prediction.exact else find_tolerance(want)
-            differs = ~(np.abs(got - want) <= bound).all(axis=1)
-            if differs.any() and (not self.strict or any(each.rounded for each in self.features)):
-                differs = _compare_origins(prediction, rows, got, bound, differs)
+            bound = np.zeros_like(expected) if prediction.exact else find_tolerance(expected)
+            differs = ~(np.abs(actual - expected) <= bound).all(axis=1)
+            if differs.any() and (
+                not self.strict or any(feature.rounded for feature in self.features)
+            ):
+                differs = _compare_origins(prediction, rows, actual, bound, differs)
             # After a label come the scores of its classes, which show a tie.
-            if prediction.exact and len(wanted) > 1 and wanted[1].shape[1] > want.shape[1]:
-                best = np.sort(wanted[1], axis=1)
+            if (
+                prediction.exact
+                and len(expected_outputs) > 1
+                and expected_outputs[1].shape[1] > expected.shape[1]
+            ):
+                best = np.sort(expected_outputs[1], axis=1)
                 tied = differs & (best[:, -1] - best[:, -2] < _TIE_MARGIN)
                 agree = agree & ~tied
                 differs = differs & ~tied
             if differs.any():
-                excused = self._is_rounding(prediction, rows, got, bound, differs)
+                excused = self._is_rounding(prediction, rows, actual, bound, differs)
                 if not excused or differs.sum() > max(_MAX_INCONCLUSIVE * len(rows), 1):
-                    difference = _describe_difference(prediction, what, got, want, differs)
+                    difference = _describe_difference(
+                        prediction, description, actual, expected, differs
+                    )
                     raise UnsupportedModel(f"{difference}: {self._explain(rows[differs])}")
             agree &= ~differs
-        self._answers.update(wanted[0][agree].ravel().tolist())
+        self._answers.update(expected_outputs[0][agree].ravel().tolist())
         return int(agree.sum())
 
     def _explain(self, rows: Array) -> str:
@@ -160,9 +170,9 @@ class Comparison:
         )
 
     def _is_rounding(
-        self, prediction: Prediction, rows: Array, got: Array, bound: Array, differs: Array
+        self, prediction: Prediction, rows: Array, actual: Array, bound: Array, differs: Array
     ) -> bool:
-        """Return whether, for each row that `differs`, nearby rows give as much as `got`."""
+        """Return whether, for each row that `differs`, nearby rows give as much as `actual`."""
         if self.strict:
             return False
         random = np.random.default_rng(0)
@@ -172,45 +182,47 @@ class Comparison:
         steps *= (np.nan_to_num(rows) % 1 != 0).any(axis=0)
         signs = random.choice((-1.0, 1.0), (_PERTURBATIONS, *near.shape))
         try:
-            perturbed = [prediction.compute(near + steps * each) for each in (*signs, *-signs)]
+            perturbed = [
+                prediction.compute(near + steps * direction) for direction in (*signs, *-signs)
+            ]
         except Exception:  # as above
             return False
         low, high = (
             np.min(perturbed, axis=0) - bound[differs],
             np.max(perturbed, axis=0) + bound[differs],
         )
-        return bool(((low <= got[differs]) & (got[differs] <= high)).all())
+        return bool(((low <= actual[differs]) & (actual[differs] <= high)).all())
 
 
 def _compare_origins(
-    prediction: Prediction, rows: Array, got: Array, bound: Array, differs: Array
+    prediction: Prediction, rows: Array, actual: Array, bound: Array, differs: Array
 ) -> Array:
     """Return which of the `rows` still differ in each form that a user may have held them in."""
     differs = differs.copy()
     for origins in list_origins(rows):
         with suppress(Exception):  # some estimators take only the type that they were fitted on
-            errors = np.abs(got[differs] - prediction.compute(origins[differs]))
+            errors = np.abs(actual[differs] - prediction.compute(origins[differs]))
             differs[differs] = ~(errors <= bound[differs]).all(axis=1)
         if not differs.any():
             break
     return differs
 
 
-def find_tolerance(want: Array) -> Array:
-    """Return by how much each of the predictions `want` may differ in float32."""
-    low, middle, high = np.percentile(want, (5, 50, 95), axis=0)
-    are_probabilities = want.shape[1] > 1 and want.min() >= 0 and want.max() <= 1
-    spread = 1.0 if are_probabilities else np.maximum(high - low, np.abs(want - middle))
-    return np.asarray(_TOLERANCE * spread + _FLOAT32_TOLERANCE * np.abs(want) + 1e-12)
+def find_tolerance(expected: Array) -> Array:
+    """Return by how much each of the predictions `expected` may differ in float32."""
+    low, middle, high = np.percentile(expected, (5, 50, 95), axis=0)
+    are_probabilities = expected.shape[1] > 1 and expected.min() >= 0 and expected.max() <= 1
+    spread = 1.0 if are_probabilities else np.maximum(high - low, np.abs(expected - middle))
+    return np.asarray(_TOLERANCE * spread + _FLOAT32_TOLERANCE * np.abs(expected) + 1e-12)
 
 
 def _describe_difference(
-    prediction: Prediction, what: str, got: Array, want: Array, differs: Array
+    prediction: Prediction, description: str, actual: Array, expected: Array, differs: Array
 ) -> str:
     # Rows that agree are scaled by a tiny number, since 0 times an infinite error would be NaN.
-    errors = np.nan_to_num(np.abs(got - want), nan=np.inf) * differs[:, None].clip(1e-300)
+    errors = np.nan_to_num(np.abs(actual - expected), nan=np.inf) * differs[:, None].clip(1e-300)
     worst = np.unravel_index(errors.argmax(), errors.shape)
     return (
         f"the converted model differs from the original's {prediction.method} on {differs.sum():,} "
-        f"of {len(got):,} {what} ({got[worst]:.6g} instead of {want[worst]:.6g})"
+        f"of {len(actual):,} {description} ({actual[worst]:.6g} instead of {expected[worst]:.6g})"
     )

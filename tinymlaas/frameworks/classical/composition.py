@@ -82,7 +82,7 @@ class Composer:
             return self._export(last, inner)[0]
         elif is_kind(last, "MultiOutputClassifier"):
             return self._concat(
-                [self._add_member(each, inner, "predict") for each in last.estimators_]
+                [self._add_member(member, inner, "predict") for member in last.estimators_]
             )
         elif is_kind(last, "StackingClassifier"):
             class_index = self.add_label(last.final_estimator_, self._add_stack(last, inner))
@@ -108,12 +108,16 @@ class Composer:
             return self.add_probabilities(last.final_estimator_, self._add_stack(last, inner))
         if is_kind(last, "CalibratedClassifierCV"):
             return self._average(
-                [self._calibrate(each, inner) for each in last.calibrated_classifiers_]
+                [self._calibrate(pair, inner) for pair in last.calibrated_classifiers_]
             )
         if is_kind(last, "OneVsRestClassifier"):
-            parts = [self._add_member(each, inner, "predict_proba", 1) for each in last.estimators_]
+            parts = [
+                self._add_member(member, inner, "predict_proba", 1) for member in last.estimators_
+            ]
             return self._normalise(parts, if_zero=0.0)
-        shares = [self._add_shares(last, *each) for each in _list_sources(last, inner)]
+        shares = [
+            self._add_shares(last, *member_source) for member_source in _list_sources(last, inner)
+        ]
         return self._average(shares, getattr(last, "_weights_not_none", None))
 
     def add_decisions(self, model: Any, source: Source) -> str:
@@ -123,7 +127,9 @@ class Composer:
         if is_kind(last, "StackingClassifier"):
             return self.add_decisions(last.final_estimator_, self._add_stack(last, inner))
         if _is_ensemble(last):
-            parts = [self.add_decisions(*each) for each in _list_sources(last, inner)]
+            parts = [
+                self.add_decisions(*member_source) for member_source in _list_sources(last, inner)
+            ]
             return (self._concat if is_kind(last, "OneVsRestClassifier") else self._average)(parts)
         if is_kind(last, "LinearClassifierMixin"):
             return self._export(last, inner, "linear")[0]
@@ -143,7 +149,9 @@ class Composer:
         elif is_kind(last, "StackingRegressor"):
             values = self.add_values(last.final_estimator_, self._add_stack(last, inner))
         else:
-            parts = [self.add_values(*each) for each in _list_sources(last, inner)]
+            parts = [
+                self.add_values(*member_source) for member_source in _list_sources(last, inner)
+            ]
             if is_kind(last, "MultiOutputRegressor"):
                 values = self._concat(parts)
             else:
@@ -178,8 +186,8 @@ class Composer:
         """
         nodes = self.nodes
         if method == "predict_proba":
-            found = self.add_probabilities(model, source)
-            return found if column is None else add_columns(nodes, found, [column])
+            probabilities = self.add_probabilities(model, source)
+            return probabilities if column is None else add_columns(nodes, probabilities, [column])
         if method == "decision_function":
             return self.add_decisions(model, source)
         if not hasattr(model, "classes_"):
@@ -192,7 +200,7 @@ class Composer:
         nodes = self.nodes
         method = _choose_score(model.estimators_[0])
         scores = self._concat(
-            [self._add_member(each, source, method, 1) for each in model.estimators_]
+            [self._add_member(member, source, method, 1) for member in model.estimators_]
         )
         if len(model.estimators_) == 1:
             border = nodes.constant(0.0 if method == "decision_function" else 0.5 + _ROUNDING)
@@ -223,7 +231,7 @@ class Composer:
         # Of two classes, scikit-learn stacks only the probability of the second.
         column = 1 if len(getattr(model, "classes_", ())) == 2 else None
         members = zip(model.estimators_, model.stack_method_, strict=True)
-        parts = [self._add_member(each, source, method, column) for each, method in members]
+        parts = [self._add_member(member, source, method, column) for member, method in members]
         if model.passthrough and source.steps:
             parts += self._export(source.steps[-1][1], replace(source, steps=source.steps[:-1]))
         elif model.passthrough:
@@ -244,8 +252,10 @@ class Composer:
             scores = nodes.add("Mul", scores, nodes.constant(pair.calibrators[0].beta_))
             return nodes.add("Softmax", scores)
         parts = [
-            _add_calibrator(nodes, each, add_columns(nodes, scores, [-1 if is_binary else at]))
-            for at, each in enumerate(pair.calibrators)
+            _add_calibrator(
+                nodes, calibrator, add_columns(nodes, scores, [-1 if is_binary else column])
+            )
+            for column, calibrator in enumerate(pair.calibrators)
         ]
         return self._normalise(parts, if_zero=1 / len(pair.classes))
 
@@ -270,10 +280,10 @@ class Composer:
         nodes = self.nodes
         if weights is not None:
             pairs = zip(parts, weights, strict=True)
-            parts = [nodes.add("Mul", each, nodes.constant(weight)) for each, weight in pairs]
+            parts = [nodes.add("Mul", term, nodes.constant(weight)) for term, weight in pairs]
         total = parts[0]
-        for each in parts[1:]:
-            total = nodes.add("Add", total, each)
+        for part in parts[1:]:
+            total = nodes.add("Add", total, part)
         return nodes.add(
             "Div", total, nodes.constant(len(parts) if weights is None else sum(weights))
         )
@@ -284,14 +294,14 @@ class Composer:
         With the `form` "raw", its scores are those of `decision_function`. With "linear", those
         scores are its only output.
         """
-        whole = Unwrapped((*source.steps, ("last", last)))
-        key = (source.x, form, *(id(step) for _, step in whole.steps))
+        pipeline = Unwrapped((*source.steps, ("last", last)))
+        key = (source.x, form, *(id(step) for _, step in pipeline.steps))
         if key not in self._exported:
             step = _to_linear_regression(last) if form == "linear" else last
             model = Unwrapped((*source.steps, ("last", step))).model
             proto = sklearn_export.export_estimator(model, source.width, raw_scores=form == "raw")
-            # `whole` keeps the steps alive, so that no other object gets an id that is in `key`.
-            self._exported[key] = whole, self._copy_graph(proto, source.x)
+            # `pipeline` keeps the steps alive, so that no other object gets an id in `key`.
+            self._exported[key] = pipeline, self._copy_graph(proto, source.x)
         return self._exported[key][1]
 
     def _copy_graph(self, proto: Any, x: str) -> list[str]:
@@ -306,24 +316,25 @@ class Composer:
         # `step_names` finds the steps of a pipeline by skl2onnx's names in the first graph.
         prefix = f"{self.nodes.fresh_name()}_" if self._written else "sklearn_"
         constants = [
-            helper.make_node("Constant", [], [each.name], value=each) for each in graph.initializer
+            helper.make_node("Constant", [], [tensor.name], value=tensor)
+            for tensor in graph.initializer
         ]
         for node in (*constants, *graph.node):
-            for each in node.attribute:
-                if each.HasField("t"):
-                    each.t.name = ""  # so that equal constants get equal keys
-            inputs = [names[each] for each in node.input]
-            attributes = (each.SerializeToString() for each in node.attribute)
+            for attribute in node.attribute:
+                if attribute.HasField("t"):
+                    attribute.t.name = ""  # so that equal constants get equal keys
+            inputs = [names[name] for name in node.input]
+            attributes = (attr.SerializeToString() for attr in node.attribute)
             key = (node.domain, node.op_type, len(node.output), *inputs, *attributes)
             if key not in self._written:
-                self._written[key] = [prefix + each for each in node.output]
-                made = helper.make_node(
+                self._written[key] = [prefix + name for name in node.output]
+                node_copy = helper.make_node(
                     node.op_type, inputs, self._written[key], domain=node.domain
                 )
-                made.attribute.extend(node.attribute)
-                self.nodes.append(made)
+                node_copy.attribute.extend(node.attribute)
+                self.nodes.append(node_copy)
             names.update(zip(node.output, self._written[key], strict=True))
-        return [names[each.name] for each in graph.output]
+        return [names[output.name] for output in graph.output]
 
 
 def place_threshold(threshold: Threshold) -> float:
@@ -351,28 +362,28 @@ def _open(model: Any, source: Source) -> tuple[Unwrapped, Source]:
 
 def _list_sources(ensemble: Any, source: Source) -> list[tuple[Any, Source]]:
     """Return each estimator of `ensemble`, with `source` narrowed to the columns that it uses."""
-    found = []
+    member_sources = []
     for member, places in list_members(ensemble):
         steps = source.steps
         if places is not None and places != list(range(ensemble.n_features_in_)):
             steps += (("features", select_columns(places, ensemble.n_features_in_)),)
-        found.append((member, replace(source, steps=steps)))
-    return found
+        member_sources.append((member, replace(source, steps=steps)))
+    return member_sources
 
 
 def _choose_score(model: Any) -> str:
     methods = ("decision_function", "predict_proba", "predict")
-    return next(each for each in methods if hasattr(model, each))
+    return next(method for method in methods if hasattr(model, method))
 
 
 def _to_linear_regression(classifier: Any) -> Any:
     from sklearn.linear_model import LinearRegression
 
-    found = LinearRegression()
-    found.coef_ = np.atleast_2d(classifier.coef_)
-    found.intercept_ = classifier.intercept_ + np.zeros(len(found.coef_))
-    found.n_features_in_ = classifier.n_features_in_
-    return found
+    regression = LinearRegression()
+    regression.coef_ = np.atleast_2d(classifier.coef_)
+    regression.intercept_ = classifier.intercept_ + np.zeros(len(regression.coef_))
+    regression.n_features_in_ = classifier.n_features_in_
+    return regression
 
 
 def _add_calibrator(nodes: Builder, calibrator: Any, score: str) -> str:

@@ -110,18 +110,18 @@ def convert_model(model: Any, samples: UserSamples) -> Conversion:
 def _unwrap_fitted(model: Any) -> Any:
     """Return the steps of `model` that compute, as one estimator."""
     try:
-        found = unwrap(model)
+        unwrapped = unwrap(model)
     except AttributeError:
-        how = (
+        advice = (
             "fit it with refit=True"
             if hasattr(model, "cv_results_")
             else "call its fit method first"
         )
-        raise UsageError(f"{_name_model(model)} is not fitted: {how}") from None
-    if not found.steps:
+        raise UsageError(f"{_name_model(model)} is not fitted: {advice}") from None
+    if not unwrapped.steps:
         raise UsageError("the pipeline computes nothing: all its steps are passthrough")
-    _reject_unfitted(found.model, _name_model(found.model))
-    return found.model
+    _reject_unfitted(unwrapped.model, _name_model(unwrapped.model))
+    return unwrapped.model
 
 
 def _name_model(model: Any) -> str:
@@ -131,7 +131,7 @@ def _name_model(model: Any) -> str:
 
 def _reject_unfitted(model: Any, title: str) -> None:
     fitted = model.is_fitted() if hasattr(model, "is_fitted") else True
-    if "BaseEstimator" in (each.__name__ for each in type(model).__mro__):
+    if "BaseEstimator" in (base.__name__ for base in type(model).__mro__):
         from sklearn.exceptions import NotFittedError
         from sklearn.utils.validation import check_is_fitted
 
@@ -203,10 +203,10 @@ def _read_rows(
     )
     for file in samples.files:
         try:
-            found = load_model_inputs(file, samples, tensors, _MAX_SAMPLES, spread=True)
+            loaded_samples = load_model_inputs(file, samples, tensors, _MAX_SAMPLES, spread=True)
         except Rejection:
             continue
-        yield file.name, found.inputs[0].reshape(len(found.inputs[0]), -1)
+        yield file.name, loaded_samples.inputs[0].reshape(len(loaded_samples.inputs[0]), -1)
 
 
 def _count_columns(first: Any) -> int:
@@ -287,19 +287,19 @@ def _export_estimator(model: Any, count: int, predictor: Predictor) -> _Export:
     probes.describe_estimator(model, features)
     nodes = Builder(OPSETS[""], _PREFIX)
     export = _Export(nodes, proto.graph.input[0].name, features, base=proto)
-    first, *others = proto.graph.output
+    first, *other_outputs = proto.graph.output
     if not hasattr(model, "predict"):
         _add_output(export, predictor, first.name, _VALUES, "transform")
-    elif not others and not hasattr(model, "classes_"):
+    elif not other_outputs and not hasattr(model, "classes_"):
         _add_output(export, predictor, first.name, _VALUES, "predict")
     else:
         classes = getattr(model, "classes_", None)
         several = isinstance(classes, list)  # one list of classes for each output
         _add_label(export, predictor, first.name, None if several else classes)
-        if others and not several:
-            _add_scores(export, predictor, others[0].name)
-        if len(others) > 1 and gaussians.is_mixture(sklearn_export.last_step(model)):
-            _add_output(export, predictor, others[1].name, _SCORES, "score_samples")
+        if other_outputs and not several:
+            _add_scores(export, predictor, other_outputs[0].name)
+        if len(other_outputs) > 1 and gaussians.is_mixture(sklearn_export.last_step(model)):
+            _add_output(export, predictor, other_outputs[1].name, _SCORES, "score_samples")
     return export
 
 
@@ -314,11 +314,11 @@ def _add_scores(export: _Export, predictor: Predictor, value: str) -> None:
     nodes = export.nodes
     # Of two classes it gives the decision and its negative, in an order that depends on the kind.
     columns = [nodes.add("Gather", value, nodes.constant([n], np.int64), axis=1) for n in (-1, 0)]
-    for each in (value, *columns):
+    for candidate in (value, *columns):
         with suppress(Rejection):
-            reference = OnnxReference(_serialise(export, [(each, prediction)], "input"))
+            reference = OnnxReference(_serialise(export, [(candidate, prediction)], "input"))
             if Comparison(reference, [prediction], strict=False).count_agreeing(rows, "inputs"):
-                export.outputs.append((each, prediction))
+                export.outputs.append((candidate, prediction))
                 return
 
 
@@ -349,13 +349,15 @@ def _serialise(export: _Export, outputs: Sequence[tuple[str, Prediction]], name:
         kind = _INT64 if prediction.exact else _FLOAT
         nodes.append(helper.make_node("Cast", [value], [prediction.output], to=kind))
         values.append(helper.make_tensor_value_info(prediction.output, kind, None))
-    given = helper.make_tensor_value_info(name, _FLOAT, [1, len(export.features)])
+    graph_input = helper.make_tensor_value_info(name, _FLOAT, [1, len(export.features)])
     constants = export.base.graph.initializer if export.base else ()
-    graph = helper.make_graph(nodes, "model", [given], values, constants)
+    graph = helper.make_graph(nodes, "model", [graph_input], values, constants)
     remove_unused_nodes(graph)
-    opsets = {each.domain: each.version for each in getattr(export.base, "opset_import", ())}
-    listed = [helper.make_opsetid(*each) for each in sorted((opsets | OPSETS).items())]
-    model = helper.make_model(graph, opset_imports=listed, ir_version=_IR_VERSION)
+    opsets = {opset.domain: opset.version for opset in getattr(export.base, "opset_import", ())}
+    opset_imports = [
+        helper.make_opsetid(*domain_version) for domain_version in sorted((opsets | OPSETS).items())
+    ]
+    model = helper.make_model(graph, opset_imports=opset_imports, ir_version=_IR_VERSION)
     model.functions.extend(getattr(export.base, "functions", ()))
     # A module cannot raise an error for an unknown category. Nor may the run on zeros below.
     allow_unknown_categories(model)

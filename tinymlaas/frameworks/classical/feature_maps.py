@@ -19,13 +19,13 @@ def to_pca(step: Any) -> Any:
     from sklearn.decomposition import PCA
 
     width = step.n_features_in_
-    found = PCA()
+    pca = PCA()
     centre = getattr(step, "xbar_", getattr(step, "mean_", np.zeros(width)))
-    found.components_ = step.transform(centre + np.eye(width)).T
-    found.mean_ = centre
-    found.n_features_in_ = width
-    found.n_components = found.n_components_ = len(found.components_)
-    return found
+    pca.components_ = step.transform(centre + np.eye(width)).T
+    pca.mean_ = centre
+    pca.n_features_in_ = width
+    pca.n_components = pca.n_components_ = len(pca.components_)
+    return pca
 
 
 def add_powers(nodes: Builder, step: Any, x: str) -> str:
@@ -58,14 +58,14 @@ def add_powers(nodes: Builder, step: Any, x: str) -> str:
 
 def _add_box_cox(nodes: Builder, x: str, powers: Array) -> str:
     logarithm = nodes.add("Log", x)
-    one = nodes.constant(1.0)
+    unity = nodes.constant(1.0)
     exponent = nodes.add("Mul", logarithm, nodes.constant(powers))
-    rise = nodes.add("Sub", nodes.add("Exp", exponent), one)
-    far = nodes.add("Div", rise, nodes.constant(np.where(powers == 0, 1, powers)))
+    rise = nodes.add("Sub", nodes.add("Exp", exponent), unity)
+    closed_form = nodes.add("Div", rise, nodes.constant(np.where(powers == 0, 1, powers)))
     # (exp(t) - 1) / t is about 1 + t/2 + t²/6 + t³/24.
     series = _add_polynomial(nodes, exponent, [nodes.constant(1 / n) for n in (24, 6, 2, 1)])
     is_near = nodes.add("Less", nodes.add("Abs", exponent), nodes.constant(_SERIES_LIMIT))
-    return nodes.add("Where", is_near, nodes.add("Mul", series, logarithm), far)
+    return nodes.add("Where", is_near, nodes.add("Mul", series, logarithm), closed_form)
 
 
 def _add_polynomial(nodes: Builder, x: str, coefficients: list[str]) -> str:
@@ -74,22 +74,22 @@ def _add_polynomial(nodes: Builder, x: str, coefficients: list[str]) -> str:
     `coefficients` are tensor names, beginning with that of the highest power.
     """
     total = coefficients[0]
-    for each in coefficients[1:]:
-        total = nodes.add("Add", nodes.add("Mul", total, x), each)
+    for coefficient in coefficients[1:]:
+        total = nodes.add("Add", nodes.add("Mul", total, x), coefficient)
     return total
 
 
-def add_splines(nodes: Builder, step: Any, at: int, x: str) -> str:
-    """Add ONNX nodes for a SplineTransformer's features of column `at`; return the result's name.
+def add_splines(nodes: Builder, step: Any, column: int, x: str) -> str:
+    """Add ONNX nodes for a SplineTransformer's features of `column`; return the result's name.
 
     `x` names the tensor with that column's value.
     """
-    spline = step.bsplines_[at]
+    spline = step.bsplines_[column]
     degree = step.degree
     knots = spline.t[degree : len(spline.t) - degree]
     low, high = map(nodes.constant, knots[[0, -1]])
-    kept = slice(None if step.include_bias else -1)
-    given = x
+    spline_columns = slice(None if step.include_bias else -1)
+    original_x = x
     if step.extrapolation == "periodic":
         period = nodes.constant(np.ptp(knots))
         turns = nodes.add("Floor", nodes.add("Div", nodes.add("Sub", x, low), period))
@@ -106,11 +106,13 @@ def add_splines(nodes: Builder, step: Any, at: int, x: str) -> str:
     def look_up(table: Array) -> str:
         return nodes.add("Gather", nodes.constant(table), piece)
 
-    tables = [spline(starts, n)[:, kept] / math.factorial(n) for n in range(degree, -1, -1)]
+    tables = [
+        spline(starts, n)[:, spline_columns] / math.factorial(n) for n in range(degree, -1, -1)
+    ]
     distance = nodes.add("Sub", x, look_up(starts[:, None]))
     result = _add_polynomial(nodes, distance, [*map(look_up, tables)])
     if step.extrapolation == "linear" and degree:
-        first, last = map(nodes.constant, spline(knots[[0, -1]], 1)[:, kept])
-        slopes = nodes.add("Where", nodes.add("Less", given, low), first, last)
-        result = nodes.add("Add", result, nodes.add("Mul", slopes, nodes.add("Sub", given, x)))
+        first, last = map(nodes.constant, spline(knots[[0, -1]], 1)[:, spline_columns])
+        slopes = nodes.add("Where", nodes.add("Less", original_x, low), first, last)
+        result = nodes.add("Add", result, nodes.add("Mul", slopes, nodes.add("Sub", original_x, x)))
     return result

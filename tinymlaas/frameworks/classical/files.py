@@ -93,7 +93,9 @@ def _load_xgboost(data: bytes) -> Any:
     if saved_by is None or importlib.util.find_spec("sklearn") is None:
         return booster
     kinds = {"classifier": xgboost.XGBClassifier, "regressor": xgboost.XGBRegressor}
-    kind = next((each for name, each in kinds.items() if name in saved_by), None)
+    kind = next(
+        (estimator_class for name, estimator_class in kinds.items() if name in saved_by), None
+    )
     if kind is None:
         return booster
     model = kind(n_jobs=1)

@@ -67,7 +67,7 @@ def _can_fold(model: Any) -> bool:
     return (
         type(model).__name__.startswith(_BOOSTING)
         and getattr(model, "init", None) in (None, "zero")
-        and all(hasattr(each, "tree_") for each in _list_members(model))
+        and all(hasattr(member, "tree_") for member in _list_members(model))
     )
 
 
@@ -91,18 +91,20 @@ def _list_members(model: Any) -> list[Any]:
 
 def _move_members(model: Any, scale: Scaling | None, products: Products | None) -> None:
     """Move the thresholds of a boosted model's trees to the unscaled inputs, in place."""
-    trees = [each.tree_ for each in _list_members(model)]
+    trees = [member.tree_ for member in _list_members(model)]
     splits = [tree.children_left >= 0 for tree in trees]
     features, values = (
-        np.concatenate([getattr(tree, name)[at] for tree, at in zip(trees, splits, strict=True)])
+        np.concatenate(
+            [getattr(tree, name)[is_split] for tree, is_split in zip(trees, splits, strict=True)]
+        )
         for name in ("feature", "threshold")
     )
     moved = move_thresholds(features, values, model.n_features_in_, scale)
     if products:
         moved = products.settle_ties(features, values, moved, double=False, data_side=0)
-    parts = np.split(moved, np.cumsum([at.sum() for at in splits])[:-1])
-    for tree, at, part in zip(trees, splits, parts, strict=True):
-        tree.threshold[at] = part
+    parts = np.split(moved, np.cumsum([is_split.sum() for is_split in splits])[:-1])
+    for tree, split_mask, part in zip(trees, splits, parts, strict=True):
+        tree.threshold[split_mask] = part
 
 
 def _take_scalers(steps: list[tuple[str, Any]]) -> Scaling | None:
@@ -111,20 +113,20 @@ def _take_scalers(steps: list[tuple[str, Any]]) -> Scaling | None:
     Returns a function that applies the removed scaling, or None if nothing was removed.
     """
     functions: list[Scaling] = []
-    for at in reversed(range(len(steps))):
-        name, step = steps[at]
+    for index in reversed(range(len(steps))):
+        name, step = steps[index]
         if is_scaler(step):
             functions.insert(0, partial(_scale, step))
-            steps[at] = name, _make_identity(step.n_features_in_)
+            steps[index] = name, _make_identity(step.n_features_in_)
             continue
         earlier: Scaling | None = None
-        if (kept := find_selection(step)) is not None:
-            head = steps[:at]
+        if (selected_columns := find_selection(step)) is not None:
+            head = steps[:index]
             if scale := _take_scalers(head):
-                earlier = partial(_scale_selected, scale, kept, step.n_features_in_)
-            steps[:at] = head
+                earlier = partial(_scale_selected, scale, selected_columns, step.n_features_in_)
+            steps[:index] = head
         elif hasattr(step, "powers_"):
-            earlier = _take_polynomial_scalers(steps, at)
+            earlier = _take_polynomial_scalers(steps, index)
         elif hasattr(step, "steps"):
             earlier = _take_scalers(step.steps)
         elif hasattr(step, "transformers_") and not step.transformer_weights:
@@ -139,32 +141,32 @@ def _take_scalers(steps: list[tuple[str, Any]]) -> Scaling | None:
 
 def _take_column_scalers(step: Any) -> Scaling | None:
     functions: list[Scaling] = []
-    for at, (name, part, columns) in enumerate(step.transformers_):
+    for index, (name, part, columns) in enumerate(step.transformers_):
         steps = [(name, part)]
         places = step.output_indices_[name]
         if places.stop > places.start and (scale := _take_scalers(steps)):
             functions.append(partial(_scale_slice, scale, places))
-            step.transformers_[at] = name, steps[0][1], columns
+            step.transformers_[index] = name, steps[0][1], columns
     return partial(_chain, functions) if functions else None
 
 
-def _take_polynomial_scalers(steps: list[tuple[str, Any]], at: int) -> Scaling | None:
-    """Rewrite the PolynomialFeatures step `steps[at]` so that its linear terms skip the scalers.
+def _take_polynomial_scalers(steps: list[tuple[str, Any]], index: int) -> Scaling | None:
+    """Rewrite the PolynomialFeatures step `steps[index]` so that linear terms skip the scalers.
 
     Returns the scaling that was removed, or None if nothing has changed.
     """
     from sklearn.pipeline import FeatureUnion, Pipeline
 
-    head = copy.deepcopy(steps[:at])
-    powers = steps[at][1].powers_
+    head = copy.deepcopy(steps[:index])
+    powers = steps[index][1].powers_
     (total, count) = powers.shape
     linear = np.flatnonzero(powers.sum(axis=1) == 1)
     if len(linear) != count or not (scale := _take_scalers(head)):
         return None
-    both = FeatureUnion([("all", Pipeline(steps[: at + 1])), ("unscaled", Pipeline(head))])
+    both = FeatureUnion([("all", Pipeline(steps[: index + 1])), ("unscaled", Pipeline(head))])
     places = np.arange(total)
     places[linear] = total + np.arange(count)
-    steps[: at + 1] = [("both", both), ("terms", select_columns(places.tolist(), total + count))]
+    steps[: index + 1] = [("both", both), ("terms", select_columns(places.tolist(), total + count))]
     return partial(_scale_slice, scale, slice(linear[0], linear[-1] + 1))
 
 
@@ -201,9 +203,9 @@ def _chain(functions: Sequence[Scaling], values: Array) -> Array:
 
 
 def _scale_selected(scale: Scaling, selected: list[int], count: int, values: Array) -> Array:
-    whole = np.zeros((len(values), count), values.dtype)
-    whole[:, selected] = values
-    return np.asarray(scale(whole)[:, selected])
+    full_rows = np.zeros((len(values), count), values.dtype)
+    full_rows[:, selected] = values
+    return np.asarray(scale(full_rows)[:, selected])
 
 
 def _scale_slice(scale: Scaling, places: slice, values: Array) -> Array:
@@ -217,16 +219,16 @@ def _find_exact_columns(steps: Sequence[Any], count: int) -> Array:
     exact = np.ones(count, bool)
     for step in steps:
         if hasattr(step, "steps"):
-            found = _find_exact_columns([each for _, each in step.steps], count)
+            step_mask = _find_exact_columns([inner_step for _, inner_step in step.steps], count)
         elif hasattr(step, "transformers_"):
             places = step.output_indices_
-            found = np.zeros(max(each.stop for each in places.values()), bool)
+            step_mask = np.zeros(max(span.stop for span in places.values()), bool)
             for name, part, _ in step.transformers_:
-                found[places[name]] = _find_exact_columns([part], len(found[places[name]]))
+                step_mask[places[name]] = _find_exact_columns([part], len(step_mask[places[name]]))
         else:
-            found = np.array([_only_copies(step)])
+            step_mask = np.array([_only_copies(step)])
         # Only the last step's columns are the outputs. An earlier step counts as a whole.
-        exact &= found if step is steps[-1] and len(found) == count else found.all()
+        exact &= step_mask if step is steps[-1] and len(step_mask) == count else step_mask.all()
     return exact
 
 

@@ -58,7 +58,7 @@ def _to_formula(value: Any) -> Formula:
 
 
 def _apply(operator: str, *operands: Any) -> Any:
-    if any(np.ndim(each) for each in operands):
+    if any(np.ndim(operand) for operand in operands):
         return NotImplemented  # the array then applies it to each of its values
     return Formula(operator, tuple(map(_to_formula, operands)))
 
@@ -115,19 +115,19 @@ def find_formulas(step: Any, width: int) -> list[Formula] | None:
         UnsupportedModel: it treats single values specially, which no generated input would hit.
     """
     _WAS_TESTED.set(False)
-    found = _call_on_symbols(step, width)
+    formulas = _call_on_symbols(step, width)
     if _WAS_TESTED.get():
         raise UnsupportedModel(
             f"{type(step).__name__} looks for certain values, as ==, isin, map and replace do, and "
             "a module computes only arithmetic: apply it yourself, also in the firmware, and fit "
             "the model again without that step"
         )
-    return found
+    return formulas
 
 
 def _call_on_symbols(step: Any, width: int) -> list[Formula] | None:
     row: Any = np.empty((1, width), object)
-    row[0] = [Formula(_COLUMN, value=at) for at in range(width)]
+    row[0] = [Formula(_COLUMN, value=column) for column in range(width)]
     try:
         if hasattr(step, "feature_names_in_") and not getattr(step, "validate", False):
             import pandas as pd
@@ -135,7 +135,7 @@ def _call_on_symbols(step: Any, width: int) -> list[Formula] | None:
             row = pd.DataFrame(row, columns=step.feature_names_in_)
         is_function = is_kind(step, "FunctionTransformer")
         results = step.func(row, **(step.kw_args or {})) if is_function else step.transform(row)
-        return [_to_formula(each) for each in np.asarray(results, object).ravel()]
+        return [_to_formula(output) for output in np.asarray(results, object).ravel()]
     except Exception:  # it is the user's code
         return None
 
@@ -149,18 +149,18 @@ def add_formulas(nodes: Builder, formulas: Sequence[Formula], x: str) -> str:
 
     def add_row(row: tuple[Formula, ...]) -> str:
         if (key := tuple(map(id, row))) not in written:
-            runs = groupby(row, lambda each: each.operator)
+            runs = groupby(row, lambda formula: formula.operator)
             parts = [add_run(operator, list(run)) for operator, run in runs]
             written[key] = parts[0] if len(parts) == 1 else nodes.add("Concat", *parts, axis=1)
         return written[key]
 
     def add_run(operator: str, run: list[Formula]) -> str:
-        values = [each.value for each in run]
+        values = [formula.value for formula in run]
         if operator == _NUMBER:
             return nodes.constant([values])
         if operator == _COLUMN:
             return nodes.add("Gather", x, nodes.constant(values, np.int64), axis=1)
-        operands = zip(*(each.operands for each in run), strict=True)
+        operands = zip(*(formula.operands for formula in run), strict=True)
         return nodes.add(operator, *map(add_row, operands))
 
     return add_row(tuple(formulas))

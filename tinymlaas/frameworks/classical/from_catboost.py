@@ -30,14 +30,16 @@ def read_trees(model: Any) -> TreeModel:
         dump = json.loads(Path(path).read_text(encoding="utf-8"))
     features = dump["features_info"]["float_features"]
     (scale, base) = dump["scale_and_bias"]
-    found = TreeModel(len(features), len(base), _choose_link(model), scale, base)
-    found.threshold = float(dict(model.get_metadata()).get("binclass_probability_threshold", 0.5))
+    tree_model = TreeModel(len(features), len(base), _choose_link(model), scale, base)
+    tree_model.threshold = float(
+        dict(model.get_metadata()).get("binclass_probability_threshold", 0.5)
+    )
     for tree in dump.get("oblivious_trees", ()):
         root = (len(tree["splits"] or ()), 0)
-        found.add_tree(root, partial(_read_oblivious_node, features, tree, found.width))
+        tree_model.add_tree(root, partial(_read_oblivious_node, features, tree, tree_model.width))
     for tree in dump.get("trees", ()):
-        found.add_tree(tree, partial(_read_node, features))
-    return found
+        tree_model.add_tree(tree, partial(_read_node, features))
+    return tree_model
 
 
 def _choose_link(model: Any) -> Link:
@@ -48,7 +50,7 @@ def _choose_link(model: Any) -> Link:
         )
     if hasattr(model, "predict_proba"):
         return Link.SOFTMAX if loss == "MultiClass" else Link.SIGMOID
-    regressor = any(each.__name__ == "CatBoostRegressor" for each in type(model).__mro__)
+    regressor = any(base.__name__ == "CatBoostRegressor" for base in type(model).__mro__)
     return Link.EXP if regressor and loss in ("Poisson", "Tweedie") else Link.IDENTITY
 
 

@@ -34,7 +34,9 @@ def read_trees(model: Any) -> TreeModel:
     booster = getattr(model, "booster_", model)
     dump = booster.dump_model()
     objective, *settings = dump.get("objective", "custom").split()
-    slopes = (float(each.partition(":")[2]) for each in settings if each.startswith("sigmoid:"))
+    slopes = (
+        float(setting.partition(":")[2]) for setting in settings if setting.startswith("sigmoid:")
+    )
     tree_model = TreeModel(
         features=dump["max_feature_idx"] + 1,
         width=dump["num_tree_per_iteration"],
@@ -42,7 +44,7 @@ def read_trees(model: Any) -> TreeModel:
         scale=next(slopes, 1.0),
         double=True,
     )
-    roots = [each["tree_structure"] for each in dump["tree_info"]]
+    roots = [tree_info["tree_structure"] for tree_info in dump["tree_info"]]
     if dump["average_output"]:
         tree_model.scale *= tree_model.width / len(roots)
     _read_categories(booster, dump, tree_model)
@@ -65,9 +67,14 @@ def _read_categories(booster: Any, dump: Any, tree_model: TreeModel) -> None:
             tree_model.categories[names.index(name)] = range(max(info["values"]) + 1)
     if not lists:
         return
-    given = booster.params.get("categorical_column") or booster.params.get("categorical_feature")
+    declared_columns = booster.params.get("categorical_column") or booster.params.get(
+        "categorical_feature"
+    )
     features = sorted(
-        {*tree_model.categories, *(each for each in given or () if isinstance(each, int))}
+        {
+            *tree_model.categories,
+            *(column for column in declared_columns or () if isinstance(column, int)),
+        }
     )
     if len(features) != len(lists):
         raise UnsupportedModel(
@@ -111,7 +118,7 @@ def _read_linear_leaf(model: TreeModel, column: int, node: Any) -> Split | Leaf:
     weights = [node["leaf_const"]] + [0.0] * model.features
     for feature, coefficient in zip(node["leaf_features"], node["leaf_coeff"], strict=True):
         weights[1 + feature] += coefficient
-    found: Split | Leaf = Leaf(first, weights)
+    subtree: Split | Leaf = Leaf(first, weights)
     for feature in node["leaf_features"]:
-        found = Split(feature, False, found, _read_leaf(first, node), LARGEST)
-    return found
+        subtree = Split(feature, False, subtree, _read_leaf(first, node), LARGEST)
+    return subtree

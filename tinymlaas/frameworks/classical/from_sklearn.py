@@ -44,7 +44,7 @@ def read_trees(model: Any) -> TreeModel:
             )
         first = int(len(model.classes_) == 2)  # the other probability is the rest
         width = len(model.classes_) - first
-    trees = [each.tree_ for each in getattr(model, "estimators_", [model])]
+    trees = [estimator.tree_ for estimator in getattr(model, "estimators_", [model])]
     tree_model = TreeModel(model.n_features_in_, width, average=len(trees) > 1)
     for tree in trees:
         names = ("feature", "missing_go_to_left", "children_left", "children_right", "threshold")

@@ -94,13 +94,16 @@ def _read_encoding(encoding: Any) -> list[Any]:
     """Return a feature's categories; texts are stored as signed bytes, which offsets divide."""
     if not encoding.get("offsets"):
         return list(encoding["values"])
-    text = bytes(each % 256 for each in encoding["values"])
+    text = bytes(byte % 256 for byte in encoding["values"])
     return [text[a:b].decode(errors="replace") for a, b in pairwise(encoding["offsets"])]
 
 
 def _category_sets(tree: Any) -> dict[int, list[int]]:
     parts = (tree[f"categories_{name}"] for name in ("nodes", "segments", "sizes"))
-    return {node: tree["categories"][at : at + size] for node, at, size in zip(*parts, strict=True)}
+    return {
+        node: tree["categories"][start : start + size]
+        for node, start, size in zip(*parts, strict=True)
+    }
 
 
 def _read_node(
@@ -111,9 +114,11 @@ def _read_node(
         values = [tree["split_conditions"][node]]
         if (size := int(tree["tree_param"]["size_leaf_vector"])) > 1:
             # Since 3.2 such leaves have a list of their own, and `right` is the place in it.
-            name, at = ("leaf_weights", right) if "leaf_weights" in tree else ("base_weights", node)
-            values = tree[name][at * size : (at + 1) * size]
-        return Leaf(column, [weight * each for each in values])
+            name, row = (
+                ("leaf_weights", right) if "leaf_weights" in tree else ("base_weights", node)
+            )
+            values = tree[name][row * size : (row + 1) * size]
+        return Leaf(column, [weight * score for score in values])
     feature = tree["split_indices"][node]
     missing_left = bool(tree["default_left"][node])
     if node in sets:  # its members go to the right

@@ -59,7 +59,7 @@ def write_envelope(nodes: Builder, model: Any, x: str) -> tuple[str, str]:
     distance = _add_distances(nodes, x, model.location_[None], factor[None])
     decision = nodes.add("Sub", nodes.constant(-model.offset_), distance)
     inside = nodes.add("GreaterOrEqual", decision, nodes.constant(0.0))
-    label = nodes.add("Where", inside, *(nodes.constant(each, np.int64) for each in (1, -1)))
+    label = nodes.add("Where", inside, *(nodes.constant(number, np.int64) for number in (1, -1)))
     return nodes.add("Reshape", label, nodes.constant([1], np.int64)), decision
 
 

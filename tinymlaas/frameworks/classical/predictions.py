@@ -37,34 +37,37 @@ class Predictor:
         """Return the predicted labels as a module gives them; see `tree_model.add_classes`."""
         if classes is None or class_numbers(classes) is not None:
             return self.call("predict", rows)
-        places = {str(each): place for place, each in enumerate(classes)}
-        return np.array([[places[str(each)]] for each in np.ravel(self._call("predict", rows))])
+        places = {str(label): place for place, label in enumerate(classes)}
+        return np.array([[places[str(label)]] for label in np.ravel(self._call("predict", rows))])
 
     def _call(self, method: str, rows: Array) -> Any:
-        given: Any = rows
-        words = {at: each.decode(rows[:, at]) for at, each in self.texts.items()}
+        table: Any = rows
+        words = {
+            position: text_column.decode(rows[:, position])
+            for position, text_column in self.texts.items()
+        }
         if (self.columns or self.categories) and importlib.util.find_spec("pandas"):
             import pandas as pd
 
-            given = pd.DataFrame(given, columns=list(self.columns) or None)
+            table = pd.DataFrame(table, columns=list(self.columns) or None)
             for number, column in words.items():
-                given.isetitem(number, pd.Series(column, dtype=object))
+                table.isetitem(number, pd.Series(column, dtype=object))
             for number, values in self.categories.items():
                 codes = pd.Index(values).get_indexer(rows[:, number].astype(float))
-                given.isetitem(number, self._to_categorical(number, codes))
+                table.isetitem(number, self._to_categorical(number, codes))
         elif words:
-            given = given.astype(object)
-            given[:, list(words)] = np.stack(list(words.values()), axis=1)
+            table = table.astype(object)
+            table[:, list(words)] = np.stack(list(words.values()), axis=1)
         if library_of(self.model) == XGBOOST and not hasattr(self.model, "get_booster"):
             import xgboost
 
             kinds = None if self.categories else self.model.feature_types
             names = list(self.columns) or None
-            given = xgboost.DMatrix(
-                given, feature_names=names, feature_types=kinds, enable_categorical=True
+            table = xgboost.DMatrix(
+                table, feature_names=names, feature_types=kinds, enable_categorical=True
             )
-        found = getattr(self.model, method)(given)
-        return found.toarray() if hasattr(found, "toarray") else found
+        answers = getattr(self.model, method)(table)
+        return answers.toarray() if hasattr(answers, "toarray") else answers
 
     def _to_categorical(self, number: int, codes: Array) -> Any:
         import pandas as pd
@@ -72,8 +75,8 @@ class Predictor:
         values = self.categories[number]
         if number in self.texts:
             return pd.Categorical.from_codes(codes, self.texts[number].values[: len(values)])
-        whole = class_numbers(values)
-        return pd.Categorical.from_codes(codes, list(values) if whole is None else whole)
+        integers = class_numbers(values)
+        return pd.Categorical.from_codes(codes, list(values) if integers is None else integers)
 
 
 def list_labels(model: Any, classes: Any) -> dict[int, str]:
@@ -86,7 +89,7 @@ def list_labels(model: Any, classes: Any) -> dict[int, str]:
     if hasattr(last, "offset_"):
         return {-1: "-1 (outlier)", 1: "1 (inlier)"}
     centres = getattr(last, "cluster_centers_", getattr(last, "means_", ()))
-    return {each: str(each) for each in range(len(centres))}
+    return {cluster: str(cluster) for cluster in range(len(centres))}
 
 
 def find_columns(model: Any) -> tuple[str, ...]:
@@ -95,8 +98,10 @@ def find_columns(model: Any) -> tuple[str, ...]:
         names = getattr(model, "booster_", model).feature_name()
     else:
         attributes = ("feature_names_in_", "feature_names", "feature_names_")
-        found = (getattr(model, each, None) for each in attributes)
-        names = next((each for each in found if each is not None), ())
+        candidates = (getattr(model, attribute, None) for attribute in attributes)
+        names = next((candidate for candidate in candidates if candidate is not None), ())
     names = tuple(map(str, names))
-    counted = all(name.removeprefix("Column_") == str(at) for at, name in enumerate(names))
-    return () if counted else names
+    are_default_names = all(
+        name.removeprefix("Column_") == str(position) for position, name in enumerate(names)
+    )
+    return () if are_default_names else names

@@ -44,7 +44,7 @@ def generate_rows(features: Sequence[Feature]) -> Iterator[tuple[str, Array]]:
 
     def replace_some(value: float) -> Array:
         rows = draw()
-        allowed = [np.isnan(value) or not each.categories for each in features]
+        allowed = [np.isnan(value) or not feature.categories for feature in features]
         shares = random.choice((1 / len(features), 0.3), (_BATCH_ROWS, 1))
         return np.where((random.random(rows.shape) < shares) & allowed, np.float32(value), rows)
 
@@ -52,12 +52,12 @@ def generate_rows(features: Sequence[Feature]) -> Iterator[tuple[str, Array]]:
     yield "positive inputs", np.where(_are_numeric(features), np.abs(rows := draw()), rows)
     yield "inputs with zeros", replace_some(0.0)
     yield "inputs with missing values", replace_some(np.nan)
-    if not all(each.known or each.categories for each in features):
+    if not all(feature.known or feature.categories for feature in features):
         yield "large inputs", _draw_rows(_widen(features, _LARGE_SPREAD), random)
-    if any(each.thresholds for each in features):
+    if any(feature.thresholds for feature in features):
         yield "inputs between thresholds", draw(_draw_between_thresholds)
         yield "inputs that lead to leaves", _list_examples(features, random)
-    if any(each.edges for each in features):
+    if any(feature.edges for feature in features):
         yield "inputs at thresholds", np.concatenate([draw(_draw_at_edges) for _ in range(2)])
 
 
@@ -114,8 +114,8 @@ class _Pool:
         return np.concatenate(rows), np.concatenate(labels)
 
     def find_missing(self, labels: Sequence[int]) -> list[int]:
-        found = {each for _, part in self.parts for each in part[:, 0].tolist()}
-        return [each for each in labels if each not in found]
+        reached_labels = {label for _, part in self.parts for label in part[:, 0].tolist()}
+        return [label for label in labels if label not in reached_labels]
 
 
 def _climb(
@@ -132,7 +132,7 @@ def _climb(
     """
     rows = pool.join()[0]
     place = labels.index(label)
-    spreads = np.array([0 if each.categories else each.spread for each in features])
+    spreads = np.array([0 if feature.categories else feature.spread for feature in features])
     for _ in range(_GENERATIONS):
         if not pool.find_missing([label]):
             return
@@ -179,23 +179,23 @@ def _approach_borders(
 
 
 def _are_numeric(features: Sequence[Feature]) -> list[bool]:
-    return [not each.categories for each in features]
+    return [not feature.categories for feature in features]
 
 
 def _list_examples(features: Sequence[Feature], random: np.random.Generator) -> Array:
     """Build rows from the features' example values. Other features get typical random values."""
-    count = max(1, *(len(each.examples) for each in features))
+    count = max(1, *(len(feature.examples) for feature in features))
     rows = np.resize(_draw_rows(features, random), (count, len(features)))
-    for column, each in zip(rows.T, features, strict=True):
-        if each.examples and not each.categories:
-            jitter = 0 if each.thresholds else each.spread * _JITTER
-            column[:] = random.normal(np.resize(each.examples, count), jitter)
+    for column, column_feature in zip(rows.T, features, strict=True):
+        if column_feature.examples and not column_feature.categories:
+            jitter = 0 if column_feature.thresholds else column_feature.spread * _JITTER
+            column[:] = random.normal(np.resize(column_feature.examples, count), jitter)
     return rows
 
 
 def _widen(features: Sequence[Feature], spread: float) -> list[Feature]:
     """Return `features` with `spread` as the half-width of each value range that is unknown."""
-    return [each if each.known else replace(each, spread=spread) for each in features]
+    return [feature if feature.known else replace(feature, spread=spread) for feature in features]
 
 
 def _draw_typical(feature: Feature, random: np.random.Generator, _: Array) -> Array:
@@ -219,8 +219,8 @@ def _draw_between_thresholds(feature: Feature, random: np.random.Generator, pick
     widths = np.diff(stops)
     # Skip gaps that are only rounding errors: no value lies inside them.
     wide = np.flatnonzero(widths >= min(1e-5 * np.abs(stops).max(), widths.max()))
-    at = random.choice(wide, _BATCH_ROWS)
-    return np.asarray(stops[at] + widths[at] * random.uniform(0.25, 0.75, _BATCH_ROWS))
+    gaps = random.choice(wide, _BATCH_ROWS)
+    return np.asarray(stops[gaps] + widths[gaps] * random.uniform(0.25, 0.75, _BATCH_ROWS))
 
 
 def _draw_at_edges(feature: Feature, random: np.random.Generator, picks: Array) -> Array:
@@ -241,9 +241,9 @@ def _draw_rows(
 ) -> Array:
     picks = random.random(_BATCH_ROWS)
     columns = [
-        random.choice(np.array(each.categories, float), _BATCH_ROWS)
-        if each.categories
-        else column(each, random, picks)
-        for each in features
+        random.choice(np.array(feature.categories, float), _BATCH_ROWS)
+        if feature.categories
+        else column(feature, random, picks)
+        for feature in features
     ]
     return np.stack(columns, axis=1).astype(np.float32)

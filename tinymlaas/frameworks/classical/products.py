@@ -53,18 +53,22 @@ class Products:
         is_factor = (self.powers == 1) & (self.powers.sum(axis=1, keepdims=True) > 1)
         # One candidate for each threshold, factor that may be the reading, and code of the others.
         pairs, places = np.unique(np.c_[terms, thresholds], axis=0, return_inverse=True)
-        at, columns = np.nonzero(is_factor[pairs[:, 0].astype(int)])
-        others = self.powers[pairs[at, 0].astype(int)] - np.eye(count, dtype=int)[columns]
-        factors = np.concatenate([(each**others).prod(axis=1) for each in levels])
+        pair_indices, columns = np.nonzero(is_factor[pairs[:, 0].astype(int)])
+        other_powers = (
+            self.powers[pairs[pair_indices, 0].astype(int)] - np.eye(count, dtype=int)[columns]
+        )
+        factors = np.concatenate([(level**other_powers).prod(axis=1) for level in levels])
         likely = (factors != 0) & (abs(factors) <= _MAX_FACTOR)
         if not likely.any():
             return placed
-        at, columns = (np.tile(each, len(levels))[likely] for each in (at, columns))
+        pair_indices, columns = (
+            np.tile(indices, len(levels))[likely] for indices in (pair_indices, columns)
+        )
         factors = factors[likely]
-        wanted = pairs[at, 1]
-        near = self._apply(self._unscale, columns, wanted / factors)
+        targets = pairs[pair_indices, 1]
+        near = self._apply(self._unscale, columns, targets / factors)
         # A threshold has the rounding of the two training values beside it, even if it is near 0.
-        sizes = abs(wanted) + abs(factors) / 10
+        sizes = abs(targets) + abs(factors) / 10
         tolerance = (_DOUBLE_ROUNDING if double else _ROUNDING) * sizes
         origins = abs(self._unscale(np.zeros((1, count)))[0][columns])
         # Bounds on each threshold, which keep a tied product on the side that the library takes.
@@ -75,13 +79,13 @@ class Products:
             off = readings + _ROUNDING * (abs(readings) + origins)
             error = abs(self._apply(self.scale, columns, off) * factors - exact)
             error += 2 * _ROUNDING * abs(exact)
-            left = (exact if double else exact.astype(np.float32)) <= wanted
+            left = (exact if double else exact.astype(np.float32)) <= targets
             moved = np.where(left, exact + error, exact - error)
             # The many products that are 0 keep their side, and so do training values.
-            tie = (abs(exact - wanted) <= tolerance) & ((moved >= 0) == (wanted >= 0))
+            tie = (abs(exact - targets) <= tolerance) & ((moved >= 0) == (targets >= 0))
             tie &= np.isfinite(moved) & ~(left & (data_side > 0))
-            low[at[tie]] = np.where(left, moved, -np.inf)[tie]
-            high[at[tie]] = np.where(left, np.inf, moved)[tie]
+            low[pair_indices[tie]] = np.where(left, moved, -np.inf)[tie]
+            high[pair_indices[tie]] = np.where(left, np.inf, moved)[tie]
         return np.asarray(np.clip(placed, low[places.ravel()], high[places.ravel()]))
 
     def _unscale(self, values: Array) -> Array:

@@ -58,7 +58,10 @@ class Feature:
         low, high = np.percentile(values, (5, 95))
         self.known = True
         spreads = ((high - low) / 2, abs(low) / 2, 1.0)
-        self.centre, self.spread = (low + high) / 2, next(each for each in spreads if each > 1e-30)
+        self.centre, self.spread = (
+            (low + high) / 2,
+            next(spread for spread in spreads if spread > 1e-30),
+        )
 
     def merge(self, other: Feature) -> None:
         """Merge in what `other` knows about the same input column."""
@@ -86,7 +89,7 @@ def describe_trees(trees: TreeModel, features: Sequence[Feature]) -> None:
         feature.cover(feature.thresholds)
     for number, values in trees.categories.items():
         features[number].categories = values
-    if any(each.thresholds for each in features):
+    if any(column_feature.thresholds for column_feature in features):
         _add_examples(features, _draw_within(trees.find_leaf_bounds(_MAX_EXAMPLES), features))
 
 
@@ -97,7 +100,7 @@ def _draw_within(bounds: Array, features: Sequence[Feature]) -> Array:
     """
     random = np.random.default_rng(0)
     (low, high) = bounds.swapaxes(0, 1)
-    centres, spreads = np.array([(each.centre, each.spread) for each in features]).T
+    centres, spreads = np.array([(feature.centre, feature.spread) for feature in features]).T
     typical = random.normal(centres, spreads, low.shape)
     inwards = np.minimum(high - low, spreads) * random.uniform(0.3, 0.7, low.shape)
     return np.where(
@@ -132,12 +135,12 @@ def _describe_step(step: Any, features: Sequence[Feature], results: Sequence[Fea
             describe_trees(tree_estimators.read_trees(step), features)
     elif hasattr(step, "transformers_"):  # a ColumnTransformer
         for name, part, _ in step.transformers_:
-            own = [features[n] for n in step._transformer_to_input_indices[name]]
-            if own and part != "drop":
-                _describe_steps(part, own, results[step.output_indices_[name]])
+            part_features = [features[n] for n in step._transformer_to_input_indices[name]]
+            if part_features and part != "drop":
+                _describe_steps(part, part_features, results[step.output_indices_[name]])
     elif hasattr(step, "categories_"):  # an encoder
         for feature, values in zip(features, step.categories_, strict=True):
-            feature.categories = [float(each) for each in values if not np.isnan(each)]
+            feature.categories = [float(category) for category in values if not np.isnan(category)]
     elif hasattr(step, "n_categories_"):  # CategoricalNB
         for feature, count in zip(features, step.n_categories_, strict=True):
             feature.categories = range(count)
@@ -167,39 +170,41 @@ def _describe_numeric_step(
         _describe_members(step, features)
 
 
-def _merge_all(features: Sequence[Feature], others: Sequence[Feature]) -> None:
-    for feature, other in zip(features, others, strict=False):
+def _merge_all(features: Sequence[Feature], other_features: Sequence[Feature]) -> None:
+    for feature, other in zip(features, other_features, strict=False):
         feature.merge(other)
 
 
 def _describe_imputer(step: Any, features: Sequence[Feature], results: Sequence[Feature]) -> None:
     fills = np.asarray(step.statistics_, float)
-    kept = np.flatnonzero(~np.isnan(fills))  # it drops columns that had no value
-    _merge_all([features[n] for n in kept], results)
-    for number in kept:
+    imputed_columns = np.flatnonzero(~np.isnan(fills))  # it drops columns that had no value
+    _merge_all([features[n] for n in imputed_columns], results)
+    for number in imputed_columns:
         if not features[number].known and step.strategy != "constant":
             features[number].centre = fills[number]
 
 
 def _describe_members(model: Any, features: Sequence[Feature]) -> None:
-    calibrated = [each.estimator for each in getattr(model, "calibrated_classifiers_", ())]
+    calibrated = [pair.estimator for pair in getattr(model, "calibrated_classifiers_", ())]
     members = [*getattr(model, "estimators_", ()), *calibrated][:_MAX_DESCRIBED_MEMBERS]
     subsets = getattr(model, "estimators_features_", ())
     for number, member in enumerate(members):
         first = member[0] if isinstance(member, np.ndarray) else member  # gradient boosting
         count = getattr(first, "n_features_in_", None)
-        own = features
+        member_features = features
         # An isolation forest lists its features also if it gives its trees all, in their order.
         if len(subsets) and (count != len(features) or not hasattr(model, "offset_")):
-            own = [features[n] for n in subsets[number]]
-        if count == len(own):
-            describe_estimator(first, own)
+            member_features = [features[n] for n in subsets[number]]
+        if count == len(member_features):
+            describe_estimator(first, member_features)
 
 
 def _describe_training_data(model: Any, features: Sequence[Feature]) -> None:
     """Update `features` from the training ranges and rows that an estimator has stored."""
     attributes = {
-        name: each for name, each in getattr(model, "__dict__", {}).items() if each is not None
+        name: attribute
+        for name, attribute in getattr(model, "__dict__", {}).items()
+        if attribute is not None
     }
     rows = next((attributes[name] for name in _EXAMPLE_ATTRIBUTES if name in attributes), ())
     rows = np.atleast_2d(rows.toarray() if hasattr(rows, "toarray") else rows)
@@ -224,15 +229,17 @@ def _describe_training_data(model: Any, features: Sequence[Feature]) -> None:
         _cover_all(features, np.array([centre - spread, centre + spread]))
 
 
-def _find_deviations(known: dict[str, Any]) -> Array | None:
+def _find_deviations(attributes: dict[str, Any]) -> Array | None:
     """Return the features' standard deviations in a fitted Gaussian model; None for other models.
 
-    `known` has the estimator's attributes, such as ``var_`` or ``covariances_``.
+    `attributes` are the estimator's, such as ``var_`` or ``covariances_``.
     """
-    variances = known.get("var_", known.get("covariances_", known.get("covariance_")))
+    variances = attributes.get(
+        "var_", attributes.get("covariances_", attributes.get("covariance_"))
+    )
     if not isinstance(variances, np.ndarray):
         return None
-    kind = known.get("covariance_type", "diag" if "var_" in known else "full")
+    kind = attributes.get("covariance_type", "diag" if "var_" in attributes else "full")
     if kind in ("full", "tied"):
         variances = np.diagonal(variances, axis1=-2, axis2=-1)
     return np.asarray(np.sqrt(variances[:, None] if kind == "spherical" else variances))
@@ -249,18 +256,25 @@ def _describe_by_inverse(
 
     def invert(columns: Sequence[Sequence[float]]) -> Array:
         length = max(map(len, columns))
-        filled = [np.resize(own or [each.centre], length) for own, each in zip(columns, results)]  # noqa: B905
+        filled = [
+            np.resize(column or [output.centre], length)
+            for column, output in zip(columns, results)  # noqa: B905
+        ]
         return np.asarray(step.inverse_transform(np.stack(filled, axis=1).astype(float)))
 
-    if any(each.examples for each in results):
-        _add_examples(features, invert([each.examples for each in results]))
+    if any(output.examples for output in results):
+        _add_examples(features, invert([output.examples for output in results]))
     if not by_column:
         return
-    ends = invert([(each.centre - each.spread, each.centre + each.spread) for each in results])
-    thresholds = invert([each.thresholds or [0.0] for each in results])
-    for feature, result, own, limits in zip(features, results, thresholds.T, ends.T, strict=True):
-        own = own[: len(result.thresholds)]  # noqa: PLW2901
-        feature.thresholds += own[np.isfinite(own)].tolist()
+    ends = invert(
+        [(output.centre - output.spread, output.centre + output.spread) for output in results]
+    )
+    thresholds = invert([output.thresholds or [0.0] for output in results])
+    for feature, result, input_thresholds, limits in zip(
+        features, results, thresholds.T, ends.T, strict=True
+    ):
+        input_thresholds = input_thresholds[: len(result.thresholds)]  # noqa: PLW2901
+        feature.thresholds += input_thresholds[np.isfinite(input_thresholds)].tolist()
         if not feature.known:
             feature.cover(limits)
 

@@ -53,10 +53,10 @@ def _register_converter(part: Any) -> None:
 
 
 def _add_isolation_tree(
-    add: Any, lists: Any, kind: bool, tree: Any, *rest: Any, **more: Any
+    add: Any, lists: Any, kind: bool, tree: Any, *rest: Any, **options: Any
 ) -> None:
     """Add a tree as skl2onnx does, and the sides of missing values, which it leaves out."""
-    add(lists, kind, tree, *rest, **more)
+    add(lists, kind, tree, *rest, **options)
     sides = tree.missing_go_to_left.tolist()
     lists["nodes_missing_value_tracks_true"][-len(sides) :] = sides
 
@@ -84,15 +84,15 @@ def _declare_shapes(operator: Any) -> None:
 
 def _convert_trees(scope: Any, operator: Any, container: Any) -> None:
     model = operator.raw_operator
-    given = operator.inputs[0]
+    input_variable = operator.inputs[0]
     nodes = Builder(OPSETS[""], scope.get_unique_variable_name("trees"))
     trees = tree_estimators.read_trees(model)
     # Calibration asks for these, and reads only the last of two columns.
     raw = container.get_options(model, {"raw_scores": False})["raw_scores"]
     if raw and hasattr(model, "decision_function"):
         trees.link = Link.IDENTITY
-    x = nodes.add("Cast", given.full_name, to=1)
-    inputs = folding.find_inputs(model) or TreeInputs(exact=given.is_root)
+    x = nodes.add("Cast", input_variable.full_name, to=1)
+    inputs = folding.find_inputs(model) or TreeInputs(exact=input_variable.is_root)
     predictions = trees.write(nodes, x, inputs)
     results = tree_estimators.add_outputs(nodes, model, trees, predictions)
     for result, output in zip(results, operator.outputs, strict=True):
@@ -136,5 +136,8 @@ def add_nodes(nodes: Builder, scope: Any, container: Any) -> None:
             op_domain=node.domain,
             op_version=OPSETS[node.domain],
             name=scope.get_unique_operator_name(node.op_type),
-            **{each.name: helper.get_attribute_value(each) for each in node.attribute},
+            **{
+                attribute.name: helper.get_attribute_value(attribute)
+                for attribute in node.attribute
+            },
         )

@@ -70,7 +70,7 @@ def export_estimator(model: Any, features: int, *, raw_scores: bool = False) -> 
     folding.fold_scalers(model)
     parts = list(walk_estimators(model))
     # Without options of its own, a LinearSVC in a pipeline gets one that its converter refuses.
-    options = {id(each): {"nocl": False} for each in parts if type(each).__name__ == "LinearSVC"}
+    options = {id(part): {"nocl": False} for part in parts if type(part).__name__ == "LinearSVC"}
     if raw_scores and is_kind(svm := last_step(model), "BaseSVC"):
         # Given these, skl2onnx writes probabilities even if it is asked for raw scores.
         svm._probA = svm._probB = np.empty(0)
@@ -96,19 +96,21 @@ def export_estimator(model: Any, features: int, *, raw_scores: bool = False) -> 
 
 def walk_estimators(model: Any) -> Iterator[Any]:
     """Yield `model` and all estimators in it, but not the members of a forest."""
-    seen = set[int]()
+    visited_ids = set[int]()
     pending = [model]
     while pending:
-        each = pending.pop()
-        if isinstance(each, list | tuple):
-            pending += each
-        elif isinstance(each, dict):
-            pending += each.values()
-        elif id(each) not in seen and (is_model(each) or hasattr(each, "calibrators")):
-            seen.add(id(each))
-            yield each
-            if not tree_estimators.is_tree_estimator(each):
-                pending += vars(each).values()
+        candidate = pending.pop()
+        if isinstance(candidate, list | tuple):
+            pending += candidate
+        elif isinstance(candidate, dict):
+            pending += candidate.values()
+        elif id(candidate) not in visited_ids and (
+            is_model(candidate) or hasattr(candidate, "calibrators")
+        ):
+            visited_ids.add(id(candidate))
+            yield candidate
+            if not tree_estimators.is_tree_estimator(candidate):
+                pending += vars(candidate).values()
 
 
 def last_step(model: Any) -> Any:
@@ -118,14 +120,14 @@ def last_step(model: Any) -> Any:
 
 def _simplify(model: Any, *, is_last: bool = True) -> Any:
     """Return `model`, which may be changed, as steps that skl2onnx knows."""
-    found = unwrap(model, is_last=is_last)
-    if not found.steps:
+    unwrapped = unwrap(model, is_last=is_last)
+    if not unwrapped.steps:
         return "passthrough"
     steps = [
-        (f"step{at}", _simplify_step(step, is_last=is_last and step is found.last))
-        for at, (_, step) in enumerate(found.steps)
+        (f"step{index}", _simplify_step(step, is_last=is_last and step is unwrapped.last))
+        for index, (_, step) in enumerate(unwrapped.steps)
     ]
-    return replace(found, steps=tuple(steps)).model
+    return replace(unwrapped, steps=tuple(steps)).model
 
 
 def _name_inputs(branch: Any, parent: Any, places: list[int]) -> None:
@@ -146,15 +148,19 @@ def _simplify_step(step: Any, *, is_last: bool) -> Any:
         branches = list(list_branches(step))
         for _, branch, places in branches:
             _name_inputs(branch, step, places)
-        step.transformers_ = [(n, _simplify(each, is_last=False), at) for n, each, at in branches]
+        step.transformers_ = [
+            (n, _simplify(part, is_last=False), columns) for n, part, columns in branches
+        ]
     elif is_kind(step, "FeatureUnion"):
         parts = (
-            (n, _simplify(each, is_last=False))
-            for n, each in step.transformer_list
-            if each != "drop"
+            (n, _simplify(part, is_last=False))
+            for n, part in step.transformer_list
+            if part != "drop"
         )
-        whole = select_columns(range(step.n_features_in_), step.n_features_in_)
-        step.transformer_list = [(n, whole if each == "passthrough" else each) for n, each in parts]
+        all_columns = select_columns(range(step.n_features_in_), step.n_features_in_)
+        step.transformer_list = [
+            (n, all_columns if part == "passthrough" else part) for n, part in parts
+        ]
     elif is_kind(step, "RUSBoostClassifier"):  # of imbalanced-learn, which only trains otherwise
         step.__class__ = type(step).__base__
     return step
@@ -164,7 +170,7 @@ def _reject_unknown_steps(model: Any) -> None:
     from skl2onnx._supported_operators import sklearn_operator_name_map
 
     inner = (*getattr(model, "steps", ()), *getattr(model, "transformers_", ()))
-    for step in (each[1] for each in inner if is_model(each[1])):
+    for step in (named_step[1] for named_step in inner if is_model(named_step[1])):
         _reject_unknown_steps(step)
     if type(model) not in sklearn_operator_name_map:
         raise UnsupportedModel(
@@ -178,9 +184,9 @@ def _mend_linear_classifier(graph: Any, model: Any) -> None:
     kind = type(model).__name__
     last = {node.op_type: node for node in graph.node}
     if kind == "LinearDiscriminantAnalysis" and len(model.classes_) == 2:
-        for each in last["LinearClassifier"].attribute:  # softmax would double the decision
-            if each.name == "post_transform":
-                each.s = b"LOGISTIC"
+        for attribute in last["LinearClassifier"].attribute:  # softmax would double the decision
+            if attribute.name == "post_transform":
+                attribute.s = b"LOGISTIC"
     elif kind == "SGDClassifier" and len(model.classes_) > 2:
         # The class follows from the decisions; large ones all have the probability 1.
         product = last["MatMul"].output[0]
@@ -200,16 +206,16 @@ def _number_text_classes(graph: Any, classes: Any) -> None:
     """Replace each text in the graph, which is one of the `classes`, by its place among them."""
     from onnx import helper, numpy_helper
 
-    places = {str(each).encode(): place for place, each in enumerate(classes)}
-    tensors = [*graph.initializer, *(each.t for node in graph.node for each in node.attribute)]
-    for tensor in (each for each in tensors if each.data_type == _TEXT):
+    places = {str(label).encode(): place for place, label in enumerate(classes)}
+    tensors = [*graph.initializer, *(attr.t for node in graph.node for attr in node.attribute)]
+    for tensor in (candidate for candidate in tensors if candidate.data_type == _TEXT):
         numbers = np.array([places[text] for text in tensor.string_data], np.int64)
         tensor.CopyFrom(numpy_helper.from_array(numbers.reshape(tensor.dims), tensor.name))
     for node in graph.node:
-        for each in node.attribute:
-            if each.name == "classlabels_strings":
+        for attribute in node.attribute:
+            if attribute.name == "classlabels_strings":
                 name = "int64s" if node.op_type.startswith("Tree") else "ints"
-                numbered = [places[text] for text in each.strings]
-                each.CopyFrom(helper.make_attribute(f"classlabels_{name}", numbered))
-            elif (node.op_type, each.name, each.i) == ("Cast", "to", _TEXT):
-                each.i = _INT64
+                numbered = [places[text] for text in attribute.strings]
+                attribute.CopyFrom(helper.make_attribute(f"classlabels_{name}", numbered))
+            elif (node.op_type, attribute.name, attribute.i) == ("Cast", "to", _TEXT):
+                attribute.i = _INT64

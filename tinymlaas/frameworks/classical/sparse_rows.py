@@ -19,12 +19,12 @@ _KEEP_SPARSE = (
 
 def mark_sparse_input(model: Any) -> None:
     """Record in the last step of `model`, which is a copy, whether its input is sparse."""
-    found = unwrap(model)
+    unwrapped = unwrap(model)
     is_sparse = False
-    for _, step in found.steps[:-1]:
+    for _, step in unwrapped.steps[:-1]:
         is_sparse = _gives_sparse(step, is_sparse)
     if is_sparse:
-        setattr(found.last, _MARK, True)
+        setattr(unwrapped.last, _MARK, True)
 
 
 def takes_sparse_input(step: Any) -> bool:
@@ -36,7 +36,7 @@ def _gives_sparse(model: Any, is_sparse: bool) -> bool:
     """Return whether a transformer's result is sparse, given whether its input `is_sparse`."""
     for _, step in unwrap(model, is_last=False).steps:
         if is_kind(step, "FeatureUnion"):
-            is_sparse = any(_gives_sparse(each, is_sparse) for each, _ in list_members(step))
+            is_sparse = any(_gives_sparse(member, is_sparse) for member, _ in list_members(step))
         elif is_kind(step, "KBinsDiscretizer"):
             is_sparse = step.encode == "onehot"
         elif not _keeps_format(step):

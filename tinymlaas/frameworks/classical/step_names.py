@@ -20,15 +20,15 @@ def name_layers(model: Any, converted: bytes) -> list[tuple[str, str]]:
     ends = [_find_result_pattern(step) for _, step in steps[:-1]]
     if not steps or None in ends:
         return []
-    found = []
-    at = 0
+    layer_names = []
+    step_index = 0
     for index, node in enumerate(onnx.load_from_string(converted).graph.node):
         kind = ".".join(filter(None, (node.domain, node.op_type)))
-        name = steps[at][0]
-        found += [(key, name) for key in (f"{kind} {index}", node.name) if key]
-        if at < len(ends) and re.fullmatch(str(ends[at]), node.output[0]):
-            at += 1
-    return found if at == len(ends) else []
+        name = steps[step_index][0]
+        layer_names += [(key, name) for key in (f"{kind} {index}", node.name) if key]
+        if step_index < len(ends) and re.fullmatch(str(ends[step_index]), node.output[0]):
+            step_index += 1
+    return layer_names if step_index == len(ends) else []
 
 
 def _find_result_pattern(step: Any) -> str | None:

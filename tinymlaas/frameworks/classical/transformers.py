@@ -73,12 +73,14 @@ def register_own_transformers(parts: list[Any]) -> None:
     from skl2onnx._supported_operators import sklearn_operator_name_map
 
     names = (*ENCODERS, "SimpleImputer", "FunctionTransformer", *_FEATURE_MAPS)
-    kinds = {type(each) for each in parts if is_kind(each, *names)}
-    own = {type(each) for each in parts if is_users_transformer(each)}
-    kinds |= own - sklearn_operator_name_map.keys()  # the user may have registered a converter
+    kinds = {type(part) for part in parts if is_kind(part, *names)}
+    user_kinds = {type(part) for part in parts if is_users_transformer(part)}
+    kinds |= (
+        user_kinds - sklearn_operator_name_map.keys()
+    )  # the user may have registered a converter
     for kind in kinds:
         update_registered_converter(kind, _ALIAS, _declare_shape, _convert)
-    for splitter in {type(each) for each in parts if hasattr(each, "transformers_")}:
+    for splitter in {type(part) for part in parts if hasattr(part, "transformers_")}:
         update_registered_parser(splitter, _parse_column_transformer)
 
 
@@ -90,15 +92,19 @@ def add_inverse(nodes: Builder, transformer: Any, x: str) -> str:
     """
     for _, step in reversed(unwrap(transformer).steps):
         if is_kind(step, *_SCALERS):
-            zero, one = step.inverse_transform(np.outer([0.0, 1.0], np.ones(step.n_features_in_)))
-            x = _add_line(nodes, x, one - zero, zero)
+            zero, at_one = step.inverse_transform(
+                np.outer([0.0, 1.0], np.ones(step.n_features_in_))
+            )
+            x = _add_line(nodes, x, at_one - zero, zero)
         elif is_kind(step, "PowerTransformer"):
             x = add_inverse(nodes, step._scaler, x) if step.standardize else x
-            x = _join(nodes, [_add_inverse_power(nodes, step, x, at) for at in _columns(step)])
+            x = _join(
+                nodes, [_add_inverse_power(nodes, step, x, column) for column in _columns(step)]
+            )
         elif is_kind(step, "QuantileTransformer"):
             if step.output_distribution == "normal":
                 x = _add_line(nodes, nodes.add("Erf", _add_line(nodes, x, 0.5**0.5, 0)), 0.5, 0.5)
-            x = _join(nodes, [_add_quantile(nodes, step, x, at) for at in _columns(step)])
+            x = _join(nodes, [_add_quantile(nodes, step, x, column) for column in _columns(step)])
         else:
             x = _add_function(
                 nodes, step.inverse_transform, step.n_features_in_, x, "of the target"
@@ -125,15 +131,15 @@ def _add_line(nodes: Builder, x: str, slope: Any, offset: Any) -> str:
     return nodes.add("Add", x, nodes.constant(offset)) if np.any(offset) else x
 
 
-def _add_inverse_power(nodes: Builder, step: Any, row: str, at: int) -> str:
+def _add_inverse_power(nodes: Builder, step: Any, row: str, column: int) -> str:
     def add_box_cox(x: str, power: float) -> str:
         if abs(power) < 1e-4:  # the first terms of the series, as 1 + power * x loses x in float32
             return nodes.add("Exp", nodes.add("Mul", x, _add_line(nodes, x, -power / 2, 1)))
         logarithm = nodes.add("Log", _add_line(nodes, x, power, 1))
         return nodes.add("Exp", _add_line(nodes, logarithm, 1 / power, 0))
 
-    x = add_columns(nodes, row, [at])
-    power = step.lambdas_[at]
+    x = add_columns(nodes, row, [column])
+    power = step.lambdas_[column]
     if step.method == "box-cox":
         return add_box_cox(x, power)
     # Yeo-Johnson is Box-Cox of 1 + |x|, with the power 2 - λ for a negative x.
@@ -142,18 +148,18 @@ def _add_inverse_power(nodes: Builder, step: Any, row: str, at: int) -> str:
     return nodes.add("Sub", above, below)  # one of them is 1
 
 
-def _add_quantile(nodes: Builder, step: Any, row: str, at: int) -> str:
-    """Add ONNX nodes that invert a QuantileTransformer for column `at`, by interpolation."""
-    values = step.quantiles_[:, at]
-    share = nodes.add("Clip", add_columns(nodes, row, [at]), *map(nodes.constant, (0.0, 1.0)))
+def _add_quantile(nodes: Builder, step: Any, row: str, column: int) -> str:
+    """Add ONNX nodes that invert a QuantileTransformer for `column`, by interpolation."""
+    values = step.quantiles_[:, column]
+    share = nodes.add("Clip", add_columns(nodes, row, [column]), *map(nodes.constant, (0.0, 1.0)))
     place = _add_line(nodes, share, len(values) - 1, 0)
-    whole = nodes.add("Floor", place)
-    index = nodes.add("Cast", whole, to=_INT64)
+    lower_place = nodes.add("Floor", place)
+    index = nodes.add("Cast", lower_place, to=_INT64)
     start, rise = (
-        nodes.add("Gather", nodes.constant(each), index)
-        for each in (values, np.diff(values, append=values[-1]))
+        nodes.add("Gather", nodes.constant(table), index)
+        for table in (values, np.diff(values, append=values[-1]))
     )
-    return nodes.add("Add", start, nodes.add("Mul", rise, nodes.add("Sub", place, whole)))
+    return nodes.add("Add", start, nodes.add("Mul", rise, nodes.add("Sub", place, lower_place)))
 
 
 def _add_function(nodes: Builder, function: Any, width: int, x: str, whose: str) -> str:
@@ -170,12 +176,12 @@ def _add_function(nodes: Builder, function: Any, width: int, x: str, whose: str)
         [rows, np.outer([*_SPECIAL_VALUES, *np.negative(_SPECIAL_VALUES)], np.ones(width))]
     )
     with suppress(Exception):  # the user's function may need a DataFrame, or text
-        wanted = np.asarray(function(rows.copy()), float).reshape(rows.shape)
+        expected_values = np.asarray(function(rows.copy()), float).reshape(rows.shape)
         for compute, write in _FUNCTIONS:
             values = compute(rows)
-            slope = (wanted[1] - wanted[0]) / (values[1] - values[0])
-            offset = wanted[0] - slope * values[0]
-            same = np.isclose(slope * values + offset, wanted, 1e-7, 1e-9, equal_nan=True)
+            slope = (expected_values[1] - expected_values[0]) / (values[1] - values[0])
+            offset = expected_values[0] - slope * values[0]
+            same = np.isclose(slope * values + offset, expected_values, 1e-7, 1e-9, equal_nan=True)
             same[len(points) :] |= np.isinf(values[len(points) :])  # a multiple overflows later
             if same.all():
                 slope, offset = slope.astype(np.float32), offset.round(12)
@@ -199,12 +205,16 @@ def _add_lookup(nodes: Builder, column: str, lookup: Lookup) -> str:
 
 def _add_imputer(nodes: Builder, step: Any, x: str) -> str:
     markers = np.array(step.missing_)
-    kept = find_imputed_columns(step)
+    imputed_columns = find_imputed_columns(step)
     missing = nodes.add("IsNaN", x)
     if not np.isnan(markers).all():
         missing = nodes.add("Equal", x, nodes.constant(markers))
     filled = nodes.add("Where", missing, nodes.constant(np.nan_to_num(step.statistics_)), x)
-    parts = [filled if len(kept) == len(markers) else add_columns(nodes, filled, kept)]
+    parts = [
+        filled
+        if len(imputed_columns) == len(markers)
+        else add_columns(nodes, filled, imputed_columns)
+    ]
     if marked := _list_indicated_columns(step):
         parts.append(add_columns(nodes, nodes.add("Cast", missing, to=_FLOAT), marked))
     return _join(nodes, parts)
@@ -234,7 +244,7 @@ def _declare_shape(operator: Any) -> None:
     width = operator.inputs[0].type.shape[1]
     prepare_step(step)
     if is_kind(step, *ENCODERS):
-        width = sum(each.rows.shape[1] for each in step.lookups_)
+        width = sum(lookup.rows.shape[1] for lookup in step.lookups_)
     elif is_kind(step, "SimpleImputer"):
         width = len(find_imputed_columns(step) + _list_indicated_columns(step))
     elif is_kind(step, "SplineTransformer"):
@@ -246,29 +256,39 @@ def _declare_shape(operator: Any) -> None:
 
 def _convert(scope: Any, operator: Any, container: Any) -> None:
     step = operator.raw_operator
-    given = operator.inputs[0]
+    input_variable = operator.inputs[0]
     nodes = Builder(OPSETS[""], scope.get_unique_variable_name("step"))
-    x = given.full_name
+    x = input_variable.full_name
     if is_kind(step, *ENCODERS):
-        lookups = ((at, each) for at, each in enumerate(step.lookups_) if each.rows.shape[1])
+        lookups = (
+            (column, lookup) for column, lookup in enumerate(step.lookups_) if lookup.rows.shape[1]
+        )
         x = _join(
-            nodes, [_add_lookup(nodes, add_columns(nodes, x, at), each) for at, each in lookups]
+            nodes,
+            [
+                _add_lookup(nodes, add_columns(nodes, x, column), lookup)
+                for column, lookup in lookups
+            ],
         )
     elif is_kind(step, "SimpleImputer"):
         x = _add_imputer(nodes, step, x)
     elif is_kind(step, "PowerTransformer"):
         x = add_powers(nodes, step, x)
     elif is_kind(step, "SplineTransformer"):
-        columns = [add_columns(nodes, x, [at]) for at in _columns(step)]
-        x = _join(nodes, [add_splines(nodes, step, at, each) for at, each in enumerate(columns)])
-    elif formulas := find_formulas(step, given.type.shape[1]):
+        columns = [add_columns(nodes, x, [column]) for column in _columns(step)]
+        x = _join(
+            nodes, [add_splines(nodes, step, index, column) for index, column in enumerate(columns)]
+        )
+    elif formulas := find_formulas(step, input_variable.type.shape[1]):
         x = add_formulas(nodes, formulas, x)
     elif not is_kind(step, "FunctionTransformer"):
         x = _add_function(
-            nodes, step.transform, given.type.shape[1], x, f"of {type(step).__name__}"
+            nodes, step.transform, input_variable.type.shape[1], x, f"of {type(step).__name__}"
         )
     elif step.func is not None:  # one that takes only numbers, such as SciPy's
         function = partial(step.func, **(step.kw_args or {}))
-        x = _add_function(nodes, function, given.type.shape[1], x, "of a FunctionTransformer")
+        x = _add_function(
+            nodes, function, input_variable.type.shape[1], x, "of a FunctionTransformer"
+        )
     nodes.add("Identity", x, output=operator.outputs[0].full_name)
     add_nodes(nodes, scope, container)

@@ -27,7 +27,7 @@ def is_tree_estimator(model: Any) -> bool:
     """Return whether `model` is one that `read_trees` takes."""
     if library_of(model) != SKLEARN:
         return library_of(model) is not None
-    return any(each.__name__ in from_sklearn.TREE_CLASSES for each in type(model).__mro__)
+    return any(base.__name__ in from_sklearn.TREE_CLASSES for base in type(model).__mro__)
 
 
 def read_trees(model: Any) -> TreeModel:

@@ -115,11 +115,11 @@ class TreeModel:
 
     def set_categories(self, feature: int, values: Sequence[Any]) -> None:
         """Record the categories of `feature`, which are numbers or text; NaN and None are none."""
-        values = [each for each in values if each is not None and each == each]  # noqa: PLR0124
-        if any(isinstance(each, str) for each in values):
+        values = [category for category in values if category is not None and category == category]  # noqa: PLR0124
+        if any(isinstance(category, str) for category in values):
             self.texts[feature] = values
             values = range(len(values))
-        self.categories[feature] = [float(each) for each in values]
+        self.categories[feature] = [float(category) for category in values]
 
     def add_tree(self, root: Any, read: Callable[[Any], Split | Leaf]) -> None:
         """Add the tree at `root`; `read` translates one node of the library's."""
@@ -159,26 +159,26 @@ class TreeModel:
             "falsenodeids": 0 if mode == "LEAF" else number + 1,
             "missing_value_tracks_true": int(missing),
         }
-        for name, each in fields.items():
-            self._lists[f"nodes_{name}"].append(each)
+        for name, field_value in fields.items():
+            self._lists[f"nodes_{name}"].append(field_value)
         return number
 
     def _add_leaf(self, leaf: Leaf, start: int) -> None:
         number = self._add_node(start, "LEAF", 0, 0.0, False)
-        votes = [each for each in enumerate(leaf.weights, leaf.first) if each[1]]
+        votes = [vote for vote in enumerate(leaf.weights, leaf.first) if vote[1]]
         for column, weight in votes or [(leaf.first, 0.0)]:
             fields = {"treeids": self._trees, "nodeids": number, "ids": column}
-            for name, each in (*fields.items(), ("weights", float(weight))):
-                self._lists[f"target_{name}"].append(each)
+            for name, field_value in (*fields.items(), ("weights", float(weight))):
+                self._lists[f"target_{name}"].append(field_value)
 
     def thresholds(self) -> Mapping[int, Sequence[float]]:
         """Return the thresholds of each feature that has any."""
-        found = defaultdict[int, list[float]](list)
+        by_feature = defaultdict[int, list[float]](list)
         names = ("nodes_modes", "nodes_featureids", "nodes_values")
         for mode, feature, value in zip(*map(self._lists.__getitem__, names), strict=True):
             if mode == "BRANCH_LEQ" and abs(value) < LARGEST:
-                found[feature].append(value)
-        return found
+                by_feature[feature].append(value)
+        return by_feature
 
     def find_leaf_bounds(self, limit: int) -> Array:
         """Return, for up to `limit` leaves, the lower and the upper bound of each feature.
@@ -213,12 +213,12 @@ class TreeModel:
         trees, numbers, scores, weights = (np.array(self._lists[f"target_{n}"]) for n in names)
         places = np.searchsorted(self._lists["nodes_treeids"], trees) + numbers
         count = max(limit // (4 * len(set(scores))), 1)
-        chosen = []
+        extreme_leaves = []
         for score in np.unique(scores):
             ranked = places[scores == score][np.argsort(weights[scores == score], kind="stable")]
-            chosen += [*ranked[-count:], *ranked[:count]]
-        others = np.random.default_rng(0).permutation(np.unique(places))[:limit]
-        return list(dict.fromkeys((*chosen, *others)))[:limit]
+            extreme_leaves += [*ranked[-count:], *ranked[:count]]
+        random_leaves = np.random.default_rng(0).permutation(np.unique(places))[:limit]
+        return list(dict.fromkeys((*extreme_leaves, *random_leaves)))[:limit]
 
     def _place_thresholds(self, inputs: TreeInputs) -> Array:
         """Return the float32 value of each node."""
@@ -245,19 +245,21 @@ class TreeModel:
         """Add the nodes that predict from the float32 matrix `x`; return the predictions' name."""
         if not self._trees:
             raise UnsupportedModel("the model has no trees: train it for at least one round")
-        given = x
+        tree_input = x
         if self.missing is not None:
             distance = nodes.add("Abs", nodes.add("Sub", x, nodes.constant(self.missing)))
             marked = nodes.add("LessOrEqual", distance, nodes.constant(self.missing_margin))
-            given = nodes.add("Where", marked, nodes.constant(np.nan), x)
+            tree_input = nodes.add("Where", marked, nodes.constant(np.nan), x)
         inputs = inputs or TreeInputs()
         if self.zero_is_missing:
             is_zero = self._add_zero_test(nodes, x, inputs.scale)
-            given = nodes.add("Where", is_zero, nodes.constant(np.nan), given)
-        scores = self._add_trees(nodes, given, inputs)
+            tree_input = nodes.add("Where", is_zero, nodes.constant(np.nan), tree_input)
+        scores = self._add_trees(nodes, tree_input, inputs)
         if self.linear:
-            known = nodes.add("Where", nodes.add("IsNaN", given), nodes.constant(0.0), x)
-            terms = nodes.add("Concat", nodes.constant([[1.0]]), known, axis=1)
+            x_without_nan = nodes.add(
+                "Where", nodes.add("IsNaN", tree_input), nodes.constant(0.0), x
+            )
+            terms = nodes.add("Concat", nodes.constant([[1.0]]), x_without_nan, axis=1)
             rows = nodes.add("Reshape", scores, nodes.constant([1, self.width, -1], np.int64))
             last = nodes.constant([2], np.int64)
             scores = nodes.add("ReduceSum", nodes.add("Mul", rows, terms), last, keepdims=0)
@@ -353,5 +355,5 @@ def add_classes(nodes: Builder, scores: str, width: int, classes: Any) -> tuple[
 def class_numbers(classes: Any) -> list[int] | None:
     """Return the `classes` as integers; None if they are text or fractions."""
     values = np.asarray(classes).tolist()
-    whole = all(isinstance(each, int | float) and each == int(each) for each in values)
-    return [int(each) for each in values] if whole else None
+    are_integers = all(isinstance(label, int | float) and label == int(label) for label in values)
+    return [int(label) for label in values] if are_integers else None

@@ -61,7 +61,7 @@ class Unwrapped:
 
 def is_kind(model: Any, *names: str) -> bool:
     """Return whether `model` is of a class with one of these `names`, or of a subclass."""
-    return any(each.__name__ in names for each in type(model).__mro__)
+    return any(base.__name__ in names for base in type(model).__mro__)
 
 
 def unwrap(model: Any, name: str = "", *, is_last: bool = True) -> Unwrapped:
@@ -81,16 +81,16 @@ def unwrap(model: Any, name: str = "", *, is_last: bool = True) -> Unwrapped:
         inner = getattr(model, "estimator_", model.estimator)
         return replace(unwrap(inner, name), threshold=_read_threshold(model))
     if is_kind(model, "TransformedTargetRegressor"):
-        found = unwrap(model.regressor_, name)
-        return replace(found, targets=(*found.targets, model.transformer_))
+        unwrapped = unwrap(model.regressor_, name)
+        return replace(unwrapped, targets=(*unwrapped.targets, model.transformer_))
     if hasattr(model, "steps"):
         return _unwrap_pipeline(model, is_last=is_last)
     if is_last and is_kind(model, "RFE") and hasattr(model, "predict"):
-        kept = select_columns(np.flatnonzero(model.support_).tolist(), model.n_features_in_)
+        selector = select_columns(np.flatnonzero(model.support_).tolist(), model.n_features_in_)
         if hasattr(model, "feature_names_in_"):
-            kept.feature_names_in_ = model.feature_names_in_
-        found = unwrap(model.estimator_, name)
-        return replace(found, steps=((f"{name} features", kept), *found.steps))
+            selector.feature_names_in_ = model.feature_names_in_
+        unwrapped = unwrap(model.estimator_, name)
+        return replace(unwrapped, steps=((f"{name} features", selector), *unwrapped.steps))
     # It may be "passthrough", or a sampler, which acts only in training.
     is_idle = model is None or isinstance(model, str) or hasattr(model, "fit_resample")
     return Unwrapped(() if is_idle else ((name, model),))
@@ -105,10 +105,10 @@ def list_members(step: Any) -> list[tuple[Any, list[int] | None]]:
         pairs = zip(step.estimators_, step.estimators_features_, strict=True)
         return [(member, places.tolist()) for member, places in pairs]
     if is_kind(step, "CalibratedClassifierCV"):
-        return [(each.estimator, None) for each in step.calibrated_classifiers_]
+        return [(pair.estimator, None) for pair in step.calibrated_classifiers_]
     if is_kind(step, "FeatureUnion"):
-        return [(each, None) for _, each in step.transformer_list if each != "drop"]
-    return [(each, None) for each in step.estimators_] if is_kind(step, *_ENSEMBLES) else []
+        return [(member, None) for _, member in step.transformer_list if member != "drop"]
+    return [(member, None) for member in step.estimators_] if is_kind(step, *_ENSEMBLES) else []
 
 
 def select_columns(places: Sequence[int], count: int) -> Any:
@@ -128,8 +128,8 @@ def find_selection(step: Any) -> list[int] | None:
 
 def _unwrap_pipeline(model: Any, *, is_last: bool) -> Unwrapped:
     parts = [
-        unwrap(step, name, is_last=is_last and at == len(model.steps))
-        for at, (name, step) in enumerate(model.steps, 1)
+        unwrap(step, name, is_last=is_last and number == len(model.steps))
+        for number, (name, step) in enumerate(model.steps, 1)
     ]
     steps = tuple(step for part in parts for step in part.steps)
     return replace(parts[-1], steps=steps) if parts else Unwrapped(())
