@@ -26,11 +26,11 @@ ANOMALY = "anomaly"
 
 def anomaly_scores(reconstruction: Array, signal: Array) -> Array:
     """Return the mean squared difference between each sample and its reconstruction."""
-    got = reconstruction.reshape(len(signal), -1)
-    want = signal.reshape(len(signal), -1)
+    actual = reconstruction.reshape(len(signal), -1)
+    expected = signal.reshape(len(signal), -1)
     scores = np.empty(len(signal))
-    for rows in batches(want):
-        scores[rows] = ((got[rows].astype(np.float64) - want[rows]) ** 2).mean(axis=1)
+    for rows in batches(expected):
+        scores[rows] = ((actual[rows].astype(np.float64) - expected[rows]) ** 2).mean(axis=1)
     return np.asarray(np.nan_to_num(scores, nan=sys.float_info.max))
 
 
@@ -47,7 +47,9 @@ def find_original_threshold(
     There is none unless labels or a stated meaning say that the samples are normal.
     """
     reconstructions = [
-        at for at, each in enumerate(meanings) if each.meaning is Meaning.RECONSTRUCTION
+        position
+        for position, output in enumerate(meanings)
+        if output.meaning is Meaning.RECONSTRUCTION
     ]
     if len(reconstructions) != 1 or context.signal is None:
         return None

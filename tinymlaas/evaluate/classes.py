@@ -33,8 +33,8 @@ def predicted_classes(values: Array, meaning: Meaning, axis: int = -1) -> Array:
     elif meaning is Meaning.CLASS or values.ndim == 1:
         finite = np.abs(values) < 2.0**62  # false for NaN; the rest fits int64
         numbers = np.where(finite, values, 0)
-        whole = np.rint(numbers) if meaning is Meaning.CLASS else is_marked(numbers, meaning)
-        classes = np.where(finite, whole.astype(np.int64), NO_CLASS)
+        rounded = np.rint(numbers) if meaning is Meaning.CLASS else is_marked(numbers, meaning)
+        classes = np.where(finite, rounded.astype(np.int64), NO_CLASS)
     else:
         classes = np.where(np.isnan(values).any(axis=axis), NO_CLASS, values.argmax(axis=axis))
     return classes.reshape(len(values), -1)
@@ -85,31 +85,31 @@ def class_metrics(
             old_recalls = [*tally.recalls(was_right)]
             old_precisions = [*tally.precisions(before)]
     predicted_counts = tally.count_samples_per_class(answers.module)
-    for at, (part, class_number) in enumerate(zip(parts, class_numbers.tolist(), strict=True)):
+    for index, (part, class_number) in enumerate(zip(parts, class_numbers.tolist(), strict=True)):
         number = None if part == str(class_number) else class_number
         yield Metric(
             name=MetricName.RECALL,
             output=output,
             part=part,
             number=number,
-            samples=int(tally.samples[at]),
-            original=old_recalls[at],
-            module=recalls[at],
-            loss=recall_losses[at],
+            samples=int(tally.samples[index]),
+            original=old_recalls[index],
+            module=recalls[index],
+            loss=recall_losses[index],
         )
-        if not predicted_counts[at]:  # a class that is never given has no precision
+        if not predicted_counts[index]:  # a class that is never given has no precision
             continue
         # Without labels the original is the truth, so its precision is 1.
-        old = old_precisions[at] or Interval(value=1.0, low=1.0, high=1.0)
+        old = old_precisions[index] or Interval(value=1.0, low=1.0, high=1.0)
         yield Metric(
             name=MetricName.PRECISION,
             output=output,
             part=part,
             number=number,
-            samples=int(predicted_counts[at]),
-            original=old_precisions[at],
-            module=precisions[at],
-            loss=None if before is None else intervals.newcombe_difference(old, precisions[at]),
+            samples=int(predicted_counts[index]),
+            original=old_precisions[index],
+            module=precisions[index],
+            loss=None if before is None else intervals.newcombe_difference(old, precisions[index]),
         )
 
 
@@ -216,10 +216,10 @@ class _PerClassCounts:
         order = np.argsort(classes[:, 0], kind="stable")
         counts = samples.astype(np.float64)
         firsts = np.searchsorted(classes[order, 0], self._class_numbers)
-        for at in np.flatnonzero(samples > 1).tolist():
-            rows = order[firsts[at] : firsts[at] + samples[at]]
-            own = self._dependence.select(rows, len(classes))
-            counts[at] = own.count_independent(results[rows, 0])
+        for index in np.flatnonzero(samples > 1).tolist():
+            rows = order[firsts[index] : firsts[index] + samples[index]]
+            class_dependence = self._dependence.select(rows, len(classes))
+            counts[index] = class_dependence.count_independent(results[rows, 0])
         return counts
 
     def _count(self, classes: Array) -> Array:

@@ -31,8 +31,10 @@ def box_figures(
         expected = objects.true_boxes(truth, reference)
         # Take the order of coordinates that matches most true boxes. The guess wins a tie.
         order = max(
-            [order, *(each for each in Coordinates if each is not order)],
-            key=lambda each: int(_match(decode(reference, each), expected, _IOUS[:1]).sum()),
+            [order, *(candidate for candidate in Coordinates if candidate is not order)],
+            key=lambda candidate: int(
+                _match(decode(reference, candidate), expected, _IOUS[:1]).sum()
+            ),
         )
     elif original is not None:
         expected = decode(original, order).best(objects.CONFIDENT)
@@ -61,60 +63,62 @@ def peak_figures(
     else:
         return None
     width = module.shape[1]
-    wanted = count_per_class(expected.classes, expected.scores > 0, width)
+    true_counts = count_per_class(expected.classes, expected.scores > 0, width)
 
     def share(maps: Array) -> Array:
-        found = objects.find_peaks(maps, least)
-        matched = _match(found, expected, np.array([objects.NEIGHBOURS]))[..., 0]
-        hits, given = (
-            count_per_class(found.classes, x, width) for x in (matched, found.scores > 0)
+        peaks = objects.find_peaks(maps, least)
+        matched = _match(peaks, expected, np.array([objects.NEIGHBOURS]))[..., 0]
+        hits, predicted_counts = (
+            count_per_class(peaks.classes, x, width) for x in (matched, peaks.scores > 0)
         )
-        return overlap_share(MetricName.F1, hits, given, wanted, folds)
+        return overlap_share(MetricName.F1, hits, predicted_counts, true_counts, folds)
 
     before = None if truth is None or original is None else share(original)
-    counts = (wanted > 0).sum(axis=0)
+    counts = (true_counts > 0).sum(axis=0)
     return Replicates(MetricName.F1, before, share(module), counts, original is not None)
 
 
-def average_precisions(found: Objects, expected: Objects, wanted: Array, folds: Array) -> Array:
+def average_precisions(
+    detections: Objects, expected: Objects, true_counts: Array, folds: Array
+) -> Array:
     """Return the AP by replicate and class: the mean precision over 101 recalls and ten IoUs.
 
-    `wanted` counts the true objects of each sample and class.
+    `true_counts` counts the true objects of each sample and class.
     """
-    matched = _match(found, expected, _IOUS)
+    matched = _match(detections, expected, _IOUS)
     masks = replicate_masks(folds)
-    result = np.full((len(masks), wanted.shape[1]), np.nan)
-    for class_number in np.flatnonzero(wanted.any(axis=0)).tolist():
-        samples, places = np.nonzero((found.scores > 0) & (found.classes == class_number))
-        order = np.argsort(-found.scores[samples, places], kind="stable")
+    result = np.full((len(masks), true_counts.shape[1]), np.nan)
+    for class_number in np.flatnonzero(true_counts.any(axis=0)).tolist():
+        samples, places = np.nonzero((detections.scores > 0) & (detections.classes == class_number))
+        order = np.argsort(-detections.scores[samples, places], kind="stable")
         samples, hits = samples[order], matched[samples[order], places[order]]
-        for at, mask in enumerate(masks):
-            if total := int(wanted[mask, class_number].sum()):
-                result[at, class_number] = _mean_precision(hits[mask[samples]].T, total)
+        for replicate, mask in enumerate(masks):
+            if total := int(true_counts[mask, class_number].sum()):
+                result[replicate, class_number] = _mean_precision(hits[mask[samples]].T, total)
     return result
 
 
 def _mean_precision(hits: Array, total: int) -> float:
     """Return the interpolated precision of ranked `hits`, which have a row for each IoU."""
-    found = hits.cumsum(axis=1)
-    precision = np.pad(found / np.arange(1, hits.shape[1] + 1), ((0, 0), (0, 1)))
+    true_positives = hits.cumsum(axis=1)
+    precision = np.pad(true_positives / np.arange(1, hits.shape[1] + 1), ((0, 0), (0, 1)))
     best = np.maximum.accumulate(precision[:, ::-1], axis=1)[:, ::-1]
-    places = np.array([np.searchsorted(row, _RECALLS) for row in found / total])
+    places = np.array([np.searchsorted(row, _RECALLS) for row in true_positives / total])
     return float(np.take_along_axis(best, places, axis=1).mean())
 
 
-def _match(found: Objects, expected: Objects, ious: Array) -> Array:
+def _match(detections: Objects, expected: Objects, ious: Array) -> Array:
     """Return [samples, objects, ious]: whether each found object matches a true one.
 
     `ious` are ascending thresholds, and each has its own matching. The object with the highest
     score chooses first. It takes the unmatched true object of its class that it overlaps most.
     """
-    matched = np.zeros((*found.scores.shape, len(ious)), bool)
+    matched = np.zeros((*detections.scores.shape, len(ious)), bool)
     is_unmatched = np.repeat(expected.scores[:, None] > 0, len(ious), axis=1)
-    for rank in range(found.scores.shape[1]):
-        samples = np.flatnonzero(found.scores[:, rank])
-        overlap = objects.box_iou(found.boxes[samples, rank], expected.boxes[samples])
-        overlap *= expected.classes[samples] == found.classes[samples, rank, None]
+    for rank in range(detections.scores.shape[1]):
+        samples = np.flatnonzero(detections.scores[:, rank])
+        overlap = objects.box_iou(detections.boxes[samples, rank], expected.boxes[samples])
+        overlap *= expected.classes[samples] == detections.classes[samples, rank, None]
         near = overlap.max(axis=1) >= ious[0]
         samples, unmatched_overlap = (
             samples[near],

@@ -72,25 +72,29 @@ def evaluate(
     Raises:
         UsageError: see `infer_meanings`.
     """
-    if not meanings or any(each.task is None for each in meanings):  # or from an older worker
+    if not meanings or any(output.task is None for output in meanings):  # or from an older worker
         meanings = infer_meanings(module if original is None else original, context)
     limits_disagreement = any(limit.name is MetricName.DISAGREEMENT for limit in limits)
     metrics: list[Metric] = []
     for position, meaning in enumerate(meanings):
-        got = squeeze_inner(module[position])
-        want = None if original is None else squeeze_inner(original[position])
-        if got.size and meaning.task is not None:
-            got = got if want is None else got.reshape(want.shape)
+        actual = squeeze_inner(module[position])
+        expected = None if original is None else squeeze_inner(original[position])
+        if actual.size and meaning.task is not None:
+            actual = actual if expected is None else actual.reshape(expected.shape)
             output_context = replace(
                 context, labels=context.labels_of(position), truth=context.truth_of(position)
             )
             case = _Case(
-                meaning, want, got, output_context, _scores_beside(position, original, module)
+                meaning,
+                expected,
+                actual,
+                output_context,
+                _scores_beside(position, original, module),
             )
             of_output = [*_MEASURES[meaning.task](case)]
             if (
                 limits_disagreement
-                and want is not None
+                and expected is not None
                 and of_output
                 and of_output[0].name is MetricName.ACCURACY
             ):
@@ -101,14 +105,14 @@ def evaluate(
                     1, next(_class_metrics(unlabelled)).model_copy(update={"loss": None})
                 )
             metrics += of_output
-    kept = _keep_worst_metrics(metrics, {limit.part for limit in limits if limit.part})
+    reported_metrics = _keep_worst_metrics(metrics, {limit.part for limit in limits if limit.part})
     return Evaluation(
         samples=len(module[0]),
         labelled=context.labels is not None or context.truth is not None,
         outputs=tuple(meanings),
         metrics=(),
-        omitted=len(metrics) - len(kept),
-    ).with_metrics(kept)
+        omitted=len(metrics) - len(reported_metrics),
+    ).with_metrics(reported_metrics)
 
 
 def stack_outputs(samples: Sequence[Sequence[Array]]) -> list[Array]:
@@ -166,9 +170,11 @@ def _scores_beside(
     position: int, original: Sequence[Array] | None, module: Sequence[Array]
 ) -> tuple[Array | None, Array] | None:
     """Return both models' scores for the bare boxes of output `position`, if it has such."""
-    if (at := find_box_scores(module if original is None else original, position)) is None:
+    if (
+        score_output := find_box_scores(module if original is None else original, position)
+    ) is None:
         return None
-    return None if original is None else original[at], module[at]
+    return None if original is None else original[score_output], module[score_output]
 
 
 def _measure_classes(case: _Case) -> Iterator[Metric]:
@@ -184,8 +190,8 @@ def _measure_classes(case: _Case) -> Iterator[Metric]:
         return
     if is_binary and output.meaning is Meaning.LOGITS:
         # Far from 0 a logit's size changes no decision, so it is judged as if it had its sigmoid.
-        want, got = case.both(_sigmoid)
-        yield from replace(case, want=want, got=got).errors(Meaning.SCORE)
+        expected, actual = case.both(_sigmoid)
+        yield from replace(case, want=expected, got=actual).errors(Meaning.SCORE)
     elif is_binary or output.meaning is Meaning.LOGITS:
         yield from case.errors()
 
@@ -196,11 +202,11 @@ def _sigmoid(logits: Array) -> Array:
 
 def _class_metrics(case: _Case) -> Iterator[Metric]:
     output = case.output
-    known = case.known
+    reference = case.known
     labels = case.context.labels
-    axis = output.axis or known.ndim - 1
+    axis = output.axis or reference.ndim - 1
     before, after = case.both(lambda values: predicted_classes(values, output.meaning, axis))
-    width = 2 if known.ndim == 1 else known.shape[axis]
+    width = 2 if reference.ndim == 1 else reference.shape[axis]
     count = 0 if output.meaning is Meaning.CLASS else width
     if labels is not None and labels.size == after.size:
         answers = TrueAndPredictedClasses(labels.reshape(after.shape), before, after, True, count)
@@ -249,7 +255,10 @@ def _measure_masks(case: _Case) -> Iterator[Metric]:
     width = case.known.shape[axis]
     if output.meaning is Meaning.CLASS:
         class_maps = [after if before is None else before, *([] if truth is None else [truth])]
-        highest = max(int(each[each < _MAX_MASK_CLASSES - 1].max(initial=0)) for each in class_maps)
+        highest = max(
+            int(class_map[class_map < _MAX_MASK_CLASSES - 1].max(initial=0))
+            for class_map in class_maps
+        )
         width = max(highest + 1, len(case.context.classes))
     metrics = [*case.metrics(overlaps.mask_figures(truth, before, after, width, case.folds))]
     yield from metrics
@@ -259,7 +268,7 @@ def _measure_masks(case: _Case) -> Iterator[Metric]:
 
 def _measure_boxes(case: _Case) -> Iterator[Metric]:
     """Measure an object detector: its mAP if boxes and scores are found, and its numeric error."""
-    known = case.known
+    reference = case.known
     names = case.context.classes
     truth = case.context.truth if case.truth(TruthKind.BOXES) is not None else None
     if case.scores is not None:
@@ -268,16 +277,16 @@ def _measure_boxes(case: _Case) -> Iterator[Metric]:
             before = _join_boxes(case.want, case.scores[0])
         after = _join_boxes(case.got, case.scores[1])
         yield from case.metrics(detections.box_figures(truth, before, after, names, case.folds))
-    elif known.ndim > 1:
-        score_layout = score_channels(known)
+    elif reference.ndim > 1:
+        score_layout = score_channels(reference)
         # If the scores were not found, the shorter of the outer axes is taken for the channels.
         axis = (
             score_layout[0]
             if score_layout
-            else min((known.ndim - 1, 1), key=lambda at: known.shape[at])
+            else min((reference.ndim - 1, 1), key=lambda candidate: reference.shape[candidate])
         )
-        if known.shape[axis] > COORDINATES:
-            shape = (len(known), -1, known.shape[axis])
+        if reference.shape[axis] > COORDINATES:
+            shape = (len(reference), -1, reference.shape[axis])
             before, after = case.both(lambda values: np.moveaxis(values, axis, -1).reshape(shape))
             yield from case.metrics(detections.box_figures(truth, before, after, names, case.folds))
     yield from case.errors()
@@ -326,7 +335,7 @@ def _measure_embedding(case: _Case) -> Iterator[Metric]:
     if case.want is not None:
         yield from case.metrics(regression.cosine_figures(case.want, case.got, case.folds))
     # What all embeddings share keeps the cosine high, even if what tells them apart is lost.
-    yield from (each for each in case.errors() if each.part is None)
+    yield from (metric for metric in case.errors() if metric.part is None)
 
 
 def _measure_anomalies(case: _Case) -> Iterator[Metric]:
@@ -341,11 +350,15 @@ def _measure_anomalies(case: _Case) -> Iterator[Metric]:
         return
     # A classifier without a sigmoid has such scores too. If 0.5 separates most, it has an accuracy.
     normal = None if labels is None or not labels.any() or labels.all() else labels == 0
-    known = case.known
-    if normal is not None and np.median(known[normal]) < _THRESHOLD <= np.median(known[~normal]):
+    reference = case.known
+    if normal is not None and np.median(reference[normal]) < _THRESHOLD <= np.median(
+        reference[~normal]
+    ):
         yield next(_class_metrics(case))
-    own = replace(case.context, header_threshold=None, original_threshold=None)  # of another output
-    yield from anomalies.alarm_metrics(name, case.want, case.got, own)
+    score_context = replace(
+        case.context, header_threshold=None, original_threshold=None
+    )  # of another output
+    yield from anomalies.alarm_metrics(name, case.want, case.got, score_context)
     yield from case.errors(Meaning.VALUES)  # the user's threshold is unknown, so all must be kept
 
 
@@ -362,24 +375,26 @@ _MEASURES: Mapping[TaskName, Callable[[_Case], Iterator[Metric]]] = {
 }
 
 
-def _keep_worst_metrics(metrics: list[Metric], named: set[str]) -> list[Metric]:
-    """Shorten long lists of per-class or per-channel metrics to the worst and the `named` ones."""
+def _keep_worst_metrics(metrics: list[Metric], limited_parts: set[str]) -> list[Metric]:
+    """Shorten long lists of metrics by class or channel to the worst and the `limited_parts`."""
     groups: dict[tuple[str, MetricName], list[Metric]] = {}
     for metric in metrics:
         if metric.part is not None:
             groups.setdefault((metric.output, metric.name), []).append(metric)
     # The worst by each of these measures are kept, since different limits look at different ones.
     badness: list[Callable[[Metric], float]] = [
-        lambda each: each.loss.low if each.loss else 0.0,
-        lambda each: each.loss.value if each.loss else 0.0,
-        lambda each: each.loss.high if each.loss else 0.0,
-        lambda each: each.noise.value if each.noise else -each.module.high,
-        lambda each: each.largest or (-each.module.value if each.samples else -1.0),
+        lambda figure: figure.loss.low if figure.loss else 0.0,
+        lambda figure: figure.loss.value if figure.loss else 0.0,
+        lambda figure: figure.loss.high if figure.loss else 0.0,
+        lambda figure: figure.noise.value if figure.noise else -figure.module.high,
+        lambda figure: figure.largest or (-figure.module.value if figure.samples else -1.0),
     ]
     dropped: set[int] = set()
     for group in groups.values():
         if len(group) > _MAX_PARTS:
             worst = (sorted(group, key=key, reverse=True)[:_WORST_PARTS] for key in badness)
-            kept = {id(each) for each in chain.from_iterable(worst)}
-            dropped |= {id(each) for each in group if not any(map(each.answers_to, named))} - kept
-    return [each for each in metrics if id(each) not in dropped]
+            worst_ids = {id(figure) for figure in chain.from_iterable(worst)}
+            dropped |= {
+                id(figure) for figure in group if not any(map(figure.answers_to, limited_parts))
+            } - worst_ids
+    return [figure for figure in metrics if id(figure) not in dropped]

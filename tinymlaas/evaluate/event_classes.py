@@ -36,8 +36,8 @@ def background_classes(count: int, names: Sequence[str]) -> tuple[str, ...]:
     """
     if len(names) != count or count == 1:
         return ("0",) if count == 2 else ()
-    found = tuple(name for name in names[:MAX_IGNORED] if is_background_name(name))
-    return found if len(found) < count else ()
+    background_names = tuple(name for name in names[:MAX_IGNORED] if is_background_name(name))
+    return background_names if len(background_names) < count else ()
 
 
 @dataclass(frozen=True)
@@ -74,15 +74,17 @@ class DetectorClasses:
 
         If the class names are numbers, a label is read as a name, unless it only fits as an index.
         """
-        numbers = {each: int(each) for each in rows if _NUMBER.fullmatch(each)}
+        numbers = {label: int(label) for label in rows if _NUMBER.fullmatch(label)}
         shift = int(self.count == 1)
         names = list(self.names)
         fit_as_indices = all(0 <= number < self.count + shift for number in numbers.values())
         names_are_numbers = len(names) == self.count + shift and all(map(_NUMBER.fullmatch, names))
         if names_are_numbers and (numbers.keys() <= set(names) or not fit_as_indices):
-            return {each: names.index(each) - shift if each in names else -1 for each in numbers}
+            return {
+                label: names.index(label) - shift if label in names else -1 for label in numbers
+            }
         return {
-            each: n - shift if 0 <= n - shift < self.count else -1 for each, n in numbers.items()
+            label: n - shift if 0 <= n - shift < self.count else -1 for label, n in numbers.items()
         }
 
     def map_labels_to_classes(
@@ -105,20 +107,20 @@ class DetectorClasses:
         """
         labels = sorted({*marked, *folders, *filter(None, rows)})
         numbered = self._map_numeric_labels(rows)
-        stated = self._map_positives(labels, positive)
+        stated_classes = self._map_positives(labels, positive)
         class_of_label = dict[str, int | None]()
         unknown = []
-        numbers = {each for each in labels if each.isdecimal() and each not in self.names}
+        numbers = {text for text in labels if text.isdecimal() and text not in self.names}
         numbers -= numbered.keys()
         # If some number is no class, then labels such as 1, 2, 3 only count the events.
-        numbers_count_events = any(self._lookup(each) is None for each in numbers)
+        numbers_count_events = any(self._lookup(digits) is None for digits in numbers)
         for label in labels:
             by_label = (
                 None
                 if numbers_count_events and label in numbers
                 else numbered.get(label, self._lookup(label))
             )
-            number = stated.get(label, by_label)
+            number = stated_classes.get(label, by_label)
             if (
                 number is None
                 and not positive

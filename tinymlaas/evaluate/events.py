@@ -156,18 +156,18 @@ class HitMatcher:
             beyond = np.searchsorted(hits[hits_of_class], self._last[events], "right")
             # Where events are close, an earlier one may have taken the first hits already.
             contested = first[1:] < np.maximum.accumulate(beyond)[:-1]
-            for at in (np.flatnonzero(contested) + 1).tolist():
-                taken = int(first[at - 1] < beyond[at - 1])
-                first[at] = max(first[at], first[at - 1] + taken)
+            for event in (np.flatnonzero(contested) + 1).tolist():
+                claimed_hits = int(first[event - 1] < beyond[event - 1])
+                first[event] = max(first[event], first[event - 1] + claimed_hits)
             is_found = first < beyond
             found_by[events[is_found]] = hits_of_class[first[is_found]]
         return HitMatches(hits, found_by)
 
     def _detection_delays(self, tally: HitMatches) -> tuple[Floats, Floats]:
         """Return the seconds from the start, and from the end, of each found event to its hit."""
-        found = tally.found_by >= 0
-        times = self._to_seconds(tally.hits[tally.found_by[found]])
-        return times - self._starts[found], times - self._ends[found]
+        is_found = tally.found_by >= 0
+        times = self._to_seconds(tally.hits[tally.found_by[is_found]])
+        return times - self._starts[is_found], times - self._ends[is_found]
 
     def point_at(self, threshold: float, tally: HitMatches) -> OperatingPoint:
         """Return the detector's misses, false accepts and delay at one `threshold`."""
@@ -218,8 +218,8 @@ class HitMatcher:
             yield Metric(name=MetricName.DELAY, output=output, samples=len(delays), module=median)
 
     def _class_name(self, number: int) -> str | None:
-        named = len(self._names) == self.scores.values.shape[1]
-        return self._names[number] if named else None
+        has_names = len(self._names) == self.scores.values.shape[1]
+        return self._names[number] if has_names else None
 
     def list_false_accepts(self, smoothed: SmoothedScores, tally: HitMatches) -> Iterator[Finding]:
         """Yield the file, time and score of the first `MAX_LISTED_FINDINGS` false accepts."""
@@ -230,7 +230,7 @@ class HitMatcher:
             self._to_seconds(hops),
             smoothed.best_means(hops),
         )
-        for hop, file, seconds, score in zip(*(each.tolist() for each in columns), strict=True):
+        for hop, file, seconds, score in zip(*(column.tolist() for column in columns), strict=True):
             number = int(smoothed.best[hop])
             during = self._classes[(self._first <= hop) & (hop <= self._last)]
             kind = Mistake.WRONG_CLASS if len(during) else Mistake.SPURIOUS
@@ -245,14 +245,14 @@ class HitMatcher:
 
     def list_missed_events(self, smoothed: SmoothedScores, tally: HitMatches) -> Iterator[Finding]:
         """Yield the file and time of the first `MAX_LISTED_FINDINGS` missed events."""
-        for at in np.flatnonzero(tally.found_by < 0)[:MAX_LISTED_FINDINGS].tolist():
-            number = int(self._classes[at])
-            file = self.files[self._files[at]]
+        for event in np.flatnonzero(tally.found_by < 0)[:MAX_LISTED_FINDINGS].tolist():
+            number = int(self._classes[event])
+            file = self.files[self._files[event]]
             yield Finding(
                 kind=Mistake.MISSED,
                 file=file.name,
-                seconds=file.to_log_timestamp(float(self._starts[at])),
+                seconds=file.to_log_timestamp(float(self._starts[event])),
                 class_number=number,
                 name=self._class_name(number),
-                score=smoothed.peak_score(int(self._first[at]), int(self._last[at]), number),
+                score=smoothed.peak_score(int(self._first[event]), int(self._last[event]), number),
             )

@@ -58,8 +58,8 @@ class SmoothedScores:
         # `_calls` counts the detector's calls before each hop, and `_begun` those before it is
         # started for each file.
         self._calls = np.concatenate([[0], np.cumsum(is_answer)])
-        begun = scores.starts + np.maximum(scores.leads - waiting, 0)
-        self._begun = self._calls[np.minimum(begun, count)]
+        first_hops = scores.starts + np.maximum(scores.leads - waiting, 0)
+        self._begun = self._calls[np.minimum(first_hops, count)]
         self._files = scores.file_of(np.arange(count))
         self._ready = is_answer & (self._calls[:-1] >= self._begun[self._files] + waiting)
         self.best = np.zeros(count, np.int64)

@@ -21,10 +21,12 @@ _EXACT_COUNTS = 100
 
 
 def clamped_interval(
-    value: float, low: float, high: float, least: float = 0.0, most: float = 1.0
+    value: float, low: float, high: float, least: float = 0.0, greatest: float = 1.0
 ) -> Interval:
-    """Return a confidence interval, clamped to `least`..`most` and widened to include `value`."""
-    return Interval(value=value, low=min(max(low, least), value), high=max(min(high, most), value))
+    """Return an interval, clamped to `least`..`greatest` and widened to include `value`."""
+    return Interval(
+        value=value, low=min(max(low, least), value), high=max(min(high, greatest), value)
+    )
 
 
 def wilson(hits: float, count: float) -> Interval:
@@ -97,10 +99,10 @@ def delong_placements(negatives: Floats, positives: Floats) -> tuple[Floats, Flo
     The mean of either array is the AUC.
     """
 
-    def share_below(values: Floats, others: Floats) -> Floats:
-        ordered = np.sort(others)
+    def share_below(values: Floats, other_class: Floats) -> Floats:
+        ordered = np.sort(other_class)
         ends = np.searchsorted(ordered, values, "left") + np.searchsorted(ordered, values, "right")
-        return np.asarray(ends / (2 * len(others)))
+        return np.asarray(ends / (2 * len(other_class)))
 
     return 1 - share_below(negatives, positives), share_below(positives, negatives)
 

@@ -37,8 +37,8 @@ def replicate_masks(fold_of_sample: Array) -> Array:
 
 def replicate_sums(per_sample: Array, fold_of_sample: Array) -> Array:
     """Return for each replicate the sum of its samples' rows."""
-    folds = (per_sample[fold_of_sample == at] for at in range(fold_of_sample.max() + 1))
-    fold_sums = np.stack([each.sum(axis=0, dtype=np.float64) for each in folds])
+    folds = (per_sample[fold_of_sample == fold] for fold in range(fold_of_sample.max() + 1))
+    fold_sums = np.stack([fold_rows.sum(axis=0, dtype=np.float64) for fold_rows in folds])
     total = fold_sums.sum(axis=0)
     return np.concatenate([total[None], total - fold_sums])
 
@@ -78,14 +78,20 @@ class Replicates:
         count = samples if len(measured) > 1 else int(self.counts[measured[0]])
         yield self._metric(output, measured, count, overlap)
         width = self.module.shape[1]
-        for at in measured if width > 1 else ():
-            part = {"part": names[at], "number": at} if len(names) == width else {"part": str(at)}
-            yield self._metric(output, [at], int(self.counts[at]), overlap).model_copy(update=part)
+        for index in measured if width > 1 else ():
+            part = (
+                {"part": names[index], "number": index}
+                if len(names) == width
+                else {"part": str(index)}
+            )
+            yield self._metric(output, [index], int(self.counts[index]), overlap).model_copy(
+                update=part
+            )
 
     def _metric(self, output: str, parts: list[int], count: int, overlap: float) -> Metric:
         def mean(figures: Array) -> Array:
-            chosen = np.clip(figures[:, parts], -_MAX_FIGURE, _MAX_FIGURE)
-            return ratio(np.nansum(chosen, axis=1), (~np.isnan(chosen)).sum(axis=1))
+            part_figures = np.clip(figures[:, parts], -_MAX_FIGURE, _MAX_FIGURE)
+            return ratio(np.nansum(part_figures, axis=1), (~np.isnan(part_figures)).sum(axis=1))
 
         def interval(replicates: Array, lowest: float, highest: float) -> Interval:
             value = float(replicates[0])

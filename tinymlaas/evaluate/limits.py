@@ -85,35 +85,37 @@ def overall_loss(evaluation: Evaluation) -> Metric | None:
     Otherwise it is the worst of all outputs: their task's metric, or else their disagreement and
     the errors of all their values. An output whose task is unclear counts with all of these.
     """
-    compared = [each for each in evaluation.all_metrics if each.loss is not None]
-    main = [each for each in main_metrics(evaluation) if each.loss is not None]
+    compared = [metric for metric in evaluation.all_metrics if metric.loss is not None]
+    main = [metric for metric in main_metrics(evaluation) if metric.loss is not None]
     # The original has a figure of its own only if the samples have a truth.
-    candidates = [each for each in main if each.original is not None]
+    candidates = [metric for metric in main if metric.original is not None]
     if not candidates:
-        clear = {each.output for each in evaluation.outputs if not each.unclear}
-        settled = clear & {each.output for each in main}
+        clear = {output.output for output in evaluation.outputs if not output.unclear}
+        settled = clear & {metric.output for metric in main}
         general = (MetricName.DISAGREEMENT, MetricName.ERROR)
         candidates = main + [m for m in compared if m.name in general and m.output not in settled]
-    return max(candidates, key=lambda each: _loss_or_zero(each).value, default=None)
+    return max(candidates, key=lambda metric: _loss_or_zero(metric).value, default=None)
 
 
 def main_metrics(evaluation: Evaluation) -> list[Metric]:
     """Return the one figure of each output that says how well it does its task, if it has one."""
-    wanted = {(each.output, TASKS[each.task].metric) for each in evaluation.outputs if each.task}
+    task_metrics = {
+        (output.output, TASKS[output.task].metric) for output in evaluation.outputs if output.task
+    }
     return [
-        each
-        for each in evaluation.all_metrics
-        if each.part is None
+        metric
+        for metric in evaluation.all_metrics
+        if metric.part is None
         and (
-            each.name is MetricName.ACCURACY
-            or (each.name.of_task and (each.output, each.name) in wanted)
+            metric.name is MetricName.ACCURACY
+            or (metric.name.of_task and (metric.output, metric.name) in task_metrics)
         )
     ]
 
 
 def largest_error(evaluation: Evaluation) -> float:
     """Return the largest difference from the original, as a share of each value's own range."""
-    return max((each.largest or 0.0 for each in evaluation.metrics), default=0.0)
+    return max((metric.largest or 0.0 for metric in evaluation.metrics), default=0.0)
 
 
 def check_default_limits(evaluation: Evaluation, *, names_option: bool = True) -> Findings:
@@ -128,9 +130,11 @@ def check_default_limits(evaluation: Evaluation, *, names_option: bool = True) -
 
 def describe_unproven_damage(evaluation: Evaluation) -> str | None:
     """Return a warning if a measured loss is too large, although the samples do not prove it."""
-    if not (suspects := [each for each in evaluation.all_metrics if _is_suspect(each, evaluation)]):
+    if not (
+        suspects := [metric for metric in evaluation.all_metrics if _is_suspect(metric, evaluation)]
+    ):
         return None
-    means = [each for each in suspects if each.part is None]
+    means = [metric for metric in suspects if metric.part is None]
     change = format_change(max(means or suspects, key=relative_damage), evaluation)
     if evaluation.labelled:
         return Code.DOUBTFUL_LOSS(change=change)
@@ -163,9 +167,11 @@ def _is_suspect(metric: Metric, evaluation: Evaluation) -> bool:
 
 def rules_out_damage(evaluation: Evaluation) -> bool:
     """Return whether the truth of enough samples shows that no output is damaged in its task."""
-    measured = {each.output for each in main_metrics(evaluation) if each.original and each.loss}
+    measured = {
+        metric.output for metric in main_metrics(evaluation) if metric.original and metric.loss
+    }
     return len(measured) == len(evaluation.outputs) and all(
-        _loss_or_zero(each).high <= damage_threshold(each) for each in evaluation.all_metrics
+        _loss_or_zero(metric).high <= damage_threshold(metric) for metric in evaluation.all_metrics
     )
 
 
@@ -196,20 +202,23 @@ def check_user_limits(evaluation: Evaluation, limits: Sequence[MetricLimit]) -> 
     for limit in limits:
         if not (matching := _find_limited_metrics(limit, evaluation)):
             unmeasured = True
-            same = [each for each in evaluation.all_metrics if each.name is limit.name]
+            same = [
+                candidate for candidate in evaluation.all_metrics if candidate.name is limit.name
+            ]
             broken.append(_not_measured_message(limit, same))
         is_minimum = limit.name.higher_is_better
         need = f"{'at least' if is_minimum else 'at most'} {format_value(limit.name, limit.bound)}"
         for metric in matching:
-            what = describe_metric(metric, evaluation)
+            subject = describe_metric(metric, evaluation)
             figure = metric.module
             sign, worst = (-1, figure.low) if is_minimum else (1, figure.high)
             value = format_value(limit.name, figure.value)
             if sign * (figure.value - limit.bound) > _ROUNDING:
-                broken.append(f"{what} is {value}, and must be {need}")
+                broken.append(f"{subject} is {value}, and must be {need}")
             elif sign * (worst - limit.bound) > _ROUNDING:
                 doubts.append(
-                    f"cannot tell whether {what} is {need}: it is {value} on {count_text(metric)}, "
+                    f"cannot tell whether {subject} is {need}: it is {value} "
+                    f"on {count_text(metric)}, "
                     f"which cannot rule out {format_value(limit.name, worst)}"
                 )
     return Findings(tuple(broken), tuple(doubts), unmeasured)
@@ -221,12 +230,12 @@ def is_measured(limit: MetricLimit, evaluation: Evaluation) -> bool:
 
 
 def _find_limited_metrics(limit: MetricLimit, evaluation: Evaluation) -> list[Metric]:
-    same = [each for each in evaluation.all_metrics if each.name is limit.name]
-    matching = [each for each in _metrics_for_part(limit.part, same) if each.samples]
+    same = [metric for metric in evaluation.all_metrics if metric.name is limit.name]
+    matching = [metric for metric in _metrics_for_part(limit.part, same) if metric.samples]
     if (limit.name.of_events or limit.name.of_task) and limit.part is None:
-        matching = [each for each in matching if each.part is None]  # all classes together
+        matching = [metric for metric in matching if metric.part is None]  # all classes together
     if limit.name is MetricName.FALSE_ALARMS:  # at the header's threshold, if there is one
-        matching = [each for each in matching if each.loss is None] or matching
+        matching = [metric for metric in matching if metric.loss is None] or matching
     return matching
 
 
@@ -249,15 +258,16 @@ def check_by_default(
     of_user_limits = check_user_limits(figures or _EMPTY_EVALUATION, limits)
     if compared is None or accept_loss:
         return of_user_limits
-    found = check_default_limits(compared)
+    default_findings = check_default_limits(compared)
     broken = list(of_user_limits.broken)
-    if found.broken:
+    if default_findings.broken:
         broken.append(
-            f"quantising has damaged the model: {headline(found.broken)}; --accept-loss allows that"
+            f"quantising has damaged the model: {headline(default_findings.broken)}; "
+            "--accept-loss allows that"
         )
     return Findings(
         tuple(broken),
-        (*of_user_limits.doubts, *found.doubts),
+        (*of_user_limits.doubts, *default_findings.doubts),
         of_user_limits.unmeasured,
     )
 
@@ -266,20 +276,20 @@ def _metrics_for_part(part: str | None, metrics: Sequence[Metric]) -> Sequence[M
     """Return the metrics of one class or channel, or all. An exact name is preferred."""
     if part is None:
         return metrics
-    exact = [each for each in metrics if each.part == part]
-    return exact or [each for each in metrics if each.answers_to(part)]
+    exact = [metric for metric in metrics if metric.part == part]
+    return exact or [metric for metric in metrics if metric.answers_to(part)]
 
 
 def _not_measured_message(limit: MetricLimit, same: Sequence[Metric]) -> str:
-    what = limit.name if limit.part is None else f"{limit.name} of {limit.part!r}"
-    if parts := [each.part for each in same if each.part is not None and each.samples]:
-        return f"the {what} was not measured; the samples have {name_list(parts)}"
+    subject = limit.name if limit.part is None else f"{limit.name} of {limit.part!r}"
+    if parts := [metric.part for metric in same if metric.part is not None and metric.samples]:
+        return f"the {subject} was not measured; the samples have {name_list(parts)}"
     if limit.name.of_events:
-        return f"the limit on {what} cannot be checked: it needs {_EVENTS_NEED[limit.name]}"
+        return f"the limit on {subject} cannot be checked: it needs {_EVENTS_NEED[limit.name]}"
     if limit.name in (MetricName.DISAGREEMENT, MetricName.ERROR):
         kind = "classes" if limit.name is MetricName.DISAGREEMENT else "values"
-        return f"the {what} was not measured: it needs an output of {kind}; see --meaning"
-    return f"the {what} was not measured: it needs labelled samples, or another --meaning"
+        return f"the {subject} was not measured: it needs an output of {kind}; see --meaning"
+    return f"the {subject} was not measured: it needs labelled samples, or another --meaning"
 
 
 def _loss_or_zero(metric: Metric) -> Interval:
@@ -307,60 +317,68 @@ def _certain_loss(metric: Metric) -> float:
 
 
 def _check_losses(
-    evaluation: Evaluation, allowed: Callable[[Metric], float], noise: float, how: str = _WITH_DATA
+    evaluation: Evaluation,
+    allowed: Callable[[Metric], float],
+    noise: float,
+    advice: str = _WITH_DATA,
 ) -> Findings:
     """Return the metrics whose loss exceeds what is `allowed`, the worst first, and any doubts.
 
-    `noise` limits an error, as a fraction of the output's standard deviation. `how` is the text
+    `noise` limits an error, as a fraction of the output's standard deviation. `advice` is the text
     with which a doubt says how to give more samples.
     """
     broken = [
-        each
-        for each in evaluation.all_metrics
-        if _exceeds(each.loss, allowed(each), each.samples)
-        or _exceeds(each.noise, noise, each.samples)
+        metric
+        for metric in evaluation.all_metrics
+        if _exceeds(metric.loss, allowed(metric), metric.samples)
+        or _exceeds(metric.noise, noise, metric.samples)
         # Drift is one long error, so its interval stays wide however long the recording is.
-        or (evaluation.with_state and each.noise is not None and each.noise.value > noise)
+        or (evaluation.with_state and metric.noise is not None and metric.noise.value > noise)
     ]
     broken.sort(key=_certain_loss, reverse=True)
     return Findings(
-        tuple(format_change(each, evaluation) for each in broken),
-        tuple(_warn_unsure(evaluation, allowed, broken, how)),
+        tuple(format_change(metric, evaluation) for metric in broken),
+        tuple(_warn_unsure(evaluation, allowed, broken, advice)),
     )
 
 
 def _warn_unsure(
-    evaluation: Evaluation, allowed: Callable[[Metric], float], broken: Sequence[Metric], how: str
+    evaluation: Evaluation,
+    allowed: Callable[[Metric], float],
+    broken: Sequence[Metric],
+    advice: str,
 ) -> Iterator[str]:
     """Yield a doubt about the classes that look lost, or are too rare for a loss to show."""
     class_metrics = (MetricName.RECALL, MetricName.F1, MetricName.IOU, MetricName.MAP)
-    classes = [each for each in evaluation.all_metrics if each.name in class_metrics and each.part]
-    total = sum(each.samples for each in classes)
-    others = max(len(classes) - 1, 1)
+    classes = [
+        metric for metric in evaluation.all_metrics if metric.name in class_metrics and metric.part
+    ]
+    total = sum(metric.samples for metric in classes)
+    other_class_count = max(len(classes) - 1, 1)
 
-    def matters(each: Metric) -> bool:
-        rare = _RARE_CLASS_FACTOR * each.samples < (total - each.samples) / others
-        return rare or _loss_or_zero(each).value > allowed(each)
+    def matters(metric: Metric) -> bool:
+        rare = _RARE_CLASS_FACTOR * metric.samples < (total - metric.samples) / other_class_count
+        return rare or _loss_or_zero(metric).value > allowed(metric)
 
     doubted = (
-        each
-        for each in classes
-        if _loss_or_zero(each).high > allowed(each) + _MAX_HIDDEN_LOSS and matters(each)
+        metric
+        for metric in classes
+        if _loss_or_zero(metric).high > allowed(metric) + _MAX_HIDDEN_LOSS and matters(metric)
     )
-    lost = {(each.output, each.part) for each in broken}
-    by_class = {(each.output, each.part): each for each in doubted}
-    unsure = [each for key, each in by_class.items() if key not in lost]
+    lost = {(metric.output, metric.part) for metric in broken}
+    by_class = {(metric.output, metric.part): metric for metric in doubted}
+    unsure = [metric for key, metric in by_class.items() if key not in lost]
     if not unsure:
         return
-    unsure.sort(key=lambda each: _loss_or_zero(each).value, reverse=True)
+    unsure.sort(key=lambda metric: _loss_or_zero(metric).value, reverse=True)
     worst = unsure[0]
-    names = name_list([each.part or "" for each in unsure])
-    what = f"class {names} is" if len(unsure) == 1 else f"classes {names} are"
+    names = name_list([metric.part or "" for metric in unsure])
+    subject = f"class {names} is" if len(unsure) == 1 else f"classes {names} are"
     if _loss_or_zero(worst).value > allowed(worst):
-        why = format_change(worst, evaluation)
+        reason = format_change(worst, evaluation)
     else:
-        most = max(each.samples for each in unsure)
-        count = f"{most:,} sample" if most == 1 else f"{most:,} samples"
+        max_samples = max(metric.samples for metric in unsure)
+        count = f"{max_samples:,} sample" if max_samples == 1 else f"{max_samples:,} samples"
         too_few = f"it has only {count}" if len(unsure) == 1 else f"each has at most {count}"
-        why = too_few if most else "there is no such sample"
-    yield Code.TOO_FEW_SAMPLES(what=what, why=why, how=how)
+        reason = too_few if max_samples else "there is no such sample"
+    yield Code.TOO_FEW_SAMPLES(what=subject, why=reason, how=advice)

@@ -113,23 +113,30 @@ def infer_meanings(outputs: Sequence[Array], context: Context) -> tuple[OutputMe
         names = ", ".join(repr(name[:60]) for name in context.outputs[:8])
         raise UsageError(f"--meaning: the model has no output {unknown[0]!r}; it has {names}")
     meanings = []
-    reconstructs = any(_has_same_size_as_input(each, context) for each in outputs)
+    reconstructs = any(_has_same_size_as_input(array, context) for array in outputs)
     for position, (name, raw) in enumerate(zip(context.outputs, outputs, strict=True)):
-        stated = context.stated.get(name)
+        stated_meaning = context.stated.get(name)
         values = squeeze_inner(raw)
-        if stated is None:
-            stated = context.stated.get(EVERY_OUTPUT)
+        if stated_meaning is None:
+            stated_meaning = context.stated.get(EVERY_OUTPUT)
             other = reconstructs and not _has_same_size_as_input(values, context)
-            if stated is Meaning.RECONSTRUCTION and other:  # such as the autoencoder's code
-                stated = None
-        if stated is not None and (problem := _why_impossible(stated, values, context)):
-            raise UsageError(f"--meaning: output {name!r} cannot be {stated}: {problem}")
+            if stated_meaning is Meaning.RECONSTRUCTION and other:  # such as the autoencoder's code
+                stated_meaning = None
+        if stated_meaning is not None and (
+            problem := _why_impossible(stated_meaning, values, context)
+        ):
+            raise UsageError(f"--meaning: output {name!r} cannot be {stated_meaning}: {problem}")
         output = _Output(values, raw.ndim - 1, position, context)
-        meaning, unclear = (stated, False) if stated else _infer_meaning(output)
+        meaning, unclear = (stated_meaning, False) if stated_meaning else _infer_meaning(output)
         task, axis = _find_task(meaning, output, unclear=unclear)
         if meaning in (Meaning.MULTI_LABEL, Meaning.HEATMAP) and not _are_scores(values):
             meaning = Meaning.LOGITS
-        facts = {"stated": stated is not None, "task": task, "unclear": unclear, "axis": axis}
+        facts = {
+            "stated": stated_meaning is not None,
+            "task": task,
+            "unclear": unclear,
+            "axis": axis,
+        }
         meanings.append(OutputMeaning(output=name, meaning=meaning.of_numbers, **facts))
     return tuple(meanings)
 
@@ -179,13 +186,13 @@ def score_channels(values: Array) -> tuple[int, Array] | None:
 
     Return the channel axis and a mask of the score channels, or None for any other output.
     """
-    for axis in sorted(range(1, values.ndim), key=lambda each: values.shape[each]):
-        others = tuple(each for each in range(values.ndim) if each != axis)
-        scores = (values.min(axis=others) >= 0) & (values.max(axis=others) <= 1)
+    for axis in sorted(range(1, values.ndim), key=lambda dim: values.shape[dim]):
+        other_axes = tuple(dim for dim in range(values.ndim) if dim != axis)
+        scores = (values.min(axis=other_axes) >= 0) & (values.max(axis=other_axes) <= 1)
         if values.ndim > 2 and scores.any() and not scores[:_COORDINATES].any():
             return axis, scores
     if values.ndim == 3:
-        for axis in sorted((2, 1), key=lambda each: values.shape[each]):
+        for axis in sorted((2, 1), key=lambda dim: values.shape[dim]):
             if _are_normalised_boxes(np.moveaxis(values, axis, -1)):
                 return axis, np.arange(values.shape[axis]) >= _COORDINATES
     return None
@@ -197,10 +204,10 @@ def find_box_scores(outputs: Sequence[Array], position: int) -> int | None:
     if len(sizes) != 2 or sizes.count(_COORDINATES) != 1:
         return None
     sizes.remove(_COORDINATES)
-    for at, values in enumerate(map(squeeze_inner, outputs)):
-        fits = at != position and values.ndim <= 3 and sizes[0] in values.shape[1:]
+    for index, values in enumerate(map(squeeze_inner, outputs)):
+        fits = index != position and values.ndim <= 3 and sizes[0] in values.shape[1:]
         if fits and values.dtype.kind == "f" and _are_scores(values) and values.ndim > 1:
-            return at
+            return index
     return None
 
 
@@ -268,13 +275,13 @@ def _infer_meaning(output: _Output) -> tuple[Meaning, bool]:
         meaning = _infer_scalar_meaning(values, output.labels, output.context)
         return meaning, meaning is Meaning.VALUES
     subset = _subsample(values)
-    if known := _meaning_by_truth(output, subset) or _meaning_by_form(output, subset):
-        return known, False
-    named = len(output.context.classes) in subset.shape[1:]
+    if evident_meaning := _meaning_by_truth(output, subset) or _meaning_by_form(output, subset):
+        return evident_meaning, False
+    fits_class_names = len(output.context.classes) in subset.shape[1:]
     if in_unit_range(subset):  # a sigmoid also bounds pixels and normalised values
-        return Meaning.SCORE, not (named and output.context.head is Head.SIGMOID)
-    is_logits = named or _look_like_logits(output, subset)
-    return Meaning.LOGITS if is_logits else Meaning.VALUES, not named
+        return Meaning.SCORE, not (fits_class_names and output.context.head is Head.SIGMOID)
+    is_logits = fits_class_names or _look_like_logits(output, subset)
+    return Meaning.LOGITS if is_logits else Meaning.VALUES, not fits_class_names
 
 
 def _is_own_target(context: Context) -> bool:
@@ -310,8 +317,12 @@ def _meaning_by_form(output: _Output, subset: Array) -> Meaning | None:
             return Meaning.EMBEDDING
     # One label for each sample says nothing about an image, or any other output with positions.
     labelled = labels is not None and labels.size * values.shape[-1] == values.size
-    named = subset.shape[1:] == (len(context.classes),) and context.head is not Head.SIGMOID
-    if labelled or named or (subset.max() <= 0 and class_axis(np.exp(subset))):  # a log-softmax
+    fits_class_names = (
+        subset.shape[1:] == (len(context.classes),) and context.head is not Head.SIGMOID
+    )
+    if (
+        labelled or fits_class_names or (subset.max() <= 0 and class_axis(np.exp(subset)))
+    ):  # a log-softmax
         return Meaning.LOGITS
     return None if score_channels(subset) is None else Meaning.BOXES
 
@@ -347,8 +358,8 @@ def _argmax_matches_labels(values: Array, labels: Array) -> bool:
 
 def _infer_scalar_meaning(values: Array, labels: Array | None, context: Context) -> Meaning:
     """Return the meaning of an output that has one real number for each sample."""
-    whole = bool((values == np.rint(values)).all())
-    if labels is not None and whole and not np.isin(labels, (0, 1)).all():
+    are_integers = bool((values == np.rint(values)).all())
+    if labels is not None and are_integers and not np.isin(labels, (0, 1)).all():
         return Meaning.CLASS
     if len(context.classes) == 2 and context.head is not None:  # as the header's helpers decide
         is_logit = context.head is Head.SIGNED
@@ -403,8 +414,8 @@ def _channel_axis(output: _Output, *, competing: bool) -> int | None:
     truth = output.context.truth_of(output.position)
     masks = truth.values.shape[1:] if truth and truth.kind is TruthKind.MASKS else None
     # Prefer the axis that the true masks lack, and then one with an entry for each class name.
-    axes = [at for at in (last, 1) if masks == shape[1:at] + shape[at + 1 :]]
-    axes = axes or [at for at in (last, 1) if shape[at] == class_count]
+    axes = [axis for axis in (last, 1) if masks == shape[1:axis] + shape[axis + 1 :]]
+    axes = axes or [axis for axis in (last, 1) if shape[axis] == class_count]
     # An image with one channel, whose axis `squeeze_inner` has removed.
     if not axes and values.ndim == 3 and output.rank > 3 and min(shape[1:]) >= _MIN_SIDE:
         return None
@@ -414,8 +425,8 @@ def _channel_axis(output: _Output, *, competing: bool) -> int | None:
         return last if shape[1] == shape[2] else 1
     if competing and len(axes) > 1:  # neighbouring positions are alike, and classes are not
         subset = _subsample(values)
-        return max(axes, key=lambda at: _median_lead(subset, at))
-    return min(axes, key=lambda at: shape[at])
+        return max(axes, key=lambda axis: _median_lead(subset, axis))
+    return min(axes, key=lambda axis: shape[axis])
 
 
 def _find_task(meaning: Meaning, output: _Output, *, unclear: bool) -> tuple[TaskName, int | None]:

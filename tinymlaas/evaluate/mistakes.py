@@ -46,8 +46,8 @@ def _chance_level(metric: Metric, evaluation: Evaluation) -> float | None:
     if metric.name not in (MetricName.ACCURACY, MetricName.IOU):
         return _CHANCE.get(metric.name)
     of_class = MetricName.RECALL if metric.name is MetricName.ACCURACY else metric.name
-    same = (each for each in evaluation.all_metrics if each.output == metric.output)
-    classes = max(sum(each.name is of_class and each.part is not None for each in same), 2)
+    same = (figure for figure in evaluation.all_metrics if figure.output == metric.output)
+    classes = max(sum(figure.name is of_class and figure.part is not None for figure in same), 2)
     if metric.name is MetricName.IOU:  # guessing gives at most this; one class alone, less
         return 1 / (2 * classes - 1) if classes > 2 else None
     return 1 / (classes + evaluation.omitted)
@@ -56,10 +56,13 @@ def _chance_level(metric: Metric, evaluation: Evaluation) -> float | None:
 def _warn_of_wrong_split(evaluation: Evaluation) -> Iterator[str]:
     """Warn if one number ranks two classes well, but 0 as its threshold loses one of them."""
     for output in evaluation.outputs:
-        own = [each for each in evaluation.metrics if each.output == output.output]
+        output_metrics = [metric for metric in evaluation.metrics if metric.output == output.output]
         # For each of the two metrics, the lowest upper end among its confidence intervals.
         auc, recall = (
-            min(((m.original or m.module).high for m in own if m.name is name), default=None)
+            min(
+                ((m.original or m.module).high for m in output_metrics if m.name is name),
+                default=None,
+            )
             for name in (MetricName.AUC, MetricName.RECALL)
         )
         assumed = output.meaning is Meaning.LOGITS and not output.stated

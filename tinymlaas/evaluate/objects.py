@@ -39,14 +39,17 @@ class Objects(NamedTuple):
     classes: Array
     places: Array | None = None
 
-    def best(self, least: float, most: int = _MAX_OBJECTS) -> Objects:
-        """Return up to `most` objects of each sample that have a score of `least` or more."""
+    def best(self, least: float, max_count: int = _MAX_OBJECTS) -> Objects:
+        """Return up to `max_count` objects of each sample that have a score of `least` or more."""
         scores = np.where(self.scores >= least, self.scores, 0)
-        count = min(max(int((scores > 0).sum(axis=1).max()), 1), most)
-        taken = np.arange(len(scores))[:, None], np.argsort(-scores, 1, kind="stable")[:, :count]
-        boxes = self.boxes[taken].astype(np.float64)
-        places = taken[1] if self.places is None else self.places[taken]
-        return Objects(boxes, scores[taken], self.classes[taken], places)
+        count = min(max(int((scores > 0).sum(axis=1).max()), 1), max_count)
+        selection = (
+            np.arange(len(scores))[:, None],
+            np.argsort(-scores, 1, kind="stable")[:, :count],
+        )
+        boxes = self.boxes[selection].astype(np.float64)
+        places = selection[1] if self.places is None else self.places[selection]
+        return Objects(boxes, scores[selection], self.classes[selection], places)
 
 
 class Coordinates(Enum):
@@ -57,12 +60,14 @@ class Coordinates(Enum):
     CORNERS_Y_FIRST = auto()
 
 
-def box_iou(one: Array, others: Array) -> Array:
-    """Return the IoU of one box of each sample with all `others` of that sample."""
-    box = one[:, None]
-    sides = np.minimum(box[..., 2:], others[..., 2:]) - np.maximum(box[..., :2], others[..., :2])
+def box_iou(single_boxes: Array, other_boxes: Array) -> Array:
+    """Return the IoU of one box of each sample with all `other_boxes` of that sample."""
+    box = single_boxes[:, None]
+    sides = np.minimum(box[..., 2:], other_boxes[..., 2:]) - np.maximum(
+        box[..., :2], other_boxes[..., :2]
+    )
     both = np.maximum(sides[..., 0], 0) * np.maximum(sides[..., 1], 0)
-    return np.asarray(both / np.maximum(_area(box) + _area(others) - both, 1e-30))
+    return np.asarray(both / np.maximum(_area(box) + _area(other_boxes) - both, 1e-30))
 
 
 def guess_coordinates(rows: Array) -> Coordinates:
@@ -111,18 +116,18 @@ def decode_boxes(
 
     `left_out` marks candidates to drop beforehand.
     """
-    found = _candidates(rows, coordinates, layout)
+    candidates = _candidates(rows, coordinates, layout)
     if left_out is not None:
-        found.scores[left_out] = 0
-    return _suppress(found.best(_MIN_SCORE, _MAX_CANDIDATES), _SAME_OBJECT_IOU)
+        candidates.scores[left_out] = 0
+    return _suppress(candidates.best(_MIN_SCORE, _MAX_CANDIDATES), _SAME_OBJECT_IOU)
 
 
 def find_duplicates(rows: Array, coordinates: Coordinates, layout: ScoreLayout) -> Array:
     """Return which candidates `decode_boxes` drops for a better box of the same object."""
     dropped = _candidates(rows, coordinates, layout).scores >= _MIN_SCORE
-    kept = decode_boxes(rows, coordinates, layout)
-    assert kept.places is not None  # noqa: S101 - for the type checker
-    dropped[np.nonzero(kept.scores)[0], kept.places[kept.scores > 0]] = False
+    survivors = decode_boxes(rows, coordinates, layout)
+    assert survivors.places is not None  # noqa: S101 - for the type checker
+    dropped[np.nonzero(survivors.scores)[0], survivors.places[survivors.scores > 0]] = False
     return dropped
 
 
@@ -164,15 +169,15 @@ def find_peaks(maps: Array, least: float) -> Objects:
     classes, rows, columns = np.indices(maps.shape[1:]).reshape(3, -1)
     scores = np.where(is_peak, maps, 0).reshape(len(maps), -1)
     boxes = np.broadcast_to(_around_cells(columns, rows), (*scores.shape, COORDINATES))
-    found = Objects(boxes, scores, np.broadcast_to(classes, scores.shape))
-    return _suppress(found.best(least, _MAX_CANDIDATES), NEIGHBOURS)
+    peaks = Objects(boxes, scores, np.broadcast_to(classes, scores.shape))
+    return _suppress(peaks.best(least, _MAX_CANDIDATES), NEIGHBOURS)
 
 
 def true_peaks(truth: Truth, height: int, width: int) -> Objects:
     """Return the cells of a grid in which the true boxes have their centres."""
     columns, rows = (
-        np.clip(np.floor(truth.values[..., at] * size), 0, size - 1)
-        for at, size in ((1, width), (2, height))
+        np.clip(np.floor(truth.values[..., coordinate] * size), 0, size - 1)
+        for coordinate, size in ((1, width), (2, height))
     )
     return _as_objects(truth, _around_cells(columns, rows))
 
@@ -205,12 +210,14 @@ def _area(boxes: Array) -> Array:
     return np.asarray(sides[..., 0] * sides[..., 1])
 
 
-def _suppress(found: Objects, overlap: float) -> Objects:
+def _suppress(candidates: Objects, overlap: float) -> Objects:
     """Drop each object that overlaps a better one of its class, in all samples at once."""
-    boxes, scores, classes, _ = found
-    for at in range(scores.shape[1] - 1):
-        alive = np.flatnonzero(scores[:, at])
-        later = slice(at + 1, None)
-        same = classes[alive, later] == classes[alive, at, None]
-        scores[alive, later] *= ~same | (box_iou(boxes[alive, at], boxes[alive, later]) <= overlap)
-    return found.best(_MIN_SCORE)
+    boxes, scores, classes, _ = candidates
+    for rank in range(scores.shape[1] - 1):
+        alive = np.flatnonzero(scores[:, rank])
+        later = slice(rank + 1, None)
+        same = classes[alive, later] == classes[alive, rank, None]
+        scores[alive, later] *= ~same | (
+            box_iou(boxes[alive, rank], boxes[alive, later]) <= overlap
+        )
+    return candidates.best(_MIN_SCORE)

@@ -11,20 +11,26 @@ from tinymlaas.evaluate.jackknife import Replicates, ratio, replicate_sums
 from tinymlaas.evaluate.truth import Array
 
 
-def count_per_class(classes: Array, chosen: Array, width: int) -> Array:
-    """Return how often each of `width` classes is among each sample's `chosen` `classes`."""
-    rows, columns = np.nonzero(chosen & (classes >= 0) & (classes < width))
+def count_per_class(classes: Array, mask: Array, width: int) -> Array:
+    """Return how often each of `width` classes is among each sample's `classes` in `mask`."""
+    rows, columns = np.nonzero(mask & (classes >= 0) & (classes < width))
     cells = rows * width + classes[rows, columns].astype(np.int64)
     return np.bincount(cells, minlength=len(classes) * width).reshape(-1, width)
 
 
 def overlap_share(
-    name: MetricName, hits: Array, given: Array, wanted: Array, folds: Array
+    name: MetricName, hits: Array, predicted_counts: Array, true_counts: Array, folds: Array
 ) -> Array:
     """Return the IoU or F1 of each replicate and class, from counts for each sample and class."""
-    hits, given, wanted = (replicate_sums(each, folds) for each in (hits, given, wanted))
-    union = given + wanted - hits if name is MetricName.IOU else (given + wanted) / 2
-    return ratio(hits, np.where(wanted > 0, union, 0))
+    hits, predicted_counts, true_counts = (
+        replicate_sums(counts, folds) for counts in (hits, predicted_counts, true_counts)
+    )
+    union = (
+        predicted_counts + true_counts - hits
+        if name is MetricName.IOU
+        else (predicted_counts + true_counts) / 2
+    )
+    return ratio(hits, np.where(true_counts > 0, union, 0))
 
 
 def mask_figures(
@@ -33,15 +39,15 @@ def mask_figures(
     """Return the IoU of each of `width` classes; the arrays have a class for each position."""
     if (expected := original if truth is None else truth) is None:
         return None
-    judged = (expected >= 0) & (expected < width)
-    wanted = count_per_class(expected, judged, width)
+    is_judged = (expected >= 0) & (expected < width)
+    true_counts = count_per_class(expected, is_judged, width)
 
     def share(classes: Array) -> Array:
         hits = count_per_class(classes, classes == expected, width)
-        given = count_per_class(classes, judged, width)
-        return overlap_share(MetricName.IOU, hits, given, wanted, folds)
+        predicted_counts = count_per_class(classes, is_judged, width)
+        return overlap_share(MetricName.IOU, hits, predicted_counts, true_counts, folds)
 
-    return _figures(MetricName.IOU, share, wanted, truth, original, module)
+    return _figures(MetricName.IOU, share, true_counts, truth, original, module)
 
 
 def mark_figures(
@@ -50,21 +56,25 @@ def mark_figures(
     """Return the IoU or F1 of each label; the arrays are bools of (samples, labels, positions)."""
     if (expected := original if truth is None else truth) is None:
         return None
-    wanted = expected.sum(axis=2)
+    true_counts = expected.sum(axis=2)
 
     def share(marks: Array) -> Array:
-        return overlap_share(name, (marks & expected).sum(axis=2), marks.sum(axis=2), wanted, folds)
+        return overlap_share(
+            name, (marks & expected).sum(axis=2), marks.sum(axis=2), true_counts, folds
+        )
 
-    return _figures(name, share, wanted, truth, original, module)
+    return _figures(name, share, true_counts, truth, original, module)
 
 
 def _figures(
     name: MetricName,
     share: Callable[[Array], Array],
-    wanted: Array,
+    true_counts: Array,
     truth: Array | None,
     original: Array | None,
     module: Array,
 ) -> Replicates:
     before = None if truth is None or original is None else share(original)
-    return Replicates(name, before, share(module), (wanted > 0).sum(axis=0), original is not None)
+    return Replicates(
+        name, before, share(module), (true_counts > 0).sum(axis=0), original is not None
+    )

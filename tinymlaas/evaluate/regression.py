@@ -44,12 +44,14 @@ def regression_figures(
 
 def cosine_figures(original: Array, module: Array, folds: Array) -> Replicates:
     """Return the mean cosine of the angle between each sample's two embeddings."""
-    want, got = (_finite(each).reshape(len(original), -1) for each in (original, module))
-    lengths = np.linalg.norm(want, axis=1) * np.linalg.norm(got, axis=1)
-    cosines = np.nan_to_num(ratio((want * got).sum(axis=1), lengths))
-    cosines = np.where((want == got).all(axis=1), 1.0, cosines)[:, None]
+    expected, actual = (
+        _finite(embeddings).reshape(len(original), -1) for embeddings in (original, module)
+    )
+    lengths = np.linalg.norm(expected, axis=1) * np.linalg.norm(actual, axis=1)
+    cosines = np.nan_to_num(ratio((expected * actual).sum(axis=1), lengths))
+    cosines = np.where((expected == actual).all(axis=1), 1.0, cosines)[:, None]
     means = ratio(replicate_sums(cosines, folds), replicate_sums(np.ones_like(cosines), folds))
-    return Replicates(MetricName.COSINE, None, means, np.array([len(want)]), compared=True)
+    return Replicates(MetricName.COSINE, None, means, np.array([len(expected)]), compared=True)
 
 
 def _finite(values: Array) -> Array:

@@ -90,22 +90,22 @@ def find_correlated_runs(inputs: Sequence[Array], classes: Array) -> SampleRuns 
     max_run_length = count // _MIN_RUNS
     overlaps = True
 
-    def similar(one: int, other: int) -> bool:
-        return bool(_squared_distance(rows[one], rows[other]) < thresholds[one])
+    def similar(anchor: int, other: int) -> bool:
+        return bool(_squared_distance(rows[anchor], rows[other]) < thresholds[anchor])
 
     # A run goes on while its samples overlap its first one, or are similar to that one.
-    for at in range(1, count):
-        overlaps = overlaps and is_next_shifted[at - 1] and at - run_start < overlap
-        if not overlaps and not (at - run_start < max_run_length and similar(run_start, at)):
-            joined.append(is_next_shifted[at - 1] or similar(at - 1, at))
-            run_start = at
+    for index in range(1, count):
+        overlaps = overlaps and is_next_shifted[index - 1] and index - run_start < overlap
+        if not overlaps and not (index - run_start < max_run_length and similar(run_start, index)):
+            joined.append(is_next_shifted[index - 1] or similar(index - 1, index))
+            run_start = index
             overlaps = True
-        numbers[at] = len(joined) - 1
+        numbers[index] = len(joined) - 1
     return SampleRuns(numbers, np.array(joined))
 
 
-def _squared_distance(one: Array, other: Array) -> Array:
-    return np.asarray(((one - other) ** 2).sum(axis=-1))
+def _squared_distance(row: Array, other: Array) -> Array:
+    return np.asarray(((row - other) ** 2).sum(axis=-1))
 
 
 def _standardise_samples(inputs: Sequence[Array]) -> Array:
@@ -124,33 +124,37 @@ def _similarity_thresholds(rows: Array, classes: Array) -> Array:
     """
     # Pair each sample with a random other one of its class, to see how near such samples usually
     # are.
-    known = np.random.default_rng(0).permutation(np.flatnonzero(classes != UNKNOWN))
-    known = known[np.argsort(classes[known], kind="stable")]
-    same = classes[known[1:]] == classes[known[:-1]]
-    one = known[1:][same]
-    other = known[:-1][same]
-    if len(one) < _MIN_PAIRS:
+    labelled_samples = np.random.default_rng(0).permutation(np.flatnonzero(classes != UNKNOWN))
+    labelled_samples = labelled_samples[np.argsort(classes[labelled_samples], kind="stable")]
+    same = classes[labelled_samples[1:]] == classes[labelled_samples[:-1]]
+    partners = labelled_samples[1:][same]
+    other = labelled_samples[:-1][same]
+    if len(partners) < _MIN_PAIRS:
         return np.zeros(len(rows))
-    pair_distances = _squared_distance(rows[one], rows[other])
+    pair_distances = _squared_distance(rows[partners], rows[other])
     # The upper quartile is one between recordings, even if a class has only two of them.
     by_class = np.full(classes.max() + 1, np.quantile(pair_distances, 0.75))
-    kinds, starts = np.unique(classes[one], return_index=True)
+    kinds, starts = np.unique(classes[partners], return_index=True)
     for kind, distances in zip(kinds, np.split(pair_distances, starts[1:]), strict=True):
         if len(distances) >= _MIN_PAIRS:
             by_class[kind] = np.quantile(distances, 0.75)
     # A sample of unknown class takes that of the latest known one.
-    latest = np.maximum.accumulate(np.where(classes != UNKNOWN, np.arange(len(rows)), known.min()))
+    latest = np.maximum.accumulate(
+        np.where(classes != UNKNOWN, np.arange(len(rows)), labelled_samples.min())
+    )
     near = _SIMILAR_DISTANCE_SHARE * by_class[classes[latest]]
-    chance = float(np.mean(pair_distances < near[one]))
+    chance = float(np.mean(pair_distances < near[partners]))
     of_neighbours = float(np.mean(_squared_distance(rows[1:], rows[:-1]) < near[:-1]))
-    three_sigma = 3 * (chance * (1 - chance) / len(one)) ** 0.5
+    three_sigma = 3 * (chance * (1 - chance) / len(partners)) ** 0.5
     return near if of_neighbours - chance > (1 - chance) / 3 + three_sigma else np.zeros(len(rows))
 
 
 def _detect_overlapping_windows(x: Array) -> tuple[list[bool], int]:
     """Return whether each sample's successor is the next window, and how many windows overlap."""
     probes = np.linspace(0, len(x) - 2, _PROBED_PAIRS).astype(int)
-    shifts = Counter(shift for at in probes if (shift := _find_window_shift(x[at], x[at + 1])))
+    shifts = Counter(
+        shift for index in probes if (shift := _find_window_shift(x[index], x[index + 1]))
+    )
     for (axis, hop), count in shifts.most_common(1):
         if count >= _PROBED_PAIRS // 3:
             steps = np.moveaxis(x, axis + 1, 1)
@@ -162,7 +166,9 @@ def _detect_overlapping_windows(x: Array) -> tuple[list[bool], int]:
 def _find_window_shift(window: Array, following: Array) -> tuple[int, int] | None:
     """Return the axis and hop by which the sliding window `following` is shifted from `window`."""
     for axis, length in enumerate(window.shape):
-        old, new = (np.moveaxis(each, axis, 0).reshape(length, -1) for each in (window, following))
+        old, new = (
+            np.moveaxis(sample, axis, 0).reshape(length, -1) for sample in (window, following)
+        )
         for hop in (
             np.flatnonzero((old[1:] == new[0]).all(axis=1))[:_MAX_TRIED_SHIFTS] + 1
         ).tolist():

@@ -34,4 +34,4 @@ def _peak_quantiles(samples: Samples) -> list[float]:
     peaks = [
         np.abs(np.nan_to_num(sample[0].astype(np.float64))).max(initial=0) for sample in subset
     ]
-    return [float(each) for each in np.quantile(peaks, (0.5, 0.25, 0.9))]
+    return [float(quantile) for quantile in np.quantile(peaks, (0.5, 0.25, 0.9))]

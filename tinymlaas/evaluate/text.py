@@ -79,27 +79,27 @@ def count_text(metric: Metric) -> str:
 
 def name_list(names: Sequence[str]) -> str:
     """Return the first few of `names`, quoted."""
-    shown = ", ".join(_quote(name) for name in names[:_LISTED])
-    return f"{shown} and more" if len(names) > _LISTED else shown
+    first_names = ", ".join(_quote(name) for name in names[:_LISTED])
+    return f"{first_names} and more" if len(names) > _LISTED else first_names
 
 
 def headline(findings: Sequence[str]) -> str:
     """Return the first of `findings`, which is the worst, and how many more there are."""
-    more = len(findings) - 1
-    return f"{findings[0]} (and {more:,} more)" if more else findings[0]
+    other_count = len(findings) - 1
+    return f"{findings[0]} (and {other_count:,} more)" if other_count else findings[0]
 
 
 def describe_assumed_meanings(evaluation: Evaluation) -> str | None:
     """Return a line saying how model outputs were interpreted; None if the user specified all."""
-    inferred = [each for each in evaluation.outputs if not each.stated]
+    inferred = [output for output in evaluation.outputs if not output.stated]
     if not inferred:
         return None
-    parts = [f"{_quote(each.output)} {_describe_output(each)}" for each in inferred[:_LISTED]]
-    more = ", …" if len(inferred) > _LISTED else ""
+    parts = [f"{_quote(output.output)} {_describe_output(output)}" for output in inferred[:_LISTED]]
+    ellipsis = ", …" if len(inferred) > _LISTED else ""
     advice = "to change that, use --meaning"
-    if unclear := next((each for each in inferred if each.unclear), None):
+    if unclear := next((output for output in inferred if output.unclear), None):
         advice = f"to settle it, use --meaning {_UNCLEAR[unclear.meaning][1]} or --meaning values"
-    return f"output {', '.join(parts)}{more} ({advice})"
+    return f"output {', '.join(parts)}{ellipsis} ({advice})"
 
 
 def _describe_output(output: OutputMeaning) -> str:
@@ -107,21 +107,21 @@ def _describe_output(output: OutputMeaning) -> str:
         return f"may be {_UNCLEAR[output.meaning][0]}"
     if output.task is TaskName.BINARY and output.meaning is Meaning.LOGITS:
         return "is one logit, which is split at 0"
-    described = TASKS[output.task].described if output.task else "{}"
-    return f"is {described.format(_MEANINGS[output.meaning])}"
+    template = TASKS[output.task].described if output.task else "{}"
+    return f"is {template.format(_MEANINGS[output.meaning])}"
 
 
 def describe_main_figures(evaluation: Evaluation) -> str:
     """Return the figures of tasks that have no accuracy, such as "mAP 42% on 500 samples"."""
     figures = (
-        f"{each.name.title_text} {format_value(each.name, each.module.value)}"
-        for each in evaluation.all_metrics
-        if each.part is None
-        and (each.name.of_task or each.name is MetricName.AUC)
-        and (each.original or not each.loss)  # otherwise the original is its truth
+        f"{metric.name.title_text} {format_value(metric.name, metric.module.value)}"
+        for metric in evaluation.all_metrics
+        if metric.part is None
+        and (metric.name.of_task or metric.name is MetricName.AUC)
+        and (metric.original or not metric.loss)  # otherwise the original is its truth
     )
-    listed = ", ".join(figures)
-    return listed and f"{listed} on {evaluation.samples:,} labelled samples"
+    figure_list = ", ".join(figures)
+    return figure_list and f"{figure_list} on {evaluation.samples:,} labelled samples"
 
 
 def describe_error_change(evaluation: Evaluation | None) -> str:
@@ -132,7 +132,7 @@ def describe_error_change(evaluation: Evaluation | None) -> str:
     if evaluation is None:
         return ""
     errors = [m for m in evaluation.task_metrics if m.name is MetricName.MAE and m.original]
-    parts = [each for each in errors if each.part is not None]
+    parts = [metric for metric in errors if metric.part is not None]
     if (worst := max(parts or errors, key=_growth, default=None)) is None or not worst.original:
         return ""
     old = worst.original.value
@@ -167,9 +167,9 @@ def describe_alarms(evaluation: Evaluation | None) -> str:
     if (alarms := next((m for m in metrics if m.threshold is not None), None)) is None:
         return ""
     text = f"{format_share(alarms.module)} of {alarms.samples:,} normal samples"
-    for each in metrics:
-        if (each.name, each.output) == (MetricName.RECALL, alarms.output):
-            text += f", and {format_share(each.module)} of {each.samples:,} anomalies"
+    for metric in metrics:
+        if (metric.name, metric.output) == (MetricName.RECALL, alarms.output):
+            text += f", and {format_share(metric.module)} of {metric.samples:,} anomalies"
     return text
 
 
@@ -180,16 +180,16 @@ def describe_metric(metric: Metric, evaluation: Evaluation) -> str:
 
 def format_change(metric: Metric, evaluation: Evaluation) -> str:
     """Return a sentence on how the module differs from the original in one metric."""
-    what = describe_metric(metric, evaluation)
+    subject = describe_metric(metric, evaluation)
     now = percent(metric.module.value)
     if metric.noise is not None:
         noise = percent(metric.noise.value)
-        return f"{what} is {now} of its range, and {noise} of its usual variation"
+        return f"{subject} is {now} of its range, and {noise} of its usual variation"
     samples = "on 1 sample" if metric.samples == 1 else f"on {metric.samples:,} samples"
     if metric.original is None:
-        return f"{what} is {now} {samples}, judged by the original's answers"
+        return f"{subject} is {now} {samples}, judged by the original's answers"
     verb = "falls" if metric.module.value < metric.original.value else "rises"
-    return f"{what} {verb} from {percent(metric.original.value)} to {now} {samples}"
+    return f"{subject} {verb} from {percent(metric.original.value)} to {now} {samples}"
 
 
 def metric_rows(evaluation: Evaluation) -> Iterator[Row]:
@@ -220,17 +220,17 @@ def _format_amount(amount: Interval | None) -> str:
 
 def _format_event_metric(metric: Metric) -> str:
     value = format_value(metric.name, metric.module.value)
-    found = metric.module
+    interval = metric.module
     if metric.name is MetricName.FALSE_ACCEPTS:
-        return f"{value} (at most {format_number(found.high)})"
+        return f"{value} (at most {format_number(interval.high)})"
     if metric.name is MetricName.DELAY:
-        return f"{value} ({format_number(found.low)} to {format_number(found.high)})"
-    return format_share(found)
+        return f"{value} ({format_number(interval.low)} to {format_number(interval.high)})"
+    return format_share(interval)
 
 
 def footnotes(evaluation: Evaluation) -> Iterator[str]:
     """Yield the footnotes for the table of a model's quality metrics."""
-    if not evaluation.labelled and any(each.loss for each in evaluation.all_metrics):
+    if not evaluation.labelled and any(metric.loss for metric in evaluation.all_metrics):
         yield "Without labels, the original's answers count as right."
     if evaluation.omitted:
         yield f"{evaluation.omitted:,} figures of better classes or values are left out."
@@ -250,8 +250,8 @@ def _metric_title(metric: Metric, evaluation: Evaluation) -> str:
     elif metric.part is not None:
         title += f" of class {_quote(metric.part)}"
     elif metric.name is MetricName.ERROR and any(
-        each.name is metric.name and each.output == metric.output and each.part
-        for each in evaluation.metrics
+        other.name is metric.name and other.output == metric.output and other.part
+        for other in evaluation.metrics
     ):
         title += " of all values together"
     if len(evaluation.outputs) > 1:

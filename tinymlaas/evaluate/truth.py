@@ -43,9 +43,9 @@ class Truth:
 
 def join_truths(parts: Sequence[Truth | None]) -> Truth | None:
     """Return the truth of samples that were read in `parts`, if they have any."""
-    if not (found := [each for each in parts if each is not None]):
+    if not (truths := [part for part in parts if part is not None]):
         return None
-    return replace(found[0], values=np.concatenate([each.values for each in found]))
+    return replace(truths[0], values=np.concatenate([truth.values for truth in truths]))
 
 
 def take_truth(truth: Truth | None, rows: Array | slice | list[int]) -> Truth | None:

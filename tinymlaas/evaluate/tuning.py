@@ -80,22 +80,22 @@ def choose_detector_settings(
     ignored: Sequence[int],
     smoothings: Sequence[int],
     pauses: Sequence[int],
-    begun: Callable[[int], None] = lambda _: None,
+    report_progress: Callable[[int], None] = lambda _: None,
 ) -> DetectorTuning:
     """Return the settings with the fewest misses within `limits`, or else those closest to them.
 
     Ties go to fewer false accepts, and then to the settings that give the same result over the
     widest range of thresholds. The middle of that range is taken, which leaves a margin for other
-    recordings. `begun` is called with each smoothing before it is tried.
+    recordings. `report_progress` is called with each smoothing before it is tried.
     """
     thresholds = candidate_thresholds(timeline.scores)
     options = []
     for smooth in smoothings:
-        begun(smooth)
+        report_progress(smooth)
         smoothed = SmoothedScores(timeline.scores, smooth, ignored)
         for pause in pauses:
             tried = _sweep_thresholds(timeline, smoothed, thresholds, pause, limits)
-            for cost, equal in groupby(tried, lambda each: each[0]):
+            for cost, equal in groupby(tried, lambda trial: trial[0]):
                 equally_good = [threshold for _, threshold in equal]
                 # The order of the fields is the order in which `min` breaks ties.
                 options.append(
@@ -113,15 +113,15 @@ def _sweep_thresholds(
     limits: Sequence[MetricLimit],
 ) -> Iterator[tuple[_SettingsCost, float]]:
     """Yield the cost of each threshold from the highest down, until false accepts are too many."""
-    per_hour = min(each.bound for each in limits if each.name is MetricName.FALSE_ACCEPTS)
+    per_hour = min(limit.bound for limit in limits if limit.name is MetricName.FALSE_ACCEPTS)
     allowed = int(min(per_hour * (timeline.background_hours or 0.0), len(smoothed.best)) + 1e-9)
-    others = [each for each in limits if each.name is not MetricName.FALSE_ACCEPTS]
+    other_limits = [limit for limit in limits if limit.name is not MetricName.FALSE_ACCEPTS]
     for threshold in reversed(thresholds):
         tally = timeline.match_hits(smoothed, smoothed.find_hits(threshold, pause))
         excess = max(tally.false_accepts - allowed, 0)
-        broken = len(others)
-        if others and not excess:
-            broken = len(check_user_limits(timeline.evaluation(tally), others).broken)
+        broken = len(other_limits)
+        if other_limits and not excess:
+            broken = len(check_user_limits(timeline.evaluation(tally), other_limits).broken)
         yield _SettingsCost(excess, broken, tally.misses, tally.false_accepts), threshold
         if len(tally.hits) > len(timeline) + allowed:  # a lower threshold never has fewer hits
             return

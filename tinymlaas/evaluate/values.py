@@ -42,23 +42,27 @@ def error_metrics(
         yield from _score_error(output.output, original, module, dependence)
         if not output.stated and original.ndim == 2 and original.shape[1] <= _FEW_VALUES:
             # They may as well be normalised values, of which a small one must not be lost.
-            for channel, (want, got) in enumerate(zip(original.T, module.T, strict=True)):
-                if _has_variation(want) and want.max() < _ACTIVE and not _never_fires(want):
-                    yield _rms_error(output.output, str(channel), want, got, dependence)
+            for channel, (expected, actual) in enumerate(zip(original.T, module.T, strict=True)):
+                if (
+                    _has_variation(expected)
+                    and expected.max() < _ACTIVE
+                    and not _never_fires(expected)
+                ):
+                    yield _rms_error(output.output, str(channel), expected, actual, dependence)
     elif output.meaning is Meaning.BOXES and (joined := score_channels(original)):
         axis, is_score = joined
-        boxes = (np.compress(~is_score, each, axis) for each in (original, module))
+        boxes = (np.compress(~is_score, outputs, axis) for outputs in (original, module))
         yield _rms_error(output.output, "boxes", next(boxes), next(boxes), dependence)
-        scores = (np.compress(is_score, each, axis) for each in (original, module))
+        scores = (np.compress(is_score, outputs, axis) for outputs in (original, module))
         yield from _score_error(output.output, next(scores), next(scores), dependence)
     elif output.meaning in (Meaning.VALUES, Meaning.BOXES) and (
         unit_axis := mixed_unit_axis(original)
     ):
         for channel in range(original.shape[unit_axis]):
-            want = original.take(channel, unit_axis)
-            got = module.take(channel, unit_axis)
-            if _has_variation(want):
-                yield _rms_error(output.output, str(channel), want, got, dependence)
+            expected = original.take(channel, unit_axis)
+            actual = module.take(channel, unit_axis)
+            if _has_variation(expected):
+                yield _rms_error(output.output, str(channel), expected, actual, dependence)
 
 
 def _never_fires(scores: Array) -> bool:
@@ -70,26 +74,28 @@ def _never_fires(scores: Array) -> bool:
     return high < _ACTIVE and float(np.median(scores)) - low <= _QUIET_MEDIAN_SHARE * (high - low)
 
 
-def _score_error(output: str, want: Array, got: Array, dependence: Dependence) -> Iterator[Metric]:
+def _score_error(
+    output: str, expected: Array, actual: Array, dependence: Dependence
+) -> Iterator[Metric]:
     """Yield the error of the scores that are high in either model.
 
     Nearly all of a detector's scores are zero, so their mean error stays small when all detections
     are lost.
     """
-    floor = _ACTIVE * max(float(np.nanmax(want, initial=0)), _ACTIVE)
-    active = (want >= floor) | ~(got < floor)  # negated, so that a module's NaN counts
+    floor = _ACTIVE * max(float(np.nanmax(expected, initial=0)), _ACTIVE)
+    active = (expected >= floor) | ~(actual < floor)  # negated, so that a module's NaN counts
     if active.any():
-        yield _rms_error(output, "scores", want, got, dependence, active)
+        yield _rms_error(output, "scores", expected, actual, dependence, active)
 
 
 def mixed_unit_axis(values: Array) -> int | None:
     """Return the axis along which the values may have different units, if there is one."""
     if values.ndim == 2 and values.shape[1] <= _FEW_VALUES:
         return 1
-    for axis in sorted(range(1, values.ndim), key=lambda each: values.shape[each]):
+    for axis in sorted(range(1, values.ndim), key=lambda dim: values.shape[dim]):
         if values.shape[axis] <= _MAX_CHANNELS:
-            others = tuple(each for each in range(values.ndim) if each != axis)
-            ranges = np.sort(np.ptp(values, axis=others))
+            other_axes = tuple(dim for dim in range(values.ndim) if dim != axis)
+            ranges = np.sort(np.ptp(values, axis=other_axes))
             ranges = ranges[ranges > 0]
             if len(ranges) > 1 and (ranges[1:] > _OTHER_UNIT_RATIO * ranges[:-1]).any():
                 return axis
@@ -103,9 +109,11 @@ def _has_variation(values: Array) -> bool:
 
 def _range_and_std(values: Array) -> tuple[float, float]:
     """Return the range and the standard deviation of the finite values, or a constant's size."""
-    known = (values[rows][np.isfinite(values[rows])].astype(np.float64) for rows in batches(values))
+    finite_batches = (
+        values[rows][np.isfinite(values[rows])].astype(np.float64) for rows in batches(values)
+    )
     # The statistics are computed for each batch and then pooled, to save memory.
-    parts = [(x.size, x.min(), x.max(), x.mean(), x.var()) for x in known if x.size]
+    parts = [(x.size, x.min(), x.max(), x.mean(), x.var()) for x in finite_batches if x.size]
     sizes, lows, highs, means, variances = np.array(parts or [(1, 0, 0, 0, 0)], np.float64).T
     ends = np.array([lows.min(), highs.max()])
     spread = float(np.ptp(ends) or np.abs(ends).max() or 1.0)
@@ -121,11 +129,11 @@ def _expected_clipping_error(peaks: Array) -> float:
     happens on the calibration samples, but can outweigh all rounding. The tail is taken to be
     exponential, so the mean square of an excess is twice the square of the mean excess.
     """
-    known = peaks[np.isfinite(peaks)]
-    if len(known) < 2:
+    finite_peaks = peaks[np.isfinite(peaks)]
+    if len(finite_peaks) < 2:
         return 0.0
-    first = max(len(known) - _TAIL - 1, 0)
-    tail = np.partition(known, first)[first:]
+    first = max(len(finite_peaks) - _TAIL - 1, 0)
+    tail = np.partition(finite_peaks, first)[first:]
     return 2 * float((tail[1:] - tail[0]).mean()) ** 2
 
 
@@ -135,37 +143,37 @@ def _rms_error(
     original: Array,
     module: Array,
     dependence: Dependence,
-    counted: Array | None = None,
+    is_counted: Array | None = None,
     *,
     unit: float | None = None,
 ) -> Metric:
-    """Return the module's RMS error against the original model, over the `counted` elements.
+    """Return the module's RMS error against the original model, where `is_counted` is true.
 
     All elements count by default, except where the original is not finite. A `unit` replaces the
     original's range and standard deviation.
     """
-    want = original.reshape(len(original), -1)
-    got = module.reshape(len(original), -1)
-    value_range, deviation = _range_and_std(want) if unit is None else (unit, unit)
-    squares = np.empty(len(want))
+    expected = original.reshape(len(original), -1)
+    actual = module.reshape(len(original), -1)
+    value_range, deviation = _range_and_std(expected) if unit is None else (unit, unit)
+    squares = np.empty(len(expected))
     # Each sample's largest value, and its smallest one negated.
-    peaks = np.empty((2, len(want)))
+    peaks = np.empty((2, len(expected)))
     elements = 0
     largest = 0.0
-    for rows in batches(want):
-        block = want[rows].astype(np.float64)
+    for rows in batches(expected):
+        block = expected[rows].astype(np.float64)
         mask = np.isfinite(block)
-        if counted is not None:
-            mask &= counted[rows].reshape(block.shape)
+        if is_counted is not None:
+            mask &= is_counted[rows].reshape(block.shape)
         with np.errstate(invalid="ignore"):
             errors = np.where(
-                mask, np.fmin(np.abs(got[rows] - block), _MAX_ERROR_IN_RANGES * value_range), 0.0
+                mask, np.fmin(np.abs(actual[rows] - block), _MAX_ERROR_IN_RANGES * value_range), 0.0
             )
         squares[rows] = (errors**2).sum(axis=1)
         peaks[:, rows] = [np.where(mask, side, -np.inf).max(axis=1) for side in (block, -block)]
         elements = elements + int(mask.sum())
         largest = max(largest, float(errors.max()))
-    per_sample = max(elements / len(want), 1e-9)
+    per_sample = max(elements / len(expected), 1e-9)
     squares /= per_sample
     unseen = sum(map(_expected_clipping_error, peaks)) / per_sample if largest else 0.0
     error = intervals.rms_interval(squares, dependence, value_range, unseen)
@@ -173,13 +181,13 @@ def _rms_error(
         name=MetricName.ERROR,
         output=output,
         part=part,
-        samples=len(want),
+        samples=len(expected),
         module=error,
         loss=error,
         range=value_range,
         largest=largest / value_range,
         # Sparse scores hardly vary, so their standard deviation is no yardstick.
         noise=intervals.rms_interval(
-            squares, dependence, deviation if counted is None else value_range / 2, unseen
+            squares, dependence, deviation if is_counted is None else value_range / 2, unseen
         ),
     )
