@@ -15,20 +15,20 @@ from typing import Any
 from tinymlaas.contract.device import MemoryKind, MemoryRegion
 
 
-def available_bytes(memory: Sequence[MemoryRegion], kind: MemoryKind, wanted: int) -> int:
-    """Return `wanted` bytes, capped at the board's total flash or at its largest RAM region."""
+def available_bytes(memory: Sequence[MemoryRegion], kind: MemoryKind, wanted_bytes: int) -> int:
+    """Return `wanted_bytes`, capped at the board's total flash or at its largest RAM region."""
     if isinstance(memory, WatchedMemory):
-        return memory.available_bytes(kind, wanted)
+        return memory.available_bytes(kind, wanted_bytes)
     lengths = [region.length for region in memory if region.kind is kind]
     if not lengths:
-        return wanted
-    return min(wanted, max(lengths) if kind is MemoryKind.RAM else sum(lengths))
+        return wanted_bytes
+    return min(wanted_bytes, max(lengths) if kind is MemoryKind.RAM else sum(lengths))
 
 
 def has_room(memory: Sequence[MemoryRegion], *, flash: int = 0, ram: int = 0) -> bool:
     """Return whether a board has `flash` bytes of flash, and `ram` bytes in one RAM region."""
-    wanted = ((MemoryKind.FLASH, flash), (MemoryKind.RAM, ram))
-    return all(available_bytes(memory, kind, size) == size for kind, size in wanted)
+    requests = ((MemoryKind.FLASH, flash), (MemoryKind.RAM, ram))
+    return all(available_bytes(memory, kind, size) == size for kind, size in requests)
 
 
 @dataclass(frozen=True)
@@ -60,10 +60,10 @@ class WatchedMemory(Sequence[MemoryRegion]):
             return None
         return MemoryNeeds(flash=self._wanted[MemoryKind.FLASH], ram=self._wanted[MemoryKind.RAM])
 
-    def available_bytes(self, kind: MemoryKind, wanted: int) -> int:
-        """Return `wanted`, capped at the memory's size, and record the request."""
-        self._wanted[kind] = max(self._wanted[kind], wanted)
-        return available_bytes(self._regions, kind, wanted)
+    def available_bytes(self, kind: MemoryKind, wanted_bytes: int) -> int:
+        """Return `wanted_bytes`, capped at the memory's size, and record the request."""
+        self._wanted[kind] = max(self._wanted[kind], wanted_bytes)
+        return available_bytes(self._regions, kind, wanted_bytes)
 
     def _read(self) -> tuple[MemoryRegion, ...]:
         self._was_read = True

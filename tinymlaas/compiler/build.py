@@ -154,8 +154,8 @@ def _assemble_with_bands(
 
 
 def _has_ram_for(arena_bytes: int, target: CapabilityClass, switches: Switches) -> bool:
-    wanted = arena_bytes + (_STACK if record_of(target.core).small else _stack_bytes(target))
-    return wanted <= (switches.ram or wanted) and has_room(target.memory, ram=wanted)
+    ram_bytes = arena_bytes + (_STACK if record_of(target.core).small else _stack_bytes(target))
+    return ram_bytes <= (switches.ram or ram_bytes) and has_room(target.memory, ram=ram_bytes)
 
 
 def _assemble(
@@ -168,10 +168,10 @@ def _assemble(
     tapped: bool = False,
 ) -> BuiltModule:
     check_steps(program)
-    own = codes is None
+    chooses_kernels = codes is None
     core = target.core  # without its vector unit, an ESP32-S3 gets the kernels of another core
     target = choose_kernel_target(target, switches)
-    small = own and record_of(target.core).small
+    small = chooses_kernels and record_of(target.core).small
     if codes is None:
         context = KernelContext(target, switches)
         if layer_norm.is_wanted(context):
@@ -181,14 +181,14 @@ def _assemble(
         codes = with_overriding_kernels(program, codes, context)
     if small:
         program, codes = _min_ram_variant(program, codes, target, switches)
-    elif own:
+    elif chooses_kernels:
         program, codes = _fastest_fitting_schedule(program, codes, entry, target, switches)
-    if own and switches.packed:
+    if chooses_kernels and switches.packed:
         from tinymlaas.compiler.memory.packed_weights import with_packed_weights
 
         codes = with_packed_weights(program, codes, target, switches)
     program, codes, layout = _lay_out_arena(program, codes, entry, target, switches)
-    if own and switches.resident:
+    if chooses_kernels and switches.resident:
         from tinymlaas.compiler.memory.resident_constants import copy_constants_to_arena
 
         spare = (_ram_budget(target, switches) or sys.maxsize) - _stack_bytes(target) - layout.size
@@ -199,15 +199,21 @@ def _assemble(
 
         layout = plan_arena_and_fast_ram(program, codes, switches, layout)
     check_layout(program, codes, layout, overlap=switches.overlap)
-    kept, size = taps.reserve_copies(program, layout) if tapped else ((), layout.arena_bytes)
+    debug_copies, size = (
+        taps.reserve_copies(program, layout) if tapped else ((), layout.arena_bytes)
+    )
     multiplier = _multiplier_address(target, switches)
     in_steps = switches.in_steps and not tapped
-    module = Module(entry, program, codes, layout, kept, multiplier, in_steps, switches.updatable)
+    module = Module(
+        entry, program, codes, layout, debug_copies, multiplier, in_steps, switches.updatable
+    )
     ends_with_frame = any(value.last for value in program.values.values())
     if in_steps and not ends_with_frame and find_checked_inputs(program):
         module = replace(module, refusal_flag=size)
         size += _FLAG_BYTES
-    built = BuiltModule(module, switches, size, core, target.without_memory() if own else None)
+    built = BuiltModule(
+        module, switches, size, core, target.without_memory() if chooses_kernels else None
+    )
     _check_16_bit_limits(built, target)
     return built
 
@@ -246,13 +252,18 @@ def _lay_out_arena(
         longer = program.with_output_copies(positions)
         context = KernelContext(target, switches)
         added = enumerate(longer.steps[len(codes) :])
-        more = [*codes, *(generic_kernel(s.layer, f"{entry}_out{i}", context) for i, s in added)]
-        return longer, more, plan_arena(longer, more, switches)
+        all_codes = [
+            *codes,
+            *(generic_kernel(s.layer, f"{entry}_out{i}", context) for i, s in added),
+        ]
+        return longer, all_codes, plan_arena(longer, all_codes, switches)
 
     if switches.overlap:
         return copying(())
     inputs = set(program.inputs)
-    direct = copying(at for at, number in enumerate(program.outputs) if number in inputs)
+    direct = copying(
+        position for position, number in enumerate(program.outputs) if number in inputs
+    )
     enough = direct[2].size - _WORTH_A_COPY
     tight = replace(switches, off=switches.off | {"separate-io"})
     if max(live_bytes(program, codes, tight), default=enough) >= enough:
@@ -289,8 +300,8 @@ def _fastest_fitting_schedule(
     size = plan_arena(program, codes, switches).size
     room = 0
     if not switches.least_ram:
-        wanted = size + _stack_bytes(target)
-        allowed = wanted if switches.ram is None else min(wanted, switches.ram)
+        ram_bytes = size + _stack_bytes(target)
+        allowed = ram_bytes if switches.ram is None else min(ram_bytes, switches.ram)
         room = available_bytes(target.memory, MemoryKind.RAM, allowed) - _stack_bytes(target)
     if size <= room:
         return program, codes
@@ -320,15 +331,15 @@ def _min_ram_variant(
     def ram(form: tuple[Program, Sequence[KernelCode]]) -> int:
         variant, kernels = form
         layout = plan_arena(variant, kernels, switches)
-        if not far:
+        if not is_avr:
             return layout.size
         # At start-up an AVR copies into RAM every constant that is not marked as far.
         module = Module("", variant, kernels, layout)
         return layout.size + BuiltModule(module, switches, 0, target.core).ram_const_bytes
 
-    far = family_of(target.core) is CoreFamily.AVR
+    is_avr = family_of(target.core) is CoreFamily.AVR
     best = (program, codes)
-    if far:
+    if is_avr:
         fetched = [
             with_ram_copy(program, step, code)
             for step, code in zip(program.steps, codes, strict=True)
@@ -339,15 +350,17 @@ def _min_ram_variant(
         return best
     from tinymlaas.compiler.memory.schedule import MemoryScheduler
 
-    whole = best
+    unfused = best
     # A chain of rows cannot pause, since its state is on the stack, and it has its scales in its C.
     if not switches.in_steps and not switches.updatable:
-        pairs = fuse_into_row_chains(program, [*zip(program.steps, best[1], strict=True)], far=far)
+        pairs = fuse_into_row_chains(
+            program, [*zip(program.steps, best[1], strict=True)], far=is_avr
+        )
         steps, joined = zip(*pairs, strict=True)
         best = min(best, (replace(program, steps=steps), joined), key=ram)
     if ram(best) <= room:
         return best
-    strips = MemoryScheduler(*whole, target, switches).min_ram_schedule()
+    strips = MemoryScheduler(*unfused, target, switches).min_ram_schedule()
     return strips if ram(strips) + _STRIPS_STACK // 2 < ram(best) else best
 
 
@@ -359,19 +372,21 @@ def _check_16_bit_limits(built: BuiltModule, target: CapabilityClass) -> None:
     flash = target.capacity(MemoryKind.FLASH)
     needed = built.arena_bytes + built.ram_const_bytes
     largest = max((constant.data.nbytes for constant in built.module.constants()), default=0)
-    most = (
+    max_bytes = (
         _ADDRESSES if family_of(target.core) is CoreFamily.MSP430 else small_cores.MAX_OBJECT_BYTES
     )
-    if max(needed, largest) <= most:
+    if max(needed, largest) <= max_bytes:
         return
     if flash is not None and weights > flash:
         raise TooBigToAddress(
             f"needs {weights:,} B of flash for weights: the board has {flash:,} B"
         )
     if family_of(target.core) is CoreFamily.MSP430:
-        raise TooBigToAddress(f"needs {needed:,} B of flash and RAM; 16-bit pointers reach {most}")
-    if needed > most:
-        raise TooBigToAddress(f"needs {needed:,} B of RAM: no AVR has more than {most:,} B")
+        raise TooBigToAddress(
+            f"needs {needed:,} B of flash and RAM; 16-bit pointers reach {max_bytes}"
+        )
+    if needed > max_bytes:
+        raise TooBigToAddress(f"needs {needed:,} B of RAM: no AVR has more than {max_bytes:,} B")
     raise TooBigToAddress(
-        f"needs {largest:,} B of flash for one layer: an array on AVR has at most {most:,} B"
+        f"needs {largest:,} B of flash for one layer: an array on AVR has at most {max_bytes:,} B"
     )

@@ -109,11 +109,13 @@ class BuiltModule:
     def state(self) -> StateRange | None:
         """The part of the arena that holds the module's state, if it has any."""
         values = self.program.values
-        offsets = {n: at for n, at in self.layout.persistent.items() if not values[n].resident}
+        offsets = {
+            n: offset for n, offset in self.layout.persistent.items() if not values[n].resident
+        }
         if not offsets:
             return None
         start = min(offsets.values())
-        end = max(at + values[n].nbytes for n, at in offsets.items())
+        end = max(offset + values[n].nbytes for n, offset in offsets.items())
         has_constants = len(offsets) < len(self.layout.persistent)
         return StateRange(offset=start, size=end - start, needs_init=has_constants)
 
@@ -141,11 +143,11 @@ class BuiltModule:
         """
         layers = (layer for step in self.program.steps for layer in with_body_layers(step.layer))
         rounds = any(map(_needs_exact_floats, layers))
-        others = any(
+        has_external_code = any(
             isinstance(s.layer, ExternalCallLayer) or c.external
             for _, s, c in self.module.live_steps()
         )
-        far = any(constant.far for constant in self.module.constants())
+        has_far_constants = any(constant.far for constant in self.module.constants())
         frugal = self.switches.least_ram or self.switches.objective == "flash"
         # RV32 has the registers for the invariants of depthwise loops, which are 2% of a MobileNet.
         depthwise = any(isinstance(layer, DepthwiseLayer) for layer in all_layers(self.program))
@@ -155,9 +157,9 @@ class BuiltModule:
         return (
             *(_ALIGNED_ONLY if aligned_only else ()),
             *(less_stack if frugal and record_of(self.core).spills else ()),
-            *(["-fno-strict-aliasing"] if others else []),
+            *(["-fno-strict-aliasing"] if has_external_code else []),
             *(["-ffp-contract=off"] if rounds or self._forbids_fma else []),
-            *(["-fasm", "-DNN_MEMX"] if far else []),
+            *(["-fasm", "-DNN_MEMX"] if has_far_constants else []),
         )
 
     @property
@@ -177,7 +179,7 @@ class BuiltModule:
         Integer kernels control their own size.
         """
         loops = any(
-            isinstance(each, FloatLayer | ExternalCallLayer) for each in all_layers(self.program)
+            isinstance(layer, FloatLayer | ExternalCallLayer) for layer in all_layers(self.program)
         )
         return loops and self.switches.objective == "flash"
 
@@ -200,9 +202,16 @@ class BuiltModule:
         offsets = [self.layout.values[n] for n in (*self.program.inputs, *self.program.outputs)]
         facts = (self.source, self.cflags, self.optimises_for_size, self.arena_bytes, offsets)
         digest = hashlib.sha256(repr(facts).encode())
-        for each in self.module.constants():
-            form = (each.name, each.ctype, each.data.size, each.far, each.lined, each.paired)
-            digest.update(repr(form).encode() + each.data.tobytes())
+        for constant in self.module.constants():
+            form = (
+                constant.name,
+                constant.ctype,
+                constant.data.size,
+                constant.far,
+                constant.lined,
+                constant.paired,
+            )
+            digest.update(repr(form).encode() + constant.data.tobytes())
         return digest.hexdigest()
 
     def write(self, folder: Path) -> Path:
@@ -229,7 +238,7 @@ class BuiltModule:
                 "the compiler cannot build this model: reading it leaves out some of its inputs or "
                 "outputs"
             )
-        whole = task.format is ModelFormat.TFLITE and task.summary.stream is None
+        is_whole_tflite = task.format is ModelFormat.TFLITE and task.summary.stream is None
         updatable = self.module.updatable
         return Compiled(
             compiler=compiler,
@@ -264,7 +273,7 @@ class BuiltModule:
             constants=CONSTANTS_FILE if updatable else None,
             movable_weights=self._describe_movable_weights(),
             visible=find_visible_tensors(self.program, self.module.codes, self.layout)
-            if whole
+            if is_whole_tflite
             else (),
         )
 
@@ -277,8 +286,8 @@ class BuiltModule:
 
     def _kernel_notes(self) -> tuple[str, ...]:
         codes = [code for _, _, code in self.module.live_steps()]
-        own = dict.fromkeys(note for code in codes for note in code.notes)
-        return (*self._vector_unit_notes(used=any(map(uses_vector_unit, codes))), *own)
+        notes = dict.fromkeys(note for code in codes for note in code.notes)
+        return (*self._vector_unit_notes(used=any(map(uses_vector_unit, codes))), *notes)
 
     def _vector_unit_notes(self, *, used: bool) -> tuple[str, ...]:
         target = self.chosen_for
@@ -303,7 +312,7 @@ class BuiltModule:
         if not self.module.copied_weights:
             return ("--option weights=ram has no effect: no weights could be moved into RAM",)
         if left := self.module.constants_read_in_place() - self.module.constants_with_code():
-            size = sum(each.data.nbytes for each in left)
+            size = sum(constant.data.nbytes for constant in left)
             return (f"{size:,} B of weights are not copied into RAM, so keep their flash on",)
         return ()
 

@@ -120,27 +120,27 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
     cycles = waits = 0.0
     timing = timing or Timing()
     target = choose_kernel_target(target, built.switches)
-    for each in list_priced_layers(built):
-        counts = each.counts
-        prices = find_prices(target, each.kind, each.tier)
-        if isinstance(each.layer, FrontEndLayer):
-            cycles += estimate_front_end_cycles(each.layer.front_end, target, built.switches)
+    for priced in list_priced_layers(built):
+        counts = priced.counts
+        prices = find_prices(target, priced.kind, priced.tier)
+        if isinstance(priced.layer, FrontEndLayer):
+            cycles += estimate_front_end_cycles(priced.layer.front_end, target, built.switches)
             continue
-        if isinstance(each.layer, TreesLayer):
-            sizes_of_trees = (getattr(tree, "size", 0) for tree in each.layer.ensemble.trees)
-            cycles += _BRANCH * each.layer.rows * sum(log2(2 + x) for x in sizes_of_trees)
+        if isinstance(priced.layer, TreesLayer):
+            sizes_of_trees = (getattr(tree, "size", 0) for tree in priced.layer.ensemble.trees)
+            cycles += _BRANCH * priced.layer.rows * sum(log2(2 + x) for x in sizes_of_trees)
         if prices is None:
-            guess = _guess_cycles(each.layer, counts, target)
-            is_float = isinstance(each.layer, FloatLayer | TreesLayer)
+            guess = _guess_cycles(priced.layer, counts, target)
+            is_float = isinstance(priced.layer, FloatLayer | TreesLayer)
             factor = _FLOAT_ON_SMALL_CORES if is_float else _INTEGERS_ON_SMALL_CORES
-            own = guess * (factor if record_of(target.core).small else 1)
+            layer_cycles = guess * (factor if record_of(target.core).small else 1)
             read = counts.weights
         else:
-            own = _dot(prices[0], counts)
+            layer_cycles = _dot(prices[0], counts)
             read = _dot(prices[1], counts)
         missed = _estimate_missed_bytes(counts.weights / counts.calls, read, timing)
-        each_line = line_wait_cycles(timing, own * timing.line_bytes / max(read, 1))
-        cycles = cycles + own
+        each_line = line_wait_cycles(timing, layer_cycles * timing.line_bytes / max(read, 1))
+        cycles = cycles + layer_cycles
         waits = waits + missed / timing.line_bytes * each_line
     for _, step, _ in built.module.live_steps():
         if isinstance(step.layer, StripsLayer):
@@ -203,21 +203,21 @@ def estimate_front_end_cycles(
 
     if not isinstance(front_end, FrontEnd):
         return _PIXELS * front_end.work
-    found = front_end.features.definition
+    definition = front_end.features.definition
     factor = 1.0
-    if found.arithmetic == "fixed":
+    if definition.arithmetic == "fixed":
         factor = _FIXED if isa_of(target).long_multiply else _FIXED_WITHOUT_LONG_MULTIPLY
         factor *= _FEATURES_ON_SMALL_CORES if record_of(target.core).small else 1
-    if unit := choose_unit(found, CoreTraits.of(target, switches or Switches())):
-        in_float = _HELIUM_MOTION if found.kind == "motion" else _HELIUM_SOUND
-        factor = _MICRO[unit] if found.kind == "micro" else in_float
-    if found.kind != "motion":
-        cepstra = _CEPSTRUM * front_end.frames * found.bands * found.coefficients
+    if unit := choose_unit(definition, CoreTraits.of(target, switches or Switches())):
+        in_float = _HELIUM_MOTION if definition.kind == "motion" else _HELIUM_SOUND
+        factor = _MICRO[unit] if definition.kind == "micro" else in_float
+    if definition.kind != "motion":
+        cepstra = _CEPSTRUM * front_end.frames * definition.bands * definition.coefficients
         return round(factor * (_SOUND * front_end.work + cepstra))
-    segments = (found.window - found.fft) // (found.fft - found.fft // 2) + 1
-    transforms = segments * (_MOTION_POINT + _MOTION_STAGE * log2(found.fft))
-    axis = _MOTION_AXIS + found.fft * (_MOTION_LEVEL + transforms)
-    return round(factor * front_end.frames * found.axes * axis)
+    segments = (definition.window - definition.fft) // (definition.fft - definition.fft // 2) + 1
+    transforms = segments * (_MOTION_POINT + _MOTION_STAGE * log2(definition.fft))
+    axis = _MOTION_AXIS + definition.fft * (_MOTION_LEVEL + transforms)
+    return round(factor * front_end.frames * definition.axes * axis)
 
 
 def list_priced_layers(built: BuiltModule) -> Iterator[PricedLayer]:
@@ -283,8 +283,8 @@ def find_prices(
     if core.small or target.core.hosted:
         return None
     pipelines = (*core.pipeline.__mro__, _SIMILAR.get(family, object))
-    cores = (name_core_kind(target), *(f"{each.__name__}/{family}" for each in pipelines))
-    keys = ((each, kind, tier.value) for each in cores)
+    cores = (name_core_kind(target), *(f"{pipeline.__name__}/{family}" for pipeline in pipelines))
+    keys = ((core_kind, kind, tier.value) for core_kind in cores)
     return next(filter(None, map(_read_prices().get, keys)), None)
 
 

@@ -102,11 +102,11 @@ def sizes(built: BuiltModule, target: CapabilityClass) -> Estimate:
     coefficients = _coefficients_for_target(target)
     float_codes = [c for _, step, c in live if _is_float(step.layer)]
     float_source = _source_without_comments([c for c in float_codes if c.code_bytes is None])
-    others = [c for _, step, c in live if not _is_float(step.layer)]
-    library, _ = inline_library_files(name for c in others for name in c.library)
-    kernel_source = _approximate_preprocessed(_source_without_comments(others))
+    integer_codes = [c for _, step, c in live if not _is_float(step.layer)]
+    library, _ = inline_library_files(name for c in integer_codes for name in c.library)
+    kernel_source = _approximate_preprocessed(_source_without_comments(integer_codes))
     integer_source = kernel_source + _COMMENT.sub("", _TABLE.sub("", _FOR_FLAGS.sub("", library)))
-    code_bytes = coefficients.character * (len(integer_source) + _CALL_CHARS * len(others))
+    code_bytes = coefficients.character * (len(integer_source) + _CALL_CHARS * len(integer_codes))
     code_bytes += coefficients.rescale * kernel_source.count(
         "nn_requantize("
     ) + coefficients.word * integer_source.count("int32_t")
@@ -156,15 +156,15 @@ def _is_float(layer: Layer) -> bool:
 
 def _source_without_comments(codes: Sequence[KernelCode]) -> str:
     snippets = {snippet.name: snippet.text for code in codes for snippet in code.snippets}
-    whole = "\n".join((*snippets.values(), *(code.source() for code in codes)))
-    return _COMMENT.sub("", _TABLE.sub("", whole))
+    source = "\n".join((*snippets.values(), *(code.source() for code in codes)))
+    return _COMMENT.sub("", _TABLE.sub("", source))
 
 
 def _approximate_preprocessed(source: str) -> str:
     """Return kernel source as gcc sees it: ``#else`` branches removed and loops unrolled."""
     source = _NEXT_INSTRUCTION.sub("    ", _DIRECTIVE.sub("", _ALTERNATIVE.sub("", source)))
     return _UNROLLED.sub(
-        lambda found: ";" * _UNROLLED_COPY_CHARS * int(found[1]), _HELPER.sub("", source)
+        lambda match: ";" * _UNROLLED_COPY_CHARS * int(match[1]), _HELPER.sub("", source)
     )
 
 

@@ -73,7 +73,7 @@ def _to_int8(graph: Any, value: Any, affine: Affine, fresh: list[str], *, given:
     """
     real, scale, zero = fresh
     for names in (side for node in graph.node for side in (node.input, node.output)):
-        names[:] = [real if each == value.name else each for each in names]
+        names[:] = [real if name == value.name else name for name in names]
     graph.initializer.append(numpy_helper.from_array(np.array(affine.scale), scale))
     graph.initializer.append(numpy_helper.from_array(np.array(affine.zero_point, np.int8), zero))
     if given:

@@ -38,14 +38,14 @@ def loop_kernel(
         )
         return f"memcpy({', '.join(addresses if inwards else addresses[::-1])}, {size}u);"
 
-    for at, (number, name) in enumerate(zip(program.inputs, sources, strict=True)):
-        state = at < layer.states  # which waits for the next turn in the loop's output
+    for position, (number, name) in enumerate(zip(program.inputs, sources, strict=True)):
+        state = position < layer.states  # which waits for the next turn in the loop's output
         if state:
-            first.append(f"memcpy({targets[at]}, {name}, {program.values[number].nbytes}u);")
-        row = not state and at < layer.states + layer.rows
-        before.append(copy(number, targets[at] if state else name, inwards=True, row=row))
-    for at, (number, name) in enumerate(zip(program.outputs, targets, strict=True)):
-        after.append(copy(number, name, inwards=False, row=at >= layer.states))
+            first.append(f"memcpy({targets[position]}, {name}, {program.values[number].nbytes}u);")
+        row = not state and position < layer.states + layer.rows
+        before.append(copy(number, targets[position] if state else name, inwards=True, row=row))
+    for position, (number, name) in enumerate(zip(program.outputs, targets, strict=True)):
+        after.append(copy(number, name, inwards=False, row=position >= layer.states))
     lines = [
         "uint8_t *arena = scratch;",
         *first,
@@ -57,7 +57,7 @@ def loop_kernel(
     return KernelCode(
         function,
         Body("".join(f"  {line}\n" for line in lines), len(sources), len(targets), helpers),
-        tuple(passed.get(each.name, each) for each in module.constants()),
+        tuple(passed.get(constant.name, constant) for constant in module.constants()),
         scratch_bytes=module.layout.size,
         includes=tuple(dict.fromkeys(name for code in codes for name in code.includes)),
         snippets=tuple(snippet for code in codes for snippet in code.snippets),

@@ -74,7 +74,9 @@ def to_decomposed_graph(data: bytes, switches: Switches) -> Graph:
         graph = model.read(None, **_reader_options(switches))
         graph = graph.subgraph(graph.outputs)
         origins = find_refused_operators(graph, fold=switches.is_on("constant-folding"))
-        refused = {(each.place, each.part) for each in origins if each.part in DECOMPOSITIONS}
+        refused = {
+            (origin.place, origin.part) for origin in origins if origin.part in DECOMPOSITIONS
+        }
         if switches.earlier_layers:
             refused |= {(x.origin.place, "Loop") for x in graph.operators if x.name == LOOP}
         if refused <= decomposed:
@@ -92,7 +94,7 @@ def _reader_options(switches: Switches) -> dict[str, bool]:
 
 def unroll_while_loops(graph: Graph) -> Graph:
     """Unroll the WHILE loops that have a fixed iteration count, for back ends that cannot loop."""
-    if not any(each.name == "WHILE" for each in graph.operators):
+    if not any(operator.name == "WHILE" for operator in graph.operators):
         return graph
     return unroll_loops(whiles_to_loops(graph))
 

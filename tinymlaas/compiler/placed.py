@@ -45,10 +45,12 @@ def accelerator_call(function: str, inputs: int, outputs: int) -> Layer:
     )
 
 
-def first_free_offset(program: Program, offsets: Offsets, number: int, taken: Iterable[int]) -> int:
-    """Return the lowest offset at which value `number` overlaps none of the `taken` values."""
+def first_free_offset(
+    program: Program, offsets: Offsets, number: int, occupants: Iterable[int]
+) -> int:
+    """Return the lowest offset at which value `number` overlaps none of the `occupants`."""
     start = 0
-    for low, high in _byte_ranges(program, offsets, taken):
+    for low, high in _byte_ranges(program, offsets, occupants):
         if start + program.values[number].nbytes > low:
             start = max(start, round_up_to_cache_lines(high))
     return start
@@ -133,22 +135,23 @@ def _layout_with_fixed_offsets(built: BuiltModule, offsets: Offsets, end: int) -
     """Return an arena layout that keeps `offsets`, and puts other tensors and scratch
     after `end`.
     """
-    ours = built.layout
+    planned_layout = built.layout
     steps = built.program.steps
-    places = {n: offsets[n] for n in ours.values if n in offsets}
+    places = {n: offsets[n] for n in planned_layout.values if n in offsets}
     values = built.program.values
-    others = sorted({*ours.values, *ours.persistent} - set(places))
-    for number in (n for n in others if not values[n].last):
+    unplaced_numbers = sorted({*planned_layout.values, *planned_layout.persistent} - set(places))
+    for number in (n for n in unplaced_numbers if not values[n].last):
         places[number], end = end, end + round_up_to_cache_lines(values[number].nbytes)
     size = end + round_up_to_cache_lines(max(code.scratch_bytes for code in built.module.codes))
-    for number in (n for n in others if values[n].last):
+    for number in (n for n in unplaced_numbers if values[n].last):
         places[number] = round_up_to_cache_lines(size)
         size = places[number] + values[number].nbytes
     return replace(
-        ours,
-        values={number: places[number] for number in ours.values},
-        persistent={number: places[number] for number in ours.persistent},
-        scratch=dict.fromkeys(ours.scratch, end) | dict.fromkeys(_external_calls(built.program), 0),
+        planned_layout,
+        values={number: places[number] for number in planned_layout.values},
+        persistent={number: places[number] for number in planned_layout.persistent},
+        scratch=dict.fromkeys(planned_layout.scratch, end)
+        | dict.fromkeys(_external_calls(built.program), 0),
         size=size,
         elided=frozenset(
             index

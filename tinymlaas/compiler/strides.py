@@ -21,8 +21,12 @@ def permute_axes(items: Sequence[int], order: Shape) -> Shape:
 def slice_layout(shape: Shape, ranges: Sequence[range]) -> tuple[Shape, Shape, int]:
     """Return counts, strides and first element of the part of a tensor that `ranges` select."""
     axes = list(zip(ranges, contiguous(shape), strict=True))
-    strides = tuple(each.step * stride for each, stride in axes)
-    return tuple(map(len, ranges)), strides, sum(each.start * stride for each, stride in axes)
+    strides = tuple(selection.step * stride for selection, stride in axes)
+    return (
+        tuple(map(len, ranges)),
+        strides,
+        sum(selection.start * stride for selection, stride in axes),
+    )
 
 
 def broadcast_strides(shape: Sequence[int], target: Sequence[int]) -> Shape:
@@ -60,12 +64,14 @@ def index(strides: Sequence[int], offset: int = 0, name: str = "i") -> str:
     return " + ".join([str(offset), *terms] if offset or not terms else terms)
 
 
-def reduction(kept: Sequence[Shape], reduced: Sequence[Shape]) -> tuple[Shape, Shape, str, int]:
+def reduction(
+    kept_axes: Sequence[Shape], reduced: Sequence[Shape]
+) -> tuple[Shape, Shape, str, int]:
     """Return the loop nest of a reduction over axes given as (count, stride).
 
     The results are the outer counts, the inner counts, the C index expression, and the number of
     terms in each sum.
     """
-    outer, (steps,) = merge([n for n, _ in kept], [s for _, s in kept])
+    outer, (steps,) = merge([n for n, _ in kept_axes], [s for _, s in kept_axes])
     inner, (within,) = merge([n for n, _ in reduced], [s for _, s in reduced])
     return outer, inner, f"{index(steps)} + {index(within, name='j')}", prod(inner)

@@ -47,7 +47,7 @@ def comparable_cycles(built: BuiltModule, target: CapabilityClass) -> int:
     """
     if record_of(target.core).small or target.core.hosted:
         return 0
-    return round(sum(_price_layer(each, built, target) for each in list_priced_layers(built)))
+    return round(sum(_price_layer(priced, built, target) for priced in list_priced_layers(built)))
 
 
 def _price_float_mac(layer: FloatLayer, built: BuiltModule, target: CapabilityClass) -> int:
@@ -58,18 +58,20 @@ def _price_float_mac(layer: FloatLayer, built: BuiltModule, target: CapabilityCl
     return FLOAT_MAC_FOR_SIZE if built.optimises_for_size else 0
 
 
-def _price_layer(each: PricedLayer, built: BuiltModule, target: CapabilityClass) -> float:
-    counts = each.counts
-    if isinstance(each.layer, FloatLayer):
-        return counts.macs * _price_float_mac(each.layer, built, target)
-    found = (find_prices(target, each.kind, tier) for tier in _PRICED_AS[each.tier])
-    if (prices := next(filter(None, found), None)) is None:
+def _price_layer(priced: PricedLayer, built: BuiltModule, target: CapabilityClass) -> float:
+    counts = priced.counts
+    if isinstance(priced.layer, FloatLayer):
+        return counts.macs * _price_float_mac(priced.layer, built, target)
+    tier_prices = (find_prices(target, priced.kind, tier) for tier in _PRICED_AS[priced.tier])
+    if (prices := next(filter(None, tier_prices), None)) is None:
         return 0
     # The prices were fitted to whole layers, and overstate what a further call costs.
-    whole = counts._replace(calls=1, weights=counts.weights / counts.calls)
-    cycles = sum(price * count for price, count in zip(prices[0], whole, strict=True))
-    if each.tier is Tier.GENERIC and isinstance(each.layer, Convolution):
-        cycles *= generic_macs(each.layer) / max(counts.macs, 1)  # others multiply the padding too
-    if counts.calls > 1 and each.kind.startswith("Depthwise") and target.mve is Mve.NONE:
+    single_call_counts = counts._replace(calls=1, weights=counts.weights / counts.calls)
+    cycles = sum(price * count for price, count in zip(prices[0], single_call_counts, strict=True))
+    if priced.tier is Tier.GENERIC and isinstance(priced.layer, Convolution):
+        cycles *= generic_macs(priced.layer) / max(
+            counts.macs, 1
+        )  # others multiply the padding too
+    if counts.calls > 1 and priced.kind.startswith("Depthwise") and target.mve is Mve.NONE:
         cycles += estimate_overlap_cycles(counts.reads, target)
-    return cycles * (WINOGRAD_SHARE if each.tier is Tier.WINOGRAD else 1)
+    return cycles * (WINOGRAD_SHARE if priced.tier is Tier.WINOGRAD else 1)

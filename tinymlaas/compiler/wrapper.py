@@ -77,7 +77,7 @@ def wrap_compiled_network(
         switches=_SWITCHES,
         overlap=True,  # whether outputs lie on inputs was up to the network's compiler
     )
-    ours = built.to_record(task, network.compiler, network.version)
+    wrapper = built.to_record(task, network.compiler, network.version)
     call = f"{network.entry}(arena)"
     if network.stateful and stream is not None and stream.overlaps:
         # Each window is a sample of its own to the model, so its variables begin anew.
@@ -88,27 +88,27 @@ def wrap_compiled_network(
         name=name,
         call=call,
         status=status_offset,
-        entry=ours.entry,
+        entry=wrapper.entry,
     )
     init = network.init
-    if ours.init is not None:
+    if wrapper.init is not None:
         rest = f"{network.init}(arena)" if network.init else "0"
-        source += _SETUP.format(name=name, init=ours.init, network=rest)
+        source += _SETUP.format(name=name, init=wrapper.init, network=rest)
         init = f"{name}_setup"
-    alignment = max(ours.arena.alignment, network.arena.alignment)
+    alignment = max(wrapper.arena.alignment, network.arena.alignment)
     changes = {
         "entry": f"{name}_run",
         "init": init,
-        "inputs": ours.inputs,
-        "outputs": ours.outputs,
-        "arena": ArenaPlan(size=ours.arena.size, alignment=alignment),
+        "inputs": wrapper.inputs,
+        "outputs": wrapper.outputs,
+        "arena": ArenaPlan(size=wrapper.arena.size, alignment=alignment),
         "sources": (*network.sources, wrapper_file_name(name)),
-        "cflags": tuple(dict.fromkeys((*network.cflags, *ours.cflags))),
-        "weight_bytes": network.weight_bytes + ours.weight_bytes,
-        "stateful": network.stateful or ours.stateful,
-        "state": _locate_state(network, ours),
-        "checked_inputs": ours.checked_inputs,
-        "checks_state": network.checks_state if network.stateful else ours.checks_state,
+        "cflags": tuple(dict.fromkeys((*network.cflags, *wrapper.cflags))),
+        "weight_bytes": network.weight_bytes + wrapper.weight_bytes,
+        "stateful": network.stateful or wrapper.stateful,
+        "state": _locate_state(network, wrapper),
+        "checked_inputs": wrapper.checked_inputs,
+        "checks_state": network.checks_state if network.stateful else wrapper.checks_state,
         "notes": (*network.notes, *placed.no_streaming_note(task.summary, network.compiler)),
         "stream": stream,
         "front_end": task.summary.front_end,
@@ -118,28 +118,30 @@ def wrap_compiled_network(
     return network.model_copy(update=changes), {**files, **encoded}
 
 
-def _locate_state(network: Compiled, ours: Compiled) -> StateRange | None:
+def _locate_state(network: Compiled, wrapper: Compiled) -> StateRange | None:
     """Return where a wrapped module's state is; None if the network keeps a part of it."""
-    if network.stateful or ours.state is None:
+    if network.stateful or wrapper.state is None:
         return None
-    return ours.state.model_copy(update={"needs_init": True}) if network.init else ours.state
+    return wrapper.state.model_copy(update={"needs_init": True}) if network.init else wrapper.state
 
 
 def _rename_entry_points(
     network: Compiled, files: Mapping[str, bytes], name: str
 ) -> tuple[Compiled, Mapping[str, bytes]]:
     """Free the names ``<name>_run`` and ``<name>_setup``, which firmware calls, for the wrapper."""
-    own = {"entry": network.entry, "init": network.init}
-    taken = {key: old for key, old in own.items() if old in (f"{name}_run", f"{name}_setup")}
-    if not taken:
+    functions = {"entry": network.entry, "init": network.init}
+    clashes = {
+        key: old for key, old in functions.items() if old in (f"{name}_run", f"{name}_setup")
+    }
+    if not clashes:
         return network, files
     if network.objects:
         raise UnsupportedModel(
-            f"{network.compiler} gives object code with the function {min(taken.values())}, so "
+            f"{network.compiler} gives object code with the function {min(clashes.values())}, so "
             "--features, --stream and --state cannot be built around it"
         )
-    new = {key: f"{name}_net{old.removeprefix(name)}" for key, old in taken.items()}
-    macros = "".join(f"#define {taken[key]} {new[key]}\n" for key in taken).encode()
+    new = {key: f"{name}_net{old.removeprefix(name)}" for key, old in clashes.items()}
+    macros = "".join(f"#define {clashes[key]} {new[key]}\n" for key in clashes).encode()
     sources = {path: macros + files[path] for path in network.sources}
     return network.model_copy(update=new), {**files, **sources}
 

@@ -31,10 +31,10 @@ def layer_list(
             ram_bytes=in_use[index] + code.scratch_bytes,
             why_slow=slow.get(function, ""),
         )
-        for index, whole, code in module.live_steps()
+        for index, outer_step, code in module.live_steps()
         for step, function in (
-            zip(whole.layer.steps, whole.layer.functions, strict=True)
-            if isinstance(whole.layer, StripsLayer)
-            else [(whole, code.function)]
+            zip(outer_step.layer.steps, outer_step.layer.functions, strict=True)
+            if isinstance(outer_step.layer, StripsLayer)
+            else [(outer_step, code.function)]
         )
     )

@@ -143,12 +143,12 @@ def _explain_weighted(layer: Layer, context: KernelContext, *, fast: bool) -> st
         return f"no fast kernel: {_NO_RAM}" if code and not fast else ""
     # With PIE, only layers without vector code get here, and even a `fast` one needs a reason.
     # Other cores have no kernels of this family, and so give none.
-    if why := _explain_absence(layer, context, KernelFamily.of_vector_unit(context)):
-        return f"no vector kernel: {why}"
+    if reason := _explain_absence(layer, context, KernelFamily.of_vector_unit(context)):
+        return f"no vector kernel: {reason}"
     if fast:
         return ""
-    why = _explain_absence(layer, context.without_vector_unit(), KernelFamily.FAST)
-    return why and f"no fast kernel: {why}"
+    reason = _explain_absence(layer, context.without_vector_unit(), KernelFamily.FAST)
+    return reason and f"no fast kernel: {reason}"
 
 
 def _explain_absence(layer: Layer, context: KernelContext, family: KernelFamily) -> str:

@@ -107,18 +107,23 @@ class Module:
             n for _, s, c in self.live_steps() for i, n in enumerate(s.inputs) if i not in c.fetched
         )
         values = self.program.values
-        own = [c for _, _, code in self.live_steps() for c in code.constants]
+        kernel_constants = [c for _, _, code in self.live_steps() for c in code.constants]
         if self.updatable:
             fields = [(n, "data") for n in read] + [(n, "initial") for n in self.layout.persistent]
             fields += [(n, "idle") for n in values]
-            held = [(n, field) for n, field in fields if getattr(values[n], field) is not None]
-            return [*(self._packed_tensor(n, field) for n, field in held), *own]
+            filled_fields = [
+                (n, field) for n, field in fields if getattr(values[n], field) is not None
+            ]
+            return [
+                *(self._packed_tensor(n, field) for n, field in filled_fields),
+                *kernel_constants,
+            ]
         arrays = {self.tensor_name(n, "data"): values[n].data for n in read}
         for number in self.layout.persistent:
             if len(set(np.asarray(values[number].initial).tobytes())) > 1:  # else it is a memset
                 arrays[self.tensor_name(number, "initial")] = values[number].initial
         stored = [Constant(name, data) for name, data in arrays.items() if data is not None]
-        return [*stored, *own]
+        return [*stored, *kernel_constants]
 
     def _packed_tensor(self, number: int, field: str) -> Constant:
         value = self.program.values[number]
@@ -166,7 +171,11 @@ class Module:
     def constants_with_code(self) -> set[Constant]:
         """Return the arrays that stay out of the weights' section, so that only setup reads it."""
         left = self.constants_read_in_place() if self.copied_weights else set()
-        return left if sum(each.data.nbytes for each in left) <= _MAX_WITH_CODE_BYTES else set()
+        return (
+            left
+            if sum(constant.data.nbytes for constant in left) <= _MAX_WITH_CODE_BYTES
+            else set()
+        )
 
 
 def emit(module: Module) -> str:
@@ -182,14 +191,14 @@ def emit(module: Module) -> str:
         defines = f"#define NN_MULTIPLIER {module.multiplier:#x}\n"
         files.insert(0, "nn_msp430.h")
     library, headers = inline_library_files(["nn_compiler.h", *files])
-    wanted = {"<stdint.h>", "<string.h>", *headers, *(h for code in used for h in code.includes)}
-    if _HELIUM in wanted:
-        wanted.remove(_HELIUM)
+    includes = {"<stdint.h>", "<string.h>", *headers, *(h for code in used for h in code.includes)}
+    if _HELIUM in includes:
+        includes.remove(_HELIUM)
         library += library_file_paths()["nn_mve.h"].read_text()
     parts = [
         _HEAD,
         f"{OWN_KERNELS_MARK}\n" if _has_only_own_kernels(module) else "",
-        *(f"#include {name}\n" for name in sorted(wanted, key=lambda h: (h[0] != "<", h))),
+        *(f"#include {name}\n" for name in sorted(includes, key=lambda h: (h[0] != "<", h))),
         "\n",
         defines,
         library,
@@ -236,11 +245,12 @@ def _locate_constants(module: Module, block: Block) -> str:
     """Return the C that names each array in the block, and defines those that never change."""
     stored = module.unique_constants()
     macros = [
-        f"#define {name} ((const {each.ctype} *)(const void *)(constants + {block.offsets[name]}u))"
-        for name, each in stored.items()
-        if not each.fixed
+        f"#define {name} ((const {array.ctype} *)"
+        f"(const void *)(constants + {block.offsets[name]}u))"
+        for name, array in stored.items()
+        if not array.fixed
     ]
-    fixed = _define({name: each for name, each in stored.items() if each.fixed})
+    fixed = _define({name: array for name, array in stored.items() if array.fixed})
     return "\n".join(["", "/* All that was trained is in one block. */", *macros, fixed])
 
 
@@ -250,10 +260,10 @@ def _define(stored: Mapping[str, Constant], with_code: Collection[Constant] = ()
     The arrays in `with_code` are marked to stay out of the weights' section.
     """
     parts = [""]
-    listed = [array for array in stored.values() if not is_large(array)]
-    if not all(np.isfinite(array.data).all() for array in listed):
+    small_arrays = [array for array in stored.values() if not is_large(array)]
+    if not all(np.isfinite(array.data).all() for array in small_arrays):
         parts.append("#include <math.h>\n")
-    if len(listed) < len(stored):
+    if len(small_arrays) < len(stored):
         parts.append(PREAMBLE)
     for name, array in stored.items():
         if array.name != name:
@@ -424,12 +434,12 @@ def _emit_history_priming(module: Module) -> Iterator[str]:
         yield from emit_calls(module, index)
         step = program.steps[index]
         # The step has filled the newest bytes of each row. Repeat them back to its start.
-        if isinstance(kept := step.layer, HistoryLayer):
+        if isinstance(history := step.layer, HistoryLayer):
             start = layout.persistent[step.outputs[0]]
-            yield f"for (uint32_t row = 0; row < {kept.rows}u; row++) {{"
-            yield f"  uint8_t *bytes = arena + {start}u + row * {kept.length}u;"
-            yield f"  uint32_t i = {kept.length - kept.fresh}u;"
-            yield f"  while (i-- > 0) bytes[i] = bytes[i + {kept.fresh}u];"
+            yield f"for (uint32_t row = 0; row < {history.rows}u; row++) {{"
+            yield f"  uint8_t *bytes = arena + {start}u + row * {history.length}u;"
+            yield f"  uint32_t i = {history.length - history.fresh}u;"
+            yield f"  while (i-- > 0) bytes[i] = bytes[i + {history.fresh}u];"
             yield "}"
 
 
@@ -442,11 +452,11 @@ def emit_calls(module: Module, only: int | None = None) -> Iterator[str]:
             if code.ticks:
                 call = f"for (uint32_t tick = 0; tick < {code.ticks}u; tick++) {{ {call} }}"
             yield f"{call} NN_FORGET(arena); /* {module.label(step)} */"
-        for kept in module.kept:
-            if kept.step == index:
-                nbytes = module.program.values[kept.value].nbytes
-                address = _value_address(module, kept.value)
-                yield f"memcpy(arena + {kept.offset}u, {address}, {nbytes}u);"
+        for debug_copy in module.kept:
+            if debug_copy.step == index:
+                nbytes = module.program.values[debug_copy.value].nbytes
+                address = _value_address(module, debug_copy.value)
+                yield f"memcpy(arena + {debug_copy.offset}u, {address}, {nbytes}u);"
 
 
 def _emit_kernel_call(module: Module, index: int, tick: str = "tick") -> str:

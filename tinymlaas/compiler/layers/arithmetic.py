@@ -28,8 +28,8 @@ def saturate32(value: int) -> int:
 
 def round_half_away(values: Any) -> Any:
     """Round to whole numbers in float64, with halves away from zero, as C's ``round`` does."""
-    fraction, whole = np.modf(np.asarray(values, np.float64))
-    return whole + np.trunc(2 * fraction)  # exact, where adding 0.5 first could round
+    fraction, integer_part = np.modf(np.asarray(values, np.float64))
+    return integer_part + np.trunc(2 * fraction)  # exact, where adding 0.5 first could round
 
 
 def quantize_multiplier(real: float, most: int = MAX_SHIFT) -> tuple[int, int]:

@@ -66,11 +66,11 @@ def strided_indices(counts: Sequence[int], strides: Sequence[int]) -> Array:
 
 def _evaluate_data_movement(layer: layers.MoveLayer, inputs: Sequence[Array]) -> Array:
     out = np.full(layer.size, layer.fill or 0, f"u{layer.itemsize}").view(inputs[0].dtype)
-    for each in layer.regions:
-        taken = inputs[each.source][
-            each.source_offset + strided_indices(each.counts, each.source_strides)
+    for region in layer.regions:
+        elements = inputs[region.source][
+            region.source_offset + strided_indices(region.counts, region.source_strides)
         ]
-        out[each.target_offset + strided_indices(each.counts, each.target_strides)] = taken
+        out[region.target_offset + strided_indices(region.counts, region.target_strides)] = elements
     return out
 
 
@@ -93,9 +93,9 @@ def evaluate_pair(
         case "prelu":
             value = np.where(a >= 0, requantize(a, *factors[0]), requantize(a * b, *factors[1]))
         case _:
-            one = requantize(a << layer.left_shift, *factors[0])
-            two = requantize(b << layer.left_shift, *factors[1])
-            value = one + two if layer.kind == "add" else one - two
+            scaled_a = requantize(a << layer.left_shift, *factors[0])
+            scaled_b = requantize(b << layer.left_shift, *factors[1])
+            value = scaled_a + scaled_b if layer.kind == "add" else scaled_a - scaled_b
             exponent = 1 + (layer.kind == "squared_difference")
             value = requantize(value**exponent, *factors[2])
     return np.clip(value + layer.output_zero_point, layer.activation_min, layer.activation_max)

@@ -66,8 +66,10 @@ def _scatter_nd(layer: ScatterNdLayer) -> Extents:
 
 
 def _matmul(layer: MatMulLayer) -> Extents:
-    one, other = (extent(layer.outer, each) * layer.depth for each in layer.strides)
-    return [one * layer.rows, other * layer.columns], [layer.macs // layer.depth]
+    left_elements, right_elements = (
+        extent(layer.outer, operand_strides) * layer.depth for operand_strides in layer.strides
+    )
+    return [left_elements * layer.rows, right_elements * layer.columns], [layer.macs // layer.depth]
 
 
 def _biased_matmul(layer: BiasedMatMulLayer) -> Extents:
@@ -79,11 +81,11 @@ def _biased_matmul(layer: BiasedMatMulLayer) -> Extents:
 def _loop(layer: LoopLayer) -> Extents:
     body = layer.body
     return [
-        prod(body.values[n].shape) * (layer.turns if 0 <= at < layer.rows else 1)
-        for at, n in enumerate(body.inputs, -layer.states)
+        prod(body.values[n].shape) * (layer.turns if 0 <= row_index < layer.rows else 1)
+        for row_index, n in enumerate(body.inputs, -layer.states)
     ], [
-        prod(body.values[n].shape) * (layer.turns if at >= 0 else 1)
-        for at, n in enumerate(body.outputs, -layer.states)
+        prod(body.values[n].shape) * (layer.turns if row_index >= 0 else 1)
+        for row_index, n in enumerate(body.outputs, -layer.states)
     ]
 
 
@@ -107,7 +109,9 @@ def _banded(layer: BandedProduct) -> Extents:
 
 
 def _broadcast(layer: layers.ElementwiseLayer | f32.BinaryF32Layer | UnquantisedLayer) -> Extents:
-    return [extent(layer.shape, each) for each in layer.strides], [prod(layer.shape)]
+    return [extent(layer.shape, operand_strides) for operand_strides in layer.strides], [
+        prod(layer.shape)
+    ]
 
 
 def _gather(layer: GatherLayer) -> Extents:

@@ -48,7 +48,7 @@ def find_checked_states(program: Program) -> list[int]:
     infinite = [n for n in program.values if _is_infinite_constant(program, n)]
     steps = _find_dependent_steps(program, infinite, _keeps_elements_apart)
     allowed = {n for step in filter(_keeps_elements_apart, steps) for n in step.outputs}
-    found = []
+    checked_states = []
     for number in (n for n in states if n not in allowed):
         value = program.values[number]
         if value.dtype is DType.FLOAT32 and np.isfinite(np.asarray(value.initial)).all():
@@ -56,8 +56,8 @@ def find_checked_states(program: Program) -> list[int]:
             computed = [n for x in readers if not isinstance(x.layer, _COPIES) for n in x.outputs]
             later = _find_dependent_steps(program, computed, lambda _: True)
             if number in computed or any(number in step.outputs for step in later):
-                found.append(number)
-    return found
+                checked_states.append(number)
+    return checked_states
 
 
 def find_saturating_states(program: Program) -> set[int]:

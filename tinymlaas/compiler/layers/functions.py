@@ -13,7 +13,11 @@ from tinymlaas.models.arrays import Array
 
 _erfc = np.vectorize(math.erfc, otypes=[float])
 _FUNCTIONS: dict[str, Callable[..., Array]] = {
-    **{name.lower(): each.function for name, each in OPERATORS.items() if each.function},
+    **{
+        name.lower(): definition.function
+        for name, definition in OPERATORS.items()
+        if definition.function
+    },
     "ceil": np.ceil,
     "floor": np.floor,
     "round": np.rint,

@@ -28,11 +28,11 @@ def history_init_steps(program: Program) -> list[int]:
     While nothing arrives, every step of time in a tensor is the same. So these steps have to run
     only once for all histories to be known.
     """
-    found = []
-    wanted = set[int]()
+    step_indices = []
+    needed_tensors = set[int]()
     for index, step in reversed(list(enumerate(program.steps))):
         primed = isinstance(step.layer, HistoryLayer) and step.layer.primed
-        if primed or not wanted.isdisjoint(step.outputs):
-            found.append(index)
-            wanted.update(n for n in step.inputs if program.values[n].idle is None)
-    return found[::-1]
+        if primed or not needed_tensors.isdisjoint(step.outputs):
+            step_indices.append(index)
+            needed_tensors.update(n for n in step.inputs if program.values[n].idle is None)
+    return step_indices[::-1]

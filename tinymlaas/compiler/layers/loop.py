@@ -27,4 +27,4 @@ class LoopLayer(FloatLayer):
 def with_body_layers(layer: Layer) -> list[Layer]:
     """Return `layer`, and the layers of its body if it is a loop."""
     steps = layer.body.steps if isinstance(layer, LoopLayer) else ()
-    return [layer, *(each for step in steps for each in with_body_layers(step.layer))]
+    return [layer, *(inner_layer for step in steps for inner_layer in with_body_layers(step.layer))]

@@ -19,9 +19,9 @@ def macs_of(layer: object) -> int:
     if isinstance(layer, LoopLayer):
         return layer.turns * sum(macs_of(step.layer) for step in layer.body.steps)
     if isinstance(layer, RecurrentF32Layer):
-        return layer.steps * layer.batch * sum(each.size for each in layer.weights)
-    if own := getattr(layer, "macs", 0):
-        return int(own)
+        return layer.steps * layer.batch * sum(matrix.size for matrix in layer.weights)
+    if declared_macs := getattr(layer, "macs", 0):
+        return int(declared_macs)
     # Each weight is used once for each output pixel or row; in a transposed convolution, once for
     # each input pixel.
     weights = int(getattr(getattr(layer, "weights", None), "size", 0))

@@ -11,10 +11,10 @@ from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.errors import Failure
 
 
-def internal_error(what: str) -> Failure:
+def internal_error(problem: str) -> Failure:
     """Return the internal-error report for a compiled program that would compute wrong results."""
     return Failure(
-        f"this is a bug in tinymlaas, not in the model: {what}."
+        f"this is a bug in tinymlaas, not in the model: {problem}."
         " No module was made; please report it, and try another --compiler meanwhile"
     )
 

@@ -105,15 +105,15 @@ class Program:
         """
         same = {s.outputs[0]: s.inputs[0] for s in self.steps if isinstance(s.layer, ReshapeLayer)}
         values = self.values
-        taken = set(self.inputs)
+        used_roots = set(self.inputs)
         shared = []
         for position, number in enumerate(self.outputs):
             root = number
             while root in same and not values[root].persistent:
                 root = same[root]
-            if root in taken or values[number].data is not None:
+            if root in used_roots or values[number].data is not None:
                 shared.append(position)
-            taken.add(root)
+            used_roots.add(root)
         return self.with_output_copies(shared)
 
     def with_output_copies(self, positions: Iterable[int]) -> Program:

@@ -94,7 +94,7 @@ def all_layers(program: Program) -> Iterator[layers.Layer]:
     """Yield the layers of `program`, also those that run in strips."""
     for step in program.steps:
         inner = step.layer.steps if isinstance(step.layer, StripsLayer) else (step,)
-        yield from (each.layer for each in inner)
+        yield from (inner_step.layer for inner_step in inner)
 
 
 def num_rows(value: Value) -> int:
@@ -132,7 +132,7 @@ def row_windows(
     if is_channel_sum(program, step):
         return (Window(),)
     layer = step.layer
-    (first, *others) = map(num_rows, values)
+    (first, *other_heights) = map(num_rows, values)
     layer = layer.pool if isinstance(layer, layers.PoolS16Layer) else layer
     if type(layer) in (*_CONVOLUTIONS, *_POOLS):
         fill: Fill = _padding_byte(program, step, layer)
@@ -140,15 +140,17 @@ def row_windows(
             fill = TrainedFill(step.inputs[0], step, "quant.input_zero_point")
         elif updatable and isinstance(step.layer, layers.PoolS16Layer):
             fill = None  # it depends on clamps, which may change
-        window = _row_window(layer, first, others[-1], fill)
-        same = [Window()] * (len(others) - 1)  # a residual
-        return (window, *same) if window and len(set(others)) == 1 else None
+        window = _row_window(layer, first, other_heights[-1], fill)
+        same = [Window()] * (len(other_heights) - 1)  # a residual
+        return (window, *same) if window and len(set(other_heights)) == 1 else None
     if isinstance(layer, layers.MoveLayer):
-        found = _pad_row_window(layer, values[0], values[-1])
-        if found and updatable and layer.itemsize == 1:
-            found = (replace(found[0], fill=TrainedFill(step.outputs[0], step, "fill")),)
-        return found
-    alike = set(others) == {first} and _is_row_wise(layer, first)
+        pad_windows = _pad_row_window(layer, values[0], values[-1])
+        if pad_windows and updatable and layer.itemsize == 1:
+            pad_windows = (
+                replace(pad_windows[0], fill=TrainedFill(step.outputs[0], step, "fill")),
+            )
+        return pad_windows
+    alike = set(other_heights) == {first} and _is_row_wise(layer, first)
     return (Window(),) * len(step.inputs) if alike else None
 
 
@@ -158,8 +160,8 @@ def _pad_row_window(layer: layers.MoveLayer, source: Value, result: Value) -> tu
     line = source.nbytes // num_rows(source)
     top, rest = divmod(region.target_offset * layer.itemsize, line)
     counts, strides = merge(region.counts, region.source_strides, region.target_strides)
-    whole = strides == [(1,), (1,)] and counts[0] * layer.itemsize == source.nbytes
-    if layer.fill is None or (layer.fill and layer.itemsize > 1) or rest or not whole:
+    copies_all = strides == [(1,), (1,)] and counts[0] * layer.itemsize == source.nbytes
+    if layer.fill is None or (layer.fill and layer.itemsize > 1) or rest or not copies_all:
         return None
     return (Window(top=top, fill=layer.fill),) if result.nbytes == num_rows(result) * line else None
 

@@ -131,27 +131,27 @@ def quantize(context: Context) -> None:
     size = checked_element_count(context)
     kind = require_type(context.output(), *RANGES)
     target = require_affine(context.output(), kind)
-    given = require_type(context.input(), *_QUANTISED)
-    if kind not in _QUANTISED[given]:
-        raise CannotLower(f"TFLite has no kernel that turns {given} into {kind}")
-    if given is DType.FLOAT32:
+    input_type = require_type(context.input(), *_QUANTISED)
+    if kind not in _QUANTISED[input_type]:
+        raise CannotLower(f"TFLite has no kernel that turns {input_type} into {kind}")
+    if input_type is DType.FLOAT32:
         even = bool(context.options.halves_to_even)
         context.add(QuantizeLayer(size, float(target.scale), target.zero_point, kind, even))
         return
-    source = require_affine(context.input(), given)
+    source = require_affine(context.input(), input_type)
     multiplier, shift = quantize_multiplier(ratio(source, target))
     layer: Layer = RequantizeLayer(
         size=size,
-        source=given,
+        source=input_type,
         target=kind,
         input_zero_point=source.zero_point,
         output_zero_point=target.zero_point,
         multiplier=multiplier,
         shift=shift,
     )
-    if given in _BYTES and kind in _BYTES:
+    if input_type in _BYTES and kind in _BYTES:
         # A table maps bytes to bytes, both read as int8: the entry for a uint8 of 200 is at −56.
-        results = evaluate(layer, [lookup_tables.EVERY_INT8.astype(given.value)])
+        results = evaluate(layer, [lookup_tables.EVERY_INT8.astype(input_type.value)])
         layer = LutLayer(size, np.asarray(results).view(np.int8))
     context.add(layer)
 

@@ -27,7 +27,7 @@ def lower_space_batch_operator(context: Context) -> None:
     if len(margins) != 2 * len(blocks) or min(blocks) < 1 or min(margins) < 0:
         raise CannotLower(f"blocks {list(blocks)} with margins {list(margins)} are invalid")
     images, *sides, depth = space.shape
-    sides = [sum(each) for each in zip(margins[::2], sides, margins[1::2], strict=True)]
+    sides = [sum(lengths) for lengths in zip(margins[::2], sides, margins[1::2], strict=True)]
     parts = [side // block for side, block in zip(sides, blocks, strict=True)]
     divisible = list(map(mul, parts, blocks)) == sides
     context.check_shapes(divisible and batch.shape == (images * prod(blocks), *parts, depth))

@@ -73,9 +73,9 @@ class Context:
         self, name: str, shape: tuple[int, ...], dtype: DType, data: Array | None = None
     ) -> Tensor:
         """Return a new tensor for the steps of this operator; with `data`, a constant."""
-        made = Tensor(shape, np.dtype(dtype.value), data, name=name)
-        self.numbering.of(made)
-        return made
+        tensor = Tensor(shape, np.dtype(dtype.value), data, name=name)
+        self.numbering.of(tensor)
+        return tensor
 
     @property
     def operator_label(self) -> str:
@@ -139,12 +139,12 @@ class Context:
         """Return an activation's scale and zero point; reject int16 with a zero point other
         than 0.
         """
-        found = require_affine(tensor, self.dtype)
-        if self.wide and found.zero_point:
+        affine = require_affine(tensor, self.dtype)
+        if self.wide and affine.zero_point:
             raise CannotLower(
-                f"int16 tensor {tensor.name!a} has zero point {found.zero_point}, not 0"
+                f"int16 tensor {tensor.name!a} has zero point {affine.zero_point}, not 0"
             )
-        return found
+        return affine
 
     def input_output_quantisation(self, position: int = 0) -> tuple[Affine, Affine]:
         """Return the scale and zero point of the operator's input `position` and of its output."""
@@ -189,23 +189,23 @@ class Context:
             raise CannotLower(f"{bias.size} biases do not match {channels} {of}")
         return bias.reshape(-1)
 
-    def constant(self, position: int, what: str, *dtypes: DType) -> Array:
+    def constant(self, position: int, role: str, *dtypes: DType) -> Array:
         """Return the data of the operator's input `position`; reject it unless it is a constant."""
         tensor = self.input(position)
         if tensor.data is None:
-            raise CannotLower(f"its {what} must be constant")
+            raise CannotLower(f"its {role} must be constant")
         if dtypes and tensor.element_type not in dtypes:
-            raise CannotLower(f"its {what} must not be of type {tensor.type_name}")
+            raise CannotLower(f"its {role} must not be of type {tensor.type_name}")
         return tensor.data
 
-    def constant_integer(self, position: int, what: str) -> int:
+    def constant_integer(self, position: int, role: str) -> int:
         """Return the one constant integer at input `position`."""
-        values = self.const_ints(position, what)
+        values = self.const_ints(position, role)
         if len(values) != 1:
-            raise CannotLower(f"its {what} must be one integer, not {len(values)}")
+            raise CannotLower(f"its {role} must be one integer, not {len(values)}")
         return values[0]
 
-    def const_ints(self, position: int, what: str) -> tuple[int, ...]:
+    def const_ints(self, position: int, role: str) -> tuple[int, ...]:
         """Return the constant integers at input `position`, flattened."""
-        data = self.constant(position, what, DType.INT32, DType.INT64)
+        data = self.constant(position, role, DType.INT32, DType.INT64)
         return tuple(int(v) for v in np.asarray(data).reshape(-1))

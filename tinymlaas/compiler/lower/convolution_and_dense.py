@@ -134,16 +134,18 @@ def _weights(context: Context, rank: int) -> Array:
     return weights
 
 
-def _requant_factors(context: Context, channels: int, axis: int, most: int = MAX_SHIFT) -> Array:
+def _requant_factors(
+    context: Context, channels: int, axis: int, max_shift: int = MAX_SHIFT
+) -> Array:
     """Return multipliers and shifts from accumulator to output: one, or one for each channel."""
     source, target = context.input_output_quantisation()
     reals = [ratio(source, target, scale) for scale in weight_scales(context, channels, axis)]
-    return np.array([quantize_multiplier(real, most) for real in reals], np.int32).T
+    return np.array([quantize_multiplier(real, max_shift) for real in reals], np.int32).T
 
 
 def _scaling_s8(context: Context, channels: int, axis: int = 0) -> tuple[Array, Requantisation]:
     """Return an int8 layer's bias, and the parameters that requantise its accumulators."""
-    source, target = (each.zero_point for each in context.input_output_quantisation())
+    source, target = (affine.zero_point for affine in context.input_output_quantisation())
     multipliers, shifts = _requant_factors(context, channels, axis)
     quant = Requantisation(source, target, multipliers, shifts, *context.int_bounds())
     return context.bias(2, channels, DType.INT32), quant

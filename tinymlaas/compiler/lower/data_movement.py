@@ -20,16 +20,16 @@ from tinymlaas.graph import Tensor
 _QUANTISED = (DType.INT8, DType.UINT8, DType.INT16)
 
 
-def common_itemsize(first: Tensor, *others: Tensor) -> int:
+def common_itemsize(first: Tensor, *other_tensors: Tensor) -> int:
     """Return the element size of tensors that must be of one type and quantisation."""
-    for each in (first, *others):
-        if each.element_type is None or each.element_type != first.element_type:
+    for tensor in (first, *other_tensors):
+        if tensor.element_type is None or tensor.element_type != first.element_type:
             raise CannotLower(
-                f"its tensors are {first.type_name} and {each.type_name}, not of one type"
+                f"its tensors are {first.type_name} and {tensor.type_name}, not of one type"
             )
-        quantised = each.element_type in _QUANTISED and each.affine is not None
-        if quantised and not require_affine(first, each.element_type).equals(
-            require_affine(each, each.element_type)
+        quantised = tensor.element_type in _QUANTISED and tensor.affine is not None
+        if quantised and not require_affine(first, tensor.element_type).equals(
+            require_affine(tensor, tensor.element_type)
         ):
             raise CannotLower("its tensors must have the same quantisation")
     return require_type(first, *DType).itemsize
@@ -83,11 +83,12 @@ def strided_slice(context: Context) -> None:
     if options.ellipsis_mask or options.new_axis_mask:
         raise CannotLower("an ellipsis or a new axis is not supported")
     shape = context.input().shape
-    bounds = [context.const_ints(i, what) for i, what in ((1, "begin"), (2, "end"), (3, "strides"))]
+    bounds = [context.const_ints(i, role) for i, role in ((1, "begin"), (2, "end"), (3, "strides"))]
     if any(len(bound) != len(shape) for bound in bounds):
         raise CannotLower(f"its bounds have {len(bounds[0])} dimensions, its input {len(shape)}")
     ranges = [
-        _slice_range(options, n, *each) for n, each in enumerate(zip(shape, *bounds, strict=True))
+        _slice_range(options, n, *size_and_bounds)
+        for n, size_and_bounds in enumerate(zip(shape, *bounds, strict=True))
     ]
     add_copy(context, *slice_layout(shape, ranges))
 
@@ -134,7 +135,11 @@ def tile(context: Context) -> None:
     pairs = list(zip(context.const_ints(1, "multiples"), shape, strict=True))
     context.check_shapes(tuple(map(prod, pairs)) == context.output().shape)
     counts = tuple(count for pair in pairs for count in pair)
-    add_copy(context, counts, tuple(each for stride in contiguous(shape) for each in (0, stride)))
+    add_copy(
+        context,
+        counts,
+        tuple(loop_stride for stride in contiguous(shape) for loop_stride in (0, stride)),
+    )
 
 
 def pad(context: Context) -> None:
@@ -195,20 +200,22 @@ def _concat(context: Context, shapes: list[Shape], axis: int) -> None:
     context.add(concat_layer(shapes, axis, target.shape, itemsize), context.operator.inputs)
 
 
-def concat_layer(shapes: list[Shape], axis: int, whole: Shape, itemsize: int) -> MoveLayer:
-    """Return the layer that concatenates inputs of `shapes` along `axis` into one of `whole`."""
-    strides = contiguous(whole)
+def concat_layer(shapes: list[Shape], axis: int, output_shape: Shape, itemsize: int) -> MoveLayer:
+    """Return the layer that concatenates inputs of `shapes` along `axis` into `output_shape`."""
+    strides = contiguous(output_shape)
     regions: list[Region] = []
     start = 0
     for number, shape in enumerate(shapes):
-        other = (*shape[:axis], whole[axis], *shape[axis + 1 :])
-        if len(shape) != len(whole) or other != whole:
-            raise CannotLower(f"an input of shape {shape} does not fit into {whole}")
+        other = (*shape[:axis], output_shape[axis], *shape[axis + 1 :])
+        if len(shape) != len(output_shape) or other != output_shape:
+            raise CannotLower(f"an input of shape {shape} does not fit into {output_shape}")
         regions.append(Region(number, shape, contiguous(shape), strides, 0, start * strides[axis]))
         start += shape[axis]
-    if start != whole[axis]:
-        raise CannotLower(f"its inputs fill {start} of {whole[axis]} elements along axis {axis}")
-    return MoveLayer(prod(whole), itemsize, tuple(regions))
+    if start != output_shape[axis]:
+        raise CannotLower(
+            f"its inputs fill {start} of {output_shape[axis]} elements along axis {axis}"
+        )
+    return MoveLayer(prod(output_shape), itemsize, tuple(regions))
 
 
 def split(context: Context) -> None:

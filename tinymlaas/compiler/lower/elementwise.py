@@ -26,16 +26,18 @@ _MAX_DIVISION_SHIFT = 21  # beyond it, TFLite would shift by a negative number o
 def operand_strides(context: Context) -> tuple[Shape, Shape]:
     """Return the strides of both inputs over the output."""
     context.check_arity(2)
-    one = context.input(0).shape
-    other = context.input(1).shape
+    first_shape = context.input(0).shape
+    second_shape = context.input(1).shape
     target = context.output().shape
     try:
-        strides = broadcast_strides(one, target), broadcast_strides(other, target)
-        size = prod(np.broadcast_shapes(one, other))
+        strides = broadcast_strides(first_shape, target), broadcast_strides(second_shape, target)
+        size = prod(np.broadcast_shapes(first_shape, second_shape))
     except ValueError as error:
         raise CannotLower(str(error)) from None
     if size != prod(target):
-        raise CannotLower(f"input shapes {one} and {other} do not match output shape {target}")
+        raise CannotLower(
+            f"input shapes {first_shape} and {second_shape} do not match output shape {target}"
+        )
     return strides
 
 

@@ -17,7 +17,7 @@ from tinymlaas.graph.operators import CLAMPS, OPERATORS
 _IN_INTEGERS = {"ABS": lookup_tables.abs_table, "RSQRT": lookup_tables.rsqrt_table}
 OF_INT8 = (*_IN_INTEGERS, "ELU", "EXP", "GELU", "LOG")
 OF_FLOATS = (
-    *(name for name, each in OPERATORS.items() if each.function),
+    *(name for name, definition in OPERATORS.items() if definition.function),
     *("CEIL", "FLOOR", "GELU", "LEAKY_RELU", "ROUND"),
 )
 

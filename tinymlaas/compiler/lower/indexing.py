@@ -22,7 +22,7 @@ _POSITIONS = (DType.INT32, DType.INT64)
 def lower_min_max_reduction(context: Context) -> None:
     """Lower ARG_MAX, ARG_MIN, REDUCE_MAX or REDUCE_MIN; integers are compared without scaling."""
     name = context.operator.name
-    (kept, reduced) = split_axes(context)
+    (kept_axes, reduced) = split_axes(context)
     dtype = require_type(context.input(), DType.INT8, DType.INT16, *_POSITIONS, DType.FLOAT32)
     index = None
     if name.startswith("ARG"):
@@ -30,7 +30,7 @@ def lower_min_max_reduction(context: Context) -> None:
         index = require_type(context.output(), *_POSITIONS)
     else:
         common_itemsize(context.input(), context.output())
-    layer = MinMaxLayer(kept, reduced, name.endswith("MAX"), dtype, index)
+    layer = MinMaxLayer(kept_axes, reduced, name.endswith("MAX"), dtype, index)
     if context.bounds() == UNBOUNDED:
         context.add(layer)
         return
@@ -42,10 +42,10 @@ def lower_min_max_reduction(context: Context) -> None:
 
 def lower_logical_reduction(context: Context) -> None:
     """Lower REDUCE_ANY or REDUCE_ALL, as the maximum or minimum of bytes that are 0 or 1."""
-    kept, reduced = split_axes(context)
+    kept_axes, reduced = split_axes(context)
     require_type(context.input(), DType.BOOL)
     require_type(context.output(), DType.BOOL)
-    context.add(MinMaxLayer(kept, reduced, context.operator.name == "REDUCE_ANY", DType.INT8))
+    context.add(MinMaxLayer(kept_axes, reduced, context.operator.name == "REDUCE_ANY", DType.INT8))
 
 
 def gather(context: Context) -> None:
@@ -91,8 +91,8 @@ def _add_gather(context: Context, counts: tuple[int, int, int], sizes: Shape, bl
     index = require_type(places, DType.INT16, *_POSITIONS)
     context.check_shapes(prod(counts) * block == prod(context.output().shape))
     if places.data is not None:
-        known = places.data.reshape(-1, len(sizes))
-        if ((known < 0) | (known >= sizes)).any():
+        indices = places.data.reshape(-1, len(sizes))
+        if ((indices < 0) | (indices >= sizes)).any():
             raise CannotLower("a constant index lies outside its tensor")
     batch, outer, count = counts
     from_end = context.operator.name == "TAKE"

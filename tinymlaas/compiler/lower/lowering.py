@@ -45,9 +45,9 @@ def lower(
     if rewritten is graph:
         return program
     # Whoever computes a foreign layer reads the file, which lacks the tensors that were added.
-    own = {x.number for x in graph.tensors()}
+    file_tensors = {x.number for x in graph.tensors()}
     layers = (step.layer for step in program.steps if isinstance(step.layer, DelegatedLayer))
-    if all(own.issuperset((*layer.reads, *layer.writes)) for layer in layers):
+    if all(file_tensors.issuperset((*layer.reads, *layer.writes)) for layer in layers):
         return program
     return _build_program(graph, fold, foreign, more or {})
 
@@ -64,7 +64,7 @@ def _build_program(
     graph: Graph,
     fold: bool,
     foreign: Mapping[int, str] | None,
-    more: Mapping[str, Lowering],
+    extra_lowerings: Mapping[str, Lowering],
     on_refusal: Callable[[Origin], None] = lambda _: None,
 ) -> Program:
     graph = graph.with_tensors({x: replace(x) for x in graph.tensors()})  # folding gives them data
@@ -77,7 +77,7 @@ def _build_program(
     for operator in graph.operators:
         context = Context(graph, operator, numbering, variables)
         place = operator.origin.place
-        reason = (foreign or {}).get(place) or _lower_operator(context, more)
+        reason = (foreign or {}).get(place) or _lower_operator(context, extra_lowerings)
         if reason is None:
             steps += _fold_constant_steps(context) if fold else context.steps
         elif foreign is None or not operator.outputs:
@@ -93,18 +93,18 @@ def _build_program(
     return Program(values, tuple(steps), inputs, outputs)
 
 
-def _lower_operator(context: Context, more: Mapping[str, Lowering]) -> str | None:
+def _lower_operator(context: Context, extra_lowerings: Mapping[str, Lowering]) -> str | None:
     """Make the steps of one operator. Return a reason if that is impossible, else None."""
     name = context.operator.name
-    lowering = more.get(name) or LOWERINGS.get(name) or own_operators.LOWERINGS.get(name)
+    lowering = extra_lowerings.get(name) or LOWERINGS.get(name) or own_operators.LOWERINGS.get(name)
     if name == LAYER:
         lowering = _add_prebuilt_layer
     try:
         lowering = _lowerings_for_dtype(context).get(name, lowering)
         if name in ("LOOP", "WHILE"):
             lowering = partial(loops.loop, lower=lower)
-        if is_composite(context.operator) and name not in more:
-            lowering = partial(_lower_composite, more=more)
+        if is_composite(context.operator) and name not in extra_lowerings:
+            lowering = partial(_lower_composite, more=extra_lowerings)
         if lowering is None:
             return "not supported"
         context.reject_empty_tensors()
@@ -176,11 +176,17 @@ def _fold_constant_steps(context: Context) -> list[Step]:
     """
     left: list[Step] = []
     tensors = context.numbering.tensors
-    own = {*context.operator.inputs, *context.operator.outputs}
+    operator_tensors = {*context.operator.inputs, *context.operator.outputs}
     for step in context.steps:
-        known = [x.data for n in step.inputs if (x := tensors[n]) in own and x.data is not None]
-        foldable = len(known) == len(step.inputs) and all(tensors[n] in own for n in step.outputs)
-        result = evaluate(step.layer, known) if foldable else None
+        constant_inputs = [
+            x.data
+            for n in step.inputs
+            if (x := tensors[n]) in operator_tensors and x.data is not None
+        ]
+        foldable = len(constant_inputs) == len(step.inputs) and all(
+            tensors[n] in operator_tensors for n in step.outputs
+        )
+        result = evaluate(step.layer, constant_inputs) if foldable else None
         if result is None:
             left.append(step)
             continue

@@ -94,15 +94,15 @@ def _with_scales(context: Context, layer: MatMulLayer) -> MatMulLayer:
 
 def _build_matmul_layer(context: Context, kind: type[MatMulLayer], dtype: DType) -> MatMulLayer:
     context.check_arity(2)
-    one = context.input(0).shape
-    other = context.input(1).shape
-    if min(len(one), len(other)) < 2:
+    left_shape = context.input(0).shape
+    right_shape = context.input(1).shape
+    if min(len(left_shape), len(right_shape)) < 2:
         raise CannotLower("its inputs must be matrices")
     turned = bool(context.options.adj_x), not context.options.adj_y
     # `[:-3:-1]` is the last two dimensions, swapped.
-    rows, depth = one[:-3:-1] if turned[0] else one[-2:]
-    columns, width = other[:-3:-1] if turned[1] else other[-2:]
-    outer = np.broadcast_shapes(one[:-2], other[:-2])
+    rows, depth = left_shape[:-3:-1] if turned[0] else left_shape[-2:]
+    columns, width = right_shape[:-3:-1] if turned[1] else right_shape[-2:]
+    outer = np.broadcast_shapes(left_shape[:-2], right_shape[:-2])
     context.check_shapes(depth == width and context.output().shape == (*outer, rows, columns))
-    strides = broadcast_strides(one[:-2], outer), broadcast_strides(other[:-2], outer)
+    strides = broadcast_strides(left_shape[:-2], outer), broadcast_strides(right_shape[:-2], outer)
     return kind(outer, strides, rows, columns, depth, turned, dtype)

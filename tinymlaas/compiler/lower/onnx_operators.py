@@ -54,11 +54,11 @@ def onnx_operators(dtype: DType) -> set[str]:
     """Return all ONNX operators that we compute on `dtype`, by kernels or by decompositions."""
     if dtype is DType.FLOAT16:
         return set()
-    own = {*INTEGER_OPERATORS.get(dtype, ()), *_MOVES, *_OF_CONSTANTS}
-    own |= onnx_names_for((*FURTHER[dtype], *own_operators.OF_ANY_TYPE))
+    supported_names = {*INTEGER_OPERATORS.get(dtype, ()), *_MOVES, *_OF_CONSTANTS}
+    supported_names |= onnx_names_for((*FURTHER[dtype], *own_operators.OF_ANY_TYPE))
     if dtype in (DType.FLOAT32, DType.INT8, DType.UINT8):  # dequantised, if there is no other way
         further = onnx_names_for((*FURTHER[DType.FLOAT32], *own_operators.FURTHER))
-        own |= {*FLOAT_OPERATORS, *further, *DECOMPOSITIONS, "Mod"}
+        supported_names |= {*FLOAT_OPERATORS, *further, *DECOMPOSITIONS, "Mod"}
     if dtype in (DType.INT8, DType.UINT8):  # read together with a DynamicQuantizeLinear
-        own |= {"ConvInteger", "MatMulInteger"}
-    return own
+        supported_names |= {"ConvInteger", "MatMulInteger"}
+    return supported_names

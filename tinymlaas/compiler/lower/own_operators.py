@@ -74,7 +74,7 @@ def _lower_padded_average_pool(context: Context) -> None:
     _, dilation, padding = steps = stride_dilation_padding(context, source, target, size)
     # The tuple `size` is repeated to match the padding: top, left, bottom, right.
     sides = zip(padding, options.counted, size * 2, strict=True)
-    uncounted = any(pad > counted or pad >= window for pad, counted, window in sides)
+    uncounted = any(pad > counted_pad or pad >= window for pad, counted_pad, window in sides)
     if not options.average or uncounted or max(dilation) > 1:
         raise CannotLower("dilations and windows beyond the padding are not supported")
     weights = np.full((1, *size, source[3]), 1 / prod(size), np.float32)
@@ -94,7 +94,9 @@ def _lower_resize(context: Context) -> None:
         context.add(BilinearLayer(source, rows, columns))
     else:
         context.add(
-            ResizeNearestLayer(source, *(each[:, 0].astype(np.uint16) for each in (rows, columns)))
+            ResizeNearestLayer(
+                source, *(neighbours[:, 0].astype(np.uint16) for neighbours in (rows, columns))
+            )
         )
 
 
@@ -117,8 +119,8 @@ def _recurrent(context: Context) -> None:
     (steps, batch, _) = context.input().shape
     # Input weights, recurrent weights, and the biases of each.
     w, r, wb, rb = (context.constant(position, "weights") for position in range(1, 5))
-    how = options.backwards, options.reset_after, options.sequence
-    layer = RecurrentF32Layer(options.kind, steps, batch, (w, r), (wb, rb), *how)
+    flags = options.backwards, options.reset_after, options.sequence
+    layer = RecurrentF32Layer(options.kind, steps, batch, (w, r), (wb, rb), *flags)
     peepholes = np.array(options.peepholes, np.float32) if options.peepholes else None
     layer = replace(layer, gate_clip=options.gate_clip, peepholes=peepholes)
     context.add(layer, [context.input(), *context.operator.inputs[5:]])
@@ -145,15 +147,17 @@ def _lower_tree_ensemble(context: Context) -> None:
 
 def _top_k(context: Context) -> None:
     (*rows, length) = context.input().shape
-    kept = context.output().shape[-1]
+    top_count = context.output().shape[-1]
     dtype = require_type(context.input(), *DType)
-    context.add(TopKLayer(prod(rows), length, kept, context.options.largest, dtype, DType.INT64))
+    context.add(
+        TopKLayer(prod(rows), length, top_count, context.options.largest, dtype, DType.INT64)
+    )
 
 
 def _lower_non_max_suppression(context: Context) -> None:
     batch, classes, boxes = context.input(1).shape
-    most = context.output().shape[0] // (batch * classes)
-    layer = NonMaxSuppressionLayer(batch, classes, boxes, most, **context.operator.options)
+    max_boxes = context.output().shape[0] // (batch * classes)
+    layer = NonMaxSuppressionLayer(batch, classes, boxes, max_boxes, **context.operator.options)
     context.add(layer, context.operator.inputs)
 
 

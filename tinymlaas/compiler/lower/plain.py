@@ -120,7 +120,7 @@ def _add_elementwise_layer(
     shape = context.output().shape
     shapes = shapes or [x.shape for x in inputs]
     try:
-        strides = tuple(broadcast_strides(each, shape) for each in shapes)
+        strides = tuple(broadcast_strides(input_shape, shape) for input_shape in shapes)
     except ValueError as error:
         raise CannotLower(str(error)) from None
     context.check_shapes(np.prod(np.broadcast_shapes(*shapes)) == np.prod(shape))

@@ -37,13 +37,16 @@ def mirror_pad(context: Context) -> None:
     padded = tuple(size + sum(both) for size, both in zip(x.shape, pads, strict=True))
     context.check_shapes(padded == target.shape)
 
-    def part(whole: Tensor, axis: int, taken: range) -> Tensor:
-        ranges = [taken if at == axis else range(size) for at, size in enumerate(whole.shape)]
+    def part(whole: Tensor, axis: int, indices: range) -> Tensor:
+        ranges = [
+            indices if dimension == axis else range(size)
+            for dimension, size in enumerate(whole.shape)
+        ]
         counts, strides, start = slice_layout(whole.shape, ranges)
-        made = context.new_tensor(target.name, counts, dtype)
+        piece = context.new_tensor(target.name, counts, dtype)
         region = Region(0, counts, strides, contiguous(counts), start)
-        context.add(MoveLayer(prod(counts), itemsize, (region,)), [whole], [made])
-        return made
+        context.add(MoveLayer(prod(counts), itemsize, (region,)), [whole], [piece])
+        return piece
 
     axes = [axis for axis, both in enumerate(pads) if any(both)]
     if not axes:
@@ -58,7 +61,9 @@ def mirror_pad(context: Context) -> None:
             parts.append(part(x, axis, inner[::-1][skipped:][:after]))
         shape = (*padded[: axis + 1], *x.shape[axis + 1 :])
         x = target if axis == axes[-1] else context.new_tensor(target.name, shape, dtype)
-        context.add(concat_layer([each.shape for each in parts], axis, shape, itemsize), parts, [x])
+        context.add(
+            concat_layer([piece.shape for piece in parts], axis, shape, itemsize), parts, [x]
+        )
 
 
 def broadcast_to(context: Context) -> None:
@@ -101,7 +106,7 @@ def lower_space_depth_operator(context: Context) -> None:
     else:
         split = (batch, height, width, block, block, depth // block**2)
         result = (batch, height * block, width * block, depth // block**2)
-    whole = prod(split) == prod(context.input().shape)
-    context.check_shapes(whole and result == context.output().shape)
+    is_divisible = prod(split) == prod(context.input().shape)
+    context.check_shapes(is_divisible and result == context.output().shape)
     order = (0, 1, 3, 2, 4, 5)
     add_copy(context, permute_axes(split, order), permute_axes(contiguous(split), order))

@@ -63,8 +63,8 @@ def svdf(context: Context) -> None:
     zeros = source.zero_point, memory.zero_point, target.zero_point
     factors = _requant(context, source, 1, memory), _requant(context, memory, 2, target)
     layer = SvdfLayer(batch, options.rank, features, times, bias, zeros, *factors)
-    kept = mark_state(context, 4, DType.INT8, DType.INT16)
-    context.add(layer, outputs=(*context.operator.outputs, kept))
+    state_tensor = mark_state(context, 4, DType.INT8, DType.INT16)
+    context.add(layer, outputs=(*context.operator.outputs, state_tensor))
 
 
 def _requant(context: Context, source: Affine, position: int, target: Affine) -> tuple[int, int]:
@@ -75,8 +75,8 @@ def _requant(context: Context, source: Affine, position: int, target: Affine) ->
     weights = context.input(position).affine
     if weights is None or len(weights.scales) != 1 or weights.zero_point != 0:
         raise CannotLower(f"weights {context.input(position).name!a} are not symmetric per tensor")
-    most = MAX_INT64_SHIFT if context.wide else MAX_SHIFT
-    multiplier, shift = quantize_multiplier(ratio(source, target, weights.scale), most)
+    max_shift = MAX_INT64_SHIFT if context.wide else MAX_SHIFT
+    multiplier, shift = quantize_multiplier(ratio(source, target, weights.scale), max_shift)
     return (reduce_multiplier(multiplier), 15 - shift) if context.wide else (multiplier, shift)
 
 
@@ -124,8 +124,8 @@ def lstm_f32(context: Context) -> None:
     """Lower UNIDIRECTIONAL_SEQUENCE_LSTM of floats."""
     steps, batch = _time_steps_and_batch(context)
     weights, recurrent, bias = (
-        np.concatenate([context.constant(first + n, what, DType.FLOAT32) for n in _ONNX_ORDER])
-        for first, what in ((1, "input weights"), (5, "recurrent weights"), (12, "biases"))
+        np.concatenate([context.constant(first + n, role, DType.FLOAT32) for n in _ONNX_ORDER])
+        for first, role in ((1, "input weights"), (5, "recurrent weights"), (12, "biases"))
     )
     (*outer, depth) = context.input().shape
     size = recurrent.shape[1]
@@ -136,8 +136,8 @@ def lstm_f32(context: Context) -> None:
     context.check_shapes(context.output().shape == (*outer, size))
     arrays = (weights, recurrent), (bias, np.zeros_like(bias))
     layer = RecurrentF32Layer("lstm", steps, batch, *arrays, clip=context.options.cell_clip)
-    kept = [mark_state(context, position, DType.FLOAT32) for position in (_HIDDEN, _CELL)]
-    _add_lstm(context, layer, read=kept, kept=kept)
+    state_tensors = [mark_state(context, position, DType.FLOAT32) for position in (_HIDDEN, _CELL)]
+    _add_lstm(context, layer, read=state_tensors, kept=state_tensors)
 
 
 def lstm(context: Context) -> None:
@@ -172,21 +172,26 @@ def lstm(context: Context) -> None:
         int(np.clip(options.cell_clip / float(cell.scale), -32768, 32767)),
         context.dtype,
     )
-    kept = mark_state(context, _HIDDEN, context.dtype), mark_state(context, _CELL, DType.INT16)
-    _add_lstm(context, layer, read=(), kept=kept)
+    state_tensors = (
+        mark_state(context, _HIDDEN, context.dtype),
+        mark_state(context, _CELL, DType.INT16),
+    )
+    _add_lstm(context, layer, read=(), kept=state_tensors)
 
 
 def _read_lstm_gate(context: Context, number: int, hidden: Affine) -> LstmGate:
     """Read the weights of one LSTM gate, and fold the input zero points into its biases."""
-    what = f"{_GATES[number]} gate's"
+    gate_label = f"{_GATES[number]} gate's"
     source = context.quantisation(context.input())
-    kernel = context.constant(1 + number, f"{what} input weights", DType.INT8)
-    recurrent = context.constant(5 + number, f"{what} recurrent weights", DType.INT8)
+    kernel = context.constant(1 + number, f"{gate_label} input weights", DType.INT8)
+    recurrent = context.constant(5 + number, f"{gate_label} recurrent weights", DType.INT8)
     kind = DType.INT64 if context.wide else DType.INT32
-    bias = context.constant(12 + number, f"{what} bias", kind).reshape(-1)
+    bias = context.constant(12 + number, f"{gate_label} bias", kind).reshape(-1)
     size = len(bias)
     if kernel.shape != (size, context.input().shape[2]) or recurrent.shape != (size, size):
-        raise CannotLower(f"its {what} weights have shapes {kernel.shape} and {recurrent.shape}")
+        raise CannotLower(
+            f"its {gate_label} weights have shapes {kernel.shape} and {recurrent.shape}"
+        )
     return LstmGate(
         kernel,
         recurrent,

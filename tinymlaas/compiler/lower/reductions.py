@@ -19,15 +19,15 @@ def split_axes(context: Context) -> tuple[tuple[Pair, ...], tuple[Pair, ...]]:
     output = context.output()
     axes = {normalise_axis(axis, len(tensor.shape)) for axis in context.const_ints(1, "axes")}
     dims = list(zip(tensor.shape, contiguous(tensor.shape), strict=True))
-    kept = tuple(d for axis, d in enumerate(dims) if axis not in axes)
+    kept_axes = tuple(d for axis, d in enumerate(dims) if axis not in axes)
     reduced = tuple(d for axis, d in enumerate(dims) if axis in axes)
-    context.check_shapes(prod(n for n, _ in kept) == prod(output.shape))
-    return kept, reduced
+    context.check_shapes(prod(n for n, _ in kept_axes) == prod(output.shape))
+    return kept_axes, reduced
 
 
 def reduce(context: Context) -> None:
     """Lower SUM, and MEAN, whose division by the count goes into the multiplier."""
-    kept, reduced = split_axes(context)
+    kept_axes, reduced = split_axes(context)
     source = require_affine(context.input(), context.dtype)
     target = require_affine(context.output(), context.dtype)
     multiplier, shift = quantize_multiplier(ratio(source, target))
@@ -38,7 +38,7 @@ def reduce(context: Context) -> None:
         multiplier = (multiplier << bits) // count
         shift = shift - bits
     layer = ReduceLayer(
-        kept,
+        kept_axes,
         reduced,
         input_zero_point=source.zero_point,
         output_zero_point=target.zero_point,

@@ -26,9 +26,9 @@ def _shapes(context: Context, places: type[np.integer[Any]], dtype: DType) -> tu
     source = as_nhwc(context.input())
     target = as_nhwc(context.output())
     context.check_shapes((source[0], *context.const_ints(1, "size"), source[3]) == target)
-    most = int(np.iinfo(places).max)  # of the tables
-    if max(*source[1:3], *target[1:3]) > most:
-        raise CannotLower(f"{source} and {target} have more than {most:,} rows or columns")
+    max_side = int(np.iinfo(places).max)  # of the tables
+    if max(*source[1:3], *target[1:3]) > max_side:
+        raise CannotLower(f"{source} and {target} have more than {max_side:,} rows or columns")
     require = require_type if dtype is DType.FLOAT32 else require_affine
     require(context.input(), dtype)
     require(context.output(), dtype)
@@ -41,7 +41,7 @@ def nearest(context: Context) -> None:
     source, target = _shapes(context, np.uint16, dtype)
     places = (nearest_indices(source[axis], target[axis], context.options) for axis in (1, 2))
     in_bytes = (*source[:3], source[3] * dtype.itemsize)
-    context.add(ResizeNearestLayer(in_bytes, *(each.astype(np.uint16) for each in places)))
+    context.add(ResizeNearestLayer(in_bytes, *(indices.astype(np.uint16) for indices in places)))
 
 
 def nearest_indices(size: int, output: int, options: Options) -> NDArray[np.int32]:
@@ -50,8 +50,8 @@ def nearest_indices(size: int, output: int, options: Options) -> NDArray[np.int3
     span, steps = (size - 1, output - 1) if aligned else (size, output)
     centres = np.arange(output, dtype=np.float32) + (0.5 if options.half_pixel_centers else 0)
     real = centres * (np.float32(span) / np.float32(steps))
-    chosen = round_half_away(real) if options.align_corners else np.floor(real)
-    return np.array(np.minimum(chosen, size - 1), np.int32)
+    positions = round_half_away(real) if options.align_corners else np.floor(real)
+    return np.array(np.minimum(positions, size - 1), np.int32)
 
 
 def bilinear(context: Context) -> None:

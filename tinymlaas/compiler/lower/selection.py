@@ -18,13 +18,13 @@ def top_k(context: Context) -> None:
     """Lower TOPK_V2 with a constant k."""
     context.check_arity(2, 2)
     source = context.input()
-    kept = context.constant_integer(1, "k")
+    top_count = context.constant_integer(1, "k")
     *rows, length = source.shape
     shapes = {context.output(n).shape for n in (0, 1)}
-    context.check_shapes(0 < kept <= length and shapes == {(*rows, kept)})
+    context.check_shapes(0 < top_count <= length and shapes == {(*rows, top_count)})
     dtype = require_type(context.output(), require_type(source, *ORDERED))
     index = require_type(context.output(1), DType.INT32, DType.INT16)
-    context.add(TopKLayer(prod(rows), length, kept, True, dtype, index))
+    context.add(TopKLayer(prod(rows), length, top_count, True, dtype, index))
 
 
 def detection_postprocess(context: Context) -> None:
@@ -33,7 +33,7 @@ def detection_postprocess(context: Context) -> None:
     options = context.options
     operator = context.operator
     encodings, scores, anchors = (context.input(n).shape for n in range(3))
-    most = int(options.max_detections)
+    max_detections = int(options.max_detections)
     classes = int(options.num_classes)
     boxes = anchors[0]
     fitting = encodings[:-1] == scores[:-1] == (1, boxes) and encodings[2] >= 4
@@ -44,7 +44,7 @@ def detection_postprocess(context: Context) -> None:
             "only one class for each box is supported: set max_classes_per_detection=1"
         )
     sizes = [prod(context.output(n).shape) for n in range(4)]
-    context.check_shapes(sizes == [4 * most, most, most, 1])
+    context.check_shapes(sizes == [4 * max_detections, max_detections, max_detections, 1])
     for position in range(4):
         require_type(context.output(position), DType.FLOAT32)
     regular = options.use_regular_nms
@@ -54,10 +54,10 @@ def detection_postprocess(context: Context) -> None:
             "the model with float32 outputs"
         )
     per_class = int(operator.options.get("detections_per_class", _PER_CLASS)) if regular else None
-    scales = tuple(float(getattr(options, f"{each}_scale")) for each in "yxhw")
+    scales = tuple(float(getattr(options, f"{coordinate}_scale")) for coordinate in "yxhw")
     overlap = float(options.nms_iou_threshold)
     threshold = float(options.nms_score_threshold)
-    usable = all(each and isfinite(each) for each in scales) and 0 < overlap <= 1
+    usable = all(scale and isfinite(scale) for scale in scales) and 0 < overlap <= 1
     if not usable or (per_class is not None and per_class < 1):
         raise CannotLower(
             "its scales, its overlap or its detections for each class are out of range"
@@ -69,7 +69,7 @@ def detection_postprocess(context: Context) -> None:
         codes=encodings[2],
         columns=scores[2],
         classes=classes,
-        most=most,
+        most=max_detections,
         per_class=per_class,
         scales=scales,
         overlap=overlap,

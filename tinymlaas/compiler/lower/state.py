@@ -75,7 +75,7 @@ def mark_state(context: Context, position: int, *dtypes: DType) -> Tensor:
     context.variables.init_with_zeros(tensor)
     operator = context.operator
     # A state counts as a further output of its operator, after the real outputs.
-    number = len(operator.outputs) + sum(each.variable for each in operator.inputs[:position])
+    number = len(operator.outputs) + sum(operand.variable for operand in operator.inputs[:position])
     computed = operator.outputs[0].source
     tensor.source = computed and replace(computed, output=number)
     return tensor

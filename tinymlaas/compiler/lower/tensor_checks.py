@@ -38,8 +38,10 @@ def require_affine(tensor: Tensor, *dtypes: DType) -> Affine:
 def require_type(tensor: Tensor, *dtypes: DType) -> DType:
     """Return the type of a tensor; refuse it if that is not one of `dtypes`."""
     if tensor.element_type is None or tensor.element_type not in dtypes:
-        wanted = " or ".join(dtype.value for dtype in dtypes)
-        raise CannotLower(f"tensor {tensor.name!a} is {tensor.type_name.lower()}, not {wanted}")
+        allowed_types = " or ".join(dtype.value for dtype in dtypes)
+        raise CannotLower(
+            f"tensor {tensor.name!a} is {tensor.type_name.lower()}, not {allowed_types}"
+        )
     return tensor.element_type
 
 

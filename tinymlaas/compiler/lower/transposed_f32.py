@@ -38,7 +38,7 @@ class _Axis:
     def phases(self) -> list[range]:
         """The groups of phases that have equally many taps."""
         longer = self.window % self.stride if self.window > self.stride else 0
-        return [each for each in (range(longer), range(longer, self.stride)) if each]
+        return [group for group in (range(longer), range(longer, self.stride)) if group]
 
     @property
     def first(self) -> int:
@@ -76,7 +76,7 @@ def transpose_conv(context: Context) -> None:
             "that is not supported in a float32 transposed convolution"
         )
     sizes = source[1:3], target[1:3], weights.shape[1:3], stride, padding[:2]
-    y, x = (_Axis(*each) for each in zip(*sizes, strict=True))
+    y, x = (_Axis(*axis_sizes) for axis_sizes in zip(*sizes, strict=True))
     images = target[0]
     channels = target[3]
     # If the stride exceeds the window, some phases have no tap. They read these zeros.
@@ -103,16 +103,18 @@ def transpose_conv(context: Context) -> None:
         layer = ConvF32Layer(source, shape, phase_weights, biases, context.bounds(), padding=pads)
         context.add(layer, outputs=parts[-1:])
         counts = images, y.steps, x.steps, len(rows), len(columns) * channels
-        reads = tuple(prod(counts[at + 1 :]) for at in range(len(counts)))
+        reads = tuple(prod(counts[axis + 1 :]) for axis in range(len(counts)))
         writes = image_elements, y.stride * row_elements, x.stride * channels, row_elements, 1
         place = rows.start * row_elements + columns.start * channels
         regions.append(Region(len(regions), counts, reads, writes, 0, place))
-    whole = context.output() if full == target else context.new_tensor("full", full, DType.FLOAT32)
-    context.add(MoveLayer(prod(full), 4, tuple(regions)), parts, [whole])
+    uncropped = (
+        context.output() if full == target else context.new_tensor("full", full, DType.FLOAT32)
+    )
+    context.add(MoveLayer(prod(full), 4, tuple(regions)), parts, [uncropped])
     if full != target:
         offset = (y.cut - y.first * y.stride) * row_elements + (
             x.cut - x.first * x.stride
         ) * channels
         dense = prod(target[1:]), prod(target[2:]), channels, 1
         crop = Region(0, target, (image_elements, row_elements, channels, 1), dense, offset)
-        context.add(MoveLayer(prod(target), 4, (crop,)), [whole])
+        context.add(MoveLayer(prod(target), 4, (crop,)), [uncropped])

@@ -73,7 +73,7 @@ def convert_uint8_to_int8(graph: Graph) -> Graph:
 
 def has_uint8_weights(graph: Graph) -> bool:
     """Return whether `graph` has a convolution or a dense layer that computes uint8."""
-    return any(each.name in _WEIGHTED and _uses_uint8(each) for each in graph.operators)
+    return any(operator.name in _WEIGHTED and _uses_uint8(operator) for operator in graph.operators)
 
 
 def _is_quantised_uint8(x: Tensor) -> bool:
@@ -183,13 +183,13 @@ class _Int8GraphBuilder:
 
     def _with_int8_weights(self, new: Operator, old: Operator) -> Operator:
         """Give the int8 operator `new` the uint8 weights of `old`, centred and clipped to int8."""
-        given = old.inputs[1] if len(old.inputs) > 1 else None
-        if given is None or given.data is None or not _is_quantised_uint8(given):
+        weights = old.inputs[1] if len(old.inputs) > 1 else None
+        if weights is None or weights.data is None or not _is_quantised_uint8(weights):
             return new
-        scale, zero = _scale_and_zero(given)
-        steps = given.data.astype(np.int32) - zero
+        scale, zero = _scale_and_zero(weights)
+        steps = weights.data.astype(np.int32) - zero
         data = steps.clip(-_MAX_INT8_WEIGHT, _MAX_INT8_WEIGHT).astype(np.int8)
-        inputs = [new.inputs[0], self._int8_like(given, data, Affine.of(scale)), *new.inputs[2:]]
+        inputs = [new.inputs[0], self._int8_like(weights, data, Affine.of(scale)), *new.inputs[2:]]
         if (data == steps).all():
             return replace(new, inputs=inputs)
         options = new.options | {"operator": new.name}
@@ -241,14 +241,14 @@ def lower_nine_bit_weights(context: Context) -> None:
         inputs.append(context.new_tensor(context.output().name, context.output().shape, DType.INT8))
         context.add(layer, inputs[:1], inputs[1:])
     # Without the int8 layer, the slower kernel computes every channel.
-    chosen = np.flatnonzero(is_wide | (not redo_only_wide)).astype(np.int32)
+    redone_channels = np.flatnonzero(is_wide | (not redo_only_wide)).astype(np.int32)
     nine_bits = NineBitWeightsLayer(
         source,
         target,
-        channels=chosen,
-        weights=weights[chosen],
+        channels=redone_channels,
+        weights=weights[redone_channels],
         offset=offset,
-        bias=layer.bias[chosen],
+        bias=layer.bias[redone_channels],
         quant=layer.quant,
         depthwise=depthwise,
         residual=redo_only_wide,

@@ -28,18 +28,18 @@ class Variables:
     @staticmethod
     def from_graph(main: Graph) -> Variables:
         """Return all variables that an operator of `main` or of its subgraphs assigns."""
-        found = Variables()
+        variables = Variables()
         for graph in main.iter_with_subgraphs():
             for operator in graph.operators:
                 if operator.name != ASSIGN or len(operator.inputs) != 2:
                     continue
                 key = referenced_variable_name(graph, operator)
                 content = operator.inputs[1]
-                if key and key not in found.named and content.element_type:
+                if key and key not in variables.named and content.element_type:
                     name = f"variable {key[1]}"
-                    found.named[key] = replace(content, name=name, data=None, number=None)
-                    found.init_with_zeros(found.named[key])
-        return found
+                    variables.named[key] = replace(content, name=name, data=None, number=None)
+                    variables.init_with_zeros(variables.named[key])
+        return variables
 
     def init_with_zeros(self, variable: Tensor) -> None:
         """Let `variable` start with zeros, which for int8 are its zero point."""

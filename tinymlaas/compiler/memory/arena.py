@@ -74,8 +74,10 @@ class Buffers:
         values = {n: offsets[buffer] + offset for n, (buffer, offset) in self.values.items()}
         scratch = {index: offsets[buffer] for index, buffer in self.scratch.items()}
         unshared, size = _place_dedicated_tensors(self.program, end)
-        persistent = {n: at for n, at in unshared.items() if self.program.values[n].persistent}
-        values |= {n: at for n, at in unshared.items() if n not in persistent}
+        persistent = {
+            n: offset for n, offset in unshared.items() if self.program.values[n].persistent
+        }
+        values |= {n: offset for n, offset in unshared.items() if n not in persistent}
         return Layout(values, scratch, size, self.elided, persistent)
 
 
@@ -175,14 +177,14 @@ class _BufferGroups:
                 callers[root] = max(callers[root], offset + self.size(number))
         return {
             n: Buffer(
-                max(own)[0],
+                max(buffer_parts)[0],
                 self.first[n],
                 self.last[n],
                 self.align[n],
                 callers[n],
-                _usage_over_time(own),
+                _usage_over_time(buffer_parts),
             )
-            for n, own in parts.items()
+            for n, buffer_parts in parts.items()
         }
 
 
@@ -195,7 +197,7 @@ def _usage_over_time(parts: list[Part]) -> tuple[Part, ...]:
     waiting = sorted(parts, key=lambda part: -part[1])
     live = list[tuple[int, int]]()
     usage: list[Part] = []
-    for first, end in pairwise(sorted({at for _, a, b in parts for at in (a, b + 1)})):
+    for first, end in pairwise(sorted({boundary for _, a, b in parts for boundary in (a, b + 1)})):
         while waiting and waiting[-1][1] <= first:
             size, _, last = waiting.pop()
             heappush(live, (-size, last))
@@ -211,8 +213,8 @@ def _usage_over_time(parts: list[Part]) -> tuple[Part, ...]:
 def plan_arena(program: Program, codes: Sequence[KernelCode], switches: Switches) -> Layout:
     """Plan the arena: give an offset to each tensor of `program` and to its kernels' scratch."""
     needed = collect_buffers(program, codes, switches)
-    found = plan(needed.buffers)
-    return needed.to_layout(found.offsets, found.size)
+    placement = plan(needed.buffers)
+    return needed.to_layout(placement.offsets, placement.size)
 
 
 def collect_buffers(program: Program, codes: Sequence[KernelCode], switches: Switches) -> Buffers:
@@ -251,9 +253,12 @@ def carried_bytes(program: Program, codes: Sequence[KernelCode], switches: Switc
         before = 0
         for size, first, last in buffer.parts:
             # At a part's first step, only the bytes that the previous part used too are carried.
-            for kept, since, until in ((min(size, before), first, first), (size, first + 1, last)):
-                changes[max(since, 0)] += kept
-                changes[until + 1] -= kept
+            for carried_size, since, final_step in (
+                (min(size, before), first, first),
+                (size, first + 1, last),
+            ):
+                changes[max(since, 0)] += carried_size
+                changes[final_step + 1] -= carried_size
             before = size
     return list(accumulate(changes[:-2]))
 
@@ -274,8 +279,8 @@ def _group_shared_buffers(
         if not groups.is_planned(target) or target in groups.parent:
             continue
         if isinstance(layer, ReshapeLayer):
-            wanted = switches.is_on("reshape-removal") and not layer.apart
-            if wanted and groups.try_alias(target, step.inputs[0]):
+            is_removable = switches.is_on("reshape-removal") and not layer.apart
+            if is_removable and groups.try_alias(target, step.inputs[0]):
                 elided.add(index)
         elif isinstance(layer, MoveLayer):
             alias_rules = (
@@ -306,7 +311,7 @@ def _compute_in_place(
         root, _ = groups.find_root(source)
         free = groups.last[root] == index and root != target and root not in barred
         clear = all(_is_identical_or_disjoint(groups, source, n) for n in step.inputs)
-        clear &= all(groups.find_root(step.inputs[at])[0] != root for at in preserved)
+        clear &= all(groups.find_root(step.inputs[position])[0] != root for position in preserved)
         if free and clear and groups.try_alias(target, source):
             return
 
@@ -319,17 +324,17 @@ def may_grow(step: Step) -> bool:
     return isinstance(layer, StripsLayer)
 
 
-def _is_identical_or_disjoint(groups: _BufferGroups, one: int, other: int) -> bool:
-    """Return whether overwriting tensor `one` in place leaves input `other` safe to read.
+def _is_identical_or_disjoint(groups: _BufferGroups, target: int, other: int) -> bool:
+    """Return whether overwriting tensor `target` in place leaves input `other` safe to read.
 
     That holds for two values of the same size at the same place. A smaller one there is broadcast:
     its elements are read again after they have been overwritten.
     """
-    (root, start) = groups.find_root(one)
+    (root, start) = groups.find_root(target)
     (base, begin) = groups.find_root(other)
-    if root != base or (start == begin and groups.size(one) == groups.size(other)):
+    if root != base or (start == begin and groups.size(target) == groups.size(other)):
         return True
-    return start + groups.size(one) <= begin or begin + groups.size(other) <= start
+    return start + groups.size(target) <= begin or begin + groups.size(other) <= start
 
 
 def _copies_all(region: Region, nbytes: int, itemsize: int) -> bool:
@@ -347,8 +352,8 @@ def _alias_slice(groups: _BufferGroups, step: Step, layer: MoveLayer) -> bool:
     (region,) = layer.regions
     (target,) = step.outputs
     source = step.inputs[region.source]
-    whole = _copies_all(region, groups.size(target), layer.itemsize)
-    return whole and groups.try_alias(target, source, region.source_offset * layer.itemsize)
+    is_contiguous = _copies_all(region, groups.size(target), layer.itemsize)
+    return is_contiguous and groups.try_alias(target, source, region.source_offset * layer.itemsize)
 
 
 def _alias_concat_inputs(groups: _BufferGroups, step: Step, layer: MoveLayer) -> bool:
@@ -376,7 +381,10 @@ def _place_dedicated_tensors(program: Program, size: int) -> tuple[dict[int, int
     Values marked `last` follow the other persistent ones.
     """
     offsets: dict[int, int] = {}
-    for number, value in sorted(program.values.items(), key=lambda each: (each[1].last, each[0])):
+    for number, value in sorted(
+        program.values.items(),
+        key=lambda numbered_value: (numbered_value[1].last, numbered_value[0]),
+    ):
         if value.has_own_memory:
             size = -(-size // _SCRATCH_ALIGNMENT) * _SCRATCH_ALIGNMENT
             offsets[number] = size

@@ -14,7 +14,7 @@ _WORD = 8  # the widest element; for less a call costs more than it saves
 
 def with_ram_copy(program: Program, step: Step, code: KernelCode) -> KernelCode:
     """Return an AVR kernel that first copies its constants from flash to scratch RAM."""
-    wanted = {
+    copies = {
         f"const {c.ctype} *const {c.name}": c
         for c in code.constants
         if not c.far and c.data.nbytes > _WORD and c.name not in code.body.helpers
@@ -23,22 +23,22 @@ def with_ram_copy(program: Program, step: Step, code: KernelCode) -> KernelCode:
     for position, name in enumerate(parameter_names(len(step.inputs), 0)[0]):
         data = program.values[step.inputs[position]].data
         if data is not None and data.nbytes > _WORD:
-            wanted[name] = Constant(
+            copies[name] = Constant(
                 f"{code.function}_{name}", np.frombuffer(data.tobytes(), np.int8)
             )
             operands.append(position)
     lines = ""
     size = code.scratch_bytes
-    for pointer, c in wanted.items():
+    for pointer, c in copies.items():
         size += -size % _WORD
         lines += f"  {pointer} = nn_fetch(scratch + {size}u, {c.name}_flash, {c.data.nbytes}u);\n"
         size += c.data.nbytes
-    far = (Constant(f"{c.name}_flash", c.data, far=True) for c in wanted.values())
+    flash_constants = (Constant(f"{c.name}_flash", c.data, far=True) for c in copies.values())
     return replace(
         code,
         body=replace(code.body, statements=lines + code.body.statements),
-        constants=(*(c for c in code.constants if c not in wanted.values()), *far),
+        constants=(*(c for c in code.constants if c not in copies.values()), *flash_constants),
         scratch_bytes=size,
-        library=(*code.library, *(["nn_fetch.h"] if wanted else [])),
+        library=(*code.library, *(["nn_fetch.h"] if copies else [])),
         fetched=tuple(operands),
     )

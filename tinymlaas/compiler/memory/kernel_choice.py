@@ -113,14 +113,14 @@ class KernelChooser:
                 for room in rooms
             )
             contexts = map(self.context.with_budget, budgets)
-            kernels = (fast_kernel(steps[i].layer, name, each) for each in contexts)
+            kernels = (fast_kernel(steps[i].layer, name, context) for context in contexts)
             return next(filter(None, kernels), codes[i])
 
         # A tenth of a small arena may not hold the least scratch of a layer's fast kernel.
         larger_limits = [
-            min(size + more, hard_limit)
-            for more in _GROWTH_STEPS
-            if size + more > limit < hard_limit
+            min(size + growth, hard_limit)
+            for growth in _GROWTH_STEPS
+            if size + growth > limit < hard_limit
         ]
         fast = {i: first_fitting(i, (limit, *larger_limits)) for i in large}
         needed = (live[i] + code.scratch_bytes + _ALIGNMENT_SLACK for i, code in fast.items())
@@ -144,14 +144,16 @@ class KernelChooser:
     ) -> list[KernelCode]:
         """Return `codes` with shorter tiles than those `refused` for a step, if any such fit."""
         layer = self.program.steps[index].layer
-        most = refused.scratch_bytes // 2
-        while most and (
-            code := fast_kernel(layer, refused.function, self.context.with_free_scratch(most))
+        max_scratch = refused.scratch_bytes // 2
+        while max_scratch and (
+            code := fast_kernel(
+                layer, refused.function, self.context.with_free_scratch(max_scratch)
+            )
         ):
             code = replace(code, in_place=code.in_place and refused.in_place)
             if self._fits_arena(tried := _replace(codes, [(index, code)]), limit):
                 return tried
-            most = min(most, code.scratch_bytes) // 2
+            max_scratch = min(max_scratch, code.scratch_bytes) // 2
         return codes
 
     def _lengthen_tiles(self, codes: list[KernelCode]) -> list[KernelCode]:
@@ -188,12 +190,12 @@ class KernelChooser:
 
     def _count_free_ram_bytes(self, size: int) -> int:
         """Return the bytes beside an arena of `size`, as far as long tiles could take a share."""
-        most = _FREE_SHARES[0] * _MAX_LONG_TILE_GROWTH
+        max_growth = _FREE_SHARES[0] * _MAX_LONG_TILE_GROWTH
         if self.switches.fast_ram:  # scratch that outgrows it would be slow
-            most = min(most, self.switches.fast_ram)
+            max_growth = min(max_growth, self.switches.fast_ram)
         if self.switches.ram is not None:
-            most = min(most, max(0, self.switches.ram - _BESIDE_ARENA - size))
-        return self._enlarged_arena_limit(size, most) - size
+            max_growth = min(max_growth, max(0, self.switches.ram - _BESIDE_ARENA - size))
+        return self._enlarged_arena_limit(size, max_growth) - size
 
     def _fits_arena(self, codes: Sequence[KernelCode], limit: int) -> bool:
         return plan_arena(self.program, codes, self.switches).size <= limit
@@ -209,10 +211,10 @@ class KernelChooser:
             codes = self._add_fast_kernels_that_fit(codes, part, limit)
         return codes
 
-    def _enlarged_arena_limit(self, size: int, more: float) -> int:
-        """Return the arena size `size` plus `more` bytes, capped by the board's RAM."""
-        wanted = size + int(more) + _BESIDE_ARENA
-        room = available_bytes(self.context.target.memory, MemoryKind.RAM, wanted)
+    def _enlarged_arena_limit(self, size: int, growth: float) -> int:
+        """Return the arena size `size` plus `growth` bytes, capped by the board's RAM."""
+        ram_bytes = size + int(growth) + _BESIDE_ARENA
+        room = available_bytes(self.context.target.memory, MemoryKind.RAM, ram_bytes)
         return max(size, room - _BESIDE_ARENA)
 
     def _choose_low_ram_kernels(self) -> list[KernelCode]:
@@ -259,7 +261,9 @@ def with_overriding_kernels(
     """Return `codes` with the kernels of those families that are used whatever their scratch."""
     layers = [step.layer for step in program.steps]
     switches = context.switches
-    families = [each for each in _OVERRIDING if each.runs_on(context) and each.is_wanted(switches)]
+    families = [
+        family for family in _OVERRIDING if family.runs_on(context) and family.is_wanted(switches)
+    ]
     if KernelFamily.SOFT_FLOAT in families and not is_worth_soft_float(layers, context):
         families.remove(KernelFamily.SOFT_FLOAT)
     if KernelFamily.SIMD in families and not is_worth_simd(layers, context):
@@ -270,8 +274,10 @@ def with_overriding_kernels(
     context = replace(context, fused_simd=may_fuse and not rounds)
 
     def override(layer: Layer, code: KernelCode) -> KernelCode:
-        own = [f for f in families if f is not KernelFamily.SIMD or is_worth_simd_kernel(layer)]
-        return find_kernel(layer, code.function, context, *own) or code
+        layer_families = [
+            f for f in families if f is not KernelFamily.SIMD or is_worth_simd_kernel(layer)
+        ]
+        return find_kernel(layer, code.function, context, *layer_families) or code
 
     return [override(layer, code) for layer, code in zip(layers, codes, strict=True)]
 

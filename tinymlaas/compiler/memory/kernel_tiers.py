@@ -114,21 +114,21 @@ class KernelTiers:
     ) -> Iterator[KernelTier]:
         """Yield the vector unit's kernels. They only add to the others, so the least RAM stays."""
 
-        def within(most: int) -> KernelCode | None:
-            context = self.context.with_budget(ScratchBudget(max_bytes=most))
+        def within(max_scratch: int) -> KernelCode | None:
+            context = self.context.with_budget(ScratchBudget(max_bytes=max_scratch))
             # A convolution in groups, or a transposed one, is a fast kernel with vector parts.
             code = fast_kernel(layer, function, context)
-            if code is None or not uses_vector_unit(code) or code.scratch_bytes > most:
+            if code is None or not uses_vector_unit(code) or code.scratch_bytes > max_scratch:
                 return None
             return replace(code, alignment=4) if strip else code  # more only makes it faster
 
         family = KernelFamily.of_vector_unit(self.context)
-        wanted = family.is_wanted(self.context.switches) and family.runs_on(self.context)
-        wanted = wanted and is_worth_fast_kernel(layer, self.context)
-        wanted = wanted and (
+        is_usable = family.is_wanted(self.context.switches) and family.runs_on(self.context)
+        is_usable = is_usable and is_worth_fast_kernel(layer, self.context)
+        is_usable = is_usable and (
             self.context.switches.for_speed or isinstance(layer, _VECTORS_IN_LEAST_RAM)
         )
-        if wanted and (first := within(UNLIMITED_BYTES)):
+        if is_usable and (first := within(UNLIMITED_BYTES)):
             yield KernelTier(first, _VECTOR_UNIT, fast=True)
             if (least := _shrink_scratch(first, within)) is not first:
                 yield KernelTier(least, _CRAMPED_VECTOR_UNIT, fast=True)
@@ -136,10 +136,14 @@ class KernelTiers:
     def _fast_tiers(self, layer: Layer, function: str) -> Iterator[KernelTier]:
         scalar = self.context.without_vector_unit()
 
-        def within(most: int, *, winograd: bool = False) -> KernelCode | None:
-            budget = ScratchBudget(max_bytes=most, winograd=winograd)
-            code = fast_kernel(layer, function, scalar.with_budget(budget)) if most >= 0 else None
-            return code if code and code.scratch_bytes <= most else None
+        def within(max_scratch: int, *, winograd: bool = False) -> KernelCode | None:
+            budget = ScratchBudget(max_bytes=max_scratch, winograd=winograd)
+            code = (
+                fast_kernel(layer, function, scalar.with_budget(budget))
+                if max_scratch >= 0
+                else None
+            )
+            return code if code and code.scratch_bytes <= max_scratch else None
 
         if not KernelFamily.FAST.is_wanted(self.context.switches):
             return
@@ -156,13 +160,13 @@ class KernelTiers:
 
     def _specialised_tiers(self, layer: Layer, function: str) -> Iterator[KernelTier]:
         slowness = _SPECIALISED
-        most = UNLIMITED_BYTES
+        smallest_scratch = UNLIMITED_BYTES
         for code in specialised_kernels(layer, function, self.context):
-            if code.scratch_bytes < most:
+            if code.scratch_bytes < smallest_scratch:
                 yield KernelTier(code, slowness)
                 slowness = slowness * _SMALLER_TILE
-                most = code.scratch_bytes
-            if most <= max(_LITTLE, im2col_buffer_bytes(layer)):
+                smallest_scratch = code.scratch_bytes
+            if smallest_scratch <= max(_LITTLE, im2col_buffer_bytes(layer)):
                 return
 
 

@@ -44,8 +44,8 @@ def check_layout(
     arena.record_writes(program.inputs, "an input")
     arena.check_reads((*layout.persistent, *program.inputs), "the inference")
     for index, (step, code) in enumerate(zip(program.steps, codes, strict=True)):
-        kept = [number for number in step.outputs if number in layout.persistent]
-        arena.check_reads((*step.inputs, *kept), step.origin)
+        state_outputs = [number for number in step.outputs if number in layout.persistent]
+        arena.check_reads((*step.inputs, *state_outputs), step.origin)
         if index in layout.elided:
             arena.check_elided_copy(step)
         else:
@@ -115,7 +115,7 @@ class _SimulatedArena:
         reads.
         """
         first = step.outputs[:1]
-        others = step.outputs[1:]
+        other_writes = step.outputs[1:]
         for number in filter(self._is_non_constant, (*step.inputs, *step.outputs)):
             unit = max(code.alignment, self._program.values[number].dtype.itemsize)
             if self._byte_range(number)[0] % unit:
@@ -126,9 +126,9 @@ class _SimulatedArena:
             if scratch is None or scratch % _SCRATCH_ALIGNMENT:
                 raise internal_error(f"{step.origin} has no aligned scratch memory")
             self._spans[_SCRATCH] = scratch, scratch + code.scratch_bytes
-            others = (*others, _SCRATCH)
+            other_writes = (*other_writes, _SCRATCH)
         operands = () if anywhere else step.inputs
-        self.record_writes(others, step.origin)
+        self.record_writes(other_writes, step.origin)
         self.check_reads(operands, step.origin)
         if isinstance(step.layer, StripsLayer):
             start, _ = self._byte_range(first[0])
@@ -146,7 +146,7 @@ class _SimulatedArena:
             raise internal_error(
                 f"{step.origin} overwrites {self._label(step.outputs[0])} while it reads it"
             )
-        self.check_reads((*others, *spared), step.origin)
+        self.check_reads((*other_writes, *spared), step.origin)
 
     def _overwrites(self, step: Step, operand: int) -> bool:
         """Return whether `step` writes its result exactly in place over the input `operand`."""
@@ -163,9 +163,9 @@ class _SimulatedArena:
         layer = step.layer
         (target, _) = self._byte_range(step.outputs[0])
         sources = [self._byte_range(number)[0] for number in step.inputs]
-        there = isinstance(layer, ReshapeLayer) and sources == [target]
+        is_in_place = isinstance(layer, ReshapeLayer) and sources == [target]
         if isinstance(layer, MoveLayer) and layer.fill is None:
-            there = all(
+            is_in_place = all(
                 target - sources[r.source] == (r.source_offset - r.target_offset) * layer.itemsize
                 and all(
                     count == 1 or a == b
@@ -175,6 +175,6 @@ class _SimulatedArena:
                 )
                 for r in layer.regions
             )
-        if not there:
+        if not is_in_place:
             raise internal_error(f"{step.origin} is left out, but its result is not in place")
         self._complete[step.outputs[0]] = len(self._writers) - 1

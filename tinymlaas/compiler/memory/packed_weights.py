@@ -108,14 +108,14 @@ class _LayerPacking:
             )  # a kernel that runs in parts does not work in place
             for count in self._candidate_slice_sizes(layer):
                 part = self._slice_kernel(slice_output_channels(layer, 0, count), kernel.function)
-                more = count_output_pixels(layer) * count
+                result_bytes = count_output_pixels(layer) * count
                 needs[count] = live + UnpackingKernel(part, self.core.alignment).scratch_bytes(
-                    self.code, more
+                    self.code, result_bytes
                 )
         return needs
 
     def _live_bytes(self, kernel: KernelCode) -> int:
-        codes = [kernel if at == self.index else each for at, each in enumerate(self.codes)]
+        codes = [kernel if index == self.index else code for index, code in enumerate(self.codes)]
         return live_bytes(self.program, codes, self.switches)[self.index]
 
     def _candidate_slice_sizes(self, layer: Divisible) -> Iterator[int]:
@@ -123,19 +123,21 @@ class _LayerPacking:
         channels = output_channels_per_group(layer)
         block = self.core.block
         least = self.core.filters if count_output_pixels(layer) > 1 else block
-        most = -(-channels // 2)
-        while most >= least:
-            sizes = range(max(most // 2 // block + 1, 1) * block, most + block, block)
+        max_channels = -(-channels // 2)
+        while max_channels >= least:
+            sizes = range(
+                max(max_channels // 2 // block + 1, 1) * block, max_channels + block, block
+            )
             # The channels that fill the last part are stored too.
             yield min(sizes, key=lambda size: (-channels % size, -size))
-            most //= 2
+            max_channels //= 2
 
     def _slice_kernel(self, part: Divisible, function: str) -> KernelCode:
         """Return the kernel for a slice of a layer's channels, with no more scratch than
         the whole.
         """
-        most = self.unpacked.kernel.scratch_bytes
-        context = KernelContext(self.target, self.switches).with_free_scratch(most)
+        max_scratch = self.unpacked.kernel.scratch_bytes
+        context = KernelContext(self.target, self.switches).with_free_scratch(max_scratch)
         if code := find_kernel(part, function, context, KernelFamily.SMALL_CORE):
             # It will read its constants from scratch, and not from an AVR's flash.
             return replace(code, constants=tuple(replace(c, far=False) for c in code.constants))
@@ -143,12 +145,12 @@ class _LayerPacking:
         if KernelFamily.SPECIALISED.is_wanted(self.switches) and not isinstance(
             part, TransposeConvLayer
         ):
-            whole = self.program.steps[self.index].layer
-            fast = self.switches.for_speed and is_worth_fast_kernel(whole, context)
+            whole_layer = self.program.steps[self.index].layer
+            fast = self.switches.for_speed and is_worth_fast_kernel(whole_layer, context)
             if fast and (code := fast_kernel(part, function, context)):
                 return code
             for code in specialised_kernels(part, function, context):
-                if code.scratch_bytes <= most:
+                if code.scratch_bytes <= max_scratch:
                     return code
         return generic_kernel(part, function, context)
 
@@ -158,10 +160,10 @@ class _LayerPacking:
         """
         layer = self.program.steps[self.index].layer
         kernel = self.unpacked.kernel
-        far = family_of(self.target.core) is CoreFamily.AVR
+        is_avr = family_of(self.target.core) is CoreFamily.AVR
         count = next(count for count, need in self.arena_needs.items() if need <= bound)
         if not count or not isinstance(layer, Divisible):
-            return unpacking.unpack_all_kernel(self.unpacked, self.code, far=far)
+            return unpacking.unpack_all_kernel(self.unpacked, self.code, far=is_avr)
         in_slices = unpacking.unpack_in_slices_kernel(
             layer,
             kernel.function,
@@ -169,7 +171,7 @@ class _LayerPacking:
             write=self._slice_kernel,
             code=self.code,
             alignment=self.core.alignment,
-            far=far,
+            far=is_avr,
         )
         return in_slices or kernel
 
@@ -179,9 +181,9 @@ def with_packed_weights(
 ) -> Sequence[KernelCode]:
     """Return `codes` with kernels that unpack their weights, where that saves flash."""
     candidates = (
-        at for at, step in enumerate(program.steps) if _has_low_entropy_weights(step.layer)
+        index for index, step in enumerate(program.steps) if _has_low_entropy_weights(step.layer)
     )
-    packings = (_LayerPacking(program, codes, at, target, switches) for at in candidates)
+    packings = (_LayerPacking(program, codes, index, target, switches) for index in candidates)
     min_arena = {
         layer: min(layer.arena_needs.values()) for layer in packings if layer.saved_flash_bytes > 0
     }
@@ -205,12 +207,12 @@ def with_packed_weights(
             if min_arena[layer] <= bound
         }
         # Before all others in the library, since a kernel for AVR asks whether it is there.
-        chosen = [
+        new_codes = [
             replace(code, library=(unpacking.LIBRARY, *code.library))
-            for code in (packed.get(at, code) for at, code in enumerate(codes))
+            for code in (packed.get(index, code) for index, code in enumerate(codes))
         ]
-        if plan_arena(program, chosen, switches).size <= room:
-            return chosen
+        if plan_arena(program, new_codes, switches).size <= room:
+            return new_codes
         # Free bytes do not always lie side by side. Try again without the neediest layer.
         del min_arena[
             max((layer for layer in min_arena if layer.index in packed), key=min_arena.__getitem__)

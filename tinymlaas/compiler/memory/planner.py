@@ -51,9 +51,9 @@ def plan(buffers: Sequence[Buffer]) -> BufferPlacement:
     """Assign arena offsets to `buffers`, and return the smallest arena that was found."""
     best: BufferPlacement | None = None
     bound = arena_size_lower_bound(buffers)
-    beside = _concurrently_live_buffers(buffers)
+    neighbours = _concurrently_live_buffers(buffers)
     for order in _placement_orders(buffers):
-        best = _place_best_fit(buffers, order, beside, best)
+        best = _place_best_fit(buffers, order, neighbours, best)
         if best.size <= bound:
             break
     return best or BufferPlacement((), 0)
@@ -70,15 +70,15 @@ def arena_size_lower_bound(buffers: Sequence[Buffer]) -> int:
     changes: list[tuple[int, int, int]] = []
     for first, last, size, _ in _live_ranges(buffers):
         changes += (first, 1, size), (last + 1, -1, size)
-    total = most = 0
-    lacking = [0] * unit  # how many live buffers lack so many bytes to whole units
+    total = peak = 0
+    count_by_slack = [0] * unit  # how many live buffers lack so many bytes to whole units
     for _, together in groupby(sorted(changes), key=lambda change: change[0]):
         for _, sign, size in together:
-            lacking[-size % unit] += sign
+            count_by_slack[-size % unit] += sign
             total += sign * (size + -size % unit)
-        topmost = max((slack for slack, count in enumerate(lacking) if count), default=0)
-        most = max(most, total - topmost)
-    return most
+        topmost = max((slack for slack, count in enumerate(count_by_slack) if count), default=0)
+        peak = max(peak, total - topmost)
+    return peak
 
 
 def _placement_orders(buffers: Sequence[Buffer]) -> Iterable[list[int]]:
@@ -112,11 +112,11 @@ def _live_ranges(buffers: Sequence[Buffer]) -> list[tuple[int, int, int, int]]:
     between_inferences = max((b.last for b in buffers), default=0) + 1
     ranges = []
     for number, b in enumerate(buffers):
-        own = [
+        parts = [
             *(b.parts or [(b.size, b.first, b.last)]),
             *([(b.caller, between_inferences, between_inferences)] if b.caller > 0 else []),
         ]
-        ranges += [(first, last, size, number) for size, first, last in own]
+        ranges += [(first, last, size, number) for size, first, last in parts]
     return sorted(ranges)
 
 
@@ -129,7 +129,7 @@ def _concurrently_live_buffers(buffers: Sequence[Buffer]) -> list[list[_Neighbou
     # Each live range is (last step, bytes, buffer).
     live: list[tuple[int, int, int]] = []
     for first, last, size, number in _live_ranges(buffers):
-        live = [each for each in live if each[0] >= first]
+        live = [live_range for live_range in live if live_range[0] >= first]
         for _, other_size, other in live:
             needs[number][other] = max(needs[number].get(other, 0), size)
             needs[other][number] = max(needs[other].get(number, 0), other_size)
@@ -143,7 +143,7 @@ def _concurrently_live_buffers(buffers: Sequence[Buffer]) -> list[list[_Neighbou
 def _place_best_fit(
     buffers: Sequence[Buffer],
     order: Iterable[int],
-    beside: Sequence[list[_Neighbour]],
+    neighbours: Sequence[list[_Neighbour]],
     best: BufferPlacement | None,
 ) -> BufferPlacement:
     """Place the buffers best-fit in `order`; return `best` as soon as its arena cannot
@@ -152,7 +152,9 @@ def _place_best_fit(
     starts = [-1] * len(buffers)
     size = 0
     for number in order:
-        placed = [(at + a, at + b) for n, a, b in beside[number] if (at := starts[n]) >= 0]
+        placed = [
+            (start + a, start + b) for n, a, b in neighbours[number] if (start := starts[n]) >= 0
+        ]
         offset = _find_best_fit_gap(sorted(placed), buffers[number])
         end = offset + buffers[number].size
         if best and end >= best.size:
@@ -167,15 +169,15 @@ def _find_best_fit_gap(placed: Iterable[tuple[int, int]], new: Buffer) -> int:
 
     `placed` are the occupied byte ranges, sorted by their start.
     """
-    wanted = new.size
+    size = new.size
     alignment = new.alignment
     smallest_gap = -1
     best_offset = -1
     end = 0
     for low, high in placed:
-        if low - end >= wanted and (smallest_gap < 0 or low - end < smallest_gap):
+        if low - end >= size and (smallest_gap < 0 or low - end < smallest_gap):
             start = -(-end // alignment) * alignment
-            if start + wanted <= low:
+            if start + size <= low:
                 smallest_gap = low - end
                 best_offset = start
         if high > end:  # noqa: PLR1730 - a call of max() is slow, in the hottest loop

@@ -41,7 +41,7 @@ def take_as_input(code: KernelCode, constant: Constant) -> KernelCode:
     return replace(
         code,
         body=replace(code.body, statements=line + code.body.statements, inputs=inputs),
-        constants=tuple(each for each in code.constants if each is not constant),
+        constants=tuple(other for other in code.constants if other is not constant),
     )
 
 
@@ -52,7 +52,7 @@ def _rank_movable(program: Program, codes: Sequence[KernelCode]) -> list[tuple[i
     """
     movable = [(index, c) for index, code in enumerate(codes) for c in list_movable(code)]
     turns = [_count_turns(step.layer) for step in program.steps]
-    return sorted(movable, key=lambda each: (-turns[each[0]], -each[1].data.nbytes))
+    return sorted(movable, key=lambda candidate: (-turns[candidate[0]], -candidate[1].data.nbytes))
 
 
 def _count_turns(layer: Layer) -> int:
@@ -65,7 +65,9 @@ def describe_movable(
     program: Program, codes: Sequence[KernelCode], weight_bytes: int
 ) -> MovableWeights | None:
     """Return what `copy_constants_to_arena` could move of a module's `weight_bytes`."""
-    sizes = [round_up(each.data.nbytes, _ALIGNMENT) for _, each in _rank_movable(program, codes)]
+    sizes = [
+        round_up(constant.data.nbytes, _ALIGNMENT) for _, constant in _rank_movable(program, codes)
+    ]
     if not sizes:
         return None
     # Layers that share an array in flash would each get a copy.

@@ -109,7 +109,9 @@ class MemoryScheduler:
         steps = program.steps
         apart = replace(switches, off=switches.off | {"in-place"})
         self._carried = carried_bytes(program, codes, apart)
-        live = zip(*(live_bytes(program, codes, each) for each in (switches, apart)), strict=True)
+        live = zip(
+            *(live_bytes(program, codes, variant) for variant in (switches, apart)), strict=True
+        )
         self._whole = [
             self._unfused_unit(index, in_place, separate)
             for index, (in_place, separate) in enumerate(live)
@@ -135,13 +137,14 @@ class MemoryScheduler:
         budget = room - sum(v.nbytes for v in self._program.values.values() if v.has_own_memory)
         runs = self._candidate_units(budget, budget)
         for _ in range(_MAX_FIT_ATTEMPTS):
-            if (chosen := _fastest(runs, budget)) is None:
+            if (schedule := _fastest(runs, budget)) is None:
                 break
-            size, form = self._fit_arena(chosen, budget, room)
+            size, form = self._fit_arena(schedule, budget, room)
             if size <= room:
                 return form
             peak = max(
-                (c.bytes_needed(c.fastest(budget)) for run in chosen for c in run.calls), default=0
+                (c.bytes_needed(c.fastest(budget)) for run in schedule for c in run.calls),
+                default=0,
             )
             budget = min(budget, peak) - (size - room)
         return None
@@ -160,10 +163,10 @@ class MemoryScheduler:
         peaks = [floor]
         for ending in runs:
             peaks.append(min(max(peaks[run.start], run.least) for run in ending))
-        chosen = _fastest(runs, peaks[-1])
-        assert chosen is not None  # noqa: S101 - the peak is that of some runs
+        schedule = _fastest(runs, peaks[-1])
+        assert schedule is not None  # noqa: S101 - the peak is that of some runs
         state = sum(value.nbytes for value in values.values() if value.has_own_memory)
-        return self._fit_arena(chosen, peaks[-1], peaks[-1] + state)[1]
+        return self._fit_arena(schedule, peaks[-1], peaks[-1] + state)[1]
 
     def _fit_arena(
         self, runs: Sequence[_ScheduledUnit], budget: int, room: int
@@ -186,7 +189,7 @@ class MemoryScheduler:
             attempts.append((plan_arena(*form, self._switches).size, form))
             if attempts[-1][0] <= room:
                 break
-        return min(attempts, key=lambda each: each[0])
+        return min(attempts, key=lambda attempt: attempt[0])
 
     def _build_step(
         self, run: _ScheduledUnit, budget: int, *, widen: bool
@@ -244,21 +247,25 @@ class MemoryScheduler:
         )
         return _ScheduledUnit(index, [call], min(map(call.bytes_needed, tiers)))
 
-    def _candidate_units(self, enough: int, most: int) -> list[list[_ScheduledUnit]]:
+    def _candidate_units(self, enough: int, max_bytes: int) -> list[list[_ScheduledUnit]]:
         """Return for each step the schedulable units that end with it: the step alone, and chains.
 
         A chain is considered only if one of its steps wants more than `enough` bytes, and if it
-        needs at most `most`.
+        needs at most `max_bytes`.
         """
         calls = [run.calls[0] for run in self._whole]
-        wanted = [call.bytes_needed(min(call.tiers, key=lambda r: r.slowness)) for call in calls]
+        preferred_bytes = [
+            call.bytes_needed(min(call.tiers, key=lambda r: r.slowness)) for call in calls
+        ]
         units = [[run] for run in self._whole]
         for end, ending in enumerate(units):
             sizes = [*_ROWS]
             for start, source in self._chains_ending_at(end):
-                limit = max(wanted[start : end + 1])
+                limit = max(preferred_bytes[start : end + 1])
                 if limit > enough and sizes:
-                    ending.extend(self._strip_runs(start, end, source, sizes, min(most, limit)))
+                    ending.extend(
+                        self._strip_runs(start, end, source, sizes, min(max_bytes, limit))
+                    )
         return units
 
     def _chains_ending_at(self, end: int) -> Iterator[tuple[int, int]]:
@@ -279,9 +286,9 @@ class MemoryScheduler:
                 yield start, step.inputs[0]
 
     def _strip_runs(
-        self, start: int, end: int, source: int, sizes: list[int], most: int
+        self, start: int, end: int, source: int, sizes: list[int], max_bytes: int
     ) -> Iterator[_ScheduledUnit]:
-        """Yield the ways to run steps `start` to `end` in strips within `most` bytes.
+        """Yield the ways to run steps `start` to `end` in strips within `max_bytes`.
 
         Strip heights that cannot work for any longer chain either are removed from `sizes`.
         """
@@ -293,16 +300,16 @@ class MemoryScheduler:
         results = {self._root(number) for number in program.outputs}
         barred = root in program.inputs and program.steps[end].outputs[0] in results
         in_place = self._needed[root] <= end and (self._switches.overlap or not barred)
-        beside = self._carried[start] - (program.values[source].nbytes if in_place else 0)
+        other_live_bytes = self._carried[start] - (program.values[source].nbytes if in_place else 0)
         for rows in [*sizes]:
             table = plan_strip_schedule(program, windows, source, rows)
-            kept = max(stage.scratch for stage in table.stages) if table else 0
-            if table is None or rows > table.stages[-1].height or kept > most:
+            row_buffer_bytes = max(stage.scratch for stage in table.stages) if table else 0
+            if table is None or rows > table.stages[-1].height or row_buffer_bytes > max_bytes:
                 sizes.remove(rows)
                 continue
-            taken = beside + table.output_buffer_bytes(in_place=in_place)
-            least = taken + kept
-            if least > most:
+            tensor_bytes = other_live_bytes + table.output_buffer_bytes(in_place=in_place)
+            least = tensor_bytes + row_buffer_bytes
+            if least > max_bytes:
                 continue
             calls = []
             moving = _COPY_CYCLES_PER_BYTE * program.values[source].nbytes * (1 + (table.lead > 0))
@@ -325,14 +332,14 @@ class MemoryScheduler:
                         layer,
                         tiers,
                         cycles * table.count_strips(stage),
-                        taken + stage.scratch,
+                        tensor_bytes + stage.scratch,
                     )
                 )
             least = max(
                 least,
-                *(min(map(call.bytes_needed, call.tiers), default=most + 1) for call in calls),
+                *(min(map(call.bytes_needed, call.tiers), default=max_bytes + 1) for call in calls),
             )
-            if least <= most:
+            if least <= max_bytes:
                 yield _ScheduledUnit(start, calls, least, moving, table, in_place)
 
     def _strip_kernels(self, index: int, rows: int) -> tuple[Layer, list[KernelTier], float]:
@@ -362,9 +369,9 @@ def _fastest(runs: Sequence[Sequence[_ScheduledUnit]], budget: int) -> list[_Sch
         times = [cycles[r.start] + r.cycles(budget) if r.least <= budget else inf for r in ending]
         cycles.append(min(times))
         last.append(ending[times.index(cycles[-1])])
-    chosen = list[_ScheduledUnit]()
+    schedule = list[_ScheduledUnit]()
     end = len(runs)
     while end:
-        chosen.append(last[end - 1])
-        end = chosen[-1].start
-    return None if cycles[-1] == inf else chosen[::-1]
+        schedule.append(last[end - 1])
+        end = schedule[-1].start
+    return None if cycles[-1] == inf else schedule[::-1]

@@ -35,41 +35,43 @@ def reserve_copies(program: Program, layout: Layout) -> tuple[tuple[TensorDebugC
     Copies lie behind the layout, which stays as it is.
     """
     size = layout.size
-    kept = []
+    debug_copies = []
     for index, step in enumerate(program.steps):
         for number in step.outputs:
             value = program.values[number]
             if value.source and number in layout.values:
                 offset = -(-size // _ALIGNMENT) * _ALIGNMENT
-                kept.append(TensorDebugCopy(index, number, offset, value.source))
+                debug_copies.append(TensorDebugCopy(index, number, offset, value.source))
                 size = offset + value.nbytes
-    return tuple(kept), size
+    return tuple(debug_copies), size
 
 
-def describe_debug_copies(kept: tuple[TensorDebugCopy, ...], program: Program) -> Iterator[Tap]:
+def describe_debug_copies(
+    debug_copies: tuple[TensorDebugCopy, ...], program: Program
+) -> Iterator[Tap]:
     """Yield the `Tap` record, for ``compiled.json``, of each intermediate tensor's debug copy."""
-    for each in kept:
-        value = program.values[each.value]
-        source = each.source
+    for debug_copy in debug_copies:
+        value = program.values[debug_copy.value]
+        source = debug_copy.source
         spec = TensorSpec(name=value.name, shape=value.shape, dtype=value.dtype)
         yield Tap(
             layer=source.index,
             output=source.output,
-            operator=_producer_label(program, each),
-            tensor=ArenaTensor(spec=spec, offset=each.offset),
+            operator=_producer_label(program, debug_copy),
+            tensor=ArenaTensor(spec=spec, offset=debug_copy.offset),
             channels=value.channels,
             axes=source.axes,
         )
 
 
-def _producer_label(program: Program, kept: TensorDebugCopy) -> str:
+def _producer_label(program: Program, debug_copy: TensorDebugCopy) -> str:
     """Return a label that names the (possibly fused) operators which compute a tapped tensor."""
-    step = program.steps[kept.step]
+    step = program.steps[debug_copy.step]
     first = ""
     if isinstance(step.layer, StripsLayer):
         *before, step = step.layer.steps
         first = f"{before[0].origin} to " if before else ""
-    origins = [step.origin, f"{kept.source.operator} {kept.source.index}"]
+    origins = [step.origin, f"{debug_copy.source.operator} {debug_copy.source.index}"]
     if isinstance(step.layer, LutLayer) and not program.values[step.inputs[0]].source:
         origins.insert(0, (program.find_producer(step.inputs[0]) or step).origin)
     return first + "+".join(origin.rpartition(" ")[0] for origin in dict.fromkeys(origins))

@@ -98,16 +98,16 @@ def _fill_fast_ram(buffers: Sequence[Buffer], order: Sequence[int], room: int) -
     A buffer is taken if the bytes in use stay within `room` at every step of its lifetime.
     """
     in_use = np.zeros(max((buffers[n].last for n in order), default=0) + 1, np.int64)
-    taken = []
+    fast_buffers = []
     for number in order:
         buffer = buffers[number]
         parts = buffer.parts or ((buffer.size, buffer.first, buffer.last),)
         if all(in_use[first : last + 1].max() + size <= room for size, first, last in parts):
-            taken.append(number)
+            fast_buffers.append(number)
             for size, first, last in parts:
                 in_use[first : last + 1] += size
     # Gaps may push a few buffers beyond the end. Those stay in the arena.
-    offsets = zip(taken, plan([buffers[n] for n in taken]).offsets, strict=True)
+    offsets = zip(fast_buffers, plan([buffers[n] for n in fast_buffers]).offsets, strict=True)
     return {n: offset for n, offset in offsets if offset + buffers[n].size <= room}
 
 

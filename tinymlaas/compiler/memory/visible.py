@@ -34,16 +34,20 @@ def find_visible_tensors(
     There are none if another compiler's code is called, which may write anywhere, or if the arena
     is too large to be shown.
     """
-    external = any(isinstance(each, ExternalCallLayer) for each in all_layers(program))
+    external = any(isinstance(layer, ExternalCallLayer) for layer in all_layers(program))
     if external or layout.arena_bytes > MAX_SHOWN_BYTES:
         return ()
     offsets = {**layout.values, **layout.persistent}
     last_writer = np.full(layout.size, -1, np.int32)
     for index, start, size in _list_writes(program, codes, layout):
         last_writer[start : start + size] = index
-    writers = {number: at for at, step in enumerate(program.steps) for number in step.outputs}
-    taken = {(offsets[n], program.values[n].nbytes) for n in program.outputs if n in offsets}
-    found = []
+    writers = {
+        number: step_index
+        for step_index, step in enumerate(program.steps)
+        for number in step.outputs
+    }
+    used_spans = {(offsets[n], program.values[n].nbytes) for n in program.outputs if n in offsets}
+    visible_tensors = []
     for number, index in sorted(writers.items(), key=lambda pair: pair[1]):
         value = program.values[number]
         offset = offsets.get(number)
@@ -54,12 +58,12 @@ def find_visible_tensors(
         intact = last_writer[offset : offset + value.nbytes] <= index
         start, end = _find_longest_run(intact.reshape(-1, value.dtype.itemsize).min(axis=1))
         span = offset + start * value.dtype.itemsize, (end - start) * value.dtype.itemsize
-        if start < end and span not in taken:  # a reshape has the same bytes as its input
-            taken.add(span)
+        if start < end and span not in used_spans:  # a reshape has the same bytes as its input
+            used_spans.add(span)
             place = TensorDebugCopy(index, number, offset, value.source)
             (tap,) = describe_debug_copies((place,), program)
-            found.append(VisibleTensor(**dict(tap), start=start, end=end))
-    return tuple(found[-MAX_VISIBLE_TENSORS:])
+            visible_tensors.append(VisibleTensor(**dict(tap), start=start, end=end))
+    return tuple(visible_tensors[-MAX_VISIBLE_TENSORS:])
 
 
 def _list_writes(

@@ -8,10 +8,10 @@ from tinymlaas.compiler.packers.registry import DoesNotFit
 from tinymlaas.models.arrays import Array
 
 
-def fill_capacity(words: Array, capacity: int | None, what: str, smaller: str) -> Array:
+def fill_capacity(words: Array, capacity: int | None, subject: str, smaller: str) -> Array:
     """Pad `words` with zeros to `capacity` bytes. A capacity of None leaves them as they are.
 
-    `what` and `smaller` are for the error message: the data's name, and advice on shrinking it.
+    `subject` and `smaller` are for the error message: the data's name, and advice on shrinking it.
 
     Raises:
         DoesNotFit: they are too many.
@@ -20,7 +20,7 @@ def fill_capacity(words: Array, capacity: int | None, what: str, smaller: str) -
         return words
     if words.nbytes > capacity:
         raise DoesNotFit(
-            f"the {what} take {words.nbytes:,} B, and the capacity is {capacity:,} B",
+            f"the {subject} take {words.nbytes:,} B, and the capacity is {capacity:,} B",
             f"{smaller}, or compile it with a larger --capacity",
         )
     return np.pad(words, (0, capacity // words.itemsize - words.size))

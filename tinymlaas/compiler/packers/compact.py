@@ -38,9 +38,9 @@ def factor_int8(rows: Array) -> tuple[Array, Array] | None:
         # A few weights rule out nearly all steps, and usually all of them.
         possible = _try_steps(row[row != 0][:_FIRST_TRIED], peak, _PEAK_STEPS)[2]
         for step in _PEAK_STEPS[possible]:
-            whole, scale, exact = _try_steps(row, peak, step)
+            row_steps, scale, exact = _try_steps(row, peak, step)
             if exact:
-                steps[channel] = whole
+                steps[channel] = row_steps
                 scales[channel] = scale[0]
                 break
         else:
@@ -51,9 +51,9 @@ def factor_int8(rows: Array) -> tuple[Array, Array] | None:
 def _try_steps(row: Array, peak: float, peak_steps: Array) -> tuple[Array, Array, Array]:
     """Return the steps of `row`, their scale, and whether they give `row`, for each peak's step."""
     scale = (peak / peak_steps).astype(np.float32)
-    whole = np.rint(row * peak_steps / peak).clip(-128, 127)
-    close = np.abs(whole * scale - row) <= _ROUNDING * np.abs(row)
-    return whole, scale, np.asarray(close.all(axis=-1))
+    steps = np.rint(row * peak_steps / peak).clip(-128, 127)
+    close = np.abs(steps * scale - row) <= _ROUNDING * np.abs(row)
+    return steps, scale, np.asarray(close.all(axis=-1))
 
 
 def fits_float16(*arrays: Array) -> bool:
@@ -85,14 +85,18 @@ def encode_sparse(rows: Array, itemsize: int) -> tuple[Array, Array] | None:
         taps = _fill_long_index_gaps(np.flatnonzero(row))
         weights.append(row[taps])
         gaps += [np.diff(taps, prepend=0), np.array([ROW_END])]
-    kept = np.concatenate(weights)
-    return (kept, np.concatenate(gaps).astype(np.uint8)) if pays(kept.size) else None
+    stored_weights = np.concatenate(weights)
+    return (
+        (stored_weights, np.concatenate(gaps).astype(np.uint8))
+        if pays(stored_weights.size)
+        else None
+    )
 
 
 def _fill_long_index_gaps(taps: Array) -> Array:
     """Insert positions into a sparse row's nonzero indices so that each gap fits one byte."""
     starts = np.concatenate([[0], taps[:-1]])
     longest = ROW_END - 1
-    far = np.flatnonzero(taps - starts[: len(taps)] > longest)
-    added = (np.arange(starts[at] + longest, taps[at], longest) for at in far)
+    long_gaps = np.flatnonzero(taps - starts[: len(taps)] > longest)
+    added = (np.arange(starts[gap] + longest, taps[gap], longest) for gap in long_gaps)
     return np.sort(np.concatenate([taps, *added]))

@@ -23,19 +23,19 @@ def pack_conversion(layer: FrontEndLayer, *, units: Sequence[float]) -> dict[str
 
     end = layer.front_end
     count = len(units)
-    each = for_frames(end.features.definition, tuple(units), end.feeds)
+    conversion = for_frames(end.features.definition, tuple(units), end.feeds)
     # `types` has the dtypes of the factors, the addends and the limits.
-    if each.shift is None:
-        each = replace(each, shift=0)
+    if conversion.shift is None:
+        conversion = replace(conversion, shift=0)
         types = ("float32", "float32", "float32")
     else:
         types = ("int32", "int64", "int32")
     return {
-        "factors": np.resize(np.array(each.factor, types[0]), count),
-        "addends": np.resize(np.array(each.addend, types[1]), count),
-        "shifts": np.resize(np.array(each.shift, np.uint8), count),
-        "limits": np.array([each.low, each.high], types[2]),
-        "base": np.array([each.base], np.int32),
+        "factors": np.resize(np.array(conversion.factor, types[0]), count),
+        "addends": np.resize(np.array(conversion.addend, types[1]), count),
+        "shifts": np.resize(np.array(conversion.shift, np.uint8), count),
+        "limits": np.array([conversion.low, conversion.high], types[2]),
+        "base": np.array([conversion.base], np.int32),
     }
 
 

@@ -57,7 +57,7 @@ def pack_depthwise(layer: ConvolutionF32, *, block: int) -> dict[str, Array]:
 
 def _join_scaling(bias: Array, *scaling: Array | None) -> Array:
     """Return a row for each channel: its bias and, for int8 weights, its scale and zero point."""
-    columns = [each.astype(np.float32) for each in scaling if each is not None]
+    columns = [column.astype(np.float32) for column in scaling if column is not None]
     return np.stack([bias, *columns], axis=1) if columns else bias
 
 
@@ -69,9 +69,9 @@ def pack_recurrent(layer: RecurrentF32Layer, *, block: int, joined: bool) -> dic
     """
     arrays = {}
     for name, (weights, bias) in gate_matrices(layer, joined=joined).items():
-        more = (0, -len(weights) % block)
-        arrays[f"{name}_weights"] = pack_blocks(np.pad(weights, (more, (0, 0))), block)
-        arrays[f"{name}_bias"] = np.pad(bias, more)
+        row_padding = (0, -len(weights) % block)
+        arrays[f"{name}_weights"] = pack_blocks(np.pad(weights, (row_padding, (0, 0))), block)
+        arrays[f"{name}_bias"] = np.pad(bias, row_padding)
     return arrays | ({} if layer.peepholes is None else {"peepholes": layer.peepholes})
 
 
@@ -100,10 +100,10 @@ def gate_matrices(layer: RecurrentF32Layer, *, joined: bool) -> dict[str, tuple[
     if joined and layer.kind == "gru":
         inputs = np.roll(inputs, size, axis=0)
         input_bias = np.roll(input_bias, size)
-    found = {"input": (inputs, input_bias), "gates": (recurrent[:first], bias[:first])}
+    matrices = {"input": (inputs, input_bias), "gates": (recurrent[:first], bias[:first])}
     if first < len(recurrent):  # the rest of a GRU's rows need the reset gate
-        found["hidden"] = recurrent[first:], bias[first:]
-    return found
+        matrices["hidden"] = recurrent[first:], bias[first:]
+    return matrices
 
 
 def _reorder_gates(layer: RecurrentF32Layer) -> RecurrentF32Layer:
@@ -114,5 +114,5 @@ def _reorder_gates(layer: RecurrentF32Layer) -> RecurrentF32Layer:
     if layer.kind != "lstm":
         return layer
     order = np.arange(len(layer.biases[0])).reshape(4, -1)[[1, 0, 2, 3]].ravel()
-    inputs, recurrent, input_bias, bias = (each[order] for each in layer.weights + layer.biases)
+    inputs, recurrent, input_bias, bias = (array[order] for array in layer.weights + layer.biases)
     return replace(layer, weights=(inputs, recurrent), biases=(input_bias, bias))

@@ -117,12 +117,12 @@ def pack_layer(layer: ConvolutionS16, *, layout: str, low: int, **options: Any) 
     """
     arrays = LAYOUTS[layout](layer, **options)
     scaling = layer.scaling
-    usual = (scaling.activation_min, scaling.activation_max) == (low, 32767)
-    usual = usual and (options.get("wide") or sums_fit_int32(layer))
-    if not usual:
+    suits_fast_kernel = (scaling.activation_min, scaling.activation_max) == (low, 32767)
+    suits_fast_kernel = suits_fast_kernel and (options.get("wide") or sums_fit_int32(layer))
+    if not suits_fast_kernel:
         key, room = next(iter(arrays.items()))
         arrays[key] = np.frombuffer(layer.weights.tobytes().ljust(room.nbytes, b"\0"), room.dtype)
-    return arrays | {"general": np.array([not usual], np.uint8)}
+    return arrays | {"general": np.array([not suits_fast_kernel], np.uint8)}
 
 
 @packer("matmul-factor-s16/1")

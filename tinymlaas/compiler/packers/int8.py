@@ -81,8 +81,8 @@ def _fold_with_constant_channels(layer: Weighted) -> FoldedLayer:
     folded = fold_bias(rows_of(layer), layer.bias, layer.quant)
     bias = folded.bias.astype(np.int64)
     spread = folded.spread
-    least, most = folded.requantise(np.stack([bias - spread, bias + spread]))
-    constant = (least == most) & folded.is_monotonic
+    least, greatest = folded.requantise(np.stack([bias - spread, bias + spread]))
+    constant = (least == greatest) & folded.is_monotonic
     quant = replace(
         layer.quant, input_zero_point=0, multipliers=folded.multipliers, shifts=-folded.right
     )
@@ -101,6 +101,6 @@ def _store_general_form(folded: FoldedLayer, room: Arrays) -> Arrays:
     if "params" not in room:
         contents = {"weights": params + contents["weights"]}
     return {
-        key: np.frombuffer(contents.get(key, b"").ljust(each.nbytes, b"\0"), each.dtype)
-        for key, each in room.items()
+        key: np.frombuffer(contents.get(key, b"").ljust(array.nbytes, b"\0"), array.dtype)
+        for key, array in room.items()
     }

@@ -18,15 +18,15 @@ def merge_groups(weights: Array, groups: int, merged: int) -> Array:
     """Merge every `merged` groups of a convolution into one, with block-diagonal weights."""
     channels, *window, depth = weights.shape
     wide = np.zeros((channels, *window, merged, depth), np.int8)
-    each = np.arange(channels)
-    wide[each, :, :, each // (channels // groups) % merged] = weights
+    outputs = np.arange(channels)
+    wide[outputs, :, :, outputs // (channels // groups) % merged] = weights
     return wide.reshape(channels, *window, -1)
 
 
 def select_channels(
-    layer: ConvLayer | TransposeConvLayer | ConvolutionS16, chosen: Array
+    layer: ConvLayer | TransposeConvLayer | ConvolutionS16, indices: Array
 ) -> dict[str, Any]:
-    """Return the biases and scales of the `chosen` output channels, by the layer's field names.
+    """Return the biases and scales of the output channels at `indices`, by the layer's fields.
 
     Pass them to `dataclasses.replace` to make a layer with only those channels.
     """
@@ -34,19 +34,22 @@ def select_channels(
         s = layer.scaling
         count = len(layer.weights)
         names = ("bias", "multipliers", "shifts")
-        own: dict[str, Any] = {n: np.resize(getattr(s, n), count)[chosen] for n in names}
-        return {"scaling": replace(s, **own)}
+        fields: dict[str, Any] = {n: np.resize(getattr(s, n), count)[indices] for n in names}
+        return {"scaling": replace(s, **fields)}
     q = layer.quant
     count = len(layer.bias)
-    multipliers, shifts = (np.broadcast_to(n, count)[chosen] for n in (q.multipliers, q.shifts))
-    return {"bias": layer.bias[chosen], "quant": replace(q, multipliers=multipliers, shifts=shifts)}
+    multipliers, shifts = (np.broadcast_to(n, count)[indices] for n in (q.multipliers, q.shifts))
+    return {
+        "bias": layer.bias[indices],
+        "quant": replace(q, multipliers=multipliers, shifts=shifts),
+    }
 
 
 def stack_rows(arrays: Sequence[Array]) -> Array:
     """Stack `arrays` as the rows of one array, padded so that each row is word-aligned."""
-    longest = max(each.size for each in arrays)
+    longest = max(array.size for array in arrays)
     length = longest + -longest % max(1, 4 // arrays[0].itemsize)
-    return np.stack([np.pad(each.ravel(), (0, length - each.size)) for each in arrays])
+    return np.stack([np.pad(array.ravel(), (0, length - array.size)) for array in arrays])
 
 
 @packer("conv-groups/1")
@@ -57,13 +60,13 @@ def pack_groups(
 
     If the layer has more groups than that, neighbouring groups are merged.
     """
-    own = layer.input_shape[3] // layer.weights.shape[3]
-    weights = merge_groups(layer.weights, own, own // groups)
+    layer_groups = layer.input_shape[3] // layer.weights.shape[3]
+    weights = merge_groups(layer.weights, layer_groups, layer_groups // groups)
     packed = []
-    for chosen in np.split(np.arange(len(weights)), groups):
-        part = replace(layer, weights=weights[chosen], **select_channels(layer, chosen))
+    for channels in np.split(np.arange(len(weights)), groups):
+        part = replace(layer, weights=weights[channels], **select_channels(layer, channels))
         packed.append(all_packers()[inner](part, **parameters))
-    return {key: stack_rows([each[key] for each in packed]) for key in packed[0]}
+    return {key: stack_rows([group_arrays[key] for group_arrays in packed]) for key in packed[0]}
 
 
 def phase_weights(
@@ -76,9 +79,9 @@ def phase_weights(
     output channels are concatenated, and each filter is flipped.
     """
     down, across = stride
-    whole = np.pad(weights, ((0, 0), (0, down), (0, across), (0, 0)))
+    padded_weights = np.pad(weights, ((0, 0), (0, down), (0, across), (0, 0)))
     phases = product(*(range(first, first + count) for first, count, _ in (rows, columns)))
-    parts = [whole[:, y::down, x::across][:, : rows[2], : columns[2]] for y, x in phases]
+    parts = [padded_weights[:, y::down, x::across][:, : rows[2], : columns[2]] for y, x in phases]
     return np.ascontiguousarray(np.concatenate(parts)[:, ::-1, ::-1])
 
 

@@ -31,8 +31,8 @@ def order_taps(weights: Int8, run: int) -> Int8:
     last 2 of 6, move to the front of the row.
     """
     runs = weights.reshape(len(weights), -1, run)
-    whole, left = (part.reshape(len(weights), -1) for part in np.split(runs, [run & ~3], 2))
-    return np.hstack([pad_taps(left, 4), whole])
+    full_words, left = (part.reshape(len(weights), -1) for part in np.split(runs, [run & ~3], 2))
+    return np.hstack([pad_taps(left, 4), full_words])
 
 
 def lay_out_conv(words: Words, numbers: Array, wrapped: Array | None) -> Words:

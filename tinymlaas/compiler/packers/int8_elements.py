@@ -35,10 +35,12 @@ def pack_weighted_sum(layer: AddLayer | ElementwiseLayer) -> dict[str, Array]:
     If no such sum is exact and fits 32 bits, a flag selects the general kernel.
     """
     # Without exact factors, placeholders that are too large select the general kernel.
-    found = weighted_sum_factors(layer) or dict.fromkeys(WEIGHTED_SUM[3:], _INT32)
-    reach = 128 * (abs(found["first"]) + abs(found["second"])) + abs(found["offset"])
-    general = found["shift"] > 30 or reach + (1 << found["shift"] - 1) >= _INT32
-    factors = (0 if general else found[name] for name in WEIGHTED_SUM[3:])
+    sum_numbers = weighted_sum_factors(layer) or dict.fromkeys(WEIGHTED_SUM[3:], _INT32)
+    reach = 128 * (abs(sum_numbers["first"]) + abs(sum_numbers["second"])) + abs(
+        sum_numbers["offset"]
+    )
+    general = sum_numbers["shift"] > 30 or reach + (1 << sum_numbers["shift"] - 1) >= _INT32
+    factors = (0 if general else sum_numbers[name] for name in WEIGHTED_SUM[3:])
     numbers = layer.activation_min, layer.activation_max, general, *factors
     return {"numbers": np.array(numbers, np.int32)}
 
@@ -53,7 +55,7 @@ def pack_product(layer: ElementwiseLayer) -> dict[str, Array]:
     *inputs, output = zip(layer.multipliers, layer.shifts, strict=True)
     unit = 1 << layer.left_shift
     scales = [(m, -1, 2 * unit) if (m, s) == (1 << 30, 0) else (m, s, unit) for m, s in inputs]
-    general = any(each[1] >= 0 for each in (*scales, output))
+    general = any(scale[1] >= 0 for scale in (*scales, output))
     head = layer.activation_min, layer.activation_max, general
     zeros = *layer.input_zero_points, layer.output_zero_point
     return {"numbers": np.array([*head, *zeros, *output, *sum(scales, ())], np.int32)}
@@ -67,10 +69,14 @@ def pack_sum_s16(layer: ElementwiseLayer) -> dict[str, Array]:
     rounds to the same for all int16 × 2^15.
     """
     *inputs, output = zip(layer.multipliers, layer.shifts, strict=True)
-    scales = [(*((_INT32 - 1, -1) if each == (1 << 30, 0) else each), 1 << 15) for each in inputs]
+    scales = [
+        (*((_INT32 - 1, -1) if factor == (1 << 30, 0) else factor), 1 << 15) for factor in inputs
+    ]
     zeros = *layer.input_zero_points, layer.output_zero_point
-    usual = layer.left_shift == 15 and not any(zeros) and all(s[1] < 0 for s in (*scales, output))
-    head = layer.activation_min, layer.activation_max, not usual
+    suits_fast_kernel = (
+        layer.left_shift == 15 and not any(zeros) and all(s[1] < 0 for s in (*scales, output))
+    )
+    head = layer.activation_min, layer.activation_max, not suits_fast_kernel
     return {"numbers": np.array([*head, *zeros, *output, *sum(scales, ())], np.int32)}
 
 
@@ -97,12 +103,12 @@ def _search_exact_factors(layer: ElementwiseLayer) -> dict[str, int] | None:
 
     It tries factors near the real ones. Each pair of inputs bounds the offset on both sides.
     """
-    wanted = evaluate_pair(layer, _INT8[:, None], _INT8)
+    exact_outputs = evaluate_pair(layer, _INT8[:, None], _INT8)
     real = [m * 2.0 ** (s - 31) for m, s in zip(layer.multipliers, layer.shifts, strict=True)]
-    slopes = [each * real[2] * 2**layer.left_shift for each in real[:2]]
+    slopes = [input_factor * real[2] * 2**layer.left_shift for input_factor in real[:2]]
     slopes[1] *= -1 if layer.kind == "sub" else 1
-    above = wanted > layer.activation_min
-    below = wanted < layer.activation_max
+    above = exact_outputs > layer.activation_min
+    below = exact_outputs < layer.activation_max
     centre = layer.output_zero_point - np.dot(slopes, layer.input_zero_points)
     shift = int(np.log2(_INT32 / (128 * np.abs(slopes).sum() + abs(centre) + 2)))
     if shift < 1 or not (above.any() and below.any()):
@@ -111,7 +117,7 @@ def _search_exact_factors(layer: ElementwiseLayer) -> dict[str, int] | None:
         first, second = (round(a * 2**shift) + b for a, b in zip(slopes, steps, strict=True))
         # For each pair of inputs, the smallest offset that gives the wanted output. An output that
         # is clamped to the minimum sets no lower bound, and one at the maximum no upper bound.
-        least = (wanted << shift) - (first * _INT8[:, None] + second * _INT8)
+        least = (exact_outputs << shift) - (first * _INT8[:, None] + second * _INT8)
         offset = int(least[above].max())
         fits = 128 * (abs(first) + abs(second)) + abs(offset) < _INT32
         if fits and offset < least[below].min() + (1 << shift):

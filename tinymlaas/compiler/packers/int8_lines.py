@@ -55,22 +55,26 @@ def pack_lines(layer: ElementwiseLayer, *, fixed: int) -> dict[str, Array]:
     # Layers that differ only in their shape or bounds share the search.
     plain = replace(layer, shape=(), strides=((), ()), activation_min=-128, activation_max=127)
     search = _find_sum if layer.kind in ("add", "sub") else _find_product
-    found = search(plain, fixed)
-    numbers = {"low": layer.activation_min, "high": layer.activation_max, "general": not found}
-    numbers |= found
+    line_numbers = search(plain, fixed)
+    numbers = {
+        "low": layer.activation_min,
+        "high": layer.activation_max,
+        "general": not line_numbers,
+    }
+    numbers |= line_numbers
     return {"numbers": np.array([numbers.get(name, 0) for name in LINES], np.int32)}
 
 
 def _find_sum(layer: ElementwiseLayer, fixed: int) -> dict[str, int]:
-    found = weighted_sum_factors(layer)
-    if found is None:
+    sum_numbers = weighted_sum_factors(layer)
+    if sum_numbers is None:
         return {}
-    factors = found["first"], found["second"]
+    factors = sum_numbers["first"], sum_numbers["second"]
     return {
-        "shift": found["shift"],
+        "shift": sum_numbers["shift"],
         "whole": factors[fixed],
         "slope": factors[1 - fixed],
-        "offset": found["offset"],
+        "offset": sum_numbers["offset"],
     }
 
 
@@ -87,8 +91,8 @@ def _find_product(layer: ElementwiseLayer, fixed: int) -> dict[str, int]:
     shift = int(np.log2(2**31 / (256 * steepest + 130)))
     if shift < _MIN_SHIFT:
         return {}
-    wanted = evaluate_pair(layer, _INT8[:, None], _INT8)
-    fit = _OffsetFit(wanted if fixed else wanted.T, layer.output_zero_point, shift)
+    exact_outputs = evaluate_pair(layer, _INT8[:, None], _INT8)
+    fit = _OffsetFit(exact_outputs if fixed else exact_outputs.T, layer.output_zero_point, shift)
     numbers = {"shift": shift, "zero": zero, "other_zero": other_zero}
     below = x < 0
     if prelu:
@@ -106,24 +110,24 @@ def _find_product(layer: ElementwiseLayer, fixed: int) -> dict[str, int]:
         positive_offset = fit.find_offset(products, multiplied & ~negative)
         negative_offset = fit.find_offset(products, multiplied & negative)
         if positive_offset is not None and negative_offset is not None:
-            whole, fraction = divmod(factor, 1 << _FRACTION_BITS)
+            integer_part, fraction = divmod(factor, 1 << _FRACTION_BITS)
             offsets = {"positive_offset": positive_offset, "negative_offset": negative_offset}
-            return numbers | offsets | {"whole": whole, "fraction": fraction}
+            return numbers | offsets | {"whole": integer_part, "fraction": fraction}
     return {}
 
 
 class _OffsetFit:
     """Finds offsets that turn products, shifted right and saturated, into the `wanted` results."""
 
-    def __init__(self, wanted: Array, zero_point: int, shift: int) -> None:
-        far = 1 << 40  # a saturated result bounds its sum on one side only
-        self._least = np.where(wanted > -128, wanted << shift, -far)
-        self._beyond = np.where(wanted < 127, wanted + 1 << shift, far)
+    def __init__(self, exact_outputs: Array, zero_point: int, shift: int) -> None:
+        infinity = 1 << 40  # a saturated result bounds its sum on one side only
+        self._least = np.where(exact_outputs > -128, exact_outputs << shift, -infinity)
+        self._beyond = np.where(exact_outputs < 127, exact_outputs + 1 << shift, infinity)
         self._least_of_zero = zero_point << shift
         self._beyond_of_zero = zero_point + 1 << shift
 
-    def find_offset(self, products: Array, where: Array) -> int | None:
+    def find_offset(self, products: Array, mask: Array) -> int | None:
         """Return the least offset that suits the `products` in these places; None if none does."""
-        least = np.max(self._least - products, where=where, initial=self._least_of_zero)
-        beyond = np.min(self._beyond - products, where=where, initial=self._beyond_of_zero)
+        least = np.max(self._least - products, where=mask, initial=self._least_of_zero)
+        beyond = np.min(self._beyond - products, where=mask, initial=self._beyond_of_zero)
         return int(least) if least < beyond else None

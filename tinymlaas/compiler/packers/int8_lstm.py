@@ -71,9 +71,9 @@ class GateWeights:
 
 def sides_of(layer: LstmLayer) -> list[GateWeights]:
     """Return an LSTM's two `GateWeights`: those for the input, and those for the hidden state."""
-    own = [(g.input_weights, g.bias, g.input_factor) for g in layer.gates]
+    from_input = [(g.input_weights, g.bias, g.input_factor) for g in layer.gates]
     fed_back = [(g.recurrent_weights, g.recurrent_bias, g.recurrent_factor) for g in layer.gates]
-    columns = [tuple(zip(*gates, strict=True)) for gates in (own, fed_back)]
+    columns = [tuple(zip(*gates, strict=True)) for gates in (from_input, fed_back)]
     return [GateWeights(np.stack(w, 1), np.stack(b, 1).astype(np.int64), f) for w, b, f in columns]
 
 
@@ -81,8 +81,8 @@ def has_usual_scales(layer: LstmLayer) -> bool:
     """Return whether an LSTM's scales and sums are within the specialised kernels' exact range."""
     sides = sides_of(layer)
     shifts = np.array([[shift for _, shift in side.factors] for side in sides])
-    usual = layer.cell_power in _CELL_POWERS and layer.output_factor[1] < 0
-    if not usual or not all(shift in _SHIFTS for shift in shifts.ravel().tolist()):
+    is_in_range = layer.cell_power in _CELL_POWERS and layer.output_factor[1] < 0
+    if not is_in_range or not all(shift in _SHIFTS for shift in shifts.ravel().tolist()):
         return False
     return all(map(GateWeights.has_spare_bits, sides, 1 + np.maximum(shifts, 0)))
 
@@ -100,7 +100,9 @@ def lay_out(sides: list[GateWeights], form: Form, corrected: list[bool]) -> dict
     - The other layouts put a unit's four gates side by side. ``unsigned`` adds 128 to each weight.
     """
     if form == "pairs":
-        parts = [_lay_out_pairs(*each) for each in zip(sides, corrected, strict=True)]
+        parts = [
+            _lay_out_pairs(*side_and_flag) for side_and_flag in zip(sides, corrected, strict=True)
+        ]
         return {"weights": np.concatenate(parts, axis=None)}
     if form == "vectors":
         rows = np.hstack([_by_lanes(side.weights) for side in sides])
@@ -123,8 +125,8 @@ def _lay_out_pairs(side: GateWeights, corrected: bool) -> Array:
 
 def _by_lanes(array: Array) -> Array:
     """Reorder [unit, gate, tap] into a row [gate, unit, tap] for each block of four units."""
-    whole = np.pad(array, ((0, -len(array) % LANES), (0, 0), (0, 0)))
-    lanes = whole.reshape(-1, LANES, *array.shape[1:]).swapaxes(1, 2)
+    padded_units = np.pad(array, ((0, -len(array) % LANES), (0, 0), (0, 0)))
+    lanes = padded_units.reshape(-1, LANES, *array.shape[1:]).swapaxes(1, 2)
     return lanes.reshape(len(lanes), -1)
 
 

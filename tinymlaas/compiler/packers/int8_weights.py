@@ -61,14 +61,14 @@ def pack_rounded_recurrent(
     if layer.kind == "lstm" and is_rounded(layer, "gates"):  # that product adds to the input's
         biases = {"input": biases["input"] + biases["gates"]}
     for name, (weights, _) in matrices.items():
-        more = (0, 0)
+        row_padding = (0, 0)
         if is_rounded(layer, name):
             arrays[f"{name}_weights"], arrays[f"{name}_scales"] = _pack_matrix(weights, Tile(*tile))
         else:
-            more = (0, -len(weights) % block)
-            arrays[f"{name}_weights"] = pack_blocks(np.pad(weights, (more, (0, 0))), block)
+            row_padding = (0, -len(weights) % block)
+            arrays[f"{name}_weights"] = pack_blocks(np.pad(weights, (row_padding, (0, 0))), block)
         if name in biases:
-            arrays[f"{name}_bias"] = np.pad(biases[name], more)
+            arrays[f"{name}_bias"] = np.pad(biases[name], row_padding)
     return arrays | ({} if layer.peepholes is None else {"peepholes": layer.peepholes})
 
 
@@ -82,9 +82,9 @@ def _pack_matrix(rows: Array, tile: Tile) -> tuple[Array, Array]:
 
     The scales make up for the bits that the kernel drops from long sums.
     """
-    if (found := split_rounded_rows(rows)) is None:
+    if (steps_and_scales := split_rounded_rows(rows)) is None:
         raise DoesNotFit("its weights are not multiples of a scale, as the module's int8 are")
-    steps, scales = found
+    steps, scales = steps_and_scales
     steps = np.pad(steps, ((0, -len(rows) % tile.rows), (0, -rows.shape[1] % tile.taps)))
     tiles = steps.reshape(len(steps) // tile.rows, tile.rows, -1, tile.taps)
     stream = tiles.swapaxes(1, 2).flatten()

@@ -51,11 +51,15 @@ def pad_taps(weights: Int8, step: int) -> Int8:
 
 def pack_in_runs(weights: Int8, run: int) -> Int8:
     """Interleave the weights of every four channels in runs of `run`; leftover channels follow."""
-    whole = len(weights) - len(weights) % 4
-    blocks = weights[:whole].reshape(-1, 4, weights.shape[1] // run, run).transpose(0, 2, 1, 3)
-    return np.concatenate([blocks.ravel(), weights[whole:].ravel()])
+    block_channels = len(weights) - len(weights) % 4
+    blocks = (
+        weights[:block_channels].reshape(-1, 4, weights.shape[1] // run, run).transpose(0, 2, 1, 3)
+    )
+    return np.concatenate([blocks.ravel(), weights[block_channels:].ravel()])
 
 
 def pack_blocks(rows: Array, width: int) -> Array:
     """Flatten a [channel, tap] weight matrix, interleaving each block of `width` channels."""
-    return np.concatenate([rows[at : at + width].T.ravel() for at in range(0, len(rows), width)])
+    return np.concatenate(
+        [rows[start : start + width].T.ravel() for start in range(0, len(rows), width)]
+    )

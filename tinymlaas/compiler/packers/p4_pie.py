@@ -42,5 +42,5 @@ def pack_weighted(layer: Weighted) -> dict[str, Array]:
     padding = np.full(VECTOR_BYTES, quant.input_zero_point, np.int8)
     shared = np.concatenate([np.array(output, "<i4").view(np.int8), padding])
     by_tap = pad_taps(weights.T, LANES)
-    blocks = (by_tap[:, at : at + LANES] for at in range(0, len(weights), LANES))
+    blocks = (by_tap[:, start : start + LANES] for start in range(0, len(weights), LANES))
     return {"weights": np.pad(interleave(shared, groups.view(np.int8), blocks), (0, _SPARE_BYTES))}

@@ -54,11 +54,11 @@ def pack_weights(folded: FoldedLayer, *, corrections: int | None) -> Arrays | No
     parts: list[Array] = []
     for number, (head, row) in enumerate(zip(heads, rows, strict=True)):
         first = min(4 * number, len(weights) - 4)  # the last block overlaps the one before
-        own = (channel >= first) & (channel < first + 4)
-        back = tap[own] - weights.shape[1]
+        in_block = (channel >= first) & (channel < first + 4)
+        back = tap[in_block] - weights.shape[1]
         # A correction holds, from the top: the tap, counted back from the row's end (13 bits); the
         # channel in the block (2 bits); and the weight's sign.
-        own_list = back << 3 | (channel[own] - first) << 1 | negative[own]
+        own_list = back << 3 | (channel[in_block] - first) << 1 | negative[in_block]
         head[2] |= len(own_list) << 16
         parts += head, row, as_words(np.pad(own_list, (0, len(own_list) % 2)), "<u2")
     stream: Words | None = np.concatenate(parts)
@@ -77,11 +77,11 @@ def _shrink_largest_weights(weights: Array) -> tuple[Array, Array, Array]:
         For each reduction its channel, its tap, and whether the weight was negative.
     """
     groups = weights.reshape(len(weights), -1, GROUP)
-    found = [np.empty((3, 0), np.int64)]
+    reductions = [np.empty((3, 0), np.int64)]
     while (excess := np.abs(groups).sum(axis=2) > _MAX_GROUP_WEIGHT_SUM).any():
         channel, group = np.nonzero(excess)
         tap = GROUP * group + np.abs(groups[excess]).argmax(axis=1)
-        found.append(np.stack([channel, tap, weights[channel, tap] < 0]))
+        reductions.append(np.stack([channel, tap, weights[channel, tap] < 0]))
         weights[channel, tap] -= CORRECTION * np.sign(weights[channel, tap])
-    channels, taps, negative = np.hstack(found)
+    channels, taps, negative = np.hstack(reductions)
     return channels, taps, negative

@@ -34,8 +34,8 @@ def pack_conv_s16(layer: ConvS16Layer, *, column: int, spare: int) -> dict[str, 
     reach = np.abs(scaling.bias) + (np.abs(weights, dtype=np.int16).sum(1, dtype=np.int64) << 15)
     folded = scaling.bias + 128 * weights.sum(1, dtype=np.int64)
     bias, reach, multiplier, shift = (
-        np.pad(each.astype(np.int64), (0, -len(weights) % LANES), "edge").reshape(-1, LANES)
-        for each in (folded, reach, scaling.multipliers, scaling.shifts)
+        np.pad(per_channel.astype(np.int64), (0, -len(weights) % LANES), "edge").reshape(-1, LANES)
+        for per_channel in (folded, reach, scaling.multipliers, scaling.shifts)
     )
     fits = (reach < MAX_SUM) & (shift >= _MIN_SHIFT) & (shift <= _WHOLE_SHIFT)
     in_lanes = fits.all(axis=1, keepdims=True) & (not scaling.short)
@@ -47,9 +47,9 @@ def pack_conv_s16(layer: ConvS16Layer, *, column: int, spare: int) -> dict[str, 
         shift.astype(np.int8),
         in_lanes.repeat(LANES, axis=1),
     )
-    groups = np.hstack([each.view(np.int8) for each in fields])
+    groups = np.hstack([field.view(np.int8) for field in fields])
     numbers = [-HALF_DIGIT, -1, scaling.activation_min, scaling.activation_max]
     shared = np.repeat(np.array(numbers, "<i2"), LANES).view(np.int8)
     rows = pad_taps(weights, column)
-    blocks = (rows[at : at + LANES] for at in range(0, len(rows), LANES))
+    blocks = (rows[start : start + LANES] for start in range(0, len(rows), LANES))
     return {"weights": np.pad(interleave(shared, groups, blocks), (0, spare))}

@@ -42,7 +42,7 @@ def packer(name: str) -> Callable[[_Function], _Function]:
 
 def name_of(function: Packer) -> str:
     """Return the name under which `function` is registered."""
-    return next(name for name, each in _PACKERS.items() if each is function)
+    return next(name for name, registered in _PACKERS.items() if registered is function)
 
 
 def all_packers() -> Mapping[str, Packer]:

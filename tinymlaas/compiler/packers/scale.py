@@ -33,9 +33,9 @@ def scale_numbers(folded: FoldedLayer, bits: int, *, signed: bool) -> Int64 | No
         return numbers
     bias = folded.bias.astype(np.int64)
     spread = folded.spread
-    least, most = folded.requantise(np.stack([bias - spread, bias + spread]))
+    least, greatest = folded.requantise(np.stack([bias - spread, bias + spread]))
     monotonic = np.abs(bias) + spread << (-folded.right.astype(np.int64)).clip(0) < 1 << 30
-    if not np.all(fits | ((least == most) & monotonic)):
+    if not np.all(fits | ((least == greatest) & monotonic)):
         return None
     # The multiplier, offset and shift with which a channel always gives `least`.
     constant = np.broadcast_arrays(0, 2 * least + 1 << bits, bits + 1)
@@ -53,12 +53,14 @@ def fit_scale(folded: FoldedLayer, bits: int, *, signed: bool) -> tuple[Int64, I
     spread = folded.spread
     monotonic = folded.is_monotonic
     for c in np.flatnonzero(~fits):
-        own = replace(folded, multipliers=folded.multipliers[c], right=folded.right[c])
-        found = _search_numbers(own, int(bias[c]), int(spread[c]), bits) if monotonic[c] else None
-        if found is None:
+        channel = replace(folded, multipliers=folded.multipliers[c], right=folded.right[c])
+        solution = (
+            _search_numbers(channel, int(bias[c]), int(spread[c]), bits) if monotonic[c] else None
+        )
+        if solution is None:
             return None
-        bias[c] = found[0]
-        numbers[c] = found[1:]
+        bias[c] = solution[0]
+        numbers[c] = solution[1:]
     return bias, numbers
 
 
@@ -86,8 +88,8 @@ def _search_numbers(
     """
     exact_shift = int(channel.right) + bits - 1
     extremes = np.array([-spread, spread])
-    wanted = channel.requantise(bias + extremes)
-    levels = np.arange(wanted[0] + 1, wanted[1] + 1)
+    output_range = channel.requantise(bias + extremes)
+    levels = np.arange(output_range[0] + 1, output_range[1] + 1)
     if exact_shift < 1 or not len(levels) or 2 * spread + _TRIED_BIASES >= 1 << 31 - bits:
         return None
     below, first = (np.full(len(levels), end) for end in extremes)
@@ -108,7 +110,7 @@ def _search_numbers(
     offsets = ((levels << shift) - high(first)).max(axis=1, keepdims=True)
     totals = high(extremes) + offsets
     is_exact = (high(below) + offsets >> shift < levels).all(axis=1)
-    is_exact &= ((totals >> shift).clip(channel.low, channel.high) == wanted).all(axis=1)
+    is_exact &= ((totals >> shift).clip(channel.low, channel.high) == output_range).all(axis=1)
     is_exact &= (np.abs(np.hstack([totals, offsets])) < 1 << 31).all(axis=1)
     best = int(is_exact.argmax())
     return (spread + best, multiplier, int(offsets[best, 0]), shift) if is_exact[best] else None

@@ -94,5 +94,11 @@ def pack_lanes(rows: Array, width: int, together: int) -> Array:
     `together` numbers of each channel stay adjacent. The last block is filled with copies of the
     last channel.
     """
-    whole = np.pad(rows.reshape(len(rows), -1), ((0, -len(rows) % width), (0, 0)), mode="edge")
-    return whole.reshape(len(whole) // width, width, -1, together).transpose(0, 2, 1, 3).ravel()
+    padded_rows = np.pad(
+        rows.reshape(len(rows), -1), ((0, -len(rows) % width), (0, 0)), mode="edge"
+    )
+    return (
+        padded_rows.reshape(len(padded_rows) // width, width, -1, together)
+        .transpose(0, 2, 1, 3)
+        .ravel()
+    )

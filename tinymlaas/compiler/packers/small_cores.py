@@ -27,4 +27,4 @@ def pack_filters(layer: Weighted, *, each: int) -> dict[str, Array]:
     """Pack the filters into arrays of `each` filters, since 16-bit C limits an array's size."""
     filters = encode_filters(layer)
     starts = range(0, len(filters), each)
-    return {f"filters{n}": filters[at : at + each] for n, at in enumerate(starts)}
+    return {f"filters{n}": filters[start : start + each] for n, start in enumerate(starts)}

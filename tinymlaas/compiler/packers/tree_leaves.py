@@ -66,7 +66,7 @@ def to_bits(values: Iterable[float]) -> Array:
 def has_ordinary_votes(ensemble: Ensemble) -> bool:
     """Return whether ``nn_add_vote`` and ``nn_average_votes`` in nn_trees.h take all votes."""
     weights = (abs(weight) for leaf in ensemble.leaves for _, weight in leaf.votes)
-    return all(not each or _MIN_VOTE <= each <= _MAX_VOTE for each in weights)
+    return all(not weight or _MIN_VOTE <= weight <= _MAX_VOTE for weight in weights)
 
 
 def choose_leaf_coding(layer: TreesLayer, *, soft_float: bool, rounds: bool) -> LeafCoding:
@@ -108,13 +108,13 @@ def _find_total(ensemble: Ensemble, leaves: Sequence[Leaf]) -> float | None:
     rows = (np.array([weight for _, weight in leaf.votes] or [0]) for leaf in leaves)
     spreads = [row.max() - (row.min() if len(row) == ensemble.columns else 0) for row in rows]
     totals = [sum(weight for _, weight in leaf.votes) for leaf in leaves]
-    whole = 1.0 if ensemble.aggregate == "average" else 1 / len(ensemble.trees)
-    alike = np.allclose(totals, whole, rtol=_SAME_TOTAL, atol=0)
-    return whole if alike and np.median(spreads) >= _MIN_SPREAD * whole else None
+    leaf_total = 1.0 if ensemble.aggregate == "average" else 1 / len(ensemble.trees)
+    alike = np.allclose(totals, leaf_total, rtol=_SAME_TOTAL, atol=0)
+    return leaf_total if alike and np.median(spreads) >= _MIN_SPREAD * leaf_total else None
 
 
 def _round_votes(
-    ensemble: Ensemble, leaves: Sequence[Leaf], whole: float, *, dense: bool
+    ensemble: Ensemble, leaves: Sequence[Leaf], leaf_total: float, *, dense: bool
 ) -> LeafCoding:
     """Round the votes so that those of each leaf have the same sum, of at most 16 bits."""
     trees = len(ensemble.trees)
@@ -125,13 +125,13 @@ def _round_votes(
     entries: dict[Leaf, Sequence[Sequence[float]]] = {}
     error = 0.0
     for leaf in leaves:
-        exact = np.array([weight for _, weight in leaf.votes]) * (rounding.total / whole)
+        exact = np.array([weight for _, weight in leaf.votes]) * (rounding.total / leaf_total)
         units = np.floor(exact + 0.5)
-        if lacking := rounding.total - int(units.sum()):  # the largest remainders make up for it
-            step = 1 if lacking > 0 else -1
+        if shortfall := rounding.total - int(units.sum()):  # the largest remainders make up for it
+            step = 1 if shortfall > 0 else -1
             # Of equal votes the first must not become the smaller: its class wins the tie.
             order = np.lexsort((step * np.arange(len(units)), step * (units - exact)))
-            units[order[: abs(lacking)]] += step
+            units[order[: abs(shortfall)]] += step
         error = max(error, np.abs(units - exact).max() / rounding.total)
         columns = [column for column, _ in leaf.votes]
         if dense:
@@ -147,11 +147,11 @@ def _round_votes(
 
 def _to_rows(leaves: Sequence[Leaf], columns: int) -> Array:
     rows = np.zeros((len(leaves), columns), np.float32)
-    for at, leaf in enumerate(leaves):
+    for row, leaf in enumerate(leaves):
         for column, weight in leaf.votes:
-            rows[at, column] = weight
+            rows[row, column] = weight
     return rows
 
 
 def _to_links(columns: Sequence[int]) -> list[int]:
-    return [2 * column + (at < len(columns)) for at, column in enumerate(columns, 1)]
+    return [2 * column + (position < len(columns)) for position, column in enumerate(columns, 1)]

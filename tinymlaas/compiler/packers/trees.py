@@ -180,25 +180,25 @@ def _list_tests(tree: Tree, ensemble: Ensemble) -> list[_Test]:
     A tree that is a single leaf gets one dummy branch.
     """
     # If all branches send NaN to the same side, the branches added here do so too.
-    usual = ensemble.branches[0].missing_left if ensemble.branches else False
-    made: dict[Tree, _Test | Leaf] = {}
+    nan_goes_left = ensemble.branches[0].missing_left if ensemble.branches else False
+    test_of: dict[Tree, _Test | Leaf] = {}
 
     def convert(node: Tree) -> _Test | Leaf:
-        if isinstance(node, Branch) and node not in made:
-            made[node] = _convert_branch(node, convert(node.left), convert(node.right))
-        return node if isinstance(node, Leaf) else made[node]
+        if isinstance(node, Branch) and node not in test_of:
+            test_of[node] = _convert_branch(node, convert(node.left), convert(node.right))
+        return node if isinstance(node, Leaf) else test_of[node]
 
     root = convert(tree)
     if isinstance(root, Leaf):
-        return [_Test(0, 0, usual, root, root)]
+        return [_Test(0, 0, nan_goes_left, root, root)]
     # The dict serves as a set that keeps its order.
-    found = dict[_Test, None]()
+    tests = dict[_Test, None]()
     pending = list[_Test | Leaf]([root])
     while pending:
-        if isinstance(node := pending.pop(), _Test) and node not in found:
-            found[node] = None
+        if isinstance(node := pending.pop(), _Test) and node not in tests:
+            tests[node] = None
             pending += sorted((node.left, node.right), key=lambda child: child.size)
-    return list(found)
+    return list(tests)
 
 
 def _convert_branch(branch: Branch, left: _Test | Leaf, right: _Test | Leaf) -> _Test | Leaf:
@@ -271,7 +271,9 @@ class _TreeWriter:
         words = list[int]()
         origins = list[int]()
         for tree, column in zip(trees, columns, strict=True):
-            places = dict[_Test | Leaf, int]({test: at for at, test in enumerate(tree, 1)})
+            places = dict[_Test | Leaf, int](
+                {test: position for position, test in enumerate(tree, 1)}
+            )
             entries = list[Sequence[float]]()
             for leaf in _list_leaves(tree):
                 entries += reversed(self.coding.entries[leaf])

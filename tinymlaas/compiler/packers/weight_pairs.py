@@ -69,7 +69,7 @@ def split_into_parts(weights: Int8, *, for_any_weights: bool = False) -> Parts:
     *parts, last = np.split(padded, range(taps, length, taps), axis=1)
     parts.append(np.pad(last, ((0, 0), (taps - last.shape[1], 0))))
     zeros = np.zeros(len(padded), np.int32)
-    return Parts(len(parts), taps, np.hstack([pack_weight_pairs(each, zeros) for each in parts]))
+    return Parts(len(parts), taps, np.hstack([pack_weight_pairs(part, zeros) for part in parts]))
 
 
 def find_wrapped_weights(weights: Int8) -> Array:
@@ -107,7 +107,7 @@ def append_corrections(
     """
     channels = interleave(size, np.arange(len(wrapped), dtype=np.uint32)[:, None, None])
     stream: list[Words] = []
-    for block, own in zip(blocks, channels, strict=True):
-        channel, tap = np.nonzero(wrapped[own])
+    for block, block_channels in zip(blocks, channels, strict=True):
+        channel, tap = np.nonzero(wrapped[block_channels])
         stream += block, as_words(np.append(len(tap), 8 * place(tap) + channel))
     return np.concatenate(stream)

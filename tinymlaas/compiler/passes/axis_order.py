@@ -67,10 +67,14 @@ def cancel_transposes(program: Program) -> Program:
     for group in _find_groups(program):
         members = set(group)
         results = (step.outputs[0] for step in group)
-        wanted = [n for n in results if n in program.outputs or not members.issuperset(readers[n])]
+        needed_results = [
+            n for n in results if n in program.outputs or not members.issuperset(readers[n])
+        ]
         rewriter = _GroupRewriter(program, unused)
-        steps = _keep_needed({step: rewriter.rewrite(step) for step in group}, wanted)
-        if _estimate_moves(s for each in steps.values() for s in each) < _estimate_moves(group):
+        steps = _keep_needed({step: rewriter.rewrite(step) for step in group}, needed_results)
+        if _estimate_moves(
+            s for replacement in steps.values() for s in replacement
+        ) < _estimate_moves(group):
             replaced |= steps
             values |= rewriter.added
             unused += len(rewriter.added)
@@ -87,12 +91,12 @@ def _find_groups(program: Program) -> Iterator[list[Step]]:
         joined = {id(groups[n]): groups[n] for n in step.inputs if n in groups}
         if not joined and not isinstance(step.layer, MoveLayer):
             continue
-        group, *others = sorted(joined.values(), key=len, reverse=True) or [[]]
-        for member in (step, *(each for other in others for each in other)):
+        group, *smaller_groups = sorted(joined.values(), key=len, reverse=True) or [[]]
+        for member in (step, *(other_step for other in smaller_groups for other_step in other)):
             group.append(member)
             groups[member.outputs[0]] = group
     places = {step: place for place, step in enumerate(program.steps)}
-    for group in {id(each): each for each in groups.values()}.values():
+    for group in {id(members): members for members in groups.values()}.values():
         yield sorted(group, key=places.__getitem__)
 
 
@@ -115,21 +119,21 @@ def _is_transposition(layer: MoveLayer, source: Value) -> bool:
     counts, (reads, writes) = merge(region.counts, region.source_strides, region.target_strides)
     order = _sort_loops(reads)
     reads_each_once = permute_axes(reads, order) == contiguous(permute_axes(counts, order))
-    whole = prod(counts) == layer.size == prod(source.shape)
+    covers_source = prod(counts) == layer.size == prod(source.shape)
     same_type = layer.itemsize == source.dtype.itemsize
-    return whole and same_type and reads_each_once and writes == contiguous(counts)
+    return covers_source and same_type and reads_each_once and writes == contiguous(counts)
 
 
-def _keep_needed(steps: dict[Step, list[Step]], wanted: Iterable[int]) -> dict[Step, list[Step]]:
-    """Return the replacements of `steps` without those that no `wanted` tensor depends on."""
-    needed = set(wanted)
-    kept = {old: list[Step]() for old in steps}
+def _keep_needed(steps: dict[Step, list[Step]], results: Iterable[int]) -> dict[Step, list[Step]]:
+    """Return the replacements of `steps` without those that none of the `results` depends on."""
+    needed = set(results)
+    needed_steps = {old: list[Step]() for old in steps}
     for old in reversed(steps):
         for step in reversed(steps[old]):
             if step.outputs[0] in needed:
                 needed.update(step.inputs)
-                kept[old].insert(0, step)
-    return kept
+                needed_steps[old].insert(0, step)
+    return needed_steps
 
 
 def _estimate_moves(steps: Iterable[Step]) -> int:
@@ -169,8 +173,8 @@ def _split_loops(
             loops.append((axis, outer // inner, inner))
     located = []
     for strides, view in operands:
-        own = tuple(strides[axis] * step for axis, _, step in loops)
-        located.append(tuple(map(view.locate, own)) if view else own)
+        loop_strides = tuple(strides[axis] * step for axis, _, step in loops)
+        located.append(tuple(map(view.locate, loop_strides)) if view else loop_strides)
     return tuple(count for _, count, _ in loops), located
 
 
@@ -226,29 +230,37 @@ class _GroupRewriter:
         return self._map_elements(step, (size,), [(1,)] * len(step.inputs))
 
     def _map_elements(
-        self, step: Step, shape: Shape, given: Sequence[Shape]
+        self, step: Step, shape: Shape, operand_strides: Sequence[Shape]
     ) -> tuple[list[Step], _View]:
         """Compute an element-wise step in the order in which a whole operand is stored."""
         views = [self._views.get(number) for number in step.inputs]
-        counts, strides = _split_loops(shape, list(zip(given, views, strict=True)))
-        whole = ((view, each) for view, each in zip(views, strides, strict=True) if all(each))
-        leader, leading = next((each for each in whole if each[0]), (None, ()))
+        counts, strides = _split_loops(shape, list(zip(operand_strides, views, strict=True)))
+        full_operands = (
+            (view, view_strides)
+            for view, view_strides in zip(views, strides, strict=True)
+            if all(view_strides)
+        )
+        leader, leading = next(
+            (candidate for candidate in full_operands if candidate[0]), (None, ())
+        )
         if leader is None:
             raise _NeedsOwnOrder
         order = _sort_loops(leading)
         loops = permute_axes(counts, order)
-        strides = [permute_axes(each, order) for each in strides]
-        packed = [_pack_strides(loops, each) for each in strides]
+        strides = [permute_axes(view_strides, order) for view_strides in strides]
+        packed = [_pack_strides(loops, view_strides) for view_strides in strides]
         layer = step.layer
         if isinstance(layer, _Binary):
             run = merge(loops, *packed)[0][-1]
-            if run < min(_MIN_RUN, merge(shape, *given)[0][-1]):
+            if run < min(_MIN_RUN, merge(shape, *operand_strides)[0][-1]):
                 raise _NeedsOwnOrder
             layer = replace(layer, shape=loops, strides=(packed[0], packed[1]))
         steps = list[Step]()
         inputs = list[int]()
-        for number, view, each in zip(step.inputs, views, strides, strict=True):
-            read = [(count, stride) for count, stride in zip(loops, each, strict=True) if stride]
+        for number, view, loop_strides in zip(step.inputs, views, strides, strict=True):
+            read = [
+                (count, stride) for count, stride in zip(loops, loop_strides, strict=True) if stride
+            ]
             operand = _View(
                 base=view.base if view else number,
                 counts=tuple(count for count, _ in read),
@@ -265,19 +277,21 @@ class _GroupRewriter:
         view = self._views[step.inputs[0]]
 
         def locate(axes: Sequence[tuple[int, int]]) -> tuple[Shape, Shape]:
-            given = tuple(stride for _, stride in axes)
-            counts, (strides,) = _split_loops(tuple(count for count, _ in axes), [(given, view)])
+            axis_strides = tuple(stride for _, stride in axes)
+            counts, (strides,) = _split_loops(
+                tuple(count for count, _ in axes), [(axis_strides, view)]
+            )
             return counts, strides
 
         counts, strides = locate(layer.kept)
         order = _sort_loops(strides)
-        kept = tuple((counts[axis], strides[axis]) for axis in order)
+        kept_axes = tuple((counts[axis], strides[axis]) for axis in order)
         reduced = list(zip(*locate(layer.reduced), strict=True)) or [(1, 1)]
         if isinstance(layer, ReduceLayer):  # floats are still added in the same order
             reduced.sort(key=lambda axis: -axis[1])
         shape = permute_axes(counts, order)
         result = self._add_like(step.outputs[0], shape)
-        layer = replace(layer, kept=kept, reduced=tuple(reduced))
+        layer = replace(layer, kept=kept_axes, reduced=tuple(reduced))
         written = tuple(contiguous(shape)[order.index(axis)] for axis in range(len(order)))
         counts, (written,) = merge(counts, written)
         computed = replace(step, layer=layer, inputs=(view.base,), outputs=(result,))

@@ -46,11 +46,11 @@ def to_banded_step(program: Program, step: Step) -> Step | None:
 
 def _find_bands(matrix: Array) -> SparseFilterBank | None:
     """Return the bands of a [channel, tap] matrix, if they are a small part of it."""
-    most = _MAX_SHARE * matrix.size
-    if not 0 < np.count_nonzero(matrix) <= most:
+    max_weights = _MAX_SHARE * matrix.size
+    if not 0 < np.count_nonzero(matrix) <= max_weights:
         return None
     bands = SparseFilterBank.from_dense(matrix)
-    return bands if bands.weights.size <= most else None
+    return bands if bands.weights.size <= max_weights else None
 
 
 def _find_vectors(layer: DenseLayer | ConvLayer | ConvF32Layer) -> Vectors | None:
@@ -82,7 +82,9 @@ def _merge_loops(vectors: Vectors) -> Vectors:
 
 def _from_matmul(program: Program, step: Step, layer: MatMulLayer) -> Step | None:
     """Return the banded step of a product of which either operand is one constant matrix."""
-    constant = [at for at, n in enumerate(step.inputs) if program.values[n].data is not None]
+    constant = [
+        position for position, n in enumerate(step.inputs) if program.values[n].data is not None
+    ]
     if len(constant) != 1 or layer.dtype not in (DType.INT8, DType.FLOAT32):
         return None
     side = constant[0]
@@ -102,7 +104,7 @@ def _from_matmul(program: Program, step: Step, layer: MatMulLayer) -> Step | Non
     vector_stride, tap_stride = layer.steps(other)
     result_strides = (layer.columns, 1)
     *outer_targets, _, _ = strides.contiguous((*layer.outer, *sizes))
-    outer_sources = (each * sizes[other] * layer.depth for each in layer.strides[other])
+    outer_sources = (stride * sizes[other] * layer.depth for stride in layer.strides[other])
     vectors = Vectors(
         counts=(*layer.outer, sizes[other]),
         source_strides=(*outer_sources, vector_stride),

@@ -58,7 +58,7 @@ def fold_channels_into_bias(layer: ConvLayer | DenseLayer, source: Channels, whi
 
 def find_constant_channels(program: Program) -> dict[int, Channels]:
     """Return the constant channels of every value."""
-    found = {
+    channels_of = {
         number: Channels(np.zeros(value.depth, np.bool_), np.zeros(value.depth, np.int64))
         for number, value in program.values.items()
     }
@@ -66,8 +66,10 @@ def find_constant_channels(program: Program) -> dict[int, Channels]:
         # A variable may be assigned more than once.
         if can_trace_channels(program, step) and not program.values[step.outputs[0]].persistent:
             depth = program.values[step.outputs[0]].depth
-            found[step.outputs[0]] = _propagate(step.layer, depth, *(found[n] for n in step.inputs))
-    return found
+            channels_of[step.outputs[0]] = _propagate(
+                step.layer, depth, *(channels_of[n] for n in step.inputs)
+            )
+    return channels_of
 
 
 def can_trace_channels(program: Program, step: Step) -> bool:
@@ -88,24 +90,26 @@ def can_trace_channels(program: Program, step: Step) -> bool:
     return isinstance(layer, DepthwiseLayer | PoolLayer)
 
 
-def _propagate(layer: Layer, depth: int, source: Channels, *others: Channels) -> Channels:
-    known = source.known
+def _propagate(layer: Layer, depth: int, source: Channels, *other_sources: Channels) -> Channels:
+    is_constant = source.known
     value = source.value
     match layer:
         case ConvLayer() | DenseLayer():
             fold = foldable_channel_mask(layer, source)
-            known = np.asarray(~((layer.weights != 0) & ~fold).reshape(depth, -1).any(axis=1))
+            is_constant = np.asarray(~((layer.weights != 0) & ~fold).reshape(depth, -1).any(axis=1))
             value = requantise(fold_channels_into_bias(layer, source, fold), layer.quant)
         case DepthwiseLayer():
-            times = depth // len(known)
+            times = depth // len(is_constant)
             steps = np.repeat(value, times) - layer.quant.input_zero_point
-            held = requantise(layer.bias + _border_weight_sums(layer) * steps, layer.quant)
-            known = np.repeat(known, times) | ~layer.weights.any(axis=(0, 1, 2))
-            known = known & (held == held[0]).all(axis=0)
-            value = held[0]
+            border_outputs = requantise(
+                layer.bias + _border_weight_sums(layer) * steps, layer.quant
+            )
+            is_constant = np.repeat(is_constant, times) | ~layer.weights.any(axis=(0, 1, 2))
+            is_constant = is_constant & (border_outputs == border_outputs[0]).all(axis=0)
+            value = border_outputs[0]
         case AddLayer():
-            known = known & others[0].known
-            value = evaluate_pair(layer, value, others[0].value)
+            is_constant = is_constant & other_sources[0].known
+            value = evaluate_pair(layer, value, other_sources[0].value)
         case PoolLayer():
             value = np.clip(value, layer.activation_min, layer.activation_max)
         case ReduceLayer():
@@ -115,9 +119,9 @@ def _propagate(layer: Layer, depth: int, source: Channels, *others: Channels) ->
         case LutLayer():
             value = layer.table[value + 128].astype(np.int64)
         case ReshapeLayer():
-            known = np.resize(known, depth)
+            is_constant = np.resize(is_constant, depth)
             value = np.resize(value, depth)
-    return Channels(known, value)
+    return Channels(is_constant, value)
 
 
 def _border_weight_sums(layer: DepthwiseLayer) -> Ints:

@@ -39,8 +39,8 @@ def find_source(program: Program, step: Step, positions: Array) -> tuple[int, Ar
     """
     layer = step.layer
     if isinstance(layer, ScatterLayer):
-        whole = Region(0, (layer.size,), (1,), (1,))
-        layer = MoveLayer(layer.size, layer.itemsize, (whole, layer.region))
+        full_copy = Region(0, (layer.size,), (1,), (1,))
+        layer = MoveLayer(layer.size, layer.itemsize, (full_copy, layer.region))
     if not isinstance(layer, MoveLayer):
         return step.inputs[0], positions
     # Number the elements of all inputs consecutively, and run the copy on these numbers.
@@ -63,11 +63,11 @@ class CopyTracer:
 
         It yields that tensor and each earlier one that holds them all, with their positions in it.
         """
-        found: tuple[int, Array] | None = (number, positions)
-        while found is not None:
-            yield found
-            step = self.copies.get(found[0])
-            found = find_source(self._program, step, found[1]) if step else None
+        origin: tuple[int, Array] | None = (number, positions)
+        while origin is not None:
+            yield origin
+            step = self.copies.get(origin[0])
+            origin = find_source(self._program, step, origin[1]) if step else None
 
 
 def make_selection(source: Value, positions: Array) -> Layer | None:

@@ -43,24 +43,28 @@ def drop_dead_channels(program: Program, *, words: bool = False) -> Program:
     With `words`, some dead channels stay to fill groups of four, where dropping them would be
     slower.
     """
-    known = find_constant_channels(program)
-    keep = _find_needed_channels(program, known)
+    constant_channels = find_constant_channels(program)
+    keep = _find_needed_channels(program, constant_channels)
     while words and _round_channels_up_to_four(program, keep):
-        _propagate_needed(program, known, keep)
+        _propagate_needed(program, constant_channels, keep)
     if all(mask.all() for mask in keep.values()):
         return program
     values = {n: _prune_tensor_channels(v, keep[n]) for n, v in program.values.items()}
-    steps = tuple(replace(step, layer=_prune_layer(step, known, keep)) for step in program.steps)
+    steps = tuple(
+        replace(step, layer=_prune_layer(step, constant_channels, keep)) for step in program.steps
+    )
     return replace(program, values=values, steps=steps)
 
 
-def _find_needed_channels(program: Program, known: dict[int, Channels]) -> dict[int, Mask]:
+def _find_needed_channels(
+    program: Program, constant_channels: dict[int, Channels]
+) -> dict[int, Mask]:
     """Return for each tensor a mask of the channels that the model's results depend on."""
     need: dict[int, Mask] = {}
     for number, value in program.values.items():
         fixed = number in program.inputs or number in program.outputs or value.persistent
         need[number] = np.full(value.depth, fixed)
-    _propagate_needed(program, known, need)
+    _propagate_needed(program, constant_channels, need)
     return need
 
 
@@ -80,18 +84,20 @@ def _round_channels_up_to_four(program: Program, need: dict[int, Mask]) -> bool:
     for number, mask in need.items():
         depth = len(mask)
         count = int(mask.sum())
-        lacking = -count % _WORD
-        hardly_any_dropped = count + lacking == depth and lacking <= max(1, depth // 8)
+        shortfall = -count % _WORD
+        hardly_any_dropped = count + shortfall == depth and shortfall <= max(1, depth // 8)
         if (
-            lacking
+            shortfall
             and depth % _WORD == 0
             and (hardly_any_dropped or (number in beside_window and count > 2 * _WORD))
         ):
-            mask[np.flatnonzero(~mask)[:lacking]] = filled = True
+            mask[np.flatnonzero(~mask)[:shortfall]] = filled = True
     return filled
 
 
-def _propagate_needed(program: Program, known: dict[int, Channels], need: dict[int, Mask]) -> None:
+def _propagate_needed(
+    program: Program, constant_channels: dict[int, Channels], need: dict[int, Mask]
+) -> None:
     """Mark as needed every channel that an already needed channel is computed from."""
     previous_count = -1
     while (needed_count := sum(int(mask.sum()) for mask in need.values())) != previous_count:
@@ -100,11 +106,11 @@ def _propagate_needed(program: Program, known: dict[int, Channels], need: dict[i
             for number in step.outputs:
                 if not need[number].any():
                     need[number][0] = True  # a tensor needs at least one element
-            _mark_inputs(step, program, known, need)
+            _mark_inputs(step, program, constant_channels, need)
 
 
 def _mark_inputs(
-    step: Step, program: Program, known: dict[int, Channels], need: dict[int, Mask]
+    step: Step, program: Program, constant_channels: dict[int, Channels], need: dict[int, Mask]
 ) -> None:
     """Mark the input channels that `step` needs for the needed channels of its output.
 
@@ -120,7 +126,7 @@ def _mark_inputs(
     match layer:
         case ConvLayer() | DenseLayer():
             read = layer.weights[keep].reshape(-1, len(source)).any(axis=0)
-            source |= read & ~foldable_channel_mask(layer, known[step.inputs[0]])
+            source |= read & ~foldable_channel_mask(layer, constant_channels[step.inputs[0]])
             if program.values[step.inputs[0]].data is not None and not source.any():
                 source[0] = True  # a constant too needs at least one element
         case DepthwiseLayer():
@@ -142,7 +148,9 @@ def _prune_tensor_channels(value: Value, keep: Mask) -> Value:
     return replace(value, shape=shape, data=data, channels=left)
 
 
-def _prune_layer(step: Step, known: dict[int, Channels], keep: dict[int, Mask]) -> Layer:
+def _prune_layer(
+    step: Step, constant_channels: dict[int, Channels], keep: dict[int, Mask]
+) -> Layer:
     layer = step.layer
     out = keep[step.outputs[0]]
     source = keep[step.inputs[0]] if step.inputs else out
@@ -154,7 +162,7 @@ def _prune_layer(step: Step, known: dict[int, Channels], keep: dict[int, Mask]) 
         layer = replace(layer, output_shape=(*layer.output_shape[:3], count))
     match layer:
         case ConvLayer() | DenseLayer():
-            channels = known[step.inputs[0]]
+            channels = constant_channels[step.inputs[0]]
             bias = fold_channels_into_bias(layer, channels, channels.known & ~source)[out]
             weights = np.ascontiguousarray(layer.weights[out][..., source])
             layer = replace(layer, weights=weights, bias=bias, quant=_prune_quant(layer.quant, out))
@@ -163,11 +171,11 @@ def _prune_layer(step: Step, known: dict[int, Channels], keep: dict[int, Mask]) 
             bias = layer.bias[out]
             layer = replace(layer, weights=weights, bias=bias, quant=_prune_quant(layer.quant, out))
         case ReduceLayer():
-            kept, reduced = (
+            kept_axes, reduced = (
                 tuple((n, stride // len(out) * count) for n, stride in dimensions)
                 for dimensions in (layer.kept[:-1], layer.reduced)
             )
-            layer = replace(layer, kept=(*kept, (count, 1)), reduced=reduced)
+            layer = replace(layer, kept=(*kept_axes, (count, 1)), reduced=reduced)
         case AddLayer() | LutLayer():
             layer = replace(layer, size=layer.size // len(out) * count)
         case ReshapeLayer():

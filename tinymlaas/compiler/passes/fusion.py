@@ -41,13 +41,13 @@ _Bounded = ActivationF32Layer | BinaryF32Layer | ConvolutionF32 | PoolF32Layer
 
 def drop_unread(program: Program) -> Program:
     """Remove steps whose results are never read."""
-    wanted = set(program.outputs)
-    kept: list[Step] = []
+    needed_tensors = set(program.outputs)
+    needed_steps: list[Step] = []
     for step in reversed(program.steps):
-        if any(n in wanted or program.values[n].persistent for n in step.outputs):
-            kept.append(step)
-            wanted.update(step.inputs)
-    return replace(program, steps=tuple(reversed(kept)))
+        if any(n in needed_tensors or program.values[n].persistent for n in step.outputs):
+            needed_steps.append(step)
+            needed_tensors.update(step.inputs)
+    return replace(program, steps=tuple(reversed(needed_steps)))
 
 
 def fuse_activations(program: Program) -> Program:
@@ -100,8 +100,8 @@ def _fuse_step_pairs(program: Program, join: Callable[[Layer, Layer], Layer | No
         for before in sorted((writers[n] for n in step.inputs if n in writers), reverse=True):
             if layer := join(steps[before].layer, step.layer):
                 first = steps.pop(before)
-                others = (n for n in step.inputs if n not in first.outputs)
-                inputs = (*first.inputs, *others)
+                other_inputs = (n for n in step.inputs if n not in first.outputs)
+                inputs = (*first.inputs, *other_inputs)
                 steps[index] = replace(first, layer=layer, inputs=inputs, outputs=step.outputs)
                 break
         writers.update(dict.fromkeys(private.intersection(step.outputs), index))
@@ -168,9 +168,9 @@ def _scalar_op_to_lookup_table(program: Program, by_value: bool, step: Step) -> 
         if (
             data is not None
             and fits
-            and len(held := np.unique(data) if by_value else data.ravel()) == 1
+            and len(scalar := np.unique(data) if by_value else data.ravel()) == 1
         ):
-            operands = (EVERY_INT8, held) if position else (held, EVERY_INT8)
+            operands = (EVERY_INT8, scalar) if position else (scalar, EVERY_INT8)
             table = evaluate_pair(layer, *operands).astype(np.int8)
             return replace(step, layer=LutLayer(target.nbytes, table), inputs=(other,))
     return None

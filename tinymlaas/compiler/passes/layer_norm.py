@@ -60,8 +60,8 @@ def fuse_layer_norms(program: Program, is_faster: Callable[[Layer], bool]) -> Pr
             layer, source = matcher.match(step)
         except _NoMatch:
             continue
-        inside = Counter(number for each in matcher.steps for number in each.inputs)
-        hidden = [each.outputs[0] for each in matcher.steps if each is not step]
+        inside = Counter(number for member in matcher.steps for number in member.inputs)
+        hidden = [member.outputs[0] for member in matcher.steps if member is not step]
         if all(inside[number] == reads[number] for number in hidden) and is_faster(layer):
             first = min(matcher.steps, key=program.steps.index)
             same = first.origin == step.origin
@@ -132,10 +132,10 @@ class _Matcher:
         table: Array = EVERY_INT8.astype(np.int8)
         while number != until and (step := self._writers.get(number)):
             computed = {n for n in step.inputs if self._values[n].data is None}
-            if len(computed) != 1 or (own := self._tabulate_step(step)) is None:
+            if len(computed) != 1 or (step_table := self._tabulate_step(step)) is None:
                 break
             self.steps.add(step)
-            table = table[own.astype(np.int64) + 128]
+            table = table[step_table.astype(np.int64) + 128]
             (number,) = computed
         return number, table
 
@@ -168,13 +168,17 @@ class _Matcher:
         self._check_float_mean(mean, x)
         if epsilon.size != 1 or not 0 < epsilon.item() < inf:
             raise _NoMatch
-        if any(each is not None and each.size != self._size for each in (gains, offsets)):
+        if any(
+            constant is not None and constant.size != self._size for constant in (gains, offsets)
+        ):
             raise _NoMatch
         return LayerNormF32Layer(self._rows, self._size, epsilon.item(), gains, offsets), x
 
     def _take_columns(self, step: Step, kind: str) -> tuple[Step, Array | None]:
         """Return the step before `step` and its constant, if it has one number for each column."""
-        constants = [at for at, n in enumerate(step.inputs) if self._values[n].data is not None]
+        constants = [
+            position for position, n in enumerate(step.inputs) if self._values[n].data is not None
+        ]
         if _name_kind(step) != kind or not constants:
             return step, None
         assert isinstance(step.layer, BinaryF32Layer)  # noqa: S101 - for the type checker
@@ -229,15 +233,15 @@ class _Matcher:
         """Return the whole operand of a step, and that with one number for each row."""
         if _name_kind(step) != kind or not isinstance(layer := step.layer, _Binary):
             raise _NoMatch
-        for whole, short in _both_orders((0, 1)) if kind == "mul" else [(0, 1)]:
+        for full, short in _both_orders((0, 1)) if kind == "mul" else [(0, 1)]:
             rows = prod(self._values[step.inputs[short]].shape)
             size = prod(layer.shape) // max(rows, 1)
-            loops = merge(layer.shape, layer.strides[whole], layer.strides[short])
+            loops = merge(layer.shape, layer.strides[full], layer.strides[short])
             alike = (self._rows, self._size) in ((0, 0), (rows, size))
             if size > 1 and alike and loops == merge((rows, size), (size, 1), (1, 0)):
                 self._rows = rows
                 self._size = size
-                return step.inputs[whole], step.inputs[short]
+                return step.inputs[full], step.inputs[short]
         raise _NoMatch
 
     def _find_row_sum(self, number: int) -> Step:

@@ -89,8 +89,8 @@ def _split_loop(
         before.append(
             replace(step, layer=layer, inputs=(sequences[inner.inputs[0]],), outputs=(number,))
         )
-    staying = tuple(each for each in body.steps if each not in moving)
-    read = {*body.outputs, *(number for each in staying for number in each.inputs)}
+    staying = tuple(body_step for body_step in body.steps if body_step not in moving)
+    read = {*body.outputs, *(number for body_step in staying for number in body_step.inputs)}
     rows = [pair for pair in sequences.items() if pair[0] in read]
     inner_inputs, outer_inputs = zip(
         *pairs[: loop.states], *rows, *pairs[first_fixed:], strict=True
@@ -104,13 +104,13 @@ def _find_moving_steps(
     body: Program, rows: set[int], loop: LoopLayer, is_worth: IsWorthMoving
 ) -> dict[Step, Layer]:
     """Map the products of `rows`, and the steps that lead to them, to layers for all turns."""
-    known = set(rows)
+    row_tensors = set(rows)
     movable: dict[Step, Layer] = {}
     for step in body.steps:
-        has_one_row = len(step.inputs) == 1 and step.inputs[0] in known
+        has_one_row = len(step.inputs) == 1 and step.inputs[0] in row_tensors
         if has_one_row and (layer := _repeat(step.layer, loop.turns)):
             movable[step] = layer
-            known.update(step.outputs)
+            row_tensors.update(step.outputs)
     needed = set[int]()
     moving = set[Step]()
     for step in reversed(movable):

@@ -41,10 +41,10 @@ def read_state_in_place(program: Program) -> Program:
     state_of: dict[int, int] = {}  # for each reshape that still equals a state
     steps = list(program.steps)
     changed = False
-    for at, step in enumerate(program.steps):
+    for index, step in enumerate(program.steps):
         if isinstance(step.layer, RecurrentF32Layer) and state_of.keys() & step.inputs[1:]:
             states = (state_of.get(number, number) for number in step.inputs[1:])
-            steps[at] = replace(step, inputs=(step.inputs[0], *states))
+            steps[index] = replace(step, inputs=(step.inputs[0], *states))
             changed = True
         elif _is_view(program, step):
             source = state_of.get(step.inputs[0], step.inputs[0])
@@ -74,7 +74,7 @@ class _StateUpdate:
     @classmethod
     def find(cls, program: Program, state: int) -> _StateUpdate | None:
         """Return the update of `state`, or None if it is not one step followed by one copy."""
-        copies = [at for at, step in enumerate(program.steps) if state in step.outputs]
+        copies = [index for index, step in enumerate(program.steps) if state in step.outputs]
         if len(copies) != 1 or not isinstance(program.steps[copies[0]].layer, ReshapeLayer):
             return None
         writer = _find_producer(program, program.steps[copies[0]].inputs[0])
@@ -91,11 +91,11 @@ class _StateUpdate:
         """
         program = self.program
         views = self.old | self.new
-        primed = {n for at in history_init_steps(program) for n in program.steps[at].outputs}
-        shown = (*program.outputs, *primed)
+        primed = {n for index in history_init_steps(program) for n in program.steps[index].outputs}
+        visible_tensors = (*program.outputs, *primed)
         read_later = any(self.state in step.inputs for step in program.steps[self.copy :])
         same_type = len({program.values[number].dtype for number in views}) == 1
-        return same_type and not read_later and views.isdisjoint(shown)
+        return same_type and not read_later and views.isdisjoint(visible_tensors)
 
     def rewrite_as_shift(self) -> Program | None:
         """Replace ``state = concat(state[1:], entry)``, on any axis, by an in-place shift."""
@@ -105,29 +105,39 @@ class _StateUpdate:
         if cut is None or not self._reads_state(self.program.steps[cut], inputs=1):
             return None
         entry = self.step.inputs[1]
-        kept = _origins(self.program.steps[cut], self._element_indices(self.state))
+        kept_positions = _origins(self.program.steps[cut], self._element_indices(self.state))
         history = self._match_history(
-            _origins(self.step, kept, ~self._element_indices(entry)), entry
+            _origins(self.step, kept_positions, ~self._element_indices(entry)), entry
         )
         if history is None:
             return None
         # Delay the update until the old content's last reader, unless the new one is read sooner.
-        at = max(self.writer, *self.readers)
-        waiting = [each for each in _reading_steps(self.program, self.new) if each <= at]
-        if waiting or (at > self.writer and self.program.values[entry].persistent):
+        update_index = max(self.writer, *self.readers)
+        waiting = [
+            reader for reader in _reading_steps(self.program, self.new) if reader <= update_index
+        ]
+        if waiting or (update_index > self.writer and self.program.values[entry].persistent):
             return None
-        return self._insert_update(at, replace(self.step, layer=history, inputs=(entry,)), self.new)
+        return self._insert_update(
+            update_index, replace(self.step, layer=history, inputs=(entry,)), self.new
+        )
 
     def keep_concat(self) -> Program | None:
         """Rewrite ``whole = concat(state, entry); state = whole[1:]`` to keep `whole` as state."""
         program = self.program
-        at = _find_producer(program, self.step.inputs[0]) if _is_move(self.step, inputs=1) else None
-        if at is None or self.readers != [at] or _reading_steps(program, self.new) != [self.copy]:
+        join_index = (
+            _find_producer(program, self.step.inputs[0]) if _is_move(self.step, inputs=1) else None
+        )
+        if (
+            join_index is None
+            or self.readers != [join_index]
+            or _reading_steps(program, self.new) != [self.copy]
+        ):
             return None
-        join = program.steps[at]
+        join = program.steps[join_index]
         if not self._reads_state(join, inputs=2) or join.inputs[1] in self.old:
             return None
-        whole = _views(program, join.outputs[0])
+        concat_views = _views(program, join.outputs[0])
         parts = (self._element_indices(self.state), ~self._element_indices(join.inputs[1]))
         positions = _origins(join, *parts)
         history = self._match_history(_origins(self.step, positions), join.inputs[1])
@@ -136,7 +146,7 @@ class _StateUpdate:
         value = program.values[self.state]
         rows = history.rows
         appended = np.hstack([part.reshape(rows, -1) for part in parts]).ravel()
-        if not np.array_equal(positions, appended) or not whole.isdisjoint(program.outputs):
+        if not np.array_equal(positions, appended) or not concat_views.isdisjoint(program.outputs):
             return None
         initial = np.asarray(value.initial).reshape(rows, -1)
         initial = np.pad(initial, [(0, 0), (history.fresh // value.dtype.itemsize, 0)], "edge")
@@ -144,7 +154,9 @@ class _StateUpdate:
         longer = replace(value, shape=initial.shape, initial=initial.ravel(), source=source)
         self.program = replace(program, values={**program.values, self.state: longer})
         history = replace(history, length=history.length + history.fresh)
-        return self._insert_update(at, replace(join, layer=history, inputs=join.inputs[1:]), whole)
+        return self._insert_update(
+            join_index, replace(join, layer=history, inputs=join.inputs[1:]), concat_views
+        )
 
     def write_directly(self) -> Program | None:
         """Let the writer store its result in the state, if the old content is not needed after."""
@@ -172,20 +184,20 @@ class _StateUpdate:
         complement (``~``) of its position in the value `entry`, all of which must be kept.
         """
         fresh = int(origins[0])
-        kept = int(np.argmax(origins < 0))
-        if fresh <= 0 or origins.size % (kept + fresh):
+        kept_count = int(np.argmax(origins < 0))
+        if fresh <= 0 or origins.size % (kept_count + fresh):
             return None
-        old = self._element_indices(self.state).reshape(-1, kept + fresh)
+        old = self._element_indices(self.state).reshape(-1, kept_count + fresh)
         new = ~self._element_indices(entry)
         if new.size != len(old) * fresh:
             return None
         if not np.array_equal(origins, np.hstack([old[:, fresh:], new.reshape(-1, fresh)]).ravel()):
             return None
         size = self.program.values[self.state].dtype.itemsize
-        return HistoryLayer(len(old), (kept + fresh) * size, fresh * size, primed=False)
+        return HistoryLayer(len(old), (kept_count + fresh) * size, fresh * size, primed=False)
 
-    def _insert_update(self, at: int, update: Step, results: set[int]) -> Program:
-        """Return the program with `update` inserted after step `at`, writing to the state.
+    def _insert_update(self, after_index: int, update: Step, results: set[int]) -> Program:
+        """Return the program with `update` inserted after step `after_index`, writing to the state.
 
         The steps that computed `results` are removed, and their readers read the state instead.
         """
@@ -194,7 +206,7 @@ class _StateUpdate:
         for index, step in enumerate(self.program.steps):
             if renamed.isdisjoint(step.outputs):
                 steps.append(step)
-            if index == at:
+            if index == after_index:
                 steps.append(replace(update, outputs=(self.state,)))
         steps = [
             replace(step, inputs=tuple(self.state if n in renamed else n for n in step.inputs))
@@ -212,11 +224,11 @@ def _is_view(program: Program, step: Step) -> bool:
 
 def _views(program: Program, number: int) -> set[int]:
     """Return value `number` and its reshapes."""
-    found = {number}
+    views = {number}
     for step in program.steps:
-        if _is_view(program, step) and step.inputs[0] in found:
-            found.add(step.outputs[0])
-    return found
+        if _is_view(program, step) and step.inputs[0] in views:
+            views.add(step.outputs[0])
+    return views
 
 
 def _reading_steps(program: Program, numbers: set[int]) -> list[int]:

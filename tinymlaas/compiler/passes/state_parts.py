@@ -55,7 +55,7 @@ def _find_store(program: Program, state: int) -> Step | None:
 
     It must be the tensor's only writer, come after all its readers, and copy a temporary tensor.
     """
-    writers = [at for at, step in enumerate(program.steps) if state in step.outputs]
+    writers = [index for index, step in enumerate(program.steps) if state in step.outputs]
     if len(writers) != 1 or any(state in step.inputs for step in program.steps[writers[0] :]):
         return None
     store = program.steps[writers[0]]
@@ -66,21 +66,23 @@ def _find_store(program: Program, state: int) -> Step | None:
 def _find_parts(program: Program, store: Step) -> list[_Part] | None:
     """Plan how to split the state tensor that the step `store` writes; None to keep it whole."""
     tracer = CopyTracer(program)
-    whole = program.values[store.outputs[0]]
+    state = program.values[store.outputs[0]]
     views = _find_views(program, tracer, store)
     if store.outputs[0] in views:
         return None
     parts: list[_Part] = []
-    owners = np.full(prod(whole.shape), -1)  # for each element of the state: its part
+    owners = np.full(prod(state.shape), -1)  # for each element of the state: its part
     places = np.zeros_like(owners)  # and its position in that part
     # Largest first: a view of unclaimed elements becomes a part, and any other must lie within one.
-    for number, positions in sorted(views.items(), key=lambda each: (-len(each[1]), each[0])):
+    for number, positions in sorted(
+        views.items(), key=lambda numbered_view: (-len(numbered_view[1]), numbered_view[0])
+    ):
         if (owners[positions] < 0).all():
-            source, taken = _trace_next_content(program, tracer, store, positions)
-            if (update := make_selection(program.values[source], taken)) is None:
+            source, source_positions = _trace_next_content(program, tracer, store, positions)
+            if (update := make_selection(program.values[source], source_positions)) is None:
                 return None
-            initial = np.asarray(whole.initial).ravel()[positions]
-            value = replace(whole, shape=program.values[number].shape, initial=initial)
+            initial = np.asarray(state.initial).ravel()[positions]
+            value = replace(state, shape=program.values[number].shape, initial=initial)
             owners[positions] = len(parts)
             places[positions] = list_positions(value)
             parts.append(_Part(value, source, update))
@@ -90,7 +92,7 @@ def _find_parts(program: Program, store: Step) -> list[_Part] | None:
             return None
         part.views[number] = view
     is_same_order = len(parts) == 1 and (np.diff(places[owners == 0]) > 0).all()
-    return None if is_same_order or whole.nbytes < _MIN_MEAN_PART_BYTES * len(parts) else parts
+    return None if is_same_order or state.nbytes < _MIN_MEAN_PART_BYTES * len(parts) else parts
 
 
 def _find_views(program: Program, tracer: CopyTracer, store: Step) -> dict[int, Array]:
@@ -107,14 +109,14 @@ def _find_views(program: Program, tracer: CopyTracer, store: Step) -> dict[int, 
     for step in program.steps:
         for number in step.outputs:
             sources[number] += step.inputs
-    others = (n for n, value in program.values.items() if value.persistent and n != state)
-    pending = [*program.outputs, *others]
-    seen: set[int] = set()
+    other_states = (n for n, value in program.values.items() if value.persistent and n != state)
+    pending = [*program.outputs, *other_states]
+    visited: set[int] = set()
     views: dict[int, Array] = {}
     while pending:
-        if (number := pending.pop()) in seen:
+        if (number := pending.pop()) in visited:
             continue
-        seen.add(number)
+        visited.add(number)
         if number in copied:
             *_, (origin, positions) = tracer.trace(number, list_positions(program.values[number]))
             if origin == state and np.bincount(positions).max() == 1:
@@ -132,8 +134,8 @@ def _trace_next_content(
 
     Returns the number of that temporary tensor, and the elements' positions in it.
     """
-    found = tracer.trace(store.inputs[0], positions)
-    return [each for each in found if not program.values[each[0]].persistent][-1]
+    origins = tracer.trace(store.inputs[0], positions)
+    return [origin for origin in origins if not program.values[origin[0]].persistent][-1]
 
 
 def _replace_state(program: Program, store: Step, parts: list[_Part]) -> Program:
@@ -145,9 +147,9 @@ def _replace_state(program: Program, store: Step, parts: list[_Part]) -> Program
         following = state + 1
         values[state] = part.value
         values[following] = replace(part.value, initial=None, uniform=False)
-        for at, step in enumerate(steps):
+        for index, step in enumerate(steps):
             if (view := part.views.get(step.outputs[0])) is not None:
-                steps[at] = replace(step, layer=view, inputs=(state,))
+                steps[index] = replace(step, layer=view, inputs=(state,))
         copy: Layer = ReshapeLayer(part.value.nbytes)
         if isinstance(store.layer, LutLayer):
             copy = replace(store.layer, size=part.value.nbytes)
@@ -160,8 +162,8 @@ def _replace_state(program: Program, store: Step, parts: list[_Part]) -> Program
     updates = needed[len(steps) :]
     for number, part in enumerate(parts):
         uses = [
-            at
-            for at, step in enumerate(steps)
+            position
+            for position, step in enumerate(steps)
             if part.source in step.outputs or part.views.keys() & {*step.inputs, *step.outputs}
         ]
         after = max(uses, default=-1) + 1

@@ -27,27 +27,29 @@ def tabulate_chains(program: Program, *, by_value: bool = True) -> Program:
 
     With `by_value`, a constant of equal elements counts as a single number.
     """
-    known: dict[int, _Function] = {}
+    function_of: dict[int, _Function] = {}
     steps = list(program.steps)
     once = program.read_once()
     for index, step in enumerate(steps):
         arrays = (program.values[number].data for number in step.inputs)
         if not by_value and any(data is not None and data.size > 1 for data in arrays):
             continue
-        if (function := _find_function(program, step, known)) is None:
+        if (function := _find_function(program, step, function_of)) is None:
             continue
-        known[step.outputs[0]] = function
+        function_of[step.outputs[0]] = function
         size = program.values[step.outputs[0]].nbytes
         computed = [n for n in step.inputs if program.values[n].data is None]
         # A table that saves no other step is larger than a small tensor's kernel.
-        saves = size > len(EVERY_INT8) or any(n in known and n in once for n in computed)
+        saves = size > len(EVERY_INT8) or any(n in function_of and n in once for n in computed)
         if len(computed) == 2 and saves:
             layer = LutLayer(size, function[1].astype(np.int8))
             steps[index] = replace(step, layer=layer, inputs=(function[0],))
     return drop_unread(replace(program, steps=tuple(steps)))
 
 
-def _find_function(program: Program, step: Step, known: dict[int, _Function]) -> _Function | None:
+def _find_function(
+    program: Program, step: Step, function_of: dict[int, _Function]
+) -> _Function | None:
     """Return the result of `step` as a function of one tensor; None if it is none."""
     layer = step.layer
     values = [program.values[n] for n in (*step.inputs, *step.outputs)]
@@ -58,7 +60,7 @@ def _find_function(program: Program, step: Step, known: dict[int, _Function]) ->
     operands = list[Array]()
     for number, value in zip(step.inputs, values, strict=False):
         if value.data is None and value.nbytes == values[-1].nbytes:
-            source, table = known.get(number, (number, EVERY_INT8))
+            source, table = function_of.get(number, (number, EVERY_INT8))
             sources.add(source)
         elif value.data is None or len(table := np.unique(value.data)) != 1:
             return None

@@ -41,8 +41,8 @@ def _as_lookup_table(program: Program, step: Step) -> Step | None:
     if first.layer.source is not DType.INT8 or program.values[first.inputs[0]].persistent:
         return None
     values = EVERY_INT8.astype(np.int8)
-    for each in (first, *between):
-        values = np.asarray(evaluate(each.layer, [values]))
+    for chain_step in (first, *between):
+        values = np.asarray(evaluate(chain_step.layer, [values]))
     # Anything beyond 512 quantisation steps saturates anyway. Clipping keeps the division finite.
     limit = 512 * np.float32(last.scale)
     table = np.asarray(evaluate(last, [np.nan_to_num(values).clip(-limit, limit)]))

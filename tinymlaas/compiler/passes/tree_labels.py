@@ -82,8 +82,8 @@ def _add_class_table(program: Program, chooser: Step, layer: MinMaxLayer) -> Pro
     }
     lookup = Step(_lookup_among(classes), (table, place), chooser.outputs, chooser.origin)
     steps = list(program.steps)
-    at = steps.index(chooser)
-    steps[at : at + 1] = replace(chooser, outputs=(place,)), lookup
+    index = steps.index(chooser)
+    steps[index : index + 1] = replace(chooser, outputs=(place,)), lookup
     return replace(program, values={**program.values, **added}, steps=tuple(steps))
 
 
@@ -100,8 +100,8 @@ def _replace_power_of_two(program: Program, power: Step) -> Program:
     }
     product = BinaryF32Layer("mul", (1,), ((1,), (1,)))
     steps = list(program.steps)
-    at = steps.index(power)
-    steps[at : at + 1] = (
+    index = steps.index(power)
+    steps[index : index + 1] = (
         Step(product, (power.inputs[1], factor), (factor + 1,), power.origin),
         replace(power, layer=ActivationF32Layer("exp", 1), inputs=(factor + 1,)),
     )
@@ -147,7 +147,7 @@ def _find_complement(program: Program, score: int) -> list[Step]:
 
     The list is empty if the tensor is used in any other way.
     """
-    found = []
+    steps = []
     for kind, constant in _COMPLEMENT:
         step = _find_only_reader(program, score)
         if step is None or not isinstance(layer := step.layer, BinaryF32Layer):
@@ -157,9 +157,9 @@ def _find_complement(program: Program, score: int) -> list[Step]:
             return []
         if data is None or data.ravel().tolist() != constant:
             return []
-        found.append(step)
+        steps.append(step)
         (score,) = step.outputs
-    return found
+    return steps
 
 
 def _find_readers(program: Program, value: int) -> list[Step]:

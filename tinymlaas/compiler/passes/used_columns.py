@@ -106,11 +106,11 @@ def _crop(
     """
     result = followers[-1].outputs[0]
     positions = list_positions(program.values[result])
-    for each in reversed(followers):
-        if not isinstance(each.layer, _Activation) and (
-            found := find_source(program, each, positions)
+    for follower in reversed(followers):
+        if not isinstance(follower.layer, _Activation) and (
+            origin := find_source(program, follower, positions)
         ):
-            positions = found[1]
+            positions = origin[1]
     image, row, column, channel = np.unravel_index(positions, layer.output_shape)
     rows = _find_span(layer, 0, row)
     columns = _find_span(layer, 1, column)
@@ -125,9 +125,9 @@ def _crop(
     cuts_input = smaller.input_shape != layer.input_shape
     if share == 1 or (cuts_input and share > _MAX_USED_SHARE) or 0 in smaller.input_shape:
         return None
-    kept = (image, row - rows.outputs.start, column - columns.outputs.start, channel)
+    coordinates = (image, row - rows.outputs.start, column - columns.outputs.start, channel)
     computed = replace(program.values[step.outputs[0]], shape=smaller.output_shape)
-    selection = make_selection(computed, np.ravel_multi_index(kept, smaller.output_shape))
+    selection = make_selection(computed, np.ravel_multi_index(coordinates, smaller.output_shape))
     if selection is None:
         return None
     values = dict(program.values)
@@ -146,11 +146,11 @@ def _crop(
         cut = MoveLayer(prod(counts), values[step.inputs[0]].dtype.itemsize, (region,))
         add(followers[-1], cut, counts, of=step.inputs[0])
     add(step, smaller, smaller.output_shape, of=step.outputs[0])
-    for each in followers:
-        if isinstance(each.layer, _Activation):
-            activation = replace(each.layer, size=prod(computed.shape))
-            add(each, activation, computed.shape, of=each.outputs[0])
+    for follower in followers:
+        if isinstance(follower.layer, _Activation):
+            activation = replace(follower.layer, size=prod(computed.shape))
+            add(follower, activation, computed.shape, of=follower.outputs[0])
     added.append(replace(followers[-1], layer=selection, inputs=added[-1].outputs))
-    steps = [each for each in program.steps if each not in followers]
-    at = steps.index(step)
-    return replace(program, values=values, steps=(*steps[:at], *added, *steps[at + 1 :]))
+    steps = [other_step for other_step in program.steps if other_step not in followers]
+    index = steps.index(step)
+    return replace(program, values=values, steps=(*steps[:index], *added, *steps[index + 1 :]))

@@ -34,7 +34,7 @@ def make_streaming(
         # Each hop brings all that is needed. A stream has its setup and reset all the same.
         nothing = Value("nothing", (1,), DType.INT8, initial=np.zeros(1, np.int8))
         program = replace(program, values={**program.values, max(program.values) + 1: nothing})
-    inputs = tuple(program.inputs[at] for at in stream.given)
+    inputs = tuple(program.inputs[position] for position in stream.given)
     return replace(program, inputs=inputs, outputs=tuple(program.outputs[n] for n in stream.shown))
 
 
@@ -44,15 +44,22 @@ def _add_input_copies(program: Program, stream: Stream) -> Program:
     A placed program reads its inputs at fixed addresses and may overwrite them, so they cannot
     hold anything from one hop to the next.
     """
-    kept = set(dict(stream.state))
+    copied_positions = set(dict(stream.state))
     if stream.window is not None and stream.overlaps:
-        kept.update(stream.window.inputs)
+        copied_positions.update(stream.window.inputs)
     values = dict(program.values)
     inputs = list(program.inputs)
     copies = []
-    for number, position in enumerate(sorted(kept), max(values) + 1):
-        own = inputs[position]
+    for number, position in enumerate(sorted(copied_positions), max(values) + 1):
+        original_input = inputs[position]
         inputs[position] = number
-        values[number] = values[own]
-        copies.append(Step(ReshapeLayer(values[own].nbytes, apart=True), (number,), (own,), "copy"))
+        values[number] = values[original_input]
+        copies.append(
+            Step(
+                ReshapeLayer(values[original_input].nbytes, apart=True),
+                (number,),
+                (original_input,),
+                "copy",
+            )
+        )
     return Program(values, (*copies, *program.steps), tuple(inputs), program.outputs)

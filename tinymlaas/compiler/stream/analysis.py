@@ -33,7 +33,7 @@ def analyse_streaming(
     inputs: Sequence[TensorSpec],
     free: Sequence[int],
     hop: int,
-    asked: StreamRequest,
+    request: StreamRequest,
 ) -> Analysis:
     """Choose the time axis and the sliding window for ``--stream``, and report what can stream.
 
@@ -48,9 +48,9 @@ def analyse_streaming(
     """
     if not free:
         raise UsageError("--stream: the model has no input to slide a window over")
-    main = max((inputs[at] for at in free), key=lambda spec: spec.size)
-    main = inputs[free[0]] if asked.frame else main
-    axis = asked.axis
+    main = max((inputs[position] for position in free), key=lambda spec: spec.size)
+    main = inputs[free[0]] if request.frame else main
+    axis = request.axis
     shape = main.shape
     name = ascii(main.name)[:_MAX_NAME_CHARS]
     about = f"input {name} ({'×'.join(map(str, shape)) or 'scalar'})"
@@ -62,23 +62,27 @@ def analyse_streaming(
             "which cannot be streamed"
         )
 
-    stride = _features_per_flat_frame(main, asked, about)
+    stride = _features_per_flat_frame(main, request, about)
 
-    def window(along: int, step: int) -> Window:
-        same = [at for at in free if len(inputs[at].shape) == len(shape)]
-        same = [at for at in same if inputs[at].shape[along] == shape[along]]
-        return Window(inputs=tuple(same), axis=along, length=shape[along], hop=step * stride)
+    def window(time_axis: int, step: int) -> Window:
+        same = [position for position in free if len(inputs[position].shape) == len(shape)]
+        same = [
+            position for position in same if inputs[position].shape[time_axis] == shape[time_axis]
+        ]
+        return Window(
+            inputs=tuple(same), axis=time_axis, length=shape[time_axis], hop=step * stride
+        )
 
-    def slid_along(along: int) -> bool:
+    def slid_along(time_axis: int) -> bool:
         # Whether some layer's own window, such as a convolution's, moves along this axis.
-        plan = Plan(program, window(along, 1), inputs)
+        plan = Plan(program, window(time_axis, 1), inputs)
         return plan.windowed or any(b.obstacle.is_window_mismatch for b in plan.blocked.values())
 
     axis_hint = ""
-    possible = _frame_axes(main, asked, about, stride) if asked.frame else range(len(shape))
+    possible = _frame_axes(main, request, about, stride) if request.frame else range(len(shape))
     if axis is None:
-        axes = [along for along in possible if shape[along] > 1] or [possible[-1]]
-        axes = [along for along in axes if slid_along(along)] or axes
+        axes = [candidate for candidate in possible if shape[candidate] > 1] or [possible[-1]]
+        axes = [candidate for candidate in axes if slid_along(candidate)] or axes
         axis_hint = "; --time-axis names another" if len(axes) > 1 else ""
         axis = _guess_time_axis(program, shape, axes)
     steps = shape[axis] // stride
@@ -100,10 +104,10 @@ def analyse_streaming(
         f"{about}{axis_hint})"
     ]
     if hop < steps:
-        along = axis
+        chosen_axis = axis
         in_steps = chosen_window.model_copy(update={"length": steps, "hop": hop})
         notes += _streaming_obstacle_notes(
-            program, plan, in_steps, lambda step: Plan(program, window(along, step), inputs)
+            program, plan, in_steps, lambda step: Plan(program, window(chosen_axis, step), inputs)
         )
     return Analysis(chosen_window, share, tuple(notes))
 
@@ -121,16 +125,16 @@ def macs_per_hop_note(summary: ModelSummary) -> tuple[str, ...]:
     )
 
 
-def _features_per_flat_frame(spec: TensorSpec, asked: StreamRequest, about: str) -> int:
+def _features_per_flat_frame(spec: TensorSpec, request: StreamRequest, about: str) -> int:
     """Return the number of features in a frame if all frames lie in one flat row, or else 1.
 
     Raises:
         UsageError: the features of a frame are not next to each other in that row.
     """
-    frame = asked.frame or 1
+    frame = request.frame or 1
     if frame in (1, spec.size) or spec.size % frame or spec.size != max(spec.shape):
         return 1
-    if asked.layout == "bands-first":
+    if request.layout == "bands-first":
         raise UsageError(
             f"features: {about} is flat and bands-first, so it cannot stream: export the model "
             "with an input of bands × frames, and flatten that inside it"
@@ -138,24 +142,25 @@ def _features_per_flat_frame(spec: TensorSpec, asked: StreamRequest, about: str)
     return frame
 
 
-def _frame_axes(spec: TensorSpec, asked: StreamRequest, about: str, stride: int) -> Sequence[int]:
+def _frame_axes(spec: TensorSpec, request: StreamRequest, about: str, stride: int) -> Sequence[int]:
     """Return the input axes whose length equals the number of feature frames, times `stride`.
 
     Raises:
         UsageError: there is none, or the user has named another.
     """
-    frames = f"frames of {asked.frame} features"
-    length = spec.size * stride / (asked.frame or 1)
-    axes = [at for at, size in enumerate(spec.shape) if size == length]
+    frames = f"frames of {request.frame} features"
+    length = spec.size * stride / (request.frame or 1)
+    axes = [axis for axis, size in enumerate(spec.shape) if size == length]
     if not axes:
         raise UsageError(f"features: no axis of {about} counts {frames}, as --stream needs")
-    if asked.axis not in (None, *axes):
+    if request.axis not in (None, *axes):
         raise UsageError(
-            f"features: axis {asked.axis} of {about} does not count {frames}: leave --time-axis out"
+            f"features: axis {request.axis} of {about} does not count {frames}: "
+            "leave --time-axis out"
         )
-    if asked.layout is None or spec.size == asked.frame:
+    if request.layout is None or spec.size == request.frame:
         return axes
-    return axes[:1] if asked.layout == "frames-first" else axes[-1:]
+    return axes[:1] if request.layout == "frames-first" else axes[-1:]
 
 
 def _guess_time_axis(program: Program, shape: Sequence[int], axes: Sequence[int]) -> int:
@@ -174,7 +179,7 @@ def _suggest_hop_sizes(window: Window, planned: Callable[[int], Plan]) -> list[i
     least = 1
     while least < window.length:
         blocked = planned(least).blocked.values()
-        factor = max((each.factor for each in blocked), default=1)
+        factor = max((blockage.factor for blockage in blocked), default=1)
         if factor == 1:
             below = window.hop // least * least
             near = (below, below + least)
@@ -194,15 +199,15 @@ def _streaming_obstacle_notes(
     if not order:
         return []
     blocked = plan.blocked[order[0]]
-    why = blocked.obstacle.value
+    reason = blocked.obstacle.value
     if blocked.obstacle is Obstacle.STRIDE:
         hops = " or ".join(f"{hop:,}" for hop in _suggest_hop_sizes(window, planned))
         divided = f"it divides {window.hop * blocked.factor:,}"
-        why += f" ({f'a hop of {hops} suits all strides' if hops else divided})"
+        reason += f" ({f'a hop of {hops} suits all strides' if hops else divided})"
     start = (
         "streaming ends"
         if any(map(plan.saves_work, plan.cuts))
         else "no layer streams: streaming is blocked"
     )
     origin = ascii(program.steps[order[0]].origin)[1:-1][:_MAX_NAME_CHARS]
-    return [f"{start} at {origin}: {why}; from there on, each hop computes the whole window"]
+    return [f"{start} at {origin}: {reason}; from there on, each hop computes the whole window"]

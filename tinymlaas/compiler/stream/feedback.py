@@ -21,9 +21,9 @@ def append_state_feedback(program: Program, stream: Stream, *, updatable: bool =
     """
     values = dict(program.values)
     steps = list(program.steps)
-    for given, computed in stream.state:
-        spec = stream.inputs[given]
-        number = program.inputs[given]
+    for input_position, computed in stream.state:
+        spec = stream.inputs[input_position]
+        number = program.inputs[input_position]
         zero = spec.quantization.zero_point if spec.quantization else 0
         initial = np.full(spec.size, zero, spec.dtype.value)
         uniform = spec.dtype.itemsize == 1

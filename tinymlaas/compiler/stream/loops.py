@@ -60,8 +60,10 @@ class LoopNest:
         """
         self._operands = operands
         self._target = target
-        lines = self._lines = {n: each.line for n, each in enumerate(operands, 1) if each.line}
-        counts, strides = merge(counts, *(each.strides for each in (*operands, target)))
+        lines = self._lines = {
+            n: operand.line for n, operand in enumerate(operands, 1) if operand.line
+        }
+        counts, strides = merge(counts, *(operand.strides for operand in (*operands, target)))
         dims: list[_Dimension] = list(zip(counts, *strides, strict=True))
         if not lines or any(stride < 0 for dim in dims for stride in dim):
             raise CannotStream
@@ -70,12 +72,16 @@ class LoopNest:
         first = next(iter(lines))
         # Time is the loop with the largest stride among those that move within a row of the first
         # streamed operand and are no reductions.
-        inside = [at for at, d in enumerate(dims) if 0 < d[first] < lines[first].span and d[-1]]
+        inside = [
+            index for index, d in enumerate(dims) if 0 < d[first] < lines[first].span and d[-1]
+        ]
         if not inside:  # one step of time is picked, or all are summed
             inside = [len(dims)]
-            dims.append((1, *(each.line.shift if each.line else 0 for each in operands), 1))
+            dims.append(
+                (1, *(operand.line.shift if operand.line else 0 for operand in operands), 1)
+            )
         self._dims = dims
-        self._time = max(inside, key=lambda at: dims[at][first])
+        self._time = max(inside, key=lambda index: dims[index][first])
         # The elements of the result for each step of time.
         self.unit = dims[self._time][-1]
         self.line = self._result_timeline(shape)
@@ -104,8 +110,8 @@ class LoopNest:
 
     def _max_offset_in_row(self, operand: int, span: int) -> int:
         """Return the largest offset within a row of `operand` that the non-time loops add."""
-        others = (dim for at, dim in enumerate(self._dims) if at != self._time)
-        return sum((dim[0] - 1) * dim[operand] for dim in others if dim[operand] % span)
+        other_dims = (dim for index, dim in enumerate(self._dims) if index != self._time)
+        return sum((dim[0] - 1) * dim[operand] for dim in other_dims if dim[operand] % span)
 
     def _result_row_length(self, shape: Shape) -> int:
         """Return the row length of the streamed result; the loops must write the end of
@@ -114,10 +120,14 @@ class LoopNest:
         count = self._dims[self._time][0]
         unit = self.unit
         offset = self._target.offset
-        for span in (count * unit, *(prod(shape[at:]) for at in reversed(range(len(shape))))):
-            whole = span % unit == 0 and prod(shape) % span == 0
+        for span in (count * unit, *(prod(shape[axis:]) for axis in reversed(range(len(shape))))):
+            is_divisible = span % unit == 0 and prod(shape) % span == 0
             reaches_end = offset % span // unit + count == span // unit
-            if whole and reaches_end and offset % unit + self._max_offset_in_row(-1, span) < unit:
+            if (
+                is_divisible
+                and reaches_end
+                and offset % unit + self._max_offset_in_row(-1, span) < unit
+            ):
                 return span
         raise CannotStream
 
@@ -125,7 +135,7 @@ class LoopNest:
         """Return the loops that write the last `fresh` elements of each row, and nothing else."""
         time = self._dims[self._time]
         count = fresh // self.unit
-        counts = tuple(count if at == self._time else d[0] for at, d in enumerate(self._dims))
+        counts = tuple(count if index == self._time else d[0] for index, d in enumerate(self._dims))
         operands = []
         needs = list[int | None]()
         for n, operand in enumerate(self._operands, 1):
@@ -147,9 +157,9 @@ class LoopNest:
         """Return an operand's strides once its rows have this `length`."""
         return tuple(
             dim[operand]
-            if at == self._time or dim[operand] % span
+            if index == self._time or dim[operand] % span
             else dim[operand] // span * length
-            for at, dim in enumerate(self._dims)
+            for index, dim in enumerate(self._dims)
         )
 
 
@@ -162,4 +172,4 @@ def _split_loop_at_rows(dim: _Dimension, operand: int, span: int) -> list[_Dimen
     inner, rest = divmod(span, stride)
     if rest or count % inner:
         raise CannotStream
-    return [(count // inner, *(each * inner for each in dim[1:])), (inner, *dim[1:])]
+    return [(count // inner, *(step * inner for step in dim[1:])), (inner, *dim[1:])]

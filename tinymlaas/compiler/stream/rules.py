@@ -41,10 +41,10 @@ def streaming_rule(layer: Layer, lines: Lines, result: Value) -> StreamRule:
 
 def _common_timeline(lines: Lines) -> Timeline:
     """Return the time layout shared by an element-wise layer's inputs, or raise `CannotStream`."""
-    known = [line for line in lines if line is not None]
-    if len(known) < len(lines) or len({(n.rows, n.span, n.shift) for n in known}) != 1:
+    timelines = [line for line in lines if line is not None]
+    if len(timelines) < len(lines) or len({(n.rows, n.span, n.shift) for n in timelines}) != 1:
         raise CannotStream
-    return max(known, key=lambda line: line.stale)
+    return max(timelines, key=lambda line: line.stale)
 
 
 def _block_rule(lines: Lines, read: int, written: int, sized: Callable[[int], Layer]) -> StreamRule:
@@ -135,7 +135,9 @@ def _window_rule_along_axis(layer: Any, line: Timeline, axis: int, window: Shape
     steps = (target[axis], groups_shifted_per_hop(line, read * stride))
     stale = ceil_div(ceil_div(line.stale, read) + before, stride)
     # The newest part needs no padding in time. The order is top, left, bottom, right.
-    padding = tuple(0 if axis and at % 2 == axis - 1 else n for at, n in enumerate(layer.padding))
+    padding = tuple(
+        0 if axis and side % 2 == axis - 1 else n for side, n in enumerate(layer.padding)
+    )
 
     def cut(fresh: int) -> tuple[Layer, Needs]:
         count = fresh // written
@@ -209,12 +211,14 @@ def _pool_s16(layer: layers.PoolS16Layer, lines: Lines, result: Value) -> Stream
 
 
 def _binary(layer: Any, lines: Lines, result: Value) -> StreamRule:
-    operands = [Operand(*each) for each in zip(lines, layer.strides, strict=True)]
+    operands = [
+        Operand(*line_and_strides) for line_and_strides in zip(lines, layer.strides, strict=True)
+    ]
     loops = LoopNest(layer.shape, operands, Operand(None, contiguous(layer.shape)), result.shape)
 
     def cut(fresh: int) -> tuple[Layer, Needs]:
         part = loops.restrict_to_newest(fresh)
-        strides = tuple(each.strides for each in part.operands)
+        strides = tuple(operand.strides for operand in part.operands)
         return replace(layer, shape=part.counts, strides=strides), part.needs
 
     return StreamRule(loops.line, loops.unit, cut)
@@ -228,9 +232,9 @@ def _reduce(layer: Any, lines: Lines, result: Value) -> StreamRule:
     def cut(fresh: int) -> tuple[Layer, Needs]:
         part = loops.restrict_to_newest(fresh)
         dims = list(zip(part.counts, part.operands[0].strides, part.target.strides, strict=True))
-        kept = tuple((count, stride) for count, stride, writes in dims if writes)
+        kept_axes = tuple((count, stride) for count, stride, writes in dims if writes)
         reduced = tuple((count, stride) for count, stride, writes in dims if not writes)
-        return replace(layer, kept=kept, reduced=reduced), part.needs
+        return replace(layer, kept=kept_axes, reduced=reduced), part.needs
 
     return StreamRule(loops.line, loops.unit, cut)
 
@@ -251,7 +255,7 @@ def _data_movement_rule(layer: layers.MoveLayer, lines: Lines, result: Value) ->
     except CannotStream as blocked:
         pads = layer.fill is not None and blocked.obstacle is Obstacle.NEEDS_WHOLE_WINDOW
         raise (CannotStream(Obstacle.PADDING) if pads else blocked) from None
-    line = _common_timeline([each.line for each in copies])
+    line = _common_timeline([nest.line for nest in copies])
 
     def cut(fresh: int) -> tuple[Layer, Needs]:
         regions = []
@@ -271,10 +275,10 @@ def _data_movement_rule(layer: layers.MoveLayer, lines: Lines, result: Value) ->
             )
             regions.append(newest)
         size = line.rows * fresh
-        fill = layer.fill if sum(prod(each.counts) for each in regions) < size else None
+        fill = layer.fill if sum(prod(new_region.counts) for new_region in regions) < size else None
         return replace(layer, size=size, regions=tuple(regions), fill=fill), needs
 
-    return StreamRule(line, lcm(*(each.unit for each in copies)), cut)
+    return StreamRule(line, lcm(*(nest.unit for nest in copies)), cut)
 
 
 _Rule = Callable[[Any, Lines, Value], StreamRule]

@@ -42,13 +42,13 @@ class Plan:
         """Plan for a `window` over the model's `inputs`. With `whole`, no step slides."""
         self._program = program
         self._whole = whole
-        self._specs = {program.inputs[at]: inputs[at] for at in window.inputs}
+        self._specs = {program.inputs[position]: inputs[position] for position in window.inputs}
         self._starts = {n: _input_timeline(spec.shape, window) for n, spec in self._specs.items()}
         self._fresh: dict[int, int] = {}  # elements of each row that a hop computes
         self.cuts: dict[int, tuple[Layer, Needs]] = {}
         padded: set[int] = set()
         self._propagate_time_axis(padded)
-        self.windowed = any(each.windowed for each in self._slides.values())
+        self.windowed = any(rule.windowed for rule in self._slides.values())
         # Blocking one step changes what the others need, so repeat until no more are blocked.
         while newly_padded := self._propagate_needed_lengths():
             padded |= newly_padded
@@ -122,8 +122,8 @@ class Plan:
             zero = spec.quantization.zero_point if spec.quantization else 0
             writer.values[number] = replace(writer.values[number], idle=zero % 256)
         for index, step in enumerate(program.steps):
-            whole: Needs = [lines[n].span if n in lines else None for n in step.inputs]
-            layer, needs = self.cuts.get(index, (step.layer, whole))
+            full_spans: Needs = [lines[n].span if n in lines else None for n in step.inputs]
+            layer, needs = self.cuts.get(index, (step.layer, full_spans))
             inputs = tuple(map(writer.newest_elements_of, step.inputs, needs))
             writer.steps.append(replace(step, layer=layer, inputs=inputs))
         outputs = tuple(writer.whole_output_tensor(n) if n in lines else n for n in program.outputs)
@@ -184,11 +184,11 @@ class _StreamingProgramBuilder:
         """Return a whole sliding tensor as a model output, copied if it lies in a
         history buffer.
         """
-        whole = self.newest_elements_of(number, self._lines[number].span)
-        if not self.values[whole].persistent:
-            return whole
+        tensor = self.newest_elements_of(number, self._lines[number].span)
+        if not self.values[tensor].persistent:
+            return tensor
         value = replace(self._whole[number], source=None)
-        return self._add_step(ReshapeLayer(value.nbytes), whole, value, "copy")
+        return self._add_step(ReshapeLayer(value.nbytes), tensor, value, "copy")
 
 
 def _input_timeline(shape: Shape, window: Window) -> Timeline:

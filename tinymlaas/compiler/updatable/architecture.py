@@ -111,7 +111,8 @@ def _describe(value: Any, path: str, trained: tuple[str, ...]) -> Iterator[tuple
         content = "" if is_trained else f" {hashlib.sha256(value.tobytes()).hexdigest()[:16]}"
         yield path, f"{value.dtype}{list(value.shape)}{content}"
     elif (text := _plain_text(value)) is not None and not any(
-        is_within(path, (each,)) or is_within(each, (path,)) for each in trained
+        is_within(path, (trained_path,)) or is_within(trained_path, (path,))
+        for trained_path in trained
     ):
         yield path, text
     elif parts := list(parts_of(value)):

@@ -82,10 +82,12 @@ def _check_architecture(layout: WeightsLayout, program: Program) -> None:
 
 def _compare(name: str, actual: dict[str, str], expected: dict[str, str]) -> None:
     for key in actual | expected:
-        ours = actual.get(key, "unset")
-        theirs = expected.get(key, "unset")
-        if ours != theirs:
-            raise OtherArchitecture(f"{name} has {key} {ours}, and the module {theirs}")
+        actual_text = actual.get(key, "unset")
+        expected_text = expected.get(key, "unset")
+        if actual_text != expected_text:
+            raise OtherArchitecture(
+                f"{name} has {key} {actual_text}, and the module {expected_text}"
+            )
 
 
 def _name_layer(place: str, step: Step) -> str:

@@ -24,7 +24,7 @@ def activation_f32(layer: ActivationF32Layer, prefix: str, context: KernelContex
         template = "activation/activation_f32.c.j2"
         code = render_kernel(template, layer, prefix, in_place=True, vectors=vectors)
         return replace(code, includes=HELIUM) if vectors else code
-    each = curves.curve_snippet(layer.kind, helium=context.traits.helium)
-    call = body_of([f"{each.name}((const float *)in, (float *)out, {layer.size});"])
+    curve = curves.curve_snippet(layer.kind, helium=context.traits.helium)
+    call = body_of([f"{curve.name}((const float *)in, (float *)out, {layer.size});"])
     library = curves.activation_headers(helium=context.traits.helium)
-    return KernelCode(prefix, call, snippets=(each,), in_place=True, library=library)
+    return KernelCode(prefix, call, snippets=(curve,), in_place=True, library=library)

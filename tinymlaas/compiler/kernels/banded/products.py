@@ -87,5 +87,7 @@ def _fold_bias(layer: BandedLayer) -> FoldedLayer:
 
 
 def _keep_in_flash(code: KernelCode, context: KernelContext) -> KernelCode:
-    far = bool(context.traits.flash)
-    return replace(code, constants=tuple(replace(each, far=far) for each in code.constants))
+    is_far = bool(context.traits.flash)
+    return replace(
+        code, constants=tuple(replace(constant, far=is_far) for constant in code.constants)
+    )

@@ -72,7 +72,9 @@ def fuse_into_row_chains(program: Program, pairs: Pairs, *, far: bool) -> Pairs:
             scratch = _scratch_offsets([*filter(None, stages[start:end])])[-1]
             needs[start] = program.values[step.inputs[0]].nbytes + scratch + sizes[-1]
         # Of chains that give the same peak, the shortest wins.
-        peak, length = min((max(best[at][0], need), end - at) for at, need in needs.items())
+        peak, length = min(
+            (max(best[first][0], need), end - first) for first, need in needs.items()
+        )
         best.append((peak, [*best[end - length][1], (end - length, end)]))
     return [
         _fuse_chain(pairs[a:b], [*filter(None, stages[a:b])], far=far) if b - a > 1 else pairs[a]

@@ -48,8 +48,10 @@ def fuse_strip_chain(
         if not isinstance(fill, TrainedFill):
             return fill or 0
         prefix = f"{names[program.steps.index(fill.step)]}_fill"
-        how = {"paths": [fill.path], "dtype": "int16"}
-        constants.extend(packed_constants(prefix, pack_scalars, fill.step.layer, context, **how))
+        packer_options = {"paths": [fill.path], "dtype": "int16"}
+        constants.extend(
+            packed_constants(prefix, pack_scalars, fill.step.layer, context, **packer_options)
+        )
         return f"*{constants[-1].name}"
 
     source = render_body(
@@ -64,18 +66,20 @@ def fuse_strip_chain(
         fill_byte=fill_byte,
         depth=program.values[last.outputs[0]].depth,
     )
-    own: dict[int | None, int] = {index: each.scratch_bytes for index, each in kernels.items()}
-    scratch_ends = (stage.scratch + own.get(stage.index, 0) for stage in table.stages)
+    kernel_scratch: dict[int | None, int] = {
+        index: kernel.scratch_bytes for index, kernel in kernels.items()
+    }
+    scratch_ends = (stage.scratch + kernel_scratch.get(stage.index, 0) for stage in table.stages)
     code = KernelCode(
         name,
         source,
-        constants=(*(c for each in codes for c in each.constants), *constants),
+        constants=(*(c for kernel in codes for c in kernel.constants), *constants),
         scratch_bytes=max(scratch_ends),
-        includes=tuple(dict.fromkeys(n for each in codes for n in each.includes)),
-        snippets=(*(s for each in codes for s in each.snippets), types_snippet(), slide),
+        includes=tuple(dict.fromkeys(n for kernel in codes for n in kernel.includes)),
+        snippets=(*(s for kernel in codes for s in kernel.snippets), types_snippet(), slide),
         in_place=in_place,
         library=(
-            *(n for each in codes for n in each.library),
+            *(n for kernel in codes for n in kernel.library),
             *(["nn_support.h"] if table.total else []),
         ),
         ticks=table.ticks if by_tick else 0,
@@ -83,7 +87,7 @@ def fuse_strip_chain(
     functions = tuple(names[index] for index in indices)
     tiers = tuple(kernels[index].tier if index in kernels else None for index in indices)
     room = table.output_buffer_bytes(in_place=in_place)
-    vectorised = frozenset(each.function for each in codes if has_vector_code(each))
+    vectorised = frozenset(kernel.function for kernel in codes if has_vector_code(kernel))
     layer = StripsLayer(steps, functions, table.rows, room, tiers, vectorised)
     origin = first.origin if first is last else f"{first.origin} to {last.origin}"
     return Step(layer, (table.source,), last.outputs, origin), code

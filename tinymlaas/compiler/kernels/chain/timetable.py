@@ -121,7 +121,7 @@ def _assign_stage_timing(
 ) -> bool:
     """Set each stage's start, period and buffered rows, last to first; False if impossible."""
     # The product of all strides divides evenly at every stage. Periods are reduced at the end.
-    stages[-1].period = prod(each[0][1].stride for each in inputs.values())
+    stages[-1].period = prod(reads[0][1].stride for reads in inputs.values())
     for stage in reversed(stages[1:]):
         if not stage.period:  # nothing reads it
             return False
@@ -155,10 +155,10 @@ def _assign_scratch_offsets(stages: Sequence[Stage], rows: int, end: int) -> Non
     for stage in stages:
         if stage.held > rows:
             stage.offset, end = end, end + round_up(stage.held * stage.line, 4)
-    last = {read: at for at, stage in enumerate(stages) for read, _ in stage.reads}
+    last = {read: index for index, stage in enumerate(stages) for read, _ in stage.reads}
     live: list[tuple[int, int, int]] = []  # first byte, end, last reader
-    for at, stage in enumerate(stages):
-        live = sorted(each for each in live if each[2] >= at)
+    for position, stage in enumerate(stages):
+        live = sorted(buffer for buffer in live if buffer[2] >= position)
         if stage.held == rows:
             stage.offset, size = end, round_up(rows * stage.line, 4)
             # First fit: move past each live buffer that is in the way, in order of address.
@@ -170,11 +170,16 @@ def _assign_scratch_offsets(stages: Sequence[Stage], rows: int, end: int) -> Non
 
 def _output_lead_bytes(source: Stage, result: Stage, rows: int) -> int:
     """Return how many bytes a chain's output can get ahead of the input that it overwrites."""
-    # `copied` input strips have been read when the result's first strip is written, and `each`
-    # more for every further one. `early` result strips are written while input is still unread.
+    # `copied` input strips have been read when the result's first strip is written, and
+    # `strip_ratio` more for every further one. `early` result strips are written while input is
+    # still unread.
     copied = result.start // source.period + 1
-    each = result.period // source.period
-    early = min(-(-(source.height - copied * rows) // (each * rows)), -(-result.height // rows))
+    strip_ratio = result.period // source.period
+    early = min(
+        -(-(source.height - copied * rows) // (strip_ratio * rows)), -(-result.height // rows)
+    )
     extremes = (0, early - 1) if early > 0 else ()  # the difference is linear in between
-    ahead = (rows * ((n + 1) * result.line - (copied + n * each) * source.line) for n in extremes)
+    ahead = (
+        rows * ((n + 1) * result.line - (copied + n * strip_ratio) * source.line) for n in extremes
+    )
     return round_up(max((0, *ahead)), _ALIGNMENT)

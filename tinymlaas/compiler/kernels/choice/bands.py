@@ -78,8 +78,8 @@ def with_banded_layers(program: Program, context: KernelContext) -> Program:
 def _count_matrix_bytes(program: Program, step: Step) -> int:
     """Return the bytes of a step's weights and constant operands, as the model has them."""
     operands = (program.values[number] for number in step.inputs)
-    own = int(getattr(getattr(step.layer, "weights", None), "nbytes", 0))
-    return own + sum(value.nbytes for value in operands if value.data is not None)
+    weight_bytes = int(getattr(getattr(step.layer, "weights", None), "nbytes", 0))
+    return weight_bytes + sum(value.nbytes for value in operands if value.data is not None)
 
 
 def _count_full_bytes(program: Program, step: Step, context: KernelContext) -> int:
@@ -109,5 +109,5 @@ def _count_saved_cycles(step: Step, layer: BandedProduct, context: KernelContext
     if isinstance(step.layer, ConvF32Layer) and step.layer.int16_inputs:
         full = int8_full
     all_macs = layer.channels * layer.vectors.depth
-    each = full.add_up(all_macs, layer) - bands.add_up(layer.bands.weights.size, layer)
-    return each * prod(layer.vectors.counts)
+    saved_per_vector = full.add_up(all_macs, layer) - bands.add_up(layer.bands.weights.size, layer)
+    return saved_per_vector * prod(layer.vectors.counts)

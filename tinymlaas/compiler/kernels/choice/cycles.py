@@ -63,8 +63,10 @@ def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> flo
     if has_soft_float_kernel(layer, context):
         prices = _FLOAT_IN_INTEGERS if isa.long_multiply else _THUMB1_FLOAT_IN_INTEGERS
     if isinstance(layer, layers.DenseLayer):
-        each = 1.5 * prices.product * layer.weights.size + prices.result * len(layer.weights)
-        return _CALL + _FLASH * layer.weights.size + layer.batch * each
+        pixel_cycles = 1.5 * prices.product * layer.weights.size + prices.result * len(
+            layer.weights
+        )
+        return _CALL + _FLASH * layer.weights.size + layer.batch * pixel_cycles
     if isinstance(layer, BandedProduct):
         results = layer.channels * prod(layer.vectors.counts)
         return _CALL + max(prices.product, _BAND_MAC) * layer.macs + _BAND * results
@@ -74,9 +76,9 @@ def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> flo
     pixels = prod(sides)
     weights = layer.weights.size
     if isinstance(layer, _DEPTHWISE):  # a channel at a time, from a copy
-        each = prices.depthwise * weights + prices.result * channels
-        return _CALL * channels + pixels * each + prices.copy * prod(layer.input_shape)
-    each = (
+        pixel_cycles = prices.depthwise * weights + prices.result * channels
+        return _CALL * channels + pixels * pixel_cycles + prices.copy * prod(layer.input_shape)
+    pixel_cycles = (
         prices.product * weights + prices.result * channels + prices.copy * weights / channels / 2
     )
-    return _CALL + _FLASH * weights + (round_up(pixels, 4) if pixels > 4 else pixels) * each
+    return _CALL + _FLASH * weights + (round_up(pixels, 4) if pixels > 4 else pixels) * pixel_cycles

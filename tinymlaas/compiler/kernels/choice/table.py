@@ -196,7 +196,9 @@ def find_kernel(
     layer: Layer, function: str, context: KernelContext, *families: KernelFamily
 ) -> KernelCode | None:
     """Return the fastest kernel of `layer` from the first of `families` that has one."""
-    kernels = (code for each in families for code in list_kernels(layer, function, context, each))
+    kernels = (
+        code for family in families for code in list_kernels(layer, function, context, family)
+    )
     return next(kernels, None)
 
 
@@ -287,12 +289,12 @@ def _fast_part(
 
     Unless the budget is final, there is none if more scratch would allow a fast kernel.
     """
-    own = context.with_free_scratch(max_bytes).with_no_reasons()
-    if code := fast_kernel(part, function, own):
+    part_context = context.with_free_scratch(max_bytes).with_no_reasons()
+    if code := fast_kernel(part, function, part_context):
         return code
-    if own.reasons:  # they count only now that all fast kernels have declined
-        context.decline(own.reasons[0])
-    ample = own.with_budget(ScratchBudget(max_bytes=_AMPLE_BYTES))
+    if part_context.reasons:  # they count only now that all fast kernels have declined
+        context.decline(part_context.reasons[0])
+    ample = part_context.with_budget(ScratchBudget(max_bytes=_AMPLE_BYTES))
     if not context.budget.final and fast_kernel(part, function, ample):
         return None
     return _compact_part(context, part, function, max_bytes)
@@ -307,7 +309,7 @@ def _compact_part(
         kernels = [convolution_generic.conv_s16(part, function, context)]
     else:
         kernels = specialised_kernels(part, function, context)
-    return next((each for each in kernels if each.scratch_bytes <= max_bytes), None)
+    return next((code for code in kernels if code.scratch_bytes <= max_bytes), None)
 
 
 KERNELS: dict[type[Layer], list[Kernel]] = {

@@ -96,14 +96,16 @@ def small_layer_factor(network: Sequence[Layer], context: KernelContext, turns: 
     isa = context.isa
     total = sum(map(_count_macs, network))
     helium = isa.family is Family.MVE  # its convolutions gain most, and are short
-    counted = (each for each in network if isinstance(each, _Image) or not helium)
+    candidates = (layer for layer in network if isinstance(layer, _Image) or not helium)
 
     def is_small(layer: Layer) -> bool:
         # Most other layers of an int16 network stay scalar on the ESP32-S3, and need the factor.
-        asked = context.without_vector_unit() if isinstance(layer, ConvS16Layer) else context
-        return not is_worth_fast_kernel(layer, asked, turns)
+        layer_context = (
+            context.without_vector_unit() if isinstance(layer, ConvS16Layer) else context
+        )
+        return not is_worth_fast_kernel(layer, layer_context, turns)
 
-    small = sum(map(_count_macs, filter(is_small, counted)))
+    small = sum(map(_count_macs, filter(is_small, candidates)))
     many = turns * small >= (1 if helium else _MIN_SMALL_MACS) and 3 * small >= total
     return turns * (_SMALL_LAYER_FACTOR if many and isa.long_multiply else 1)
 
@@ -155,8 +157,8 @@ def is_worth_leaving_loop(product: Product, loop: Loop, *, context: KernelContex
     traits = context.traits
     turns = loop.steps if isinstance(loop, RecurrentF32Layer) else loop.turns
     macs = turns * macs_of(product)
-    wanted = traits.for_speed and switches.is_on("special-cases") and not traits.small
-    if not wanted or turns < _MIN_TURNS or macs < _MIN_LOOP_MACS:
+    is_allowed = traits.for_speed and switches.is_on("special-cases") and not traits.small
+    if not is_allowed or turns < _MIN_TURNS or macs < _MIN_LOOP_MACS:
         return False
     is_float = isinstance(product, ConvF32Layer)
     if isinstance(product, ConvF32Layer) and (traits.soft_float or product.int16_inputs):
@@ -207,7 +209,9 @@ def is_worth_soft_float(network: Sequence[Layer], context: KernelContext) -> boo
     These kernels share their C helpers, so the choice is made for the whole program. They are not
     worth it if that has very few MACs, and would still link the C library's routines for floats.
     """
-    macs = sum(_count_float_macs(each) for each in network if has_soft_float_kernel(each, context))
+    macs = sum(
+        _count_float_macs(layer) for layer in network if has_soft_float_kernel(layer, context)
+    )
     links_library = any(
         isinstance(layer, RecurrentF32Layer | StoredPoints)
         or not has_soft_float_kernel(layer, context)

@@ -162,7 +162,9 @@ def _encode_by_weight(ensemble: Ensemble) -> _LeafEncoding:
         if single:
             return value(ensemble.leaf_votes(leaf)[0][1])
         width = _index_bits(ensemble.columns)
-        votes = (concat(Bits(1, 1), Bits(at, width), value(weight)) for at, weight in leaf.votes)
+        votes = (
+            concat(Bits(1, 1), Bits(column, width), value(weight)) for column, weight in leaf.votes
+        )
         return concat(*votes, Bits(0, 1))
 
     values = {"kind": "weight" if single else "list", "weights": pool}
@@ -182,19 +184,19 @@ def _encode_leaves_by_count(ensemble: Ensemble, traits: CoreTraits) -> _LeafEnco
         return None
     counts = {}
     for leaf in dict.fromkeys(ensemble.leaves):
-        if (found := _leaf_counts(leaf, ensemble)) is None:
+        if (class_counts := _leaf_counts(leaf, ensemble)) is None:
             return None
-        counts[leaf] = found
-    classes = ensemble.columns + any(each[-1] for each in counts.values())
+        counts[leaf] = class_counts
+    classes = ensemble.columns + any(samples[-1] for samples in counts.values())
     trees = _weight_divisor(ensemble)
 
     def coded(order: int) -> _LeafEncoding:
         count = cache(lambda value: exp_golomb_code(value, order))
         codes = {
-            leaf: concat(Bits(1, 1), Bits(each.index(1), _index_bits(classes)))
-            if sum(each) == 1
-            else concat(Bits(0, 1), *map(count, each[:classes]))
-            for leaf, each in counts.items()
+            leaf: concat(Bits(1, 1), Bits(samples.index(1), _index_bits(classes)))
+            if sum(samples) == 1
+            else concat(Bits(0, 1), *map(count, samples[:classes]))
+            for leaf, samples in counts.items()
         }
         values = {"kind": "counts", "classes": classes, "class_width": _index_bits(classes)}
         division = _DIVISION_BYTES if traits.soft_float else 0
@@ -242,7 +244,7 @@ def build_packed_ensemble(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
     ensemble = layer.ensemble
     sides = nan_directions(layer.ensemble)
     ways = filter(None, (_encode_by_weight(ensemble), _encode_leaves_by_count(ensemble, traits)))
-    leaves = min(ways, key=lambda each: each.nbytes(ensemble))
+    leaves = min(ways, key=lambda encoding: encoding.nbytes(ensemble))
     compared = [value for branch in ensemble.branches for value in _compared_values(branch)]
     thresholds, value = _make_encoder(compared, sort_keys(compared))
     has_sets = any(branch.members is not None for branch in ensemble.branches)
@@ -269,14 +271,18 @@ def build_packed_ensemble(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
             parts.append(exp_golomb_code(left.length, LENGTH_ORDER))
         return concat(*parts, *((right, left) if shape == 2 else (left, right)))
 
-    def whole(at: int, tree: Tree) -> Bits:
-        """Encode tree number `at` with its header: its length, its column, and if it is a leaf."""
-        column = Bits(own_columns[at], _index_bits(ensemble.columns)) if own_columns else Bits(0, 0)
+    def whole(index: int, tree: Tree) -> Bits:
+        """Encode tree `index` with its header: its length, its column, and if it is a leaf."""
+        column = (
+            Bits(own_columns[index], _index_bits(ensemble.columns)) if own_columns else Bits(0, 0)
+        )
         bits = concat(column, Bits(isinstance(tree, Leaf), 1), subtree(tree))
         return concat(exp_golomb_code(bits.length, LENGTH_ORDER), bits)
 
-    parts = _into_streams((whole(*each) for each in enumerate(ensemble.trees)), small=traits.small)
-    streams = {f"stream{at}": _bits_to_byte_array(part) for at, part in enumerate(parts)}
+    parts = _into_streams(
+        (whole(*numbered_tree) for numbered_tree in enumerate(ensemble.trees)), small=traits.small
+    )
+    streams = {f"stream{index}": _bits_to_byte_array(part) for index, part in enumerate(parts)}
     values = {
         **leaves.values,
         "thresholds": thresholds,
@@ -315,6 +321,6 @@ def _into_streams(trees: Iterable[Bits], *, small: bool) -> list[list[Bits]]:
 
 def _bits_to_byte_array(trees: Sequence[Bits]) -> Array:
     while len(trees) > 1:  # in pairs, so that no bit is copied more than log n times
-        trees = [concat(*trees[at : at + 2]) for at in range(0, len(trees), 2)]
+        trees = [concat(*trees[start : start + 2]) for start in range(0, len(trees), 2)]
     value, length = trees[0]
     return np.frombuffer(value.to_bytes(length // 8 + _PADDING, "little"), np.uint8)

@@ -64,7 +64,7 @@ def kernel(layer: TreesLayer, prefix: str, context: KernelContext) -> KernelCode
     return KernelCode(
         prefix,
         body,
-        tuple(replace(each, paired=each.name.endswith("_trees")) for each in stored.constants),
+        tuple(replace(array, paired=array.name.endswith("_trees")) for array in stored.constants),
         scratch_bytes=4 * count_keys(stored.capacity),
         alignment=8 if layer.labelled else 4,
         library=("nn_tree_block.h",),

@@ -40,7 +40,7 @@ def build_ensemble_table(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
     """Return the ensemble as a table, with the numbering of leaves that takes the least flash."""
     coding = choose_leaf_coding(layer, soft_float=traits.soft_float, rounds=traits.rounds_votes)
     trees = [_list_branches(tree) for tree in layer.ensemble.trees]
-    ways = (_build_table(layer, traits, trees, coding, shared=each) for each in (True, False))
+    ways = (_build_table(layer, traits, trees, coding, shared=shared) for shared in (True, False))
     return min(ways, key=lambda table: table.nbytes)
 
 
@@ -59,9 +59,11 @@ def _build_table(
     has_sets = any(branch.members is not None for tree in trees for branch in tree)
     feature_bits = (layer.features * len(sides) - 1 + has_sets).bit_length()
     # A child's field must hold the index of any branch or leaf, and a sign bit.
-    most = max(*map(len, trees), *(1 + max(each.values()) for each in numbered[: len(counts)]))
-    child_bits = 1 + (most - 1).bit_length()
-    bits = next(each for each in _LINK_BITS if feature_bits + 2 * child_bits <= each)
+    max_nodes = max(
+        *map(len, trees), *(1 + max(numbers.values()) for numbers in numbered[: len(counts)])
+    )
+    child_bits = 1 + (max_nodes - 1).bit_length()
+    bits = next(width for width in _LINK_BITS if feature_bits + 2 * child_bits <= width)
     # With sets or negative thresholds, each key is moved by an offset that depends on the side to
     # which its branch sends NaN.
     moved = has_sets or any(branch.threshold < 0 for tree in trees for branch in tree)
@@ -69,8 +71,8 @@ def _build_table(
     links = list[int]()
     sets = list[int]()
     for tree, leaves in zip(trees, numbered, strict=True):
-        places = {branch: at for at, branch in enumerate(tree)}
-        thresholds = order_keys(each.threshold + 0.0 for each in tree)  # 0 for both zeros
+        places = {branch: index for index, branch in enumerate(tree)}
+        thresholds = order_keys(node.threshold + 0.0 for node in tree)  # 0 for both zeros
         for branch, key in zip(tree, thresholds, strict=True):
             feature = 2 * branch.feature + branch.missing_left if len(sides) > 1 else branch.feature
             offset = moved * (NANS_PER_SIGN if branch.missing_left else -NANS_PER_SIGN)
@@ -81,8 +83,8 @@ def _build_table(
                 sets += (feature, len(members), *(member + offset for member in members))
                 feature = (1 << feature_bits) - 1
             left, right = (
-                (~leaves[each] if isinstance(each, Leaf) else places[each]) % (1 << child_bits)
-                for each in (branch.left, branch.right)
+                (~leaves[child] if isinstance(child, Leaf) else places[child]) % (1 << child_bits)
+                for child in (branch.left, branch.right)
             )
             links.append((right << child_bits | left) << (bits - 2 * child_bits) | feature)
     columns = ensemble.tree_columns if coding.kind == "weight" and ensemble.columns > 1 else None
@@ -141,7 +143,7 @@ def _number_leaves(
     for group in groups:
         numbers = dict[Leaf, int]()
         start = len(entries)
-        for child in (each for branch in group for each in (branch.left, branch.right)):
+        for child in (node for branch in group for node in (branch.left, branch.right)):
             if isinstance(child, Leaf) and child not in numbers:
                 numbers[child] = len(entries) - start
                 entries += coding.entries[child]

@@ -33,14 +33,17 @@ def tree_ensemble_kernel(layer: TreesLayer, prefix: str, context: KernelContext)
     if context.updatable:
         return tree_block.kernel(unmasked(layer), prefix, context)
     form = _choose_representation(layer, context.traits)
-    far = bool(context.traits.flash)
+    is_far = bool(context.traits.flash)
     values = {"name": prefix, "layer": layer, "ensemble": layer.ensemble, **form.values}
     return KernelCode(
         prefix,
         render_body(form.template, **values),
         tuple(
             Constant(
-                f"{prefix}_{key}", data, far, paired=data.shape[1:] == (2,) and data.itemsize == 4
+                f"{prefix}_{key}",
+                data,
+                is_far,
+                paired=data.shape[1:] == (2,) and data.itemsize == 4,
             )
             for key, data in form.arrays.items()
         ),

@@ -172,7 +172,7 @@ def declare_numbers(code: KernelCode, names: Sequence[str]) -> KernelCode:
     Each is read from the kernel's ``numbers`` array, at the name's index in `names`.
     """
     used = set(re.findall(r"\w+", code.body.statements))
-    read = ((name, f"{code.function}_numbers[{at}]") for at, name in enumerate(names))
+    read = ((name, f"{code.function}_numbers[{index}]") for index, name in enumerate(names))
     return _prepend(code, [f"const int32_t {name} = {n};" for name, n in read if name in used])
 
 
@@ -268,7 +268,7 @@ def _call_general_routine(code: KernelCode, folded: StandIn) -> tuple[str, int]:
     (channels, taps) = folded.weights.shape
     params = f"{name}_params"
     weights = f"(const int8_t *){name}_weights"
-    if all(each.name != params for each in code.constants):
+    if all(constant.name != params for constant in code.constants):
         # The parameters precede the weights: an int32 bias, multiplier and shift for each channel.
         params = f"{name}_weights"
         weights = f"{weights} + {12 * channels}"

@@ -115,15 +115,15 @@ def conv_call(
     prefix: str,
     call: str,
     kind: str,
-    *more: int,
+    *extra_fields: int,
     updatable: bool = False,
 ) -> CmsisCall:
     """Return the CMSIS-NN call of a convolution.
 
-    `kind` names its parameter struct, in which the values `more` follow the zero-point offsets.
+    `kind` names its parameter struct, in which `extra_fields` follow the zero-point offsets.
     """
     offsets = -layer.quant.input_zero_point, layer.quant.output_zero_point
     steps = map(tile_of, (layer.stride, layer.padding, layer.dilation))
-    params = params_struct(kind, layer.quant, *offsets, *more, *steps, updatable=updatable)
+    params = params_struct(kind, layer.quant, *offsets, *extra_fields, *steps, updatable=updatable)
     shapes = layer.input_shape, layer.weights.shape, layer.output_shape
     return weighted_call(layer, prefix, call, params, shapes, updatable=updatable)

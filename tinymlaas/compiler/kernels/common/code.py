@@ -119,7 +119,7 @@ class KernelCode:
     @property
     def constant_bytes(self) -> int:
         """The size of the layer's weights and other constants."""
-        return sum(each.data.nbytes for each in self.constants)
+        return sum(constant.data.nbytes for constant in self.constants)
 
     def source(self, qualifiers: str = "static") -> str:
         """Return the C of the helpers and of the function, whose head begins with `qualifiers`.
@@ -131,7 +131,7 @@ class KernelCode:
         pointers = ", ".join([*(self.body.parameters or byte_pointers), "uint8_t *scratch"])
         tick = ", uint32_t tick" if self.ticks else ""
         head = f"{qualifiers} void {self.function}({pointers}{tick}"
-        if not any(each.packing for each in self.constants):
+        if not any(constant.packing for constant in self.constants):
             return f"{self.body.helpers}{head}) {{\n{self.body.statements}}}\n"
         return (
             f"{self.body.helpers}{head}{BLOCK_PARAMETER}) {{\n"
@@ -148,8 +148,8 @@ def block_macro(function: str) -> str:
 def define_c_array(array: Constant, alignment: int = 4) -> str:
     """Return the C definition of a constant array, by default aligned for 32-bit loads."""
     values = _literals(array.data.reshape(-1)) or ["0"]
-    each = _PER_LINE if array.data.dtype.itemsize < 4 else _PER_LINE // 3
-    body = ",\n".join(",".join(values[i : i + each]) for i in range(0, len(values), each))
+    per_line = _PER_LINE if array.data.dtype.itemsize < 4 else _PER_LINE // 3
+    body = ",\n".join(",".join(values[i : i + per_line]) for i in range(0, len(values), per_line))
     alignment = max(alignment, array.alignment, 8 * array.paired)
     aligned = "" if array.data.dtype.itemsize >= alignment else f"_Alignas({alignment}) "
     aligned = "NN_FLASH " if array.far else "NN_LINED " if array.lined else aligned

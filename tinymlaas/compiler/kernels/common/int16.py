@@ -105,19 +105,20 @@ def acc32_call(
     layout: str,
     shape: Shape,
     context: KernelContext,
-    more: str = "",
+    extra_arguments: str = "",
 ) -> KernelCode:
     """Return the call of ``nn_<layout>_s16``, which has 32-bit accumulators.
 
-    `shape` has the first fields of its shape struct. `more` is C text with further arguments, each
-    followed by a comma, which are passed after that struct.
+    `shape` has the first fields of its shape struct. `extra_arguments` is C text with the
+    arguments that are passed after that struct, each followed by a comma.
     """
     scaling = usual_scaling(layer, context)
     call = f"nn_{layout}_s16"
     numbers = braces(*shape, scaling.activation_min, scaling.activation_max)
     body = [
         f"static const {call}_shape shape = {numbers};",
-        f"{call}(&shape, {more}{prefix}_w, {prefix}_p, {INT16_IN_AND_OUT}, (int16_t *)scratch);",
+        f"{call}(&shape, {extra_arguments}{prefix}_w, {prefix}_p, "
+        f"{INT16_IN_AND_OUT}, (int16_t *)scratch);",
     ]
     constants = store_s16(prefix, layer, layout, context)
     return finish_s16(
@@ -131,7 +132,7 @@ def short_factor(
     """Return the multiplier and right shift of a product of int16, and their constants."""
     (short,) = packed_constants(prefix, packers.pack_short_factor, layer, context)
     if context.updatable:
-        return [RuntimeNumber(f"{short.name}[{at}]") for at in (0, 1)], (short,)
+        return [RuntimeNumber(f"{short.name}[{index}]") for index in (0, 1)], (short,)
     return short.data.tolist(), ()
 
 

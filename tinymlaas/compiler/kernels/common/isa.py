@@ -78,5 +78,5 @@ def choose_kernel_target(target: CapabilityClass, switches: Switches) -> Capabil
 
     The ESP32-P4's vector kernels have three ways each, so they are not for a small module.
     """
-    wanted = switches.vector_unit and (switches.for_speed or target.cpu != ESP32_P4)
-    return target if wanted else without_vector_unit(target)
+    keeps_vector_unit = switches.vector_unit and (switches.for_speed or target.cpu != ESP32_P4)
+    return target if keeps_vector_unit else without_vector_unit(target)

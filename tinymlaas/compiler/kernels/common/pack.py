@@ -17,8 +17,8 @@ def batch_loop(batch: int, in_size: int, out_size: int, call: str) -> Body:
     """
     if batch == 1:
         return body_of([call.format("in", "out")])
-    each = call.format(f"in + i0 * {in_size}", f"out + i0 * {out_size}")
-    return body_of([f"for (int32_t i0 = 0; i0 < {batch}; i0++) {{", f"  {each}", "}"])
+    image_call = call.format(f"in + i0 * {in_size}", f"out + i0 * {out_size}")
+    return body_of([f"for (int32_t i0 = 0; i0 < {batch}; i0++) {{", f"  {image_call}", "}"])
 
 
 def channel_blocks(channels: int) -> dict[int, str]:
@@ -33,6 +33,6 @@ def copy_unroll_factor(width: int) -> int:
     return max(n for n in range(1, 13) if width % n == 0)
 
 
-def unroll_factor(steps: int, most: int) -> int:
-    """Return the smallest unroll factor that covers `steps` in as few iterations as `most` does."""
-    return -(-steps // -(-steps // most))
+def unroll_factor(steps: int, max_factor: int) -> int:
+    """Return the smallest unroll factor that covers `steps` in as few turns as `max_factor`."""
+    return -(-steps // -(-steps // max_factor))

@@ -70,9 +70,11 @@ def is_usable(code: KernelCode, layer: Layer, context: KernelContext) -> bool:
     """
     if not context.updatable:
         return True
-    packings = [each.packing for each in code.constants if not each.fixed]
-    own = all(each is not None and each.layer is unmasked(layer) for each in packings)
-    return own and (bool(packings) or not trained_fields(layer))
+    packings = [constant.packing for constant in code.constants if not constant.fixed]
+    is_from_layer = all(
+        packing is not None and packing.layer is unmasked(layer) for packing in packings
+    )
+    return is_from_layer and (bool(packings) or not trained_fields(layer))
 
 
 def if_usable(code: KernelCode | None, layer: Layer, context: KernelContext) -> KernelCode | None:
@@ -81,7 +83,9 @@ def if_usable(code: KernelCode | None, layer: Layer, context: KernelContext) -> 
     In such a module, the constants of a layer without trained values are marked as fixed.
     """
     if code and context.updatable and not trained_fields(layer):
-        return replace(code, constants=tuple(replace(each, fixed=True) for each in code.constants))
+        return replace(
+            code, constants=tuple(replace(constant, fixed=True) for constant in code.constants)
+        )
     if code is None or is_usable(code, layer, context):
         return code
     return context.decline("it is written for one set of weights, and the module is updatable")

@@ -14,9 +14,9 @@ _HELIUM_ACCESS = re.compile(r"v(?:ld|st)(?:r[bhw][q.]|[124]q)")  # as an intrins
 
 def has_vector_code(code: KernelCode) -> bool:
     """Return whether a kernel, or any C that it brings along, loads or stores vectors."""
-    texts = (code.body.statements, code.body.helpers, *(each.text for each in code.snippets))
-    own = uses_vector_unit(code) or any(map(_HELIUM_ACCESS.search, texts))
-    return own or any(map(_has_helium, code.library))
+    texts = (code.body.statements, code.body.helpers, *(snippet.text for snippet in code.snippets))
+    has_inline_vectors = uses_vector_unit(code) or any(map(_HELIUM_ACCESS.search, texts))
+    return has_inline_vectors or any(map(_has_helium, code.library))
 
 
 @cache

@@ -98,13 +98,13 @@ def _write_in_assembly(
     brief &= not isa.dual_issue
     plain = scale and folded.saturates and not scale.signed
     # The largest unroll factor, in groups of four taps. Longer rescaling code leaves less room.
-    most = 4 if brief else (8 if plain else 6) - (corrected and not isa.dual_issue)
+    max_unroll = 4 if brief else (8 if plain else 6) - (corrected and not isa.dual_issue)
     kind += "_brief" * brief + "_corrected" * corrected
     code = render_shared(
         "convolution/fast_product_2x4_s8.c.j2",
         f"tk_product_2x4_{4 * groups}_to_{channels}{kind}",
         groups=groups,
-        unroll=unroll_factor(groups, most),
+        unroll=unroll_factor(groups, max_unroll),
         channels=channels,
         far=channels > _MAX_NEAR_CHANNELS,
         scale=scale,

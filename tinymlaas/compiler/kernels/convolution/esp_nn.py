@@ -91,7 +91,7 @@ def with_esp_nn(layer: ConvLayer | DepthwiseLayer, generic: KernelCode) -> Kerne
     return replace(
         generic,
         body=replace(generic.body, statements=call + generic.body.statements),
-        constants=tuple(replace(each, lined=True) for each in generic.constants),
+        constants=tuple(replace(constant, lined=True) for constant in generic.constants),
         snippets=(
             *generic.snippets,
             render_shared("convolution/esp_nn.c.j2", "esp_nn", macro=ESP_NN_MACRO),

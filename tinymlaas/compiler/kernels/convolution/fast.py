@@ -110,12 +110,12 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
         else None
     )
     choices = [
-        _lengthen_tiles(each) if context.budget.long_tiles else each
-        for each in (packed, matmul)
-        if each
+        _lengthen_tiles(candidate) if context.budget.long_tiles else candidate
+        for candidate in (packed, matmul)
+        if candidate
     ]
     if packed:
-        choices.sort(key=lambda each: _estimate_rv32_cycles(each, g, context))
+        choices.sort(key=lambda choice: _estimate_rv32_cycles(choice, g, context))
     kernel = _quad_kernel(choices[0], g, folded.input_zero, function, context)
     return kernel and finish(kernel, folded)
 
@@ -355,7 +355,7 @@ def _leftover_window_elements(g: Geometry) -> list[list[tuple[int, int, int]]]:
     run = _contiguous_window_elements(g)
     parts = 1 if g.dilation_x == 1 else g.window_width
     taps = list(product(range(g.window_height), range(parts), range(run - run % 4, run)))
-    return [taps[at : at + 4] for at in range(0, len(taps), 4)]
+    return [taps[start : start + 4] for start in range(0, len(taps), 4)]
 
 
 def _dsp_matmul_2x4(

@@ -42,8 +42,8 @@ _LARGE = 30_000  # From this many MACs in a layer, a few percent of speed are wo
 
 def _split_into_tiles(tile: Matmul, pixels: int) -> list[tuple[int, int, Matmul]]:
     """Split `pixels` into ranges (start, end, tile): full tiles first, then single pixels."""
-    whole = pixels - pixels % tile.pixels
-    return [(0, whole, tile), (whole, pixels, replace(tile, pixels=1))]
+    tiled_pixels = pixels - pixels % tile.pixels
+    return [(0, tiled_pixels, tile), (tiled_pixels, pixels, replace(tile, pixels=1))]
 
 
 def _split_into_assembly_tiles(
@@ -159,7 +159,9 @@ def conv_f32(
     else:
         tiles = _split_into_tiles(tile, pixels)
     runs = [
-        (start, end, split_channels(each, channels)) for start, end, each in tiles if start < end
+        (start, end, split_channels(range_tile, channels))
+        for start, end, range_tile in tiles
+        if start < end
     ]
     facts = {
         "integer": integer,

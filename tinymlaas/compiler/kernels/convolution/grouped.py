@@ -64,7 +64,7 @@ def kernel(
 
     If the objective is flash, it spends none on merging groups.
     """
-    whole = layer
+    original_layer = layer
     if context.isa.family is not Family.PLAIN and not context.saves_flash:
         layer = _with_narrow_groups_merged(layer)
     g = geometry_of(layer)
@@ -98,11 +98,13 @@ def kernel(
             parts = list(_split_into_groups(layer, tile))
             if left >= 0 and (runs := _write_groups(parts, function, inner, left)):
                 join = partial(_join_groups, layer, context.isa, function, runs, tile, sizes(tile))
-                code = with_input_zero(join, whole, context)
+                code = with_input_zero(join, original_layer, context)
                 groups = count_groups(layer)
-                stacked = {each.name for run in runs for each in run.constants}
+                stacked = {constant.name for run in runs for constant in run.constants}
                 constants = (
-                    as_part_of(c, whole, pack_groups, groups=groups) if c.name in stacked else c
+                    as_part_of(c, original_layer, pack_groups, groups=groups)
+                    if c.name in stacked
+                    else c
                     for c in code.constants
                 )
                 return replace(code, constants=tuple(constants))
@@ -118,9 +120,9 @@ def _patch_sides(g: Geometry, tile: Pair) -> Pair:
 def _with_narrow_groups_merged(layer: Grouped) -> Grouped:
     """Merge groups with too few results for a fast kernel; each has zeros for the other inputs."""
     groups = count_groups(layer)
-    each = len(layer.weights) // groups
+    group_channels = len(layer.weights) // groups
     fitting = (n for n in range(1, _MIN_FAST_CHANNELS + 1) if groups % n == 0)
-    merged = next((n for n in fitting if n * each >= _MIN_FAST_CHANNELS), 1)
+    merged = next((n for n in fitting if n * group_channels >= _MIN_FAST_CHANNELS), 1)
     return replace(layer, weights=merge_groups(layer.weights, groups, merged))
 
 
@@ -133,41 +135,46 @@ def _split_into_groups(layer: Grouped, tile: Pair) -> Iterator[Grouped]:
         "output_shape": (1, *tile, channels // groups),
         "padding": (0, 0, 0, 0),
     }
-    for own in np.split(np.arange(channels), groups):
-        yield replace(layer, weights=layer.weights[own], **shapes, **select_channels(layer, own))
+    for channel_indices in np.split(np.arange(channels), groups):
+        yield replace(
+            layer,
+            weights=layer.weights[channel_indices],
+            **shapes,
+            **select_channels(layer, channel_indices),
+        )
 
 
 def _write_groups(
-    parts: list[Grouped], function: str, inner: Inner, most: int
+    parts: list[Grouped], function: str, inner: Inner, max_bytes: int
 ) -> list[GroupRun] | None:
     """Return the groups' kernels, joining neighbours that have the same code into a `GroupRun`.
 
-    The result is None if any group has no kernel that fits `most` bytes of scratch.
+    The result is None if any group has no kernel that fits `max_bytes` of scratch.
     """
-    codes = list(takewhile(bool, (inner(part, function, most) for part in parts)))
+    codes = list(takewhile(bool, (inner(part, function, max_bytes) for part in parts)))
     if len(codes) < len(parts):
         return None
     runs = list[GroupRun]()
     first = 0
     for _, alike in groupby(filter(None, codes), _code_without_data):
         members = list(alike)
-        code = inner(parts[first], f"{function}_group{first}", most)
+        code = inner(parts[first], f"{function}_group{first}", max_bytes)
         assert code is not None  # noqa: S101 - only its name differs
-        constants = zip(code.constants, *(each.constants for each in members), strict=True)
-        stacked = tuple(_stack(arrays, f"{own.name}_each") for own, *arrays in constants)
+        constants = zip(code.constants, *(member.constants for member in members), strict=True)
+        stacked = tuple(_stack(arrays, f"{constant.name}_each") for constant, *arrays in constants)
         runs.append(GroupRun(first, len(members), code, stacked))
         first += len(members)
     return runs
 
 
 def _code_without_data(code: KernelCode) -> object:
-    return code.body, [each.ctype for each in code.constants]
+    return code.body, [constant.ctype for constant in code.constants]
 
 
 def _stack(constants: list[Constant], name: str) -> Constant:
     """Return `constants` as the rows of one array, each of which begins at a word."""
     first = constants[0]
-    rows = stack_rows([each.data for each in constants])
+    rows = stack_rows([constant.data for constant in constants])
     return Constant(name, rows, alignment=first.alignment, packing=first.packing, fixed=first.fixed)
 
 
@@ -201,13 +208,13 @@ def _join_groups(
         zero=zero,
         helium=helium,
     )
-    includes = (*(each for code in codes for each in code.includes), *["<arm_mve.h>"] * helium)
+    includes = (*(header for code in codes for header in code.includes), *["<arm_mve.h>"] * helium)
     return KernelCode(
         function,
         body,
-        tuple(each for run in runs for each in run.constants),
+        tuple(constant for run in runs for constant in run.constants),
         scratch_bytes=sum(sizes) + max(code.scratch_bytes for code in codes),
         includes=tuple(dict.fromkeys(includes)),
-        snippets=(types_snippet(), *(each for code in codes for each in code.snippets)),
-        library=tuple(each for code in codes for each in code.library),
+        snippets=(types_snippet(), *(snippet for code in codes for snippet in code.snippets)),
+        library=tuple(file_name for code in codes for file_name in code.library),
     )

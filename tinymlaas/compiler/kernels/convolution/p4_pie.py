@@ -41,10 +41,10 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     if g.out_channels < fewest:
         return context.decline(f"it has fewer than {fewest} output channels")
     column = round_up(taps, VECTOR_BYTES)
-    each = column + p4.SUM_BYTES
-    if each > context.budget.max_bytes:
+    pixel_bytes = column + p4.SUM_BYTES
+    if pixel_bytes > context.budget.max_bytes:
         return None
-    tile = choose_tile(g, column, each, context.budget.free_bytes, context.budget.max_bytes)
+    tile = choose_tile(g, column, pixel_bytes, context.budget.free_bytes, context.budget.max_bytes)
     rescale = p4.rescale_snippets(layer.quant, context)
     dots = _dot_snippets(taps)
     copies, gather = plan_gather(g, p4.copy_snippet())
@@ -66,7 +66,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
         function,
         body,
         vector_constants(function, pack_weighted, layer, context),
-        scratch_bytes=tile * each,
+        scratch_bytes=tile * pixel_bytes,
         library=p4.LIBRARY,
         snippets=(*p4.base_snippets(), *copies, *rescale, *dots),
         alignment=p4.choose_alignment(g.channels),
@@ -84,8 +84,12 @@ def _dot_snippets(taps: int) -> tuple[Snippet, ...]:
         "esp.vld.128.xp q1, a4, a5",
         "esp.zero.qacc",
     ]
-    whole = _multiply_inputs(VECTOR_BYTES)
-    pixel += [f"li t0, {vectors}", *p4.repeat("t0", whole)] if vectors > 1 else whole * vectors
+    full_vector_macs = _multiply_inputs(VECTOR_BYTES)
+    pixel += (
+        [f"li t0, {vectors}", *p4.repeat("t0", full_vector_macs)]
+        if vectors > 1
+        else full_vector_macs * vectors
+    )
     pixel += _multiply_inputs(rest) if rest else []
     statement = p4.write_statements(
         p4.repeat("a3", [*pixel, *p4.STORE_SUMS]),

@@ -43,16 +43,20 @@ def kernel(layer: ConvF32Layer, prefix: str, context: KernelContext) -> KernelCo
     """
     if layer.scales is not None or layer.in_order or sums_pairwise(layer, context):
         return None
-    given = layer
+    original_layer = layer
     layer = _transpose_column_to_row(layer)
     channels, _, columns, depth = layer.weights.shape
     if columns == 1 or layer.stride[1] != 1 or layer.dilation[1] != 1:
         return None
-    tile = min(_candidate_tiles(layer), key=lambda each: _cycles_per_mac(layer, each), default=None)
+    tile = min(
+        _candidate_tiles(layer),
+        key=lambda candidate: _cycles_per_mac(layer, candidate),
+        default=None,
+    )
     if tile is None or _cycles_per_mac(layer, tile) > _non_sliding_cycles_per_mac(layer):
         return None
     stored = {"block": tile.channels, "columns": columns}
-    constants = weight_arrays(prefix, pack_sliding_conv, given, context, **stored)
+    constants = weight_arrays(prefix, pack_sliding_conv, original_layer, context, **stored)
     if any(layer.padding):
         constants += (padding_pixel(prefix, depth),)
     return KernelCode(
@@ -95,8 +99,8 @@ def _candidate_tiles(layer: ConvF32Layer) -> list[Matmul]:
     ending = activation_for_bounds(layer.bounds)
     return [
         Matmul(pixels, block, 1, 0, ending, layer.residual, indirect=True, columns=columns)
-        for block, most in _MAX_PIXELS_BY_CHANNELS.items()
-        for pixels in range(_MIN_TILE_PIXELS, min(most, width) + 1)
+        for block, max_pixels in _MAX_PIXELS_BY_CHANNELS.items()
+        for pixels in range(_MIN_TILE_PIXELS, min(max_pixels, width) + 1)
         if block <= channels
         and pixels + columns - 1 <= min(_MAX_TILE_ROW_INPUTS, _MAX_INPUT_POINTERS // rows)
         and pixels * block * columns <= _MAX_ITERATION_MACS

@@ -20,18 +20,18 @@ _NUMBER_BYTES = 9  # a filter's bias, multiplier and shift
 
 def look_up(layer: LutLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return the generic kernel of a lookup table, which on an AVR stays in flash."""
-    far = bool(context.traits.flash)
+    is_far = bool(context.traits.flash)
     code = render_kernel(
         "activation/table_s8.c.j2", layer, prefix, in_place=True, updatable=context.updatable
     )
-    return replace(code, constants=tuple(replace(c, far=far) for c in code.constants))
+    return replace(code, constants=tuple(replace(c, far=is_far) for c in code.constants))
 
 
 def weighted_kernel(
     layer: ConvLayer | DepthwiseLayer | DenseLayer, prefix: str, context: KernelContext
 ) -> KernelCode | None:
     """Return the kernel of an int8 layer with weights; None for a convolution in groups."""
-    far = bool(context.traits.flash)
+    is_far = bool(context.traits.flash)
     masked, numbers = mask_fields(layer, prefix, context)
     if isinstance(layer, DenseLayer):  # each row of inputs is an image of one pixel
         channels, depth = layer.weights.shape
@@ -51,13 +51,15 @@ def weighted_kernel(
         return None  # grouped
     direct = g.whole and not depthwise
     # The number of filters in one C array, which must not exceed `MAX_OBJECT_BYTES`.
-    each = g.out_channels if depthwise else max(1, MAX_OBJECT_BYTES // (taps + _NUMBER_BYTES))
-    parts = packed_constants(prefix, pack_filters, layer, context, each=each)
+    filters_per_array = (
+        g.out_channels if depthwise else max(1, MAX_OBJECT_BYTES // (taps + _NUMBER_BYTES))
+    )
+    parts = packed_constants(prefix, pack_filters, layer, context, each=filters_per_array)
     facts = {"depthwise": depthwise, "direct": direct, "counts": [len(p.data) for p in parts]}
     return KernelCode(
         prefix,
         render_body("convolution/small_conv_s8.c.j2", name=prefix, layer=masked, g=g, **facts),
-        (*(replace(part, far=far) for part in parts), *numbers),
+        (*(replace(part, far=is_far) for part in parts), *numbers),
         scratch_bytes=0 if direct else taps + (g.height * g.width if depthwise else 0),
         in_place=g.output_fits if depthwise else g.pointwise and not direct,
         library=("nn_filters_s8.c",),
@@ -79,5 +81,7 @@ def stored_points_kernel(
         code = render_kernel("classical/distances.c.j2", layer, prefix)
     if any(c.data.nbytes > MAX_OBJECT_BYTES for c in code.constants):
         return None
-    far = {f"{prefix}_{each}" for each in ("points", "vectors", "coefficients")}
-    return replace(code, constants=tuple(replace(c, far=c.name in far) for c in code.constants))
+    far_names = {f"{prefix}_{suffix}" for suffix in ("points", "vectors", "coefficients")}
+    return replace(
+        code, constants=tuple(replace(c, far=c.name in far_names) for c in code.constants)
+    )

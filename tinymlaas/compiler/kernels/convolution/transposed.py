@@ -111,17 +111,19 @@ def _join_parts(
         function,
         render_body("convolution/fast_transposed.c.j2", function=function, **values),
         tuple(
-            as_part_of(each, layer, pack_phases, rows=p.rows.of_window, columns=p.columns.of_window)
+            as_part_of(
+                constant, layer, pack_phases, rows=p.rows.of_window, columns=p.columns.of_window
+            )
             for p in parts
-            for each in p.code.constants
+            for constant in p.code.constants
         ),
         scratch_bytes=max(p.patch + p.results + p.code.scratch_bytes for p in parts),
         includes=(
-            *(each for code in codes for each in code.includes),
+            *(header for code in codes for header in code.includes),
             *(["<arm_mve.h>"] if helium else []),
         ),
-        snippets=(types_snippet(), *(each for code in codes for each in code.snippets)),
-        library=tuple(each for code in codes for each in code.library),
+        snippets=(types_snippet(), *(snippet for code in codes for snippet in code.snippets)),
+        library=tuple(file_name for code in codes for file_name in code.library),
     )
 
 

@@ -90,10 +90,10 @@ def kernel(
     depth = folded.weights.shape[1] // runs
     plane = padded_input_layout(g, -depth % 4, copied=True)  # the rest is read, but unused
     offsets = [
-        y * g.dilation_y * plane.step + x * g.dilation_x * g.channels + at
+        y * g.dilation_y * plane.step + x * g.dilation_x * g.channels + quad_start
         for y in range(g.window_height)
         for x in range(parts)
-        for at in range(0, depth, 4)
+        for quad_start in range(0, depth, 4)
     ]
     kernels = [_choose_dot_product_tile(tier, g.pixels, g.out_channels) for tier in dots.tiers]
     facts = {"g": g, "plane": plane, "folded": folded, "quads": len(offsets), "flip": dots.offset}
@@ -108,7 +108,7 @@ def kernel(
             **facts,
         ),
         (
-            *(replace(each, lined=each.name.endswith("_weights")) for each in stored),
+            *(replace(array, lined=array.name.endswith("_weights")) for array in stored),
             Constant(f"{function}_offsets", np.array(offsets, np.int32), fixed=True),
         ),
         scratch_bytes=2 * plane.size + ALIGNING,

@@ -46,7 +46,7 @@ def dsp_3x3_kernel(
     else:
         stream = lay_out_depthwise(folded.weights, folded.bias, scale.numbers)
         constants = (Constant(f"{function}_weights", stream),)
-    far = g.channels > _MAX_NEAR_CHANNELS
+    has_far_offsets = g.channels > _MAX_NEAR_CHANNELS
     name = (
         f"tk_depthwise_3x3_stride_{g.step_y}x{g.step_x}_width_{plane.width}"
         f"_to_{g.out_height}x{g.out_width}x{g.channels}{scale.name}"
@@ -68,7 +68,12 @@ def dsp_3x3_kernel(
         snippets=(
             *dsp_snippets(),
             render_shared(
-                "depthwise/fast_3x3_rows.c.j2", name, g=g, plane=plane, scale=scale, far=far
+                "depthwise/fast_3x3_rows.c.j2",
+                name,
+                g=g,
+                plane=plane,
+                scale=scale,
+                far=has_far_offsets,
             ),
         ),
         in_place=g.output_fits,

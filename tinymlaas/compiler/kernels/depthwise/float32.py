@@ -30,8 +30,8 @@ def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, context: KernelContext)
         return code
     if together and not integer and context.traits.helium and channels >= _LANES:
         return _helium_kernel(layer, prefix, context)
-    most = 1 if not together else 4 if integer or context.traits.soft_float else 8
-    width = next(n for n in range(most, 0, -1) if channels % n == 0)
+    max_width = 1 if not together else 4 if integer or context.traits.soft_float else 8
+    width = next(n for n in range(max_width, 0, -1) if channels % n == 0)
     facts: dict[str, object] = {
         "integer": integer,
         "width": width,

@@ -111,7 +111,7 @@ class RowBand:
         """The weight vectors in batches that fit the registers, each with its input pointer's
         offset.
         """
-        passes = [self.runs[at : at + _HELD] for at in range(0, len(self.runs), _HELD)]
+        passes = [self.runs[start : start + _HELD] for start in range(0, len(self.runs), _HELD)]
         based = []
         for runs in passes:
             bases = [runs[0].offset]

@@ -34,24 +34,30 @@ _MAX_CHANNELS = 1 << 16  # eight times the channels must be less: gathers have 1
 def kernels(draft: KernelBuilder, g: Geometry) -> Iterator[KernelCode]:
     """Yield the int8 depthwise kernels for one image: Helium or DSP if suited, then plain C."""
     plane = PaddedChannel(g)
-    own = replace(draft, family=draft.isa.family)
+    core_builder = replace(draft, family=draft.isa.family)
     if reads_input_directly(g):
-        yield _direct_input_kernel(own if own.family is Family.MVE else draft, g)
+        yield _direct_input_kernel(core_builder if core_builder.family is Family.MVE else draft, g)
         return
     size = plane.width * plane.height
     small = g.window_height * g.window_width <= _MAX_TAPS
-    if small and own.family is Family.MVE and g.channels * 8 < _MAX_CHANNELS:
+    if small and core_builder.family is Family.MVE and g.channels * 8 < _MAX_CHANNELS:
         # The fill is in whole vectors; loads of a short row reach beyond its end.
         room = round_up(size + _LANES * g.step_x, 16)
-        yield _render(own, "depthwise/mve_depthwise_s8.c.j2", "tk_mve", plane, room)
-    if small and own.family is Family.DSP and g.dilation_y == g.dilation_x == 1:
+        yield _render(core_builder, "depthwise/mve_depthwise_s8.c.j2", "tk_mve", plane, room)
+    if small and core_builder.family is Family.DSP and g.dilation_y == g.dilation_x == 1:
         wide = PaddedChannel(g, align=2)
-        held = _assign_weight_registers(g)
+        registers = _assign_weight_registers(g)
         # The last pair reads beyond the plane's end.
         room = 2 * (wide.width * wide.height + round_up(g.window_width, 2))
-        products = [[*_row_macs(g, output, held)] for output in range(2)]
+        products = [[*_row_macs(g, output, registers)] for output in range(2)]
         yield _render(
-            own, "depthwise/depthwise_pairs_s8.c.j2", "tk", wide, room, held=held, products=products
+            core_builder,
+            "depthwise/depthwise_pairs_s8.c.j2",
+            "tk",
+            wide,
+            room,
+            held=registers,
+            products=products,
         )
     flipped = not draft.isa.signed_loads
     yield _render(
@@ -96,13 +102,15 @@ def _assign_weight_registers(g: Geometry) -> dict[int, bool]:
     """
     taps = g.window_width
     odd = g.out_width > 1 and g.step_x % 2 == 1
-    held = {tap: True for tap in range(taps - 1) if tap % 2 == 0 or odd}
-    if not any(tap in held for tap in (taps - 1, taps - 2)):
-        held[taps - 1] = False
-    return held
+    registers = {tap: True for tap in range(taps - 1) if tap % 2 == 0 or odd}
+    if not any(tap in registers for tap in (taps - 1, taps - 2)):
+        registers[taps - 1] = False
+    return registers
 
 
-def _row_macs(g: Geometry, output: int, held: dict[int, bool]) -> Iterator[tuple[str, int, int]]:
+def _row_macs(
+    g: Geometry, output: int, registers: dict[int, bool]
+) -> Iterator[tuple[str, int, int]]:
     """Yield the DSP multiplications of one window row, for output pixel 0 or 1 of a pair.
 
     Each is (halves, input word, weight position). The halves are both ("d"), or the bottom or top
@@ -115,6 +123,6 @@ def _row_macs(g: Geometry, output: int, held: dict[int, bool]) -> Iterator[tuple
             yield "d", word, tap
             tap += 2
         else:
-            start, side = (tap, "b") if tap in held else (tap - 1, "t")
+            start, side = (tap, "b") if tap in registers else (tap - 1, "t")
             yield "bt"[top] + side, word, start
             tap += 1

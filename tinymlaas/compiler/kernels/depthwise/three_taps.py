@@ -52,8 +52,8 @@ def _plan_walk(g: Geometry, first_output: int, early: bool) -> Walk:
     loaded = [0 <= place < g.width for place in places] + [False] * early
     ahead = _TAPS - g.step_x + early
     turns = list[tuple[int, tuple[bool, ...]]]()
-    for at in range(ahead, len(loaded), g.step_x):
-        new = tuple(loaded[at : at + g.step_x])
+    for start in range(ahead, len(loaded), g.step_x):
+        new = tuple(loaded[start : start + g.step_x])
         before = turns.pop()[0] if turns and turns[-1][1] == new else 0
         turns.append((before + 1, new))
     first_input = next((place for place in places if 0 <= place < g.width), 0)

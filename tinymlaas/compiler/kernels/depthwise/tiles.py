@@ -90,12 +90,12 @@ class Tile:
         multiplications = []
         for output in range(self.outputs):
             taps = {output * g.step_x + tap * g.dilation_x: tap for tap in range(g.window_width)}
-            for turn, at in enumerate(dict.fromkeys(place // parts for place in taps)):
-                # The weight position that meets each part of input operand `at`, or None.
-                met = tuple(taps.get(at * parts + part) for part in range(parts))
-                multiplications.append((turn, output, at, met))
+            for turn, operand in enumerate(dict.fromkeys(place // parts for place in taps)):
+                # The weight position that meets each part of the input `operand`, or None.
+                met = tuple(taps.get(operand * parts + part) for part in range(parts))
+                multiplications.append((turn, output, operand, met))
         # The outputs take turns: first each one's first multiplication, then each one's second.
-        return [each[1:] for each in sorted(multiplications, key=lambda each: each[:2])]
+        return [mac[1:] for mac in sorted(multiplications, key=lambda mac: mac[:2])]
 
     @cached_property
     def words(self) -> list[tuple[int | None, ...]]:
@@ -124,9 +124,9 @@ class Tile:
         number = {met: n for n, met in enumerate(self.words)}
         count = len(self.words)
         products: list[Product] = [
-            (output, ("x", row * self.pitch + at), ("w", row * count + number[met]))
+            (output, ("x", row * self.pitch + operand), ("w", row * count + number[met]))
             for row in range(rows)
-            for output, at, met in self._row_multiplications
+            for output, operand, met in self._row_multiplications
         ]
         return list(_order_instructions(products, self.spare))
 
@@ -137,8 +137,10 @@ class Tile:
         """
         g = self.sweep.g
         turns = self.sweep.g.window_height // self.rows
-        each = sum(3 if isinstance(s, Load) else 2 if self.pairs else 4 for s in self.steps) // 2
-        tile = turns * (each + (6 if turns > 1 else 0)) + 12
+        turn_cycles = (
+            sum(3 if isinstance(s, Load) else 2 if self.pairs else 4 for s in self.steps) // 2
+        )
+        tile = turns * (turn_cycles + (6 if turns > 1 else 0)) + 12
         spread = 3 * g.window_height * len(self.words) if self.pairs else 0
         return g.out_height * (-(-g.out_width // self.outputs) * tile + 6) + 6 * g.height + spread
 
@@ -147,20 +149,24 @@ def _order_instructions(products: Sequence[Product], registers: int) -> Iterator
     """Order multiplications and register loads so that loads come in batches, which
     Arm pipelines.
     """
-    held: dict[Operand, int] = {}
-    for at, (output, x, w) in enumerate(products):
-        if x not in held or w not in held:
+    register_of: dict[Operand, int] = {}
+    for index, (output, x, w) in enumerate(products):
+        if x not in register_of or w not in register_of:
             # Look ahead for as many distinct operands as there are registers. Keep those that are
             # loaded already, and load the others into the remaining registers.
-            ahead = products[at : at + 8 * registers]
-            coming = dict.fromkeys(each for product in ahead for each in product[1:])
-            wanted = list(islice(coming, registers))
-            held = {each: held[each] for each in wanted if each in held}
-            free = (n for n in range(registers) if n not in held.values())
-            for each in (each for each in wanted if each not in held):
-                held[each] = next(free)
-                yield Load(held[each], *each)
-        yield Multiply(output, held[x], held[w])
+            ahead = products[index : index + 8 * registers]
+            coming = dict.fromkeys(operand for product in ahead for operand in product[1:])
+            next_operands = list(islice(coming, registers))
+            register_of = {
+                operand: register_of[operand] for operand in next_operands if operand in register_of
+            }
+            free = (n for n in range(registers) if n not in register_of.values())
+            for new_operand in (
+                candidate for candidate in next_operands if candidate not in register_of
+            ):
+                register_of[new_operand] = next(free)
+                yield Load(register_of[new_operand], *new_operand)
+        yield Multiply(output, register_of[x], register_of[w])
 
 
 def _candidate_tiles(sweep: DepthwiseView, isa: Isa) -> Iterator[Tile]:
@@ -192,7 +198,7 @@ def kernel(
         return None
     if not tiles:
         return context.decline("its window is too wide")
-    tile = min(tiles, key=lambda each: each.cycles)
+    tile = min(tiles, key=lambda candidate: candidate.cycles)
     g = tile.sweep.g
     plane = tile.plane
     numbers = sweep.numbers

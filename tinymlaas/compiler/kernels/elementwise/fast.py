@@ -58,22 +58,24 @@ def binary(
             else None
         )
     same_shapes = isinstance(layer, AddLayer)
-    given = layer
+    original_layer = layer
     layer = as_elementwise_layer(layer)
     wide = layer.dtypes[0] is DType.INT16
     linear = layer.kind in ("add", "sub")
     prelu = layer.kind == "prelu"
     if context.updatable and not prelu:
         if wide:
-            return _for_any_scales(given, function, pack_sum_s16, context) if linear else None
+            return (
+                _for_any_scales(original_layer, function, pack_sum_s16, context) if linear else None
+            )
         return _for_any_scales(
-            given, function, pack_weighted_sum if linear else pack_product, context
+            original_layer, function, pack_weighted_sum if linear else pack_product, context
         )
     if (prelu and not _suits_prelu(layer, context)) or layer.shifts[-1] >= 0:
         return None
     # Scalar kernels double what they scale, and twice a product of int16 may not fit.
-    usual = max(layer.shifts) <= 0 and not any(layer.input_zero_points)
-    if wide and not (usual and (linear or context.isa.family is Family.MVE)):
+    has_plain_scaling = max(layer.shifts) <= 0 and not any(layer.input_zero_points)
+    if wide and not (has_plain_scaling and (linear or context.isa.family is Family.MVE)):
         return None
     weighted = weighted_sum_factors(layer) if linear and not wide else None
     return None if same_shapes and weighted is None else _render(layer, context, function, weighted)
@@ -91,7 +93,7 @@ def _suits_own_sum(layer: ElementwiseLayer, context: KernelContext) -> bool:
         return False
     counts, steps = strides.merge(layer.shape, *layer.strides)
     saturates = (layer.activation_min, layer.activation_max) == (-128, 127)
-    return saturates and all(each[-1:] == (1,) for each in steps) and counts[-1] >= MIN_RUN_OF_SUM
+    return saturates and all(step[-1:] == (1,) for step in steps) and counts[-1] >= MIN_RUN_OF_SUM
 
 
 def _render(

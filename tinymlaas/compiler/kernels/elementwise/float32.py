@@ -19,7 +19,7 @@ def binary_f32(layer: BinaryF32Layer, prefix: str, context: KernelContext) -> Ke
     counts, steps = merge(layer.shape, *layer.strides)
     simple = layer.kind in ("add", "sub", "mul")
     vectors = context.traits.helium and (simple or context.traits.for_speed) and layer.kind != "div"
-    vectors &= sum(counts[-1:]) >= _MIN_VECTOR_ROW and all(each[-1] in (0, 1) for each in steps)
+    vectors &= sum(counts[-1:]) >= _MIN_VECTOR_ROW and all(step[-1] in (0, 1) for step in steps)
     code = render_kernel(
         "elementwise/binary_f32.c.j2", layer, prefix, in_place=True, vectors=vectors
     )

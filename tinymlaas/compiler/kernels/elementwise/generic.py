@@ -10,9 +10,9 @@ from tinymlaas.compiler.kernels.common.context import KernelContext
 def add_s8(layer: layers.AddLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return `layer` as a call of ``arm_elementwise_add_s8``."""
     offsets = (*(-zero for zero in layer.input_zero_points), layer.output_zero_point)
-    one, two, result = map("{}, {}, {}".format, offsets, layer.multipliers, layer.shifts)
+    first, second, result = map("{}, {}, {}".format, offsets, layer.multipliers, layer.shifts)
     call = (
-        f"arm_elementwise_add_s8(in, in2, {one}, {two}, {layer.left_shift}, out, {result}, "
+        f"arm_elementwise_add_s8(in, in2, {first}, {second}, {layer.left_shift}, out, {result}, "
         f"{layer.activation_min}, {layer.activation_max}, {layer.size});"
     )
     source = body_of([call], inputs=2)

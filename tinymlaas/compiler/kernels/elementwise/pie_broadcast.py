@@ -45,22 +45,22 @@ class BroadcastRuns:
 def find_broadcast_runs(layer: ElementwiseLayer) -> BroadcastRuns | None:
     """Return the runs of `layer`, without their length; None if they would be too short."""
     counts, steps = strides.merge(layer.shape, *layer.strides)
-    last = [each[-1] for each in steps if each]
+    last = [step[-1] for step in steps if step]
     if sorted(last) not in ([0, 1], [1, 1]):
         return None
     width = counts[-1]
-    runs = BroadcastRuns(counts[:-1], tuple(each[:-1] for each in steps), width)
+    runs = BroadcastRuns(counts[:-1], tuple(step[:-1] for step in steps), width)
     if 0 in last:
         runs = replace(runs, kind="scalar", operand=last.index(0))
     # Short rows are joined if one operand is contiguous in the last two axes. The other must repeat
     # a row, with the strides (0, 1), or a column, with (1, 0).
-    planes = [each[-2:] for each in steps]
+    planes = [step[-2:] for step in steps]
     if width < _LONG_RUN and (width, 1) in planes:
         operand = 1 - planes.index((width, 1))
         if planes[operand] in ((0, 1), (1, 0)):
             runs = BroadcastRuns(
                 outer=counts[:-2],
-                steps=tuple(each[:-2] for each in steps),
+                steps=tuple(step[:-2] for step in steps),
                 size=counts[-2] * width,
                 kind="row" if last[operand] else "column",
                 operand=operand,
@@ -69,8 +69,8 @@ def find_broadcast_runs(layer: ElementwiseLayer) -> BroadcastRuns | None:
     return runs if runs.size >= MIN_RUN else None
 
 
-def choose_run_length(runs: BroadcastRuns, most: int) -> BroadcastRuns | None:
-    """Return `runs` with their fastest length within `most` bytes of scratch; None if none fits."""
+def choose_run_length(runs: BroadcastRuns, max_bytes: int) -> BroadcastRuns | None:
+    """Return `runs` with their fastest length within `max_bytes` of scratch; None if none fits."""
     if runs.kind == "none":
         return runs
 
@@ -80,7 +80,9 @@ def choose_run_length(runs: BroadcastRuns, most: int) -> BroadcastRuns | None:
 
     lengths = [
         length
-        for length in range(runs.period, min(most, runs.size, _MAX_COPY_BYTES) + 1, runs.period)
+        for length in range(
+            runs.period, min(max_bytes, runs.size, _MAX_COPY_BYTES) + 1, runs.period
+        )
         if length >= MIN_RUN and not 0 < runs.size % length < _MIN_LAST_RUN
     ]
     return replace(runs, length=min(lengths, key=estimate_cycles)) if lengths else None

@@ -50,7 +50,7 @@ def add_requirements(code: KernelCode, unit: Unit) -> KernelCode:
     """Return `code` with what the S3's vector unit needs: its macros, and aligned tables."""
     if unit != "pie":
         return code
-    constants = tuple(replace(each, alignment=VECTOR_BYTES) for each in code.constants)
+    constants = tuple(replace(table, alignment=VECTOR_BYTES) for table in code.constants)
     return replace(code, constants=constants, snippets=(*base_snippets(), *code.snippets))
 
 
@@ -97,7 +97,7 @@ def interleave_filters(bands: SparseFilterBank) -> tuple[Array, Array]:
     counts = bands.counts.reshape(-1, _LANES).max(axis=1)
     bands = _lengthen_filters(bands, counts.repeat(_LANES), bands.end)
     groups = np.split(bands.weights, _LANES * counts.cumsum()[:-1])
-    weights = np.concatenate([each.reshape(_LANES, -1).T for each in groups])
+    weights = np.concatenate([group.reshape(_LANES, -1).T for group in groups])
     return weights, np.column_stack([bands.starts.reshape(-1, _LANES), counts]).astype(np.uint16)
 
 

@@ -54,7 +54,7 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
     definition = end.features.definition
     plan = make_plan(definition)
     fixed = definition.arithmetic == "fixed"
-    along, between, across = end.strides
+    frame_stride, delta_stride, feature_stride = end.strides
     template, scratch, library = _choose_template(plan, end.frames)
     core_unit = core_units.choose_unit(definition, context.traits)
 
@@ -97,9 +97,9 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
         if context.updatable and not isinstance(plan, MotionPlan)
         else for_frames(definition, tuple(plan.units.tolist()), end.feeds),
         # The distances in the result between frames, orders of deltas, and features of a frame.
-        "along": along,
-        "between": between,
-        "across": across,
+        "along": frame_stride,
+        "between": delta_stride,
+        "across": feature_stride,
         "T": "int32_t" if fixed else "float",
         "factor": "uint16_t" if fixed else "float",
         "result": C_TYPES[end.feeds.dtype],
@@ -111,7 +111,9 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
     }
     if definition.by_axis:
         # Axes of one resolution share their constants, which are named after the first of them.
-        values["first_alike"] = [definition.by_axis.index(each) for each in definition.by_axis]
+        values["first_alike"] = [
+            definition.by_axis.index(resolution) for resolution in definition.by_axis
+        ]
         values["others"] = {
             axis: conversions(axis) for axis in sorted(set(values["first_alike"]))[1:]
         }
@@ -137,8 +139,8 @@ def _choose_template(plan: Plan, frames: int) -> tuple[str, int, tuple[str, ...]
         logs = plan.levels * (frames if definition.top_db or definition.relative else 1)
         stored = definition.plane * frames if definition.deltas or definition.subtract_mean else 0
         spectrum = f"nn_spectrum_{plan.fourier.arithmetic.name}.h"
-        kept = 0 if definition.log == "none" else logs + stored
-        return "features/mel.c.j2", 4 * (2 * plan.fourier.buffer + kept), (spectrum,)
+        buffered_features = 0 if definition.log == "none" else logs + stored
+        return "features/mel.c.j2", 4 * (2 * plan.fourier.buffer + buffered_features), (spectrum,)
     if isinstance(plan, MotionPlan):
         scratch = 8 * (plan.fourier.buffer + len(definition.bins))
         return "features/motion.c.j2", scratch, (spectrum, "nn_bits.h")

@@ -23,7 +23,7 @@ def camera_preprocessing_kernel(
     feeds = layer.front_end.feeds
     plan = ImagePlan(keys, feeds)
     planar = keys.layout == "channels-first"
-    down, along = keys.spans
+    down, across = keys.spans
     tables = packed_constants(prefix, pack_pixel_tables, layer, context)
     code = render_kernel(
         "features/image.c.j2",
@@ -33,7 +33,7 @@ def camera_preprocessing_kernel(
         tables=[table.name for table in tables],
         plan=plan,
         down=down,
-        along=along,
+        along=across,
         yuv=YuvFactors.for_features(keys),
         luma=LUMA,
         bits=WEIGHT_BITS,

@@ -68,7 +68,7 @@ def tiled_arrays(
     tile = _TILES[_name_family(context.traits)]
     arrays = weight_arrays(prefix, packer, layer, context, tile=tile, **parameters)
     if context.traits.pie:
-        return tuple(replace(each, alignment=VECTOR_BYTES) for each in arrays)
+        return tuple(replace(array, alignment=VECTOR_BYTES) for array in arrays)
     return arrays
 
 

@@ -17,13 +17,13 @@ def matmul(layer: MatMulLayer, prefix: str, context: KernelContext) -> KernelCod
     """Return the generic BATCH_MATMUL kernel, for int8, int16 or float32."""
     if isinstance(layer, MatMulF32Layer) and layer.pairwise:
         return render_kernel("matmul/pairwise_f32.c.j2", layer, prefix)
-    most = (
+    max_side = (
         4
         if layer.dtype is DType.FLOAT32 and context.traits.tiled and not context.traits.soft_float
         else 1
     )
-    tile = unroll_factor(layer.rows, most), unroll_factor(layer.columns, most)
-    vectors = context.traits.helium and most > 1 and layer.columns >= 4
+    tile = unroll_factor(layer.rows, max_side), unroll_factor(layer.columns, max_side)
+    vectors = context.traits.helium and max_side > 1 and layer.columns >= 4
     if vectors:
         tile = unroll_factor(layer.rows, 6), 4
     short, constants = (

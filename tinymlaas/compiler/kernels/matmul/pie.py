@@ -39,18 +39,18 @@ def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelC
         return context.decline("its matrices are too small")
     if layer.depth > _MAX_DEPTH:
         return context.decline(f"a result has over {_MAX_DEPTH:,} inputs")
-    # In bytes: `line` is a row or column as int16, `band` is eight columns, and `each` is a row
-    # with its sums.
+    # In bytes: `line` is a row or column as int16, `band` is eight columns, and `row_bytes` is a
+    # row with its sums.
     line = pad_column(2 * layer.depth)
     band = LANES * line
-    each = line + SUM_BYTES
+    row_bytes = line + SUM_BYTES
     room = min(
         context.budget.max_bytes - band,
-        max(context.budget.free_bytes - band, _WORTH_RAM_ROWS * each),
+        max(context.budget.free_bytes - band, _WORTH_RAM_ROWS * row_bytes),
     )
-    if room < each or room // each * row_macs < _MIN_BAND_MACS:
+    if room < row_bytes or room // row_bytes * row_macs < _MIN_BAND_MACS:
         return None
-    tiles = -(-layer.rows // (room // each))
+    tiles = -(-layer.rows // (room // row_bytes))
     tile = -(-layer.rows // tiles)
     rescale = rescale_snippets(requantisation_of(layer), context)
     dot = _dot_snippet(line)
@@ -68,7 +68,7 @@ def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelC
     return replace(
         code,
         constants=(*vector_constants(function, pack_scale, layer, context), *numbers),
-        scratch_bytes=band + tile * each,
+        scratch_bytes=band + tile * row_bytes,
         snippets=(*base_snippets(), *([_centre_snippet()] if contiguous else []), *rescale, dot),
         alignment=4 if layer.columns % LANES else LANES,
     )

@@ -37,8 +37,8 @@ def kernels(layer: MatMulLayer, function: str, context: KernelContext) -> Iterat
     width = round_up(layer.depth, _TAPS[context.isa.family])
     includes = requant.HELIUM if context.isa.family is Family.MVE else ("<stdint.h>",)
     # The int8 kernel needs a shift to the right. An updatable module checks that at run time.
-    usual = context.updatable or layer.factor[1] < 0
-    if layer.dtype is DType.INT8 and usual and layer.depth <= _MAX_INNER_DIM:
+    shifts_right = context.updatable or layer.factor[1] < 0
+    if layer.dtype is DType.INT8 and shifts_right and layer.depth <= _MAX_INNER_DIM:
         yield from (replace(k, includes=includes) for k in _int8(layer, function, width, context))
     if layer.dtype is DType.INT16 and layer.depth <= _MAX_INNER_DIM and not any(layer.zero_points):
         yield from (replace(k, includes=includes) for k in _int16(layer, function, width, context))

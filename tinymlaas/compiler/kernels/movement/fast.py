@@ -24,7 +24,7 @@ def is_strided(layer: MoveLayer) -> bool:
     region = layer.regions[0]
     _, steps = merge(region.counts, region.source_strides, region.target_strides)
     alone = len(layer.regions) == 1 and layer.fill is None
-    return alone and any(each[-1:] != (1,) for each in steps)
+    return alone and any(step[-1:] != (1,) for step in steps)
 
 
 def has_own_copy(layer: MoveLayer, isa: Isa) -> bool:

@@ -41,8 +41,8 @@ def is_faster(context: KernelContext, layer: Layer) -> bool:
     if isa.family is Family.MVE and (layer.size % _LANES or layer.size < _MIN_HELIUM_SIZE):
         return False
     bounds = {(x.activation_min, x.activation_max) for x in (layer.difference, layer.product)}
-    usual = bounds == {(-128, 127)} and -layer.product.shifts[0] in _RIGHT_SHIFTS
-    return usual and weighted_sum_factors(layer.difference) is not None
+    has_plain_scaling = bounds == {(-128, 127)} and -layer.product.shifts[0] in _RIGHT_SHIFTS
+    return has_plain_scaling and weighted_sum_factors(layer.difference) is not None
 
 
 def int8(layer: LayerNormLayer, function: str, context: KernelContext) -> KernelCode:

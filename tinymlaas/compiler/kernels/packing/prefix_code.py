@@ -38,8 +38,8 @@ class PrefixCode:
         return 2 << self.width
 
     def _sorted_symbols(self) -> Counts:
-        known = np.flatnonzero(self.lengths)
-        return known[np.argsort(self.lengths[known], kind="stable")]
+        coded_symbols = np.flatnonzero(self.lengths)
+        return coded_symbols[np.argsort(self.lengths[coded_symbols], kind="stable")]
 
     def to_bytes(self) -> Bytes:
         """Serialise the Huffman code in the format that the C decoder reads."""
@@ -84,40 +84,42 @@ def build_optimal_code(data: Bytes, widest: int) -> PrefixCode:
     for width in range(_NARROWEST, widest + 1):
         # A much rarer byte is cheaper outside the code: its word would lengthen the others'.
         worth = int((counts >= max(len(data) >> width + 3, 3)).sum())
-        known = np.isin(np.arange(256), frequent[: min(max(worth, 2), (1 << width) - 1)])
-        runs = [data[start : start + coded] for start, coded, _ in _split_into_runs(known, data)]
+        has_word = np.isin(np.arange(256), frequent[: min(max(worth, 2), (1 << width) - 1)])
+        runs = [data[start : start + coded] for start, coded, _ in _split_into_runs(has_word, data)]
         used = np.bincount(np.concatenate(runs), minlength=256)
         lengths = np.zeros(256, np.int64)
-        lengths[known] = _limited_code_lengths(used[known].tolist(), width)
+        lengths[has_word] = _limited_code_lengths(used[has_word].tolist(), width)
         codes.append(PrefixCode(lengths))
     return min(codes, key=lambda code: code.packed_bytes(data))
 
 
-def _limited_code_lengths(counts: Sequence[int], most: int) -> Counts:
-    """Return optimal Huffman code lengths of at most `most` bits, by the package-merge algorithm.
+def _limited_code_lengths(counts: Sequence[int], max_bits: int) -> Counts:
+    """Return optimal Huffman code lengths of at most `max_bits`, by the package-merge algorithm.
 
     The algorithm is that of Larmore and Hirschberg.
     """
     leaves = sorted((count, (symbol,)) for symbol, count in enumerate(counts))
     items: list[tuple[int, tuple[int, ...]]] = [*leaves]
-    for _ in range(most - 1):
+    for _ in range(max_bits - 1):
         pairs = zip(items[::2], items[1::2], strict=False)
         packages = [(a[0] + b[0], a[1] + b[1]) for a, b in pairs]
         items = sorted([*leaves, *packages], key=lambda item: item[0])
-    return np.bincount([symbol for _, held in items[: 2 * len(counts) - 2] for symbol in held])
+    return np.bincount(
+        [symbol for _, symbols in items[: 2 * len(counts) - 2] for symbol in symbols]
+    )
 
 
-def _split_into_runs(known: NDArray[np.bool_], data: Bytes) -> Iterator[tuple[int, int, int]]:
+def _split_into_runs(has_word: NDArray[np.bool_], data: Bytes) -> Iterator[tuple[int, int, int]]:
     """Split `data` into runs for packing: yield each start, Huffman-coded length and literal
     length.
     """
-    codable = known[data[::2]] & known[data[1::2]]
+    codable = has_word[data[::2]] & has_word[data[1::2]]
     edges = np.flatnonzero(np.diff(codable, prepend=False, append=False)).reshape(-1, 2)
     spans = [(int(a), int(b)) for a, b in edges[edges[:, 1] - edges[:, 0] >= _MIN_RUN_PAIRS]]
     starts = [*(start for start, _ in spans), len(codable)]
-    for (at, middle), end in zip([(0, 0), *spans], starts, strict=True):
-        while at < end:
-            coded = min(max(middle - at, 0), _MAX_RUN_PAIRS)
-            plain = min(end - at - coded, _MAX_RUN_PAIRS) if at + coded >= middle else 0
-            yield 2 * at, 2 * coded, 2 * plain
-            at += coded + plain  # noqa: PLW2901
+    for (position, middle), end in zip([(0, 0), *spans], starts, strict=True):
+        while position < end:
+            coded = min(max(middle - position, 0), _MAX_RUN_PAIRS)
+            plain = min(end - position - coded, _MAX_RUN_PAIRS) if position + coded >= middle else 0
+            yield 2 * position, 2 * coded, 2 * plain
+            position += coded + plain  # noqa: PLW2901

@@ -46,14 +46,14 @@ class UnpackingKernel:
     def data(self) -> Bytes:
         """The decoded bytes of the kernel's constants, as they lie at the start of its scratch."""
         arrays = (c.data.astype(c.data.dtype.newbyteorder("<")).tobytes() for c in self.movable)
-        padded = (each + bytes(-len(each) % self.alignment) for each in arrays)
+        padded = (array + bytes(-len(array) % self.alignment) for array in arrays)
         return np.frombuffer(b"".join(padded), np.uint8)
 
-    def scratch_bytes(self, code: PrefixCode, more: int = 0) -> int:
+    def scratch_bytes(self, code: PrefixCode, extra_bytes: int = 0) -> int:
         """Return the scratch size for the decoded constants, the kernel's own use and
-        `more` bytes.
+        `extra_bytes`.
         """
-        return len(self.data) + max(code.table_bytes, self.own_scratch + more)
+        return len(self.data) + max(code.table_bytes, self.own_scratch + extra_bytes)
 
     @property
     def own_scratch(self) -> int:
@@ -65,11 +65,11 @@ class UnpackingKernel:
         `first`.
         """
         lines = [first] if first else []
-        at = 0
+        offset = 0
         for c in self.movable:
-            lines.append(f"const {c.ctype} *const {c.name} = (const void *)(scratch + {at}u);")
-            at += round_up(c.data.nbytes, self.alignment)
-        lines.append(f"scratch += {at}u;")
+            lines.append(f"const {c.ctype} *const {c.name} = (const void *)(scratch + {offset}u);")
+            offset += round_up(c.data.nbytes, self.alignment)
+        lines.append(f"scratch += {offset}u;")
         statements = "".join(f"  {line}\n" for line in lines) + self.kernel.body.statements
         return replace(
             self.kernel,
@@ -163,18 +163,20 @@ def unpack_in_slices_kernel(
         if not same or (far and sum(map(len, (*groups[-1][1], packed))) > MAX_OBJECT_BYTES - 4):
             groups.append((kinds[text], []))
         groups[-1][1].append(packed)
-    kernels = [each.reading_from_scratch() for each in kinds.values()]
+    kernels = [kind.reading_from_scratch() for kind in kinds.values()]
     body = body_of([*_write_slice_loops(name, groups, channels, pixels, count)])
-    streams = (_as_stream(f"{name}_packed{n}", held, far=far) for n, (_, held) in enumerate(groups))
+    streams = (
+        _as_stream(f"{name}_packed{n}", slices, far=far) for n, (_, slices) in enumerate(groups)
+    )
     return KernelCode(
         name,
         replace(body, helpers="".join(f"{k.source('NN_SHARED')}\n" for k in kernels)),
         (Constant(f"{name}_code", code.to_bytes(), far), *streams),
-        scratch_bytes=max(each.scratch_bytes(code, pixels * count) for each in kinds.values()),
-        includes=tuple(dict.fromkeys(each for k in kernels for each in k.includes)),
-        snippets=tuple(each for k in kernels for each in k.snippets),
+        scratch_bytes=max(kind.scratch_bytes(code, pixels * count) for kind in kinds.values()),
+        includes=tuple(dict.fromkeys(header for k in kernels for header in k.includes)),
+        snippets=tuple(snippet for k in kernels for snippet in k.snippets),
         alignment=max(k.alignment for k in kernels),
-        library=tuple(dict.fromkeys(each for k in kernels for each in k.library)),
+        library=tuple(dict.fromkeys(file_name for k in kernels for file_name in k.library)),
         tier=kernels[0].tier,
     )
 
@@ -189,7 +191,9 @@ def _write_slice_loops(
     """Yield the C loops that compute each slice of channels in scratch and copy it to
     the output.
     """
-    taken = f"first + {count} > {channels} ? {channels % count}u : " if channels % count else ""
+    last_slice_case = (
+        f"first + {count} > {channels} ? {channels % count}u : " if channels % count else ""
+    )
     end = 0
     yield "const NN_FLASH uint8_t *from;"
     for number, (unpacked, streams) in enumerate(groups):
@@ -201,7 +205,7 @@ def _write_slice_loops(
         yield f"  from = {unpacked.write_decode_call(name, 'from')};"
         yield f"  {unpacked.kernel.function}(in, part, scratch);"
         yield f"  for (unsigned pixel = 0; pixel < {pixels}u; pixel++) {{"
-        yield f"    memcpy(out + pixel * {channels}u + first, part + pixel * {count}u, {taken}{count}u);"  # noqa: E501
+        yield f"    memcpy(out + pixel * {channels}u + first, part + pixel * {count}u, {last_slice_case}{count}u);"  # noqa: E501
         yield "  }"
         yield "}"
 

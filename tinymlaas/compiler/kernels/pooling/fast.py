@@ -56,16 +56,20 @@ def pool(
     unclamped = PoolS16Layer(replace(given.pool, activation_min=-32768, activation_max=32767))
     if (code := _write(unclamped, context.isa, function)) is None:
         return None
-    code = replace(code, constants=tuple(replace(each, fixed=True) for each in code.constants))
+    code = replace(
+        code, constants=tuple(replace(constant, fixed=True) for constant in code.constants)
+    )
     bounds = f"{function}_general_ints"  # an activation is rare here, and takes the generic kernel
     return with_general_kernel(
         code, given, pool_s16, f"{bounds}[0] > -32768 || {bounds}[1] < 32767", context
     )
 
 
-def _write(given: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> KernelCode | None:
+def _write(pool_layer: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> KernelCode | None:
     """Return the fast kernel with the pool's bounds as constants; None if a window is empty."""
-    layer, itemsize = (given.pool, 2) if isinstance(given, PoolS16Layer) else (given, 1)
+    layer, itemsize = (
+        (pool_layer.pool, 2) if isinstance(pool_layer, PoolS16Layer) else (pool_layer, 1)
+    )
     if has_empty_windows(layer):
         return None
     layer = _with_whole_rows_joined(layer)

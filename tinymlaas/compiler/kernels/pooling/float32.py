@@ -23,12 +23,12 @@ def pool_f32(layer: PoolF32Layer, prefix: str, context: KernelContext) -> Kernel
     )
     small = layer.kind == "max" and prod(layer.window) <= _MAX_UNROLLED_INPUTS // 2
     unrolled = context.traits.vfp and small and inside
-    most = 1
+    max_lanes = 1
     if unrolled:
-        most = _MAX_UNROLLED_INPUTS // prod(layer.window)
+        max_lanes = _MAX_UNROLLED_INPUTS // prod(layer.window)
     elif context.traits.vfp and layer.kind == "average" and not layer.pairwise:
-        most = _MAX_ACCUMULATORS
-    lanes = max(n for n in range(1, most + 1) if layer.input_shape[3] % n == 0)
+        max_lanes = _MAX_ACCUMULATORS
+    lanes = max(n for n in range(1, max_lanes + 1) if layer.input_shape[3] % n == 0)
     soft_float = context.traits.soft_float
     return render_kernel(
         "pooling/pool_f32.c.j2",

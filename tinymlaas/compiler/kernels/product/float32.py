@@ -115,18 +115,20 @@ def activation_for_bounds(bounds: tuple[float, float]) -> str:
     return {(-inf, inf): "", (0.0, inf): "relu"}.get(bounds, "clamp")
 
 
-def split_channels(whole: Matmul, channels: int) -> list[ChannelRange]:
-    """Split `channels` output channels into full tiles of `whole`, and a narrower one for
+def split_channels(full_tile: Matmul, channels: int) -> list[ChannelRange]:
+    """Split `channels` output channels into full tiles of `full_tile`, and a narrower one for
     the rest.
     """
-    blocks, rest = divmod(channels, whole.channels)
+    blocks, rest = divmod(channels, full_tile.channels)
     parts = [
-        ChannelRange(whole, 0, blocks),
-        ChannelRange(replace(whole, channels=rest), channels - rest, 1),
+        ChannelRange(full_tile, 0, blocks),
+        ChannelRange(replace(full_tile, channels=rest), channels - rest, 1),
     ]
-    if whole.vectors and rest % 4:  # it is scalar code, which would be long if it were as unrolled
-        unroll = 2 - whole.unroll % 2
-        scalar = replace(parts[1].product, vectors=False, unroll=unroll, odd=whole.odd % unroll)
+    if (
+        full_tile.vectors and rest % 4
+    ):  # it is scalar code, which would be long if it were as unrolled
+        unroll = 2 - full_tile.unroll % 2
+        scalar = replace(parts[1].product, vectors=False, unroll=unroll, odd=full_tile.odd % unroll)
         parts[1] = replace(parts[1], product=scalar)
     return [part for part in parts if part.blocks and part.product.channels]
 
@@ -156,7 +158,7 @@ def fit_xtensa_registers(tile: Matmul, traits: CoreTraits, *, in_order: bool) ->
 def snippets_of(parts: list[ChannelRange], traits: CoreTraits) -> tuple[Snippet, ...]:
     """Return the C matrix product functions that the channel ranges `parts` call."""
     products = dict.fromkeys(part.product for part in parts)
-    return tuple(_render_product(each, traits) for each in products)
+    return tuple(_render_product(tile, traits) for tile in products)
 
 
 def _render_product(product: Matmul, traits: CoreTraits) -> Snippet:
@@ -171,7 +173,7 @@ def weight_arrays(
 ) -> tuple[Constant, ...]:
     """Return the arrays that `packer` makes of a float layer. On an AVR they stay in flash."""
     constants = packed_constants(prefix, packer, layer, context, **parameters)
-    return tuple(replace(each, far=bool(context.traits.flash)) for each in constants)
+    return tuple(replace(constant, far=bool(context.traits.flash)) for constant in constants)
 
 
 def as_float16(weights: Constant) -> Constant:

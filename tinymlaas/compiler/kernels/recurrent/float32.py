@@ -62,9 +62,9 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
     else:
         arrays = weight_arrays(prefix, pack_recurrent, layer, context, **stored)
     if layer.takes_products:
-        arrays = tuple(each for each in arrays if not each.name.startswith(f"{prefix}_input_"))
+        arrays = tuple(array for array in arrays if not array.name.startswith(f"{prefix}_input_"))
     constants = [
-        as_float16(each) if half and each.name.endswith("_weights") else each for each in arrays
+        as_float16(array) if half and array.name.endswith("_weights") else array for array in arrays
     ]
     back_at = rows
     back = round_up(first, width)
@@ -92,7 +92,7 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
         functions = _write_xtensa_curves()
     else:
         functions = {
-            each: curves.curve_snippet(each, helium=context.traits.helium) for each in _CURVES
+            curve: curves.curve_snippet(curve, helium=context.traits.helium) for curve in _CURVES
         }
     if product is not None:
         functions["product"] = product
@@ -106,7 +106,11 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
     if rounded:
         facts["product_scratch"] = round_up(scratch_bytes, 16)
         scratch_bytes = facts["product_scratch"] + max(x.scratch_bytes for x in rounded.values())
-        snippets += tuple(dict.fromkeys(x for each in rounded.values() for x in each.snippets))
+        snippets += tuple(
+            dict.fromkeys(
+                x for rounded_product in rounded.values() for x in rounded_product.snippets
+            )
+        )
     names = {"exponentials": ""} | {role: snippet.name for role, snippet in functions.items()}
     library = (
         *curves.activation_headers(helium=context.traits.helium),
@@ -163,8 +167,8 @@ def _choose_matvec(
         width = min(range(1, _MAX_ARM_ACCUMULATORS + 1), key=partial(_estimate_matvec_cost, shapes))
         together = min(width, (29 - width) // 2 * 2)  # the input and two products take three
     else:
-        lanes, most = (4, _MAX_VECTORS) if traits.helium else (1, _MAX_ACCUMULATORS)
-        width = together = lanes * unroll_factor(-(-rows // lanes), most)
+        lanes, max_registers = (4, _MAX_VECTORS) if traits.helium else (1, _MAX_ACCUMULATORS)
+        width = together = lanes * unroll_factor(-(-rows // lanes), max_registers)
     # On a dual-issue core the input load is a larger share of an iteration, so unroll by two.
     paired = traits.scalar_arm and traits.dual_issue and all(taps % 2 == 0 for _, taps in shapes)
     values = {"count": width, "together": together, "unroll": 1 + paired, "traits": traits}

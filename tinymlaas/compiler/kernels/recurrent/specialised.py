@@ -66,7 +66,7 @@ def lstm(layer: LstmLayer, function: str, context: KernelContext) -> KernelCode 
             "bias": f"(const int32_t *){function}_weights",
             "weights": f"(const {C_TYPES[ctype]} *)({function}_weights + {start})",
         }
-        numbers = {name: RuntimeNumber(f"numbers[{at}]") for at, name in enumerate(NUMBERS)}
+        numbers = {name: RuntimeNumber(f"numbers[{index}]") for index, name in enumerate(NUMBERS)}
         numbers |= {"gates": len(NUMBERS), "count": constants[0].data.size}
     code = render_kernel(
         _TEMPLATES[form],
@@ -117,7 +117,7 @@ def _count_scratch_bytes(sides: list[GateWeights], form: Form) -> int:
     if form == "pairs":
         return 2 * GATES * taps[1] + 2 * round_up(max(taps), 4)
     if form == "vectors":
-        return 2 * 4 * GATES * LANES + sum(round_up(each, VECTOR_BYTES) for each in taps)
+        return 2 * 4 * GATES * LANES + sum(round_up(tap_count, VECTOR_BYTES) for tap_count in taps)
     return sum(taps) if form == "unsigned" else 0
 
 
@@ -126,13 +126,13 @@ def _write_generic_kernel(
 ) -> KernelCode:
     """Return the generic kernel, with its arrays where `pack_lstm` has them in the general form."""
     code = render_kernel("recurrent/lstm_call.c.j2", masked, name)
-    by_path = {each.data.path: each for each in code.constants}  # type: ignore[attr-defined]
+    by_path = {constant.data.path: constant for constant in code.constants}  # type: ignore[attr-defined]
     arrays = [by_path[path] for path in int8_lstm.GENERAL_FORM]
-    starts = accumulate((each.data.size * each.data.itemsize for each in arrays), initial=0)
+    starts = accumulate((array.data.size * array.data.itemsize for array in arrays), initial=0)
     pointers = "".join(
-        f"  const {each.ctype} *const {each.name} = "
+        f"  const {array.ctype} *const {array.name} = "
         f"(const void *)((const int8_t *){function}_weights + {start});\n"
-        for each, start in zip(arrays, starts, strict=False)
+        for array, start in zip(arrays, starts, strict=False)
     )
     body = replace(code.body, statements=pointers + code.body.statements)
     return replace(code, body=body, constants=())

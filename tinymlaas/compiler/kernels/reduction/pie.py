@@ -71,9 +71,9 @@ def _find_shape(layer: ReduceLayer) -> tuple[int, int, int] | None:
         return None
     terms = counts[0]
     inner = steps[0]
-    kept = strides.merge([n for n, _ in layer.kept], [s for _, s in layer.kept])
-    outer = prod(kept[0]) // inner
-    in_order = kept == strides.merge((outer, inner), (terms * inner, 1))
+    kept_loops = strides.merge([n for n, _ in layer.kept], [s for _, s in layer.kept])
+    outer = prod(kept_loops[0]) // inner
+    in_order = kept_loops == strides.merge((outer, inner), (terms * inner, 1))
     return (outer, terms, inner) if in_order else None
 
 

@@ -40,8 +40,10 @@ def bilinear(layer: BilinearLayer, function: str, context: KernelContext) -> Ker
         return context.decline("it does not interpolate between neighbours")
     if len(columns) * depth < _MIN_LINE:
         return context.decline(FEW_ELEMENTS)
-    wanted = max(_count_elements(context.budget.free_bytes), _WORTH_RAM_LINE, depth)
-    tile = min(min(wanted, _count_elements(context.budget.max_bytes)) // depth, len(columns))
+    preferred_elements = max(_count_elements(context.budget.free_bytes), _WORTH_RAM_LINE, depth)
+    tile = min(
+        min(preferred_elements, _count_elements(context.budget.max_bytes)) // depth, len(columns)
+    )
     if tile * depth < _MIN_LINE:
         return None
     aligned = LANES // gcd(LANES, depth)  # so many pixels are whole vectors

@@ -27,7 +27,7 @@ def base_snippets() -> tuple[Snippet, ...]:
 
 def uses_vector_unit(code: KernelCode) -> bool:
     """Return whether a kernel contains instructions for the vector unit."""
-    return any(each.name == SWITCH for each in code.snippets)
+    return any(snippet.name == SWITCH for snippet in code.snippets)
 
 
 def vector_constants(
@@ -35,7 +35,7 @@ def vector_constants(
 ) -> tuple[Constant, ...]:
     """Return a layer's packed arrays as C constants ``<function>_<key>``, aligned to 16 bytes."""
     constants = packed_constants(function, packer, layer, context, **parameters)
-    return tuple(replace(each, alignment=VECTOR_BYTES) for each in constants)
+    return tuple(replace(constant, alignment=VECTOR_BYTES) for constant in constants)
 
 
 def write_statement(lines: Sequence[str], **registers: object) -> str:

@@ -39,17 +39,17 @@ def write_dot_products(column: int, *, bits: int) -> str:
     temporary = {"a8": 0, "a9": 0, "a10": 0}  # the shift, the next weights, and a sum
     if vectors <= _MAX_UNROLLED_CHANNELS:
         pixel = _unrolled_channels(vectors, mac)
-        more = dict[str, object]()
+        loop_registers = dict[str, object]()
     elif vectors <= _MAX_UNROLLED_TAPS:
         pixel, streamed = _unrolled_taps(vectors, mac)
-        more = {"a11": VECTOR_BYTES * streamed, "a12": "32 - 4 * count"}
+        loop_registers = {"a11": VECTOR_BYTES * streamed, "a12": "32 - 4 * count"}
     else:
         pixel = _looped_taps(mac)
-        more = {"a11": VECTOR_BYTES * vectors, "a12": "32 - 4 * count", "a13": 0}
-        more["a14"] = vectors // 2
-    if more:
+        loop_registers = {"a11": VECTOR_BYTES * vectors, "a12": "32 - 4 * count", "a13": 0}
+        loop_registers["a14"] = vectors // 2
+    if loop_registers:
         registers["a4"] = "(uintptr_t)sums - 4"
-    return write_statement(repeat("a5", pixel), **registers, **temporary, **more)
+    return write_statement(repeat("a5", pixel), **registers, **temporary, **loop_registers)
 
 
 def _load_first_weights(vectors: int) -> list[str]:
@@ -78,21 +78,23 @@ def _unrolled_taps(vectors: int, mac: str) -> tuple[list[str], int]:
     # Inputs stay in the registers from `first` on. If not all fit, the others are loaded again for
     # each channel, through q6 and q7.
     first = max(weights) + 1
-    held = vectors if first + vectors <= _REGISTERS else _REGISTERS - first - 2
-    streamed = vectors - held
+    resident_vectors = vectors if first + vectors <= _REGISTERS else _REGISTERS - first - 2
+    streamed = vectors - resident_vectors
 
     def load(n: int) -> list[str]:
         step = VECTOR_BYTES * (1 if n < streamed - 1 else 1 - streamed)
         return [f"ee.vld.128.ip q{6 + n % 2}, a2, {step}"] if n < streamed else []
 
     channel = ["ee.zero.accx", *load(0), *load(1)]
-    for n, own in enumerate(weights):
-        inputs = first + n if n < held else 6 + (n - held) % 2
-        channel.append(f"{mac} q{weights[(n + 2) % vectors]}, a9, 16, q{own}, q{inputs}")
-        channel += load(n - held + 2) if n >= held else ()
+    for n, weight_register in enumerate(weights):
+        inputs = first + n if n < resident_vectors else 6 + (n - resident_vectors) % 2
+        channel.append(
+            f"{mac} q{weights[(n + 2) % vectors]}, a9, 16, q{weight_register}, q{inputs}"
+        )
+        channel += load(n - resident_vectors + 2) if n >= resident_vectors else ()
     channel += _STORE_SUM
     begin = _load_first_weights(vectors)
-    begin += (f"ee.vld.128.ip q{first + n}, a2, 16" for n in range(held))
+    begin += (f"ee.vld.128.ip q{first + n}, a2, 16" for n in range(resident_vectors))
     end = ["add a4, a4, a12", *["add a2, a2, a11"] * (streamed > 0)]
     return [*begin, *repeat("a6", channel), *end], streamed
 
