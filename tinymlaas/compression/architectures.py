@@ -76,18 +76,18 @@ class Generator:
         self._original = replace(original, is_student=True)
         self._layout = layout
         writers = {node.output: node for node in original.nodes}
-        endings = [find_ending(original, at) for at in range(len(original.outputs))]
-        finishing = {node for each in endings for node in each.nodes}
+        endings = [find_ending(original, index) for index in range(len(original.outputs))]
+        finishing = {node for ending in endings for node in ending.nodes}
         # The values that the student must compute, each with the node that computes it in the
         # original.
         self._ends = {
-            each.source: writers.get(each.source)
-            for each in endings
-            if writers.get(each.source) not in finishing
+            ending.source: writers.get(ending.source)
+            for ending in endings
+            if writers.get(ending.source) not in finishing
         }
         self._finishing = tuple(node for node in original.nodes if node in finishing)
         heads = zip(endings, original.heads, strict=False)
-        classes = {each.source for each, head in heads if head.kind is not OutputKind.REAL}
+        classes = {ending.source for ending, head in heads if head.kind is not OutputKind.REAL}
         pools = _pools_over_time(original)
         self._time_axes = {
             end: _find_output_time(original.shapes[end], layout, by_channel=pools or end in classes)
@@ -108,13 +108,17 @@ class Generator:
     def can_replace(self) -> bool:
         """Whether all outputs follow from the values that a student computes."""
         original = self._original
-        kept = (*self._finishing, *self._original.tail)
-        known = {*self._ends, *original.constants, *(v for node in kept for v in node.outputs)}
-        needed = {*original.outputs, *(value for node in kept for value in node.inputs)}
+        reused_nodes = (*self._finishing, *self._original.tail)
+        available_values = {
+            *self._ends,
+            *original.constants,
+            *(v for node in reused_nodes for v in node.outputs),
+        }
+        needed = {*original.outputs, *(value for node in reused_nodes for value in node.inputs)}
         learnt = (
             original.dtypes[v] == FLOAT and v in original.weight_dependent for v in self._ends
         )
-        return needed <= known and all(learnt)
+        return needed <= available_values and all(learnt)
 
     @property
     def barrier(self) -> str | None:
@@ -126,10 +130,10 @@ class Generator:
 
     def distinct_designs(self) -> list[Design]:
         """Return the designs that give different networks for this input."""
-        found: dict[object, Design] = {}
+        designs_by_layers: dict[object, Design] = {}
         for design in DESIGNS:
-            found.setdefault((*self._plan_layers(design), design.separable), design)
-        return list(found.values())
+            designs_by_layers.setdefault((*self._plan_layers(design), design.separable), design)
+        return list(designs_by_layers.values())
 
     def generate(self, design: Design, width: float) -> Network:
         """Return an untrained network whose layers have from `width` to twice as many channels."""
@@ -141,10 +145,10 @@ class Generator:
         x = built.reshape(x, (1, layout.steps, 1, layout.channels))
         layers = list(self._plan_layers(design))
         padding = SAME if self._pads else VALID
-        for at, layer in enumerate(layers):
-            wanted = width * 2 ** (at / max(len(layers) - 1, 1))
-            depth = max(round(wanted / _CHANNEL_MULTIPLE), 1) * _CHANNEL_MULTIPLE
-            if at and design.separable:
+        for index, layer in enumerate(layers):
+            ideal_depth = width * 2 ** (index / max(len(layers) - 1, 1))
+            depth = max(round(ideal_depth / _CHANNEL_MULTIPLE), 1) * _CHANNEL_MULTIPLE
+            if index and design.separable:
                 x = built.convolve(built.convolve(x, None, layer, padding), depth)
             else:
                 x = built.convolve(x, depth, layer, padding)
@@ -218,8 +222,8 @@ def _find_output_time(shape: Shape, layout: TimeLayout, *, by_channel: bool) -> 
     flat = is_flat(shape)
     for axis in sorted(range(len(shape) - by_channel), key=lambda axis: -shape[axis]):
         ratio, rest = divmod(layout.steps, shape[axis])
-        whole = ratio == 1 or (not flat and ratio.bit_count() == 1)
-        if shape[axis] >= MIN_STEPS and not rest and whole:
+        is_valid_ratio = ratio == 1 or (not flat and ratio.bit_count() == 1)
+        if shape[axis] >= MIN_STEPS and not rest and is_valid_ratio:
             return axis
     return None
 
@@ -240,10 +244,10 @@ class _Builder:
         self._dtypes.append(dtype)
         return len(self._shapes) - 1
 
-    def _add_move(self, name: str, x: int, given: Sequence[int], shape: Sequence[int]) -> int:
-        """Add a RESHAPE or TRANSPOSE of `x`, whose constant second input is `given`."""
-        numbers = self._add_value((len(given),), np.dtype(np.int32))
-        self._constants[numbers] = np.array(given, np.int32)
+    def _add_move(self, name: str, x: int, operand: Sequence[int], shape: Sequence[int]) -> int:
+        """Add a RESHAPE or TRANSPOSE of `x`, whose constant second input is `operand`."""
+        numbers = self._add_value((len(operand),), np.dtype(np.int32))
+        self._constants[numbers] = np.array(operand, np.int32)
         self._nodes.append(Node(name, (x, numbers), (self._add_value(shape),)))
         return self._nodes[-1].output
 

@@ -75,13 +75,15 @@ class RoundingCosts:
         low, high = -60.0, 20.0
         for _ in range(24):
             middle = (low + high) / 2
-            chosen = np.argmin(self.divergence + np.exp(middle) * sizes, axis=1)
-            low, high = (middle, high) if sizes[layers, chosen].sum() > room else (low, middle)
-        chosen = np.argmin(self.divergence + np.exp(high) * sizes, axis=1)
+            level_indices = np.argmin(self.divergence + np.exp(middle) * sizes, axis=1)
+            low, high = (
+                (middle, high) if sizes[layers, level_indices].sum() > room else (low, middle)
+            )
+        level_indices = np.argmin(self.divergence + np.exp(high) * sizes, axis=1)
         return Allocation(
-            dict(zip(self.grids, LEVELS[chosen].tolist(), strict=True)),
-            float(sizes[layers, chosen].sum()),
-            float(self.divergence[layers, chosen].sum()),
+            dict(zip(self.grids, LEVELS[level_indices].tolist(), strict=True)),
+            float(sizes[layers, level_indices].sum()),
+            float(self.divergence[layers, level_indices].sum()),
         )
 
 
@@ -102,20 +104,20 @@ def build_quantisation_grids(
 
 
 def measure_prices(
-    network: Network, known: Mapping[int, QuantisationGrid], inputs: Inputs, probe: divergence.Probe
+    network: Network, grids: Mapping[int, QuantisationGrid], inputs: Inputs, probe: divergence.Probe
 ) -> RoundingCosts:
     """Measure the size and output error of each layer's weights at each rounding level.
 
     Each layer is rounded alone at one level. Its divergence is extrapolated to the other levels by
     the square of the step.
     """
-    rounders = {key: grid.make_rounder(_PROBED_LEVEL) for key, grid in known.items()}
+    rounders = {key: grid.make_rounder(_PROBED_LEVEL) for key, grid in grids.items()}
     bits = []
     losses = []
     for node, tried in zip(
         network.trainable, repair.round_each(network, inputs, rounders), strict=True
     ):
-        grid = known[node.output]
+        grid = grids[node.output]
         nearest_bits = [_weight_bits(node, grid.step_sizes(level)) for level in LEVELS]
         feedback_bits = rounding.huffman_bits(rounding.int8_weights(tried)) - _weight_bits(
             node, tried.steps
@@ -126,7 +128,7 @@ def measure_prices(
         stays_float = node.output in network.floats
         measured = (0.0 if stays_float else probe.measure(network.replace_nodes([tried]))) + 1e-12
         losses.append(measured * np.array(squares) / np.mean((tried.steps / grid.unit) ** 2))
-    return RoundingCosts(known, np.array(bits), np.array(losses), network.weight_uses)
+    return RoundingCosts(grids, np.array(bits), np.array(losses), network.weight_uses)
 
 
 def _weight_bits(node: Node, steps: Array | None) -> float:

@@ -41,8 +41,8 @@ class ChannelMap:
     def kept_masks(self, removed: Iterable[Array]) -> dict[int, Array]:
         """Return for each value a mask of the channels that are not `removed`."""
         stays = np.ones(self.count, bool)
-        for each in removed:
-            stays[each] = False
+        for channel_ids in removed:
+            stays[channel_ids] = False
         return {value: stays[numbers] for value, numbers in self.of.items()}
 
 
@@ -66,25 +66,25 @@ class _Tracer:
         for value in network.inputs:
             self._protect([value], "its channels are those of an input")
         for node in network.nodes:
-            found = self._trace_node(node)
-            if found is None:
+            output_channels = self._trace_node(node)
+            if output_channels is None:
                 self._protect(
                     (*node.inputs, *node.outputs), f"{node.name} needs all of its channels"
                 )
             else:
-                self._of[node.output] = found
+                self._of[node.output] = output_channels
         self._protect([head.value for head in network.heads], "its channels are those of an output")
-        roots = np.array([self._find_root(each) for each in range(len(self._parents))], int)
+        roots = np.array([self._find_root(channel) for channel in range(len(self._parents))], int)
         of = {value: roots[numbers] for value, numbers in self._of.items()}
-        fixed = {each: why for value, why in self._fixed for each in of[value].tolist()}
+        fixed = {channel: reason for value, reason in self._fixed for channel in of[value].tolist()}
         places: dict[int, list[int]] = {}
         for value, numbers in of.items():
-            for each in numbers.tolist():
-                places.setdefault(each, []).append(value)
+            for channel_id in numbers.tolist():
+                places.setdefault(channel_id, []).append(value)
         groups: dict[tuple[int, ...], list[int]] = {}
-        for each, values in places.items():
-            if each not in fixed:
-                groups.setdefault(tuple(values), []).append(each)
+        for channel_id, values in places.items():
+            if channel_id not in fixed:
+                groups.setdefault(tuple(values), []).append(channel_id)
         return ChannelMap(of, tuple(map(np.array, groups.values())), fixed, len(roots))
 
     def _new_channel_ids(self, value: int) -> Array:
@@ -92,13 +92,13 @@ class _Tracer:
         self._parents += range(first, first + self._network.depth(value))
         return np.arange(first, len(self._parents))
 
-    def _protect(self, values: Sequence[int], why: str) -> None:
-        """Record that the channels of `values` must stay as they are, for the reason `why`."""
+    def _protect(self, values: Sequence[int], reason: str) -> None:
+        """Record that the channels of `values` must stay as they are, and the `reason`."""
         for value in values:
             if value not in self._network.constants:
                 if value not in self._of:
                     self._of[value] = self._new_channel_ids(value)
-                self._fixed.append((value, why))
+                self._fixed.append((value, reason))
 
     def _find_root(self, number: int) -> int:
         while (parent := self._parents[number]) != number:
@@ -109,8 +109,8 @@ class _Tracer:
     def _union_channels(self, values: Sequence[int]) -> Array:
         first = self._of[values[0]]
         for value in values[1:]:
-            for one, other in zip(first.tolist(), self._of[value].tolist(), strict=True):
-                self._parents[self._find_root(other)] = self._find_root(one)
+            for channel, other in zip(first.tolist(), self._of[value].tolist(), strict=True):
+                self._parents[self._find_root(other)] = self._find_root(channel)
         return first
 
     def _trace_node(self, node: Node) -> Array | None:
@@ -134,8 +134,8 @@ class _Tracer:
 
     def _trace_layer_with_weights(self, node: Node, *, bounded: bool) -> Array:
         if node.groups > 1 or node.owner is not None:
-            why = "it shares its weights" if node.groups == 1 else "its channels are in groups"
-            self._protect(node.outputs, why)
+            reason = "it shares its weights" if node.groups == 1 else "its channels are in groups"
+            self._protect(node.outputs, reason)
             self._protect(node.inputs, "a layer with groups or shared weights reads its channels")
             return self._of[node.output]
         source = self._of[node.inputs[0]]
@@ -193,20 +193,22 @@ def _is_multi_input_elementwise(node: Node) -> bool:
     return traits(node.name).elementwise and len(node.inputs) > 1
 
 
-def prune(network: Network, kept: Mapping[int, Array]) -> Network:
-    """Return `network` pruned to the channels that the masks in `kept` select."""
+def prune(network: Network, keep_masks: Mapping[int, Array]) -> Network:
+    """Return `network` pruned to the channels that the masks in `keep_masks` select."""
     shapes = list(network.shapes)
     constants = dict(network.constants)
     nodes = []
-    for value, mask in kept.items():
+    for value, mask in keep_masks.items():
         if not mask.all():
             shapes[value] = (*shapes[value][:-1], int(mask.sum()))
     for node in network.nodes:
-        out = kept[node.output]
+        out = keep_masks[node.output]
         if node.groups > 1:
             nodes.append(replace(node, steps=None))
         elif node.weights is not None:
-            read = node.weight_array[..., weighted.broadcast_inputs(node, kept[node.inputs[0]])]
+            read = node.weight_array[
+                ..., weighted.broadcast_inputs(node, keep_masks[node.inputs[0]])
+            ]
             weights = np.ascontiguousarray(read if node.name == DEPTHWISE else read[out])
             nodes.append(replace(node, weights=weights, bias=node.bias_array[out], steps=None))
         elif _is_multi_input_elementwise(node) and not out.all():

@@ -233,10 +233,10 @@ class Compressor:
             return self._teacher
         task = self._task
         rows = self._rows
-        known = KnownSamples(task.labels, task.raw)
+        known_samples = KnownSamples(task.labels, task.raw)
         if rows is not None:
             labels = None if task.labels is None else task.labels[rows]
-            known = KnownSamples(labels, task.raw and task.raw.take(rows))
+            known_samples = KnownSamples(labels, task.raw and task.raw.take(rows))
         draws = _MAX_STUDENT_STEPS * distillation.NEW_BATCH * self._request.effort
         reported = set[int]()
 
@@ -246,9 +246,9 @@ class Compressor:
                 self._watcher.report_stage(f"labelling varied samples: {done:,} of {count:,}")
 
         heads = self._teacher_terms[: len(self._heads)]
-        wanted = int(draws / _DRAWS_PER_SAMPLE)
+        pool_size = int(draws / _DRAWS_PER_SAMPLE)
         # The pool is kept, so that all students share it.
-        self._pool = label_pool(self._teacher, heads, self.layout, known, wanted, report)
+        self._pool = label_pool(self._teacher, heads, self.layout, known_samples, pool_size, report)
         return self._pool
 
     def warn_of_few_samples(self) -> None:
@@ -286,9 +286,9 @@ class Compressor:
         pairs = list(zip(self._teacher_terms, self._heads, strict=False))
         return distillation.distil_student(examples, network, pairs, steps, report, rate, batch)
 
-    def _report_step(self, what: str, steps: int, step: int) -> None:
+    def _report_step(self, stage: str, steps: int, step: int) -> None:
         if not step % max(-(-steps // _MAX_PROGRESS_REPORTS), _MIN_STEPS_BETWEEN_REPORTS):
-            self._watcher.report_stage(f"{what}: step {step:,} of {steps:,}")
+            self._watcher.report_stage(f"{stage}: step {step:,} of {steps:,}")
 
     def estimate_untrained(self, network: Network, options: Options) -> Sizes:
         """Estimate the sizes of a network that has the values of `base`, and perhaps new ones."""
@@ -300,47 +300,57 @@ class Compressor:
     def _unvaried_validation_probe(self) -> Probe:
         teacher = self._teacher.network
         count = running.sample_budget(teacher, _FIT_WORK, 16, 1024)
-        own = running.take_rows(self._task.choosing, slice(count))
-        return Probe(teacher, self._teacher_terms[: len(self._heads)], own)
+        real_samples = running.take_rows(self._task.choosing, slice(count))
+        return Probe(teacher, self._teacher_terms[: len(self._heads)], real_samples)
 
     def _validation_samples(self, teacher: Network) -> Inputs:
         """Return the validation samples by which variants are compared, plus augmented copies."""
         count = running.sample_budget(teacher, _FIT_WORK, 16, 1024)
-        own = rare_classes.oversample_rare_classes(teacher, self._task.choosing, count)
+        real_samples = rare_classes.oversample_rare_classes(teacher, self._task.choosing, count)
         # The few samples of a rare class say little, unless there are new ones around them.
-        vary = self._variation.shift_flip if own is self._task.choosing else self._variation.augment
-        more = vary(own, count, np.random.default_rng(0))
-        return [np.concatenate(both)[:count] for both in zip(own, more, strict=True)]
+        vary = (
+            self._variation.shift_flip
+            if real_samples is self._task.choosing
+            else self._variation.augment
+        )
+        varied_samples = vary(real_samples, count, np.random.default_rng(0))
+        return [
+            np.concatenate(both)[:count] for both in zip(real_samples, varied_samples, strict=True)
+        ]
 
-    def _subsample(self, network: Network, work: float, least: int, most: int = 256) -> Inputs:
+    def _subsample(self, network: Network, work: float, least: int, max_count: int = 256) -> Inputs:
         """Return as many training samples as `network` can run within the compute budget `work`."""
-        count = running.sample_budget(network, work, least, most)
+        count = running.sample_budget(network, work, least, max_count)
         return running.take_rows(self._fitting, slice(count))
 
-    def _augment(self, network: Network, work: float, most: int = 4096) -> Inputs:
+    def _augment(self, network: Network, work: float, max_count: int = 4096) -> Inputs:
         """Return training samples for the compute budget `work`, augmented if there are too few."""
-        count = min(running.sample_budget(network, work, 32, most), repair.max_samples(network))
+        count = min(
+            running.sample_budget(network, work, 32, max_count), repair.max_samples(network)
+        )
         return self._variation.top_up_with_augmented(self._fitting, count)
 
     def _train_given_student(self, student: Network) -> Network:
         """Train the user's student: from new weights if it is untrained, or else from its own."""
         few = self._subsample(student, _PROBE_WORK, 32)
-        theirs = self._heads
+        teacher_heads = self._heads
         self._heads = self._parts = tuple(
             replace(part, head=replace(head, kind=part.head.kind))
             for part, head in zip(self._heads, student.heads, strict=True)
         )
-        want = divergence.run_outputs(self._teacher.network, theirs, few)
-        got = divergence.run_outputs(student, self._heads, few)
-        if initialisation.is_untrained(theirs, want, got):
+        want = divergence.run_outputs(self._teacher.network, teacher_heads, few)
+        student_outputs = divergence.run_outputs(student, self._heads, few)
+        if initialisation.is_untrained(teacher_heads, want, student_outputs):
             self.warn_of_few_samples()
             return self.train_student(self.standardise(student), 1.0, "the student")
         trained = self.train_student(student, 1.0, "the student", distillation.RATE)
         return min(student, trained, key=self.expected_loss)
 
-    def to_loss(self, found: float) -> float:
+    def to_loss(self, output_divergence: float) -> float:
         """Convert a divergence from the original's outputs into the expected loss of accuracy."""
-        return divergence.to_loss(self._heads, found, self._task.checking.original_loss.measure)
+        return divergence.to_loss(
+            self._heads, output_divergence, self._task.checking.original_loss.measure
+        )
 
     def best_plan(
         self, plans: Sequence[tuple[float, float]], slight: float = _NEGLIGIBLE_LOSS
@@ -350,7 +360,9 @@ class Compressor:
         That is the most accurate. If the objective is latency, a faster one may lose a little more:
         half as much again, and a `slight` share of the loss allowed.
         """
-        losses, times = np.array([(self.to_loss(found), time) for found, time in plans]).T
+        losses, times = np.array(
+            [(self.to_loss(plan_divergence), time) for plan_divergence, time in plans]
+        ).T
         if self._request.goal.objective != "latency":
             return int(losses.argmin())
         tolerance = slight * min(self.allowed, _MAX_LOSS_TRADED_FOR_SPEED)
@@ -392,16 +404,16 @@ class Compressor:
             return state
         self._watcher.report_stage("pruning and repairing")
         old, new = self.planner.kept_masks(state.widths), self.planner.kept_masks(widths)
-        kept = {value: mask[old[value]] for value, mask in new.items()}
-        smaller = channels.prune(state.network, kept)
+        keep_masks = {value: mask[old[value]] for value, mask in new.items()}
+        smaller = channels.prune(state.network, keep_masks)
         inputs = self._augment(state.network, _FIT_WORK)
-        network = repair.refit_weights(state.network, smaller, inputs, kept)
+        network = repair.refit_weights(state.network, smaller, inputs, keep_masks)
         return NetworkState(network, widths, state.distilled, fresh=True)
 
     def needs_distillation(self, state: NetworkState) -> bool:
         """Return whether the last pruning lost enough accuracy to make distillation worthwhile."""
-        wanted = state.fresh and self._request.effort > 0
-        return wanted and self.expected_loss(state.network) > _NEGLIGIBLE_LOSS * min(
+        may_distil = state.fresh and self._request.effort > 0
+        return may_distil and self.expected_loss(state.network) > _NEGLIGIBLE_LOSS * min(
             self.allowed, _MAX_LOSS_TRADED_FOR_SPEED
         )
 
@@ -486,10 +498,10 @@ class Compressor:
             self._bit_prices(network).allocate_bits, weights, outputs, unpacked=plan.sizes.unpacked
         )
         # A first rounding, with few samples, shows how far the allocation's sizes are off.
-        wanted = allocate(flash - plan.overhead)
-        rounded = self._round_weights(network, wanted.levels, _PROBE_WORK)
+        first_allocation = allocate(flash - plan.overhead)
+        rounded = self._round_weights(network, first_allocation.levels, _PROBE_WORK)
         model = self._writer.quantise(rounded, self._measure_stats(network).ranges)
-        overhead = self.estimator.sizes(rounded, model, plan.options).flash - wanted.size
+        overhead = self.estimator.sizes(rounded, model, plan.options).flash - first_allocation.size
         rounded = self._round_weights(network, allocate(flash - overhead).levels, work)
         return self._make_variant(state, rounded, plan.options)
 
@@ -514,7 +526,7 @@ class Compressor:
             self.base, rounded, self._channels, sizes.unpacked, distilled=state.distilled
         )
         count, before = (
-            sum(n.weight_array.size for n in each.trainable) for each in (rounded, self.base)
+            sum(n.weight_array.size for n in network.trainable) for network in (rounded, self.base)
         )
         bits = 8 * estimate_weight_bytes(rounded, sizes) / count
         name = [self._prefix] if self._prefix else []
@@ -526,7 +538,7 @@ class Compressor:
             # divergence overstates it, and no more accuracy can be lost than classes change.
             # Varied samples may be harder than any real one, but they are more.
             probes = self._validation_probe, self._unvaried_validation_probe
-            changed = min(each.measure_disagreement(rounded, self._heads) for each in probes)
+            changed = min(probe.measure_disagreement(rounded, self._heads) for probe in probes)
             labelled = self._task.checking.original_loss.measure is Measure.ACCURACY
             expected = min(
                 expected, changed * (_ACCURACY_LOST_PER_CHANGED_ANSWER if labelled else 1)
@@ -563,9 +575,9 @@ class Compressor:
             play = partial(deviation.run_each, samples)
             work = len(samples) * running.macs_per_sample(self.base)
         if work <= _EXACT_EVALUATION_WORK:
-            got, self.judge, _ = run_integer_model(model, summary, play)
+            outputs, self.judge, _ = run_integer_model(model, summary, play)
         else:
             runner = TfliteReference(model, fast=True)
-            got = play(deviation.with_real_values(runner.run, summary.inputs, summary.outputs))
+            outputs = play(deviation.with_real_values(runner.run, summary.inputs, summary.outputs))
             self.judge = runner.name
-        return judging.measure_loss(checking, got, self._request.criteria.limits)
+        return judging.measure_loss(checking, outputs, self._request.criteria.limits)

@@ -61,9 +61,9 @@ class Sizes:
         """Return the largest ratio of flash, RAM or instructions to its limit; above 1 is too
         large.
         """
-        ours = self.flash, self.ram, self.instructions
-        most = limits.flash, limits.ram, limits.instructions
-        return max(need / max(limit, 1) for need, limit in zip(ours, most, strict=True))
+        needs = self.flash, self.ram, self.instructions
+        maximums = limits.flash, limits.ram, limits.instructions
+        return max(need / max(limit, 1) for need, limit in zip(needs, maximums, strict=True))
 
 
 def effective_limits(goal: Goal, target: CapabilityClass) -> Sizes:
@@ -72,8 +72,8 @@ def effective_limits(goal: Goal, target: CapabilityClass) -> Sizes:
     For accelerators with memory of their own, see `Goal.own_memory`.
     """
 
-    def least(*given: int | None) -> int:
-        return min((each for each in given if each is not None), default=_UNLIMITED)
+    def least(*limits: int | None) -> int:
+        return min((limit for limit in limits if limit is not None), default=_UNLIMITED)
 
     if goal.own_memory is not None:
         return Sizes(least(goal.flash_bytes), _UNLIMITED, least(goal.instructions))
@@ -88,9 +88,13 @@ def with_cycle_limit(request: Request) -> Request:
     """Return `request` with its `max_cycles` as a limit on the estimated instructions."""
     if request.max_cycles is None:
         return request
-    most = round(request.max_cycles * _INSTRUCTIONS_PER_CYCLE)
-    given = request.goal.instructions
-    update = {"instructions": most if given is None else min(most, given)}
+    max_instructions = round(request.max_cycles * _INSTRUCTIONS_PER_CYCLE)
+    goal_instructions = request.goal.instructions
+    update = {
+        "instructions": max_instructions
+        if goal_instructions is None
+        else min(max_instructions, goal_instructions)
+    }
     return replace(request, goal=request.goal.model_copy(update=update))
 
 
@@ -130,12 +134,12 @@ class Estimator:
         estimated = replace(
             estimated, instructions=round(estimated.cycles * self._instructions_per_cycle)
         )
-        if (own := self._request.goal.own_memory) is None:
+        if (own_memory := self._request.goal.own_memory) is None:
             return estimated
         self._plain = self._plain or (network, estimated)
         return replace(
             estimated,
-            flash=_accelerator_bytes(own, (network, estimated), self._plain),
+            flash=_accelerator_bytes(own_memory, (network, estimated), self._plain),
             possible=True,
         )
 
@@ -187,22 +191,22 @@ def original_sizes(model: InspectedModel, target: CapabilityClass, objective: st
     switches = parse({"objective": objective})
     try:
         program = to_program(to_graph(model.model, model.format, switches), switches)
-        found = estimate.sizes(to_c(program, "model", target, switches), target)
+        module_sizes = estimate.sizes(to_c(program, "model", target, switches), target)
     except (TooBigToAddress, UnsupportedModel):
         return None
-    return Sizes(found.flash_bytes, found.ram_bytes, 0)
+    return Sizes(module_sizes.flash_bytes, module_sizes.ram_bytes, 0)
 
 
 def _accelerator_bytes(
-    own: OwnMemory, form: tuple[Network, Sizes], plain: tuple[Network, Sizes]
+    own_memory: OwnMemory, form: tuple[Network, Sizes], plain: tuple[Network, Sizes]
 ) -> int:
-    """Estimate the accelerator memory of the variant `form`, from the uncompressed one's (`own`).
+    """Estimate the accelerator memory of the variant `form` from the original's `own_memory`.
 
     The constants shrink with the weights, and the rest is taken to shrink as our arena does.
     """
 
     def constants(network: Network) -> int:
-        multiple = own.channel_multiple
+        multiple = own_memory.channel_multiple
         total = 0
         for node in network.trainable:
             channels = len(node.bias_array)
@@ -210,8 +214,12 @@ def _accelerator_bytes(
             total += node.weight_array.size // channels * padded + FOR_A_CHANNEL * channels
         return total
 
-    weights = own.weight_bytes * constants(form[0]) / constants(plain[0])
-    tensors = max(own.needed_bytes - own.weight_bytes, 0) * form[1].ram / max(plain[1].ram, 1)
+    weights = own_memory.weight_bytes * constants(form[0]) / constants(plain[0])
+    tensors = (
+        max(own_memory.needed_bytes - own_memory.weight_bytes, 0)
+        * form[1].ram
+        / max(plain[1].ram, 1)
+    )
     return round(weights + tensors)
 
 
@@ -219,15 +227,17 @@ def _unpacked_weight_counts(built: BuiltModule) -> set[int]:
     """Return the weight counts of the layers that the module stores unpacked, as for lack
     of RAM.
     """
-    found = set()
+    weight_counts = set()
     for _, step, code in built.module.live_steps():
-        inner = (each.layer for each in getattr(step.layer, "steps", ()))
+        inner = (inner_step.layer for inner_step in getattr(step.layer, "steps", ()))
         layers = (step.layer, *inner, *getattr(step.layer, "layers", ()))
-        sizes = [each.weights.size for each in layers if hasattr(each, "weights")]
+        sizes = [layer.weights.size for layer in layers if hasattr(layer, "weights")]
         # Weights are unpacked if the narrow constants take at least a byte for each of them.
-        if sum(each.data.nbytes for each in code.constants if each.data.itemsize < 4) >= sum(sizes):
-            found.update(sizes)
-    return found
+        if sum(
+            constant.data.nbytes for constant in code.constants if constant.data.itemsize < 4
+        ) >= sum(sizes):
+            weight_counts.update(sizes)
+    return weight_counts
 
 
 def _estimate_sizes_roughly(network: Network) -> Sizes:
@@ -235,9 +245,9 @@ def _estimate_sizes_roughly(network: Network) -> Sizes:
     flash = sum(
         node.weight_array.size + FOR_A_CHANNEL * len(node.bias_array) for node in network.trainable
     )
-    flash += sum(each.size for each in network.constants.values()) + _CODE_BYTES_PER_LAYER * len(
-        network.nodes
-    )
+    flash += sum(
+        constant.size for constant in network.constants.values()
+    ) + _CODE_BYTES_PER_LAYER * len(network.nodes)
     computed = (
         [value for value in (*node.inputs, *node.outputs) if value not in network.constants]
         for node in network.nodes

@@ -53,18 +53,22 @@ def measure_curvature(
         for part in parts:
             add(seeds, part.head.value, part.random_gradient(values[part.head.value], generator))
         seeds = {value: seed.astype(np.float32) for value, seed in seeds.items()}
-        for each in running.backward(network, values, tape, seeds):
-            node = each.node
-            key = each.node.output
-            sums = each.sums.reshape(-1, len(node.bias_array))
+        for gradient in running.backward(network, values, tape, seeds):
+            node = gradient.node
+            key = gradient.node.output
+            sums = gradient.sums.reshape(-1, len(node.bias_array))
             apart = node.name == DEPTHWISE or node.groups > 1
             add(
                 statistics.sums,
                 key if node.owner is None else node.owner,
                 _moments(sums, apart=apart) / count,
             )
-            if periods and key in periods and each.source is not None:
-                add(statistics.source, key, _moments(each.source.reshape(-1, periods[key])) / count)
+            if periods and key in periods and gradient.source is not None:
+                add(
+                    statistics.source,
+                    key,
+                    _moments(gradient.source.reshape(-1, periods[key])) / count,
+                )
                 rows = values[node.inputs[0]].reshape(-1, periods[key])
                 share = len(batch[0]) / count / len(rows)
                 centre = rows.mean(axis=0, dtype=np.float64)

@@ -168,7 +168,7 @@ def gradients(
         for part, want in zip(parts, piece[input_count:], strict=True):
             value = part.head.value
             seeds[value] = seeds.get(value, 0) + part.gradient(want, values[value]) / len(batch[0])
-        for each in running.backward(network, values, tape, seeds):
-            weights, bias = totals.get(each.node, (0, 0))
-            totals[each.node] = weights + each.weights, bias + each.bias
+        for gradient in running.backward(network, values, tape, seeds):
+            weights, bias = totals.get(gradient.node, (0, 0))
+            totals[gradient.node] = weights + gradient.weights, bias + gradient.bias
     return totals

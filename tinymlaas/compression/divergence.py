@@ -58,12 +58,12 @@ class Term:
         binary = self.head.kind is OutputKind.BINARY
         return operators.logistic(logits) if binary else operators.softmax(logits)
 
-    def mean_divergence(self, want: Array, got: Array) -> float:
+    def mean_divergence(self, want: Array, actual: Array) -> float:
         """Return the mean divergence between the original's output `want` and the changed one
-        `got`.
+        `actual`.
         """
         p = want.astype(np.float64)
-        q = got.astype(np.float64).reshape(want.shape)
+        q = actual.astype(np.float64).reshape(want.shape)
         if self.head.kind is OutputKind.REAL:
             return float(np.mean((p - q) ** 2 / self.variance) / 2)
         if self.head.kind is OutputKind.BINARY:
@@ -87,11 +87,11 @@ class Term:
             )
         p = self.transform(x)
         if self.head.kind is OutputKind.BINARY:
-            found = signs * np.sqrt(p * (1 - p))
+            noise = signs * np.sqrt(p * (1 - p))
         else:
-            found = signs * np.sqrt(p)
-            found -= p * found.sum(axis=-1, keepdims=True)
-        return np.asarray(found * (self._gradient_scale() / self._predictions_per_sample(x) ** 0.5))
+            noise = signs * np.sqrt(p)
+            noise -= p * noise.sum(axis=-1, keepdims=True)
+        return np.asarray(noise * (self._gradient_scale() / self._predictions_per_sample(x) ** 0.5))
 
     def _gradient_scale(self) -> float | Array:
         return (
@@ -114,10 +114,12 @@ def terms(
 
     `meanings` are by the positions of the heads that are the model's outputs.
     """
-    found = running.run_in_batches(network, inputs, [head.value for head in heads]) if heads else []
+    head_outputs = (
+        running.run_in_batches(network, inputs, [head.value for head in heads]) if heads else []
+    )
     return tuple(
-        _build_term(head, x, (meanings or {}).get(at), inputs[0])
-        for at, (head, x) in enumerate(zip(heads, found, strict=True))
+        _build_term(head, x, (meanings or {}).get(position), inputs[0])
+        for position, (head, x) in enumerate(zip(heads, head_outputs, strict=True))
     )
 
 
@@ -135,15 +137,15 @@ def _build_real_valued_term(
         return Term(head, variance, spread, margin=float(high_score - median_score))
     if meaning not in (Meaning.VALUES, Meaning.BOXES) or (axis := mixed_unit_axis(values)) is None:
         return Term(head, variance, spread)
-    others = tuple(each for each in range(values.ndim) if each != axis)
-    spreads = np.ptp(values, axis=others, keepdims=True)
+    other_axes = tuple(other_axis for other_axis in range(values.ndim) if other_axis != axis)
+    spreads = np.ptp(values, axis=other_axes, keepdims=True)
     # All values share one int8 scale, so to keep one more exactly than that would gain nothing.
-    variances = np.maximum(variances.mean(axis=others, keepdims=True), _INT8_NOISE * spread**2)
+    variances = np.maximum(variances.mean(axis=other_axes, keepdims=True), _INT8_NOISE * spread**2)
     variances = np.where(spreads > 0, variances, variance)
     spreads = np.maximum(spreads, 2 * np.sqrt(variances))
     variances, spreads = (
-        np.broadcast_to(each[0], values.shape[1:]).astype(FLOAT).reshape(x.shape[1:])
-        for each in (variances, spreads)
+        np.broadcast_to(statistic[0], values.shape[1:]).astype(FLOAT).reshape(x.shape[1:])
+        for statistic in (variances, spreads)
     )
     return Term(head, variances, spreads)
 
@@ -175,14 +177,18 @@ def run_outputs(
     network: Network, parts: Sequence[Term], inputs: Inputs, edits: running.Edits | None = None
 ) -> list[Array]:
     """Run `network` on `inputs`, and return the output that each divergence term compares."""
-    found = running.run_in_batches(network, inputs, [part.head.value for part in parts], edits)
-    return [part.transform(x) for part, x in zip(parts, found, strict=True)]
+    head_outputs = running.run_in_batches(
+        network, inputs, [part.head.value for part in parts], edits
+    )
+    return [part.transform(x) for part, x in zip(parts, head_outputs, strict=True)]
 
 
-def total(parts: Sequence[Term], want: Sequence[Array], got: Sequence[Array]) -> float:
+def total(parts: Sequence[Term], want: Sequence[Array], actual: Sequence[Array]) -> float:
     """Return the divergence between two networks' outputs, summed over the terms `parts`."""
-    found = sum(part.mean_divergence(a, b) for part, a, b in zip(parts, want, got, strict=True))
-    return found if np.isfinite(found) else 1 / _TINY
+    divergence_sum = sum(
+        part.mean_divergence(a, b) for part, a, b in zip(parts, want, actual, strict=True)
+    )
+    return divergence_sum if np.isfinite(divergence_sum) else 1 / _TINY
 
 
 def to_loss(parts: Sequence[Term], divergence: float, measure: Measure) -> float:
@@ -232,8 +238,8 @@ class Probe:
 
         A network with another architecture must be given its own terms as `parts`.
         """
-        got = run_outputs(network, parts or self._parts, self._inputs, edits)
-        return total(self._parts, self._want, got)
+        outputs = run_outputs(network, parts or self._parts, self._inputs, edits)
+        return total(self._parts, self._want, outputs)
 
     def measure_disagreement(self, network: Network, parts: Sequence[Term]) -> float:
         """Return the share of samples that `network` puts into another class, counting one more.
@@ -244,5 +250,5 @@ class Probe:
         if any(p.head.kind is not OutputKind.CLASSES or x[0].size > x.shape[-1] for p, x in kinds):
             return float("inf")
         pairs = zip(self._want, run_outputs(network, parts, self._inputs), strict=True)
-        most = max(np.sum(a.argmax(-1).ravel() != b.argmax(-1).ravel()) for a, b in pairs)
-        return float(most + 1) / (len(self._inputs[0]) + 1)
+        max_changed = max(np.sum(a.argmax(-1).ravel() != b.argmax(-1).ravel()) for a, b in pairs)
+        return float(max_changed + 1) / (len(self._inputs[0]) + 1)

@@ -85,18 +85,22 @@ def copy_endings(original: Network, student: Network) -> Network:
     numbers = dict[int, int]()
     copied = set[Node]()
     for position, output in enumerate(original.outputs):
-        theirs = find_ending(original, position)
-        ours = find_ending(student, position)
-        want = original.shapes[theirs.source]
-        have = student.shapes[ours.source]
+        original_ending = find_ending(original, position)
+        student_ending = find_ending(student, position)
+        want = original.shapes[original_ending.source]
+        have = student.shapes[student_ending.source]
         alike = [n for n in want if n > 1] == [n for n in have if n > 1]
-        if theirs.functions == ours.functions or not alike:
+        if original_ending.functions == student_ending.functions or not alike:
             continue
-        if theirs.source not in numbers:
-            numbers[theirs.source] = ours.source if want == have else offset + theirs.source
+        if original_ending.source not in numbers:
+            numbers[original_ending.source] = (
+                student_ending.source if want == have else offset + original_ending.source
+            )
             if want != have:
-                nodes.append(Node("RESHAPE", (ours.source,), (offset + theirs.source,)))
-        for node in (node for node in theirs.nodes if node not in copied):
+                nodes.append(
+                    Node("RESHAPE", (student_ending.source,), (offset + original_ending.source,))
+                )
+        for node in (node for node in original_ending.nodes if node not in copied):
             copied.add(node)
             inputs = tuple(numbers.get(value, offset + value) for value in node.inputs)
             results = tuple(offset + value for value in node.outputs)

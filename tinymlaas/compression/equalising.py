@@ -28,15 +28,15 @@ def equalise(network: Network, inputs: Inputs) -> Network:
     """Return an equivalent network whose channels are rescaled to similar magnitudes."""
     channel_map = channels.trace_channels(network, scaling=True)
     squares, peaks, counts, totals = np.zeros((4, channel_map.count))
-    for value, each in running.channel_moments(network, inputs).items():
-        np.add.at(squares, channel_map.of[value], each.square)
+    for value, moments in running.channel_moments(network, inputs).items():
+        np.add.at(squares, channel_map.of[value], moments.square)
         np.add.at(counts, channel_map.of[value], 1)
         np.add.at(
             totals,
             channel_map.of[value],
-            each.square * network.channel_size(value) * len(inputs[0]),
+            moments.square * network.channel_size(value) * len(inputs[0]),
         )
-        np.maximum.at(peaks, channel_map.of[value], each.peak)
+        np.maximum.at(peaks, channel_map.of[value], moments.peak)
     sizes = np.ones(channel_map.count, FLOAT)
     for group in channel_map.groups:
         # Weights would like equal mean squares, and activations equal peaks.

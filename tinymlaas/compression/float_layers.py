@@ -63,11 +63,11 @@ def choose_float_layers(
 
     def measure(floats: frozenset[int]) -> Loss:
         mixed = writer.build_graph(replace(network, floats=floats), ranges)
-        got = mixed_precision.run_on_real_values(mixed, partial(run_each, samples))
-        return judging.measure_loss(test_set, got)
+        outputs = mixed_precision.run_on_real_values(mixed, partial(run_each, samples))
+        return judging.measure_loss(test_set, outputs)
 
     try:
-        chosen, loss = frozenset[int](), measure(frozenset())
+        float_stem, loss = frozenset[int](), measure(frozenset())
     except UnsupportedModel:  # LiteRT cannot run it; measuring the variants says more
         return frozenset()
     # First try the nodes before the first weights in float, and keep that if it halves the loss.
@@ -77,11 +77,11 @@ def choose_float_layers(
     ):
         with_stem = measure(stem)
         if with_stem.value < loss.value / 2:
-            chosen = stem
+            float_stem = stem
             loss = with_stem
     damaged = judging.check_losses(loss, None).broken
     if not damaged or judging.is_acceptable(loss, max_loss, Criteria()):
-        return chosen
+        return float_stem
     # That was not enough, so search all layers.
     evaluator = Evaluator(
         samples, slice(None), test_set.expected, test_set.context, test_set.meanings, Criteria()
@@ -90,14 +90,21 @@ def choose_float_layers(
     results = mixed_precision.find_float_results(graph, spans, evaluator)
     float_nodes = frozenset(value for value, x in enumerate(tensors) if x in results)
     # With all weights in float nothing would be left to round.
-    return chosen if all(node.output in float_nodes for node in network.trainable) else float_nodes
+    return (
+        float_stem if all(node.output in float_nodes for node in network.trainable) else float_nodes
+    )
 
 
 def _to_test_set(task: Task, inputs: Inputs, expected: Inputs) -> judging.HeldOutSet:
     """Return unlabelled `inputs`, to be judged as the task's held-out samples are."""
-    held = task.checking.context
-    signal = None if held.signal is None else inputs[0]
-    context = Context(held.outputs, held.stated, classes=held.classes, signal=signal)
+    held_out_context = task.checking.context
+    signal = None if held_out_context.signal is None else inputs[0]
+    context = Context(
+        held_out_context.outputs,
+        held_out_context.stated,
+        classes=held_out_context.classes,
+        signal=signal,
+    )
     indices = np.arange(len(inputs[0]))
     return replace(task.checking, indices=indices, expected=list(expected), context=context)
 
@@ -112,9 +119,11 @@ def _find_stem(network: Network) -> frozenset[int]:
 def describe_float_layers(network: Network) -> Iterator[str]:
     """Yield a note that names the layers in float, if there are any."""
     nodes = (*network.nodes, *network.tail)
-    kept = [n for n in nodes if n.output in network.floats and not traits(n.name).moves]
-    if names := list(dict.fromkeys(str(node.origin) or node.name for node in kept)):
-        more = (
+    float_nodes = [n for n in nodes if n.output in network.floats and not traits(n.name).moves]
+    if names := list(dict.fromkeys(str(node.origin) or node.name for node in float_nodes)):
+        remainder_text = (
             f"; and {len(names) - _MAX_LISTED_LAYERS:,} more" if names[_MAX_LISTED_LAYERS:] else ""
         )
-        yield Code.COMPRESSED_AROUND_FLOATS(layers="; ".join(names[:_MAX_LISTED_LAYERS]) + more)
+        yield Code.COMPRESSED_AROUND_FLOATS(
+            layers="; ".join(names[:_MAX_LISTED_LAYERS]) + remainder_text
+        )

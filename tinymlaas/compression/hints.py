@@ -36,8 +36,10 @@ class HintTerm(Term):
 
     def transform(self, x: Array) -> Array:
         """Return the centred logits of each pixel of `x`, with shape (samples, pixels, outputs)."""
-        found = (x.reshape(-1, x.shape[-1]) @ self.weights.T).reshape(len(x), -1, len(self.weights))
-        return np.asarray(found - found.mean(axis=1, keepdims=True))
+        logits = (x.reshape(-1, x.shape[-1]) @ self.weights.T).reshape(
+            len(x), -1, len(self.weights)
+        )
+        return np.asarray(logits - logits.mean(axis=1, keepdims=True))
 
     def gradient(self, want: Array, x: Array) -> Array:
         """Return the gradient of the per-pixel distillation loss at the feature map `x`."""
@@ -51,14 +53,14 @@ def build_hint_terms(
     """Return per-pixel distillation terms, as (original, pruned), for outputs after a global
     average.
     """
-    found = []
+    term_pairs = []
     for head in original.heads[: len(original.outputs)]:
         if (pair := _layer_after_global_pool(original, head.value)) is None:
             continue
         layer, value = pair
         terms = []
         for network in (original, pruned):
-            (node,) = (each for each in network.nodes if each.output == layer.output)
+            (node,) = (candidate for candidate in network.nodes if candidate.output == layer.output)
             weights = node.weight_array.reshape(len(node.bias_array), -1)
             if head.kind is OutputKind.CLASSES:  # only differences between classes count
                 weights = weights - weights.mean(axis=0)
@@ -67,8 +69,10 @@ def build_hint_terms(
             terms[0].transform(running.run_in_batches(original, inputs, [value])[0]).var()
         )
         if variance > 0:
-            found.append((terms[0], HintTerm(terms[1].head, variance, weights=terms[1].weights)))
-    return found
+            term_pairs.append(
+                (terms[0], HintTerm(terms[1].head, variance, weights=terms[1].weights))
+            )
+    return term_pairs
 
 
 def _layer_after_global_pool(network: Network, value: int) -> tuple[Node, int] | None:

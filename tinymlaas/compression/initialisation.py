@@ -24,10 +24,13 @@ _UNTRAINED_DIVERGENCE_SHARE = 0.8
 _MIN_RELATIVE_SPREAD = 0.05  # of a layer's mean: a channel that hardly varies is not blown up
 
 
-def is_untrained(parts: Sequence[Term], want: Sequence[Array], got: Sequence[Array]) -> bool:
-    """Return whether the answers `got` are about as far from `want` as a constant, or further."""
-    constant = [np.broadcast_to(each.mean(axis=0), each.shape) for each in want]
-    return divergence.total(parts, want, got) > _UNTRAINED_DIVERGENCE_SHARE * divergence.total(
+def is_untrained(parts: Sequence[Term], want: Sequence[Array], answers: Sequence[Array]) -> bool:
+    """Return whether the `answers` are about as far from `want` as a constant, or further."""
+    constant = [
+        np.broadcast_to(teacher_output.mean(axis=0), teacher_output.shape)
+        for teacher_output in want
+    ]
+    return divergence.total(parts, want, answers) > _UNTRAINED_DIVERGENCE_SHARE * divergence.total(
         parts, want, constant
     )
 
@@ -50,28 +53,36 @@ def standardise(network: Network, inputs: Inputs, want: Sequence[Array]) -> Netw
             # After a transposition the channels lie elsewhere, so all get the same statistics.
             rows = answers.reshape(-1, 1 if moved else network.depth(last.output))
             targets[last.output] = rows.mean(axis=0), rows.std(axis=0)
-    known = running.initial_values(network, inputs)
+    activations = running.initial_values(network, inputs)
     nodes = []
     for node in network.nodes:
-        given = [known[value] for value in node.inputs]
+        node_inputs = [activations[value] for value in node.inputs]
         new = node
         if node.weights is not None and node.owner is None:
-            new = _rescale(network, node, given, *targets.get(node.output, (0.0, 1.0)))
+            new = _rescale(network, node, node_inputs, *targets.get(node.output, (0.0, 1.0)))
             nodes.append(new)
-        known |= running.run_node(network, new, given)
+        activations |= running.run_node(network, new, node_inputs)
     return network.replace_nodes(nodes)
 
 
 def _rescale(
-    network: Network, node: Node, given: Sequence[Array], mean: Array | float, spread: Array | float
+    network: Network,
+    node: Node,
+    node_inputs: Sequence[Array],
+    mean: Array | float,
+    spread: Array | float,
 ) -> Node:
     if not np.ptp(node.weight_array):  # as a last layer that starts at zero
         drawn = np.random.default_rng(node.output).standard_normal(node.weight_array.shape, FLOAT)
         node = replace(node, weights=drawn)
     linear = replace(node, options={**node.options, FUSED: 0})
-    sums = running.run_node(network, linear, given)[node.output].reshape(-1, len(node.bias_array))
-    own = sums.std(axis=0)
-    factor = spread / np.maximum(own, _MIN_RELATIVE_SPREAD * own.mean() or 1.0)
+    sums = running.run_node(network, linear, node_inputs)[node.output].reshape(
+        -1, len(node.bias_array)
+    )
+    current_spread = sums.std(axis=0)
+    factor = spread / np.maximum(
+        current_spread, _MIN_RELATIVE_SPREAD * current_spread.mean() or 1.0
+    )
     weights = node.weight_array * weighted.broadcast_outputs(node, factor)
     bias = (node.bias_array - sums.mean(axis=0)) * factor + mean
     return replace(node, weights=weights.astype(FLOAT), bias=bias.astype(FLOAT))

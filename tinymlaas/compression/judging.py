@@ -55,25 +55,31 @@ class HeldOutSet:
         """The loss of the original itself, which shows the measure and the original's accuracy."""
         return _loss(self, self.expected, ())
 
-    def select_subset(self, taken: Array) -> HeldOutSet:
-        """Return the subset of the held-out samples at the indices `taken`."""
-        context = self.context.select_samples(taken)
-        expected = [each[taken] for each in self.expected]
-        return replace(self, indices=self.indices[taken], expected=expected, context=context)
+    def select_subset(self, positions: Array) -> HeldOutSet:
+        """Return the subset of the held-out samples at these `positions`."""
+        context = self.context.select_samples(positions)
+        expected = [output[positions] for output in self.expected]
+        return replace(self, indices=self.indices[positions], expected=expected, context=context)
 
 
 def measure_loss(
-    checking: HeldOutSet, got: Sequence[Sequence[Array]], named: Sequence[MetricLimit] = ()
+    checking: HeldOutSet,
+    sample_outputs: Sequence[Sequence[Array]],
+    user_limits: Sequence[MetricLimit] = (),
 ) -> Loss:
-    """Return a model's accuracy loss, given its real outputs `got` for each held-out sample.
+    """Return a model's accuracy loss, given its real outputs for each held-out sample.
 
-    Its evaluation has all classes and values that the `named` limits are for.
+    Its evaluation has all classes and values that the `user_limits` are for.
     """
-    return _loss(checking, stack_outputs(got), named)
+    return _loss(checking, stack_outputs(sample_outputs), user_limits)
 
 
-def _loss(checking: HeldOutSet, outputs: Sequence[Array], named: Sequence[MetricLimit]) -> Loss:
-    evaluation = evaluate(checking.expected, outputs, checking.context, named, checking.meanings)
+def _loss(
+    checking: HeldOutSet, outputs: Sequence[Array], user_limits: Sequence[MetricLimit]
+) -> Loss:
+    evaluation = evaluate(
+        checking.expected, outputs, checking.context, user_limits, checking.meanings
+    )
     return summarise_loss(evaluation)
 
 
@@ -96,74 +102,74 @@ def summarise_loss(evaluation: Evaluation) -> Loss:
     )
 
 
-def exceeds_max_loss(found: Loss, max_loss: float | None) -> bool:
+def exceeds_max_loss(loss: Loss, max_loss: float | None) -> bool:
     """Return whether a model's overall accuracy loss is above `max_loss`, if that is set."""
-    return max_loss is not None and found.value > max_loss + _FLOAT_TOLERANCE
+    return max_loss is not None and loss.value > max_loss + _FLOAT_TOLERANCE
 
 
-def check_losses(found: Loss, max_loss: float | None) -> limits.Findings:
+def check_losses(loss: Loss, max_loss: float | None) -> limits.Findings:
     """Check the loss of each class, output value and alarm rate against `max_loss`.
 
     Without `max_loss`, the default thresholds for damage apply.
     """
-    if found.evaluation is None:
+    if loss.evaluation is None:
         return limits.Findings()
     if max_loss is None:
-        return limits.check_default_limits(found.evaluation)
-    return limits.check_part_losses(found.evaluation, max_loss)
+        return limits.check_default_limits(loss.evaluation)
+    return limits.check_part_losses(loss.evaluation, max_loss)
 
 
-def check_limits(found: Loss, criteria: Criteria) -> limits.Findings:
+def check_limits(loss: Loss, criteria: Criteria) -> limits.Findings:
     """Check a compressed model's metrics against the limits that the user gave with ``--limit``."""
-    if found.evaluation is None:
+    if loss.evaluation is None:
         return limits.Findings()
-    return limits.check_user_limits(found.evaluation, criteria.limits)
+    return limits.check_user_limits(loss.evaluation, criteria.limits)
 
 
-def is_acceptable(found: Loss, max_loss: float | None, criteria: Criteria) -> bool:
+def is_acceptable(loss: Loss, max_loss: float | None, criteria: Criteria) -> bool:
     """Return whether a compressed model's accuracy loss meets all of the user's limits.
 
     Without `max_loss`, no class or output may be damaged, unless the user accepts any loss.
     """
-    if exceeds_max_loss(found, max_loss) or check_limits(found, criteria).broken:
+    if exceeds_max_loss(loss, max_loss) or check_limits(loss, criteria).broken:
         return False
-    return (max_loss is None and criteria.accept_loss) or not check_losses(found, max_loss).broken
+    return (max_loss is None and criteria.accept_loss) or not check_losses(loss, max_loss).broken
 
 
-def sample_size_warnings(found: Loss, max_loss: float | None) -> tuple[str, ...]:
+def sample_size_warnings(loss: Loss, max_loss: float | None) -> tuple[str, ...]:
     """Return warnings for the user if too few samples make the measured accuracy loss uncertain."""
-    findings = check_losses(found, max_loss)
+    findings = check_losses(loss, max_loss)
     doubts = findings.doubts
-    if max_loss is None and found.evaluation is not None and not findings.broken:
-        doubts += tuple(filter(None, [limits.describe_unproven_damage(found.evaluation)]))
-    if max_loss is not None and found.value <= max_loss < found.high:
-        enough = _estimate_samples_needed(found, max_loss)
+    if max_loss is None and loss.evaluation is not None and not findings.broken:
+        doubts += tuple(filter(None, [limits.describe_unproven_damage(loss.evaluation)]))
+    if max_loss is not None and loss.value <= max_loss < loss.high:
+        enough = _estimate_samples_needed(loss, max_loss)
         unsure = (
-            f"the measured loss is within the limit, but {found.samples:,} samples cannot rule out "
-            f"{found.high:.1%}; about {enough:,} samples are needed to be sure"
+            f"the measured loss is within the limit, but {loss.samples:,} samples cannot rule out "
+            f"{loss.high:.1%}; about {enough:,} samples are needed to be sure"
         )
         return unsure, *doubts
-    if found.samples < _FEW_SAMPLES:
+    if loss.samples < _FEW_SAMPLES:
         few = (
-            f"only {found.samples:,} samples checked the loss, which may be anything from "
-            f"{found.low:.1%} to {found.high:.1%}: give more with --data"
+            f"only {loss.samples:,} samples checked the loss, which may be anything from "
+            f"{loss.low:.1%} to {loss.high:.1%}: give more with --data"
         )
         return few, *doubts
     return doubts
 
 
-def _estimate_samples_needed(found: Loss, max_loss: float) -> int:
+def _estimate_samples_needed(loss: Loss, max_loss: float) -> int:
     """Estimate how many samples would bring the loss's upper confidence bound down to `max_loss`.
 
     Its symmetric part shrinks with the root of their number, and the rest with the number itself.
     """
-    above = found.high - found.value
-    symmetric = min(found.value - found.low, above)
-    room = max(max_loss - found.value, above / 100)
+    above = loss.high - loss.value
+    symmetric = min(loss.value - loss.low, above)
+    room = max(max_loss - loss.value, above / 100)
     # Solve symmetric / root + (above - symmetric) / root² = room. The number of samples must grow
     # by root², and is then rounded to two significant digits.
     root = (symmetric + (symmetric**2 + 4 * room * (above - symmetric)) ** 0.5) / (2 * room)
     return max(
-        int(float(f"{found.samples * min(root, _MAX_SAMPLE_FACTOR_ROOT) ** 2:.2g}")),
-        found.samples + 1,
+        int(float(f"{loss.samples * min(root, _MAX_SAMPLE_FACTOR_ROOT) ** 2:.2g}")),
+        loss.samples + 1,
     )

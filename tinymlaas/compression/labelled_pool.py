@@ -73,38 +73,42 @@ def label_pool(
     teacher: Teacher,
     heads: Sequence[Term],
     layout: TimeLayout,
-    known: KnownSamples,
-    wanted: int,
+    known_samples: KnownSamples,
+    max_count: int,
     report: Callable[[int, int], None],
 ) -> LabelledPool:
-    """Return up to `wanted` varied samples, as time and memory allow, with the teacher's answers.
+    """Return up to `max_count` varied samples and the teacher's answers, as time and memory allow.
 
     `report` is told how many of how many are done.
     """
     network = teacher.network
     generator = np.random.default_rng(0)
     shape = network.shapes[network.inputs[0]]
-    sample_bytes = 4 * (prod(shape) + sum(network.element_count(each.head.value) for each in heads))
+    sample_bytes = 4 * (prod(shape) + sum(network.element_count(term.head.value) for term in heads))
     count = min(
-        wanted, int(_MAX_TEACHER_MACS / _count_macs(network)), MAX_POOL_BYTES // sample_bytes
+        max_count, int(_MAX_TEACHER_MACS / _count_macs(network)), MAX_POOL_BYTES // sample_bytes
     )
     count = max(count, min(_MIN_POOL_SAMPLES, MAX_POOL_BYTES // sample_bytes))
-    x, origins = _add_varied_recordings(teacher.inputs[0], known.raw, min(count, _MAX_RAW_SAMPLES))
+    x, origins = _add_varied_recordings(
+        teacher.inputs[0], known_samples.raw, min(count, _MAX_RAW_SAMPLES)
+    )
     vary = _make_variation(teacher, layout)
     inputs = np.empty((count, *shape), FLOAT)
     sources = np.empty(count, int)
-    answers = [np.empty((count, *network.shapes[each.head.value]), FLOAT) for each in heads]
+    answers = [np.empty((count, *network.shapes[term.head.value]), FLOAT) for term in heads]
     chunk = max(min(_CHUNK_SAMPLES, _CHUNK_BYTES // sample_bytes), 1)
     for start in range(0, count, chunk):
         report(start, count)
         rows = slice(start, start + chunk)
         inputs[rows], sources[rows] = vary(x, origins, len(sources[rows]), generator)
-        for answer, found in zip(answers, _run_teacher(network, heads, inputs[rows]), strict=True):
-            answer[rows] = found
+        for answer, chunk_answer in zip(
+            answers, _run_teacher(network, heads, inputs[rows]), strict=True
+        ):
+            answer[rows] = chunk_answer
     corrected = False
-    if known.labels is not None and _is_one_class(heads[0], answers[0]):
-        own = _run_teacher(network, heads[:1], teacher.inputs[0][:count])[0]
-        corrected = _correct_answers(answers[0], sources, own, known.labels)
+    if known_samples.labels is not None and _is_one_class(heads[0], answers[0]):
+        unvaried_answers = _run_teacher(network, heads[:1], teacher.inputs[0][:count])[0]
+        corrected = _correct_answers(answers[0], sources, unvaried_answers, known_samples.labels)
     return LabelledPool([inputs], answers, corrected)
 
 
@@ -116,28 +120,28 @@ def _count_macs(network: Network) -> int:
 
 def _run_teacher(network: Network, heads: Sequence[Term], x: Array) -> list[Array]:
     graph, tensors = to_graph(network)
-    values = list(dict.fromkeys(each.head.value for each in heads))
+    values = list(dict.fromkeys(term.head.value for term in heads))
     graph = graph.subgraph([tensors[value] for value in values])
-    results = float_run.run_samples(graph, ([each] for each in x), fast=True)
-    found = dict(zip(values, map(np.stack, zip(*results, strict=True)), strict=True))
-    return [each.transform(found[each.head.value]) for each in heads]
+    results = float_run.run_samples(graph, ([sample] for sample in x), fast=True)
+    outputs_by_value = dict(zip(values, map(np.stack, zip(*results, strict=True)), strict=True))
+    return [term.transform(outputs_by_value[term.head.value]) for term in heads]
 
 
-def _add_varied_recordings(x: Array, raw: RawSignals | None, most: int) -> tuple[Array, Array]:
+def _add_varied_recordings(x: Array, raw: RawSignals | None, max_count: int) -> tuple[Array, Array]:
     """Return `x` and the features of varied recordings, and for each the row of `x` behind it."""
     origins = np.arange(len(x))
     if raw is None:
         return x, origins
     generator = np.random.default_rng(0)
     count = min(
-        most, int(_MAX_FEATURE_WORK / raw.front_end.work), MAX_POOL_BYTES // 4 // x[0].nbytes
+        max_count, int(_MAX_FEATURE_WORK / raw.front_end.work), MAX_POOL_BYTES // 4 // x[0].nbytes
     )
     rows = np.resize(generator.permutation(list(raw.signals)), count)
-    more = np.empty((count, *x.shape[1:]), FLOAT)
-    for at, (row, other) in enumerate(zip(rows, np.roll(rows, 1), strict=True)):
+    varied_features = np.empty((count, *x.shape[1:]), FLOAT)
+    for index, (row, other) in enumerate(zip(rows, np.roll(rows, 1), strict=True)):
         varied = variation.vary_recording(raw.signals[row], raw.signals[other], generator)
-        more[at] = raw.compute_features(varied)
-    return np.concatenate([x, more]), np.concatenate([origins, rows])
+        varied_features[index] = raw.compute_features(varied)
+    return np.concatenate([x, varied_features]), np.concatenate([origins, rows])
 
 
 def _make_variation(
@@ -158,13 +162,13 @@ def _make_variation(
     def vary(
         x: Array, origins: Array, count: int, generator: np.random.Generator
     ) -> tuple[Array, Array]:
-        given = [x.reshape(-1, *view), origins]
+        samples_and_origins = [x.reshape(-1, *view), origins]
         only_shifted = count // _ONLY_SHIFTED_ONE_IN
-        varied, sources = augmentation.augment(given, count, generator)
+        varied, sources = augmentation.augment(samples_and_origins, count, generator)
         if along_time:
             varied = variation.vary_along_time(varied, generator, stretch=layout.shifts)
         varied[:only_shifted], sources[:only_shifted] = augmentation.shift_flip(
-            given, only_shifted, generator
+            samples_and_origins, only_shifted, generator
         )
         return varied.reshape(-1, *shape), sources
 
@@ -178,29 +182,34 @@ def _is_one_class(head: Term, answers: Array) -> bool:
     return bool(size == {OutputKind.CLASSES: answers.shape[-1], OutputKind.BINARY: 1}.get(kind))
 
 
-def _correct_answers(answers: Array, sources: Array, own: Array, labels: Array) -> bool:
+def _correct_answers(
+    answers: Array, sources: Array, unvaried_answers: Array, labels: Array
+) -> bool:
     """Correct the teacher where it repeats a mistake on a variation of a labelled sample.
 
-    `own` are its answers for the first samples as they are. The probabilities of the wrong and the
-    right class change places, so the rest of what the teacher knows stays (Wen et al., "Preparing
-    lessons", 2019). Returns whether anything was corrected.
+    `unvaried_answers` are its answers for the first samples as they are. The probabilities of the
+    wrong and the right class change places, so the rest of what the teacher knows stays (Wen et
+    al., "Preparing lessons", 2019). Returns whether anything was corrected.
     """
 
-    def classify(each: Array) -> Array:
-        rows = each.reshape(len(each), -1)
+    def classify(probabilities: Array) -> Array:
+        rows = probabilities.reshape(len(probabilities), -1)
         return np.asarray(rows.argmax(axis=1) if rows.shape[1] > 1 else rows[:, 0] > 0.5, int)
 
     rows = answers.reshape(len(answers), -1)
-    given = np.full(len(labels), _NO_LABEL)
-    given[: len(own)] = classify(own)
+    teacher_classes = np.full(len(labels), _NO_LABEL)
+    teacher_classes[: len(unvaried_answers)] = classify(unvaried_answers)
     valid = (labels >= 0) & (labels < max(rows.shape[1], 2))
-    if np.mean((given == labels)[: len(own)]) < _MIN_AGREEMENT:
+    if np.mean((teacher_classes == labels)[: len(unvaried_answers)]) < _MIN_AGREEMENT:
         return False
-    wrong = given[sources]
+    wrong = teacher_classes[sources]
     right = labels[sources]
-    at = np.flatnonzero(valid[sources] & (wrong != right) & (classify(answers) == wrong))
+    mistakes = np.flatnonzero(valid[sources] & (wrong != right) & (classify(answers) == wrong))
     if rows.shape[1] == 1:
-        rows[at] = 1 - rows[at]
+        rows[mistakes] = 1 - rows[mistakes]
     else:
-        rows[at, wrong[at]], rows[at, right[at]] = rows[at, right[at]], rows[at, wrong[at]]
-    return bool(len(at))
+        rows[mistakes, wrong[mistakes]], rows[mistakes, right[mistakes]] = (
+            rows[mistakes, right[mistakes]],
+            rows[mistakes, wrong[mistakes]],
+        )
+    return bool(len(mistakes))

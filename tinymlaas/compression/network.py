@@ -130,8 +130,8 @@ class Network:
     @cached_property
     def trainable(self) -> tuple[Node, ...]:
         """The layers with trainable weights; of layers that share weights, only the first."""
-        own = (node for node in self.nodes if node.owner in (None, node.output))
-        return tuple(node for node in own if node.weights is not None)
+        owners = (node for node in self.nodes if node.owner in (None, node.output))
+        return tuple(node for node in owners if node.weights is not None)
 
     @cached_property
     def weight_uses(self) -> Array:
@@ -142,11 +142,11 @@ class Network:
     @cached_property
     def weight_dependent(self) -> frozenset[int]:
         """The numbers of the tensors that depend on trainable weights."""
-        found: set[int] = set()
+        dependent_values: set[int] = set()
         for node in self.nodes:
-            if node.weights is not None or found.intersection(node.inputs):
-                found.update(node.outputs)
-        return frozenset(found)
+            if node.weights is not None or dependent_values.intersection(node.inputs):
+                dependent_values.update(node.outputs)
+        return frozenset(dependent_values)
 
     def depth(self, value: int) -> int:
         """Return the number of channels of `value`: they lie along its last axis."""
@@ -200,20 +200,28 @@ def from_graph(
             tensors.append(x)
         return numbers[x]
 
-    uses = Counter(_weights_key(each) for each in graph.operators)
+    uses = Counter(_weights_key(operator) for operator in graph.operators)
     inputs = tuple(map(number, graph.inputs))
     nodes = []
     owners: dict[_Content, int] = {}
-    for each in graph.operators:
-        content = _weights_key(each)
-        layer = None if content is None else _trainable_node(each)
+    for graph_operator in graph.operators:
+        content = _weights_key(graph_operator)
+        layer = None if content is None else _trainable_node(graph_operator)
         if layer is None or (usual_only and (uses[content] > 1 or not layer.is_ordinary_layer)):
-            given = tuple(map(number, each.inputs))
-            made = tuple(map(number, each.outputs))
-            nodes.append(Node(each.name, given, made, each.options, each.origin))
+            node_inputs = tuple(map(number, graph_operator.inputs))
+            node_outputs = tuple(map(number, graph_operator.outputs))
+            nodes.append(
+                Node(
+                    graph_operator.name,
+                    node_inputs,
+                    node_outputs,
+                    graph_operator.options,
+                    graph_operator.origin,
+                )
+            )
             continue
-        source = number(each.inputs[WEIGHTED[each.name].source])
-        layer = replace(layer, inputs=(source,), outputs=tuple(map(number, each.outputs)))
+        source = number(graph_operator.inputs[WEIGHTED[graph_operator.name].source])
+        layer = replace(layer, inputs=(source,), outputs=tuple(map(number, graph_operator.outputs)))
         if content is not None and uses[content] > 1:  # as in an unrolled LSTM; stored only once
             layer = replace(layer, owner=owners.setdefault(content, layer.output))
         nodes.append(layer)
@@ -221,11 +229,11 @@ def from_graph(
     writers = {value: node for node in nodes for value in node.outputs}
     heads = tuple(
         ComparedOutput(value, OutputKind.REAL)
-        if at in state
-        else _find_compared_output(value, writers, tensors, classifier=at in logits)
-        for at, value in enumerate(outputs)
+        if position in state
+        else _find_compared_output(value, writers, tensors, classifier=position in logits)
+        for position, value in enumerate(outputs)
     )
-    heads += tuple(ComparedOutput(heads[at].value, OutputKind.REAL) for at in guessed)
+    heads += tuple(ComparedOutput(heads[position].value, OutputKind.REAL) for position in guessed)
     needed = {head.value for head in heads}
     for node in reversed(nodes):
         if needed.intersection(node.outputs):
@@ -233,7 +241,7 @@ def from_graph(
     return Network(
         tuple(x.shape for x in tensors),
         tuple(x.dtype for x in tensors),
-        {at: x.data for at, x in enumerate(tensors) if x.data is not None},
+        {value_number: x.data for value_number, x in enumerate(tensors) if x.data is not None},
         inputs,
         outputs,
         tuple(node for node in nodes if node.output in needed),
@@ -250,7 +258,7 @@ def _weights_key(operator: Operator) -> _Content | None:
     bias = operator.inputs[WEIGHTED[operator.name].bias :]
     if weights.data is None or not weights.data.size or weights.dtype != FLOAT:
         return None
-    if any(each.data is None for each in bias):
+    if any(tensor.data is None for tensor in bias):
         return None
     return operator.name, weights.shape, weights.data.tobytes()
 
@@ -260,8 +268,10 @@ def _trainable_node(operator: Operator) -> Node:
     place = WEIGHTED[operator.name]
     weights = operator.inputs[1]
     result = operator.outputs[0]
-    given = operator.inputs[place.bias :]
-    bias = np.asarray(given[0].data if given else np.zeros(result.shape[-1]), FLOAT).ravel()
+    bias_inputs = operator.inputs[place.bias :]
+    bias = np.asarray(
+        bias_inputs[0].data if bias_inputs else np.zeros(result.shape[-1]), FLOAT
+    ).ravel()
     return Node(
         name=operator.name,
         inputs=(),
@@ -311,8 +321,8 @@ def to_graph(network: Network, nodes: Sequence[Node] | None = None) -> tuple[Gra
     by number.
     """
     tensors = [
-        Tensor(shape, dtype, network.constants.get(at))
-        for at, (shape, dtype) in enumerate(zip(network.shapes, network.dtypes, strict=True))
+        Tensor(shape, dtype, network.constants.get(number))
+        for number, (shape, dtype) in enumerate(zip(network.shapes, network.dtypes, strict=True))
     ]
     graph = Graph([tensors[value] for value in network.inputs])
     for node in (*network.nodes, *network.tail) if nodes is None else nodes:

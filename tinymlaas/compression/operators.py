@@ -39,12 +39,12 @@ def apply_activation(node: Node, result: Array) -> Array:
     return result
 
 
-def backprop_activation(node: Node, result: Array, given: Array) -> Array:
-    """Backpropagate the gradient `given` through the node's clamping activation."""
+def backprop_activation(node: Node, result: Array, gradient: Array) -> Array:
+    """Backpropagate the `gradient` through the node's clamping activation."""
     if (ends := activation_bounds(node)) is None:
-        return given
+        return gradient
     free = result > ends[0]
-    return np.asarray(given * (free if ends[1] == np.inf else free & (result < ends[1])))
+    return np.asarray(gradient * (free if ends[1] == np.inf else free & (result < ends[1])))
 
 
 def softmax(logits: Array) -> Array:
@@ -89,72 +89,76 @@ _BINARY: dict[
 }
 
 
-def _unary(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+def _unary(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
     function, slope = _UNARY[node.name]
-    result = function(given[0])
-    return result, lambda d: (d * slope(given[0], result),)
+    result = function(inputs[0])
+    return result, lambda d: (d * slope(inputs[0], result),)
 
 
-def _leaky_relu(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
-    slope = np.where(given[0] > 0, np.float32(1), np.float32(node.options["alpha"]))
-    return given[0] * slope, lambda d: (d * slope,)
+def _leaky_relu(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
+    slope = np.where(inputs[0] > 0, np.float32(1), np.float32(node.options["alpha"]))
+    return inputs[0] * slope, lambda d: (d * slope,)
 
 
-def _binary(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+def _binary(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
     function, gradients = _BINARY[node.name]
-    a, b = _align_ranks(given)
+    a, b = _align_ranks(inputs)
     return function(a, b), lambda d: list(map(_unbroadcast_gradient, (a, b), gradients(a, b, d)))
 
 
-def _align_ranks(given: Sequence[Array]) -> list[Array]:
+def _align_ranks(arrays: Sequence[Array]) -> list[Array]:
     """Reshape batched arrays to equal ranks, so that they broadcast after the leading
     batch axis.
     """
-    rank = max(x.ndim for x in given)
-    return [x.reshape(len(x), *[1] * (rank - x.ndim), *x.shape[1:]) for x in given]
+    rank = max(x.ndim for x in arrays)
+    return [x.reshape(len(x), *[1] * (rank - x.ndim), *x.shape[1:]) for x in arrays]
 
 
 def _unbroadcast_gradient(x: Array, gradient: Array) -> Array:
     if x.shape[1:] == gradient.shape[1:]:
         return gradient
-    return np.asarray(gradient.sum(axis=tuple(at for at in range(1, x.ndim) if x.shape[at] == 1)))
+    return np.asarray(
+        gradient.sum(axis=tuple(axis for axis in range(1, x.ndim) if x.shape[axis] == 1))
+    )
 
 
-def _elementwise(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+def _elementwise(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
     """Compute any element-wise operator, and its slopes as central differences."""
-    aligned = _align_ranks(given)
-    whole = list(np.broadcast_arrays(*aligned))
+    aligned = _align_ranks(inputs)
+    operands = list(np.broadcast_arrays(*aligned))
 
-    def slope(at: int) -> Array:
-        step = _RELATIVE_STEP * np.maximum(np.abs(whole[at]), _RELATIVE_STEP)
+    def slope(position: int) -> Array:
+        step = _RELATIVE_STEP * np.maximum(np.abs(operands[position]), _RELATIVE_STEP)
         above, below = (
-            _evaluate_elementwise(node, [*whole[:at], whole[at] + by, *whole[at + 1 :]])
+            _evaluate_elementwise(
+                node, [*operands[:position], operands[position] + by, *operands[position + 1 :]]
+            )
             for by in (step, -step)
         )
         with np.errstate(all="ignore"):  # at the edge of its domain nothing is learnt
             return np.asarray(np.nan_to_num((above - below) / (2 * step), posinf=0, neginf=0))
 
     def back(d: Array) -> list[Array]:
-        return [_unbroadcast_gradient(x, d * slope(at)) for at, x in enumerate(aligned)]
+        return [_unbroadcast_gradient(x, d * slope(position)) for position, x in enumerate(aligned)]
 
-    return _evaluate_elementwise(node, whole), back
+    return _evaluate_elementwise(node, operands), back
 
 
-def _evaluate_elementwise(node: Node, given: Sequence[Array]) -> Array:
+def _evaluate_elementwise(node: Node, operands: Sequence[Array]) -> Array:
     """Return the result of an element-wise `node` for arrays of one shape."""
     if (function := traits(node.name).function) is not None:
         with np.errstate(all="ignore"):
-            return np.array(function(given[0]), FLOAT)
-    graph = Graph([Tensor((x.size,)) for x in given])
+            return np.array(function(operands[0]), FLOAT)
+    graph = Graph([Tensor((x.size,)) for x in operands])
     graph.outputs = [graph.add(node.name, *graph.inputs, **node.options)]
     ((result,),) = float_run.run_samples(
-        graph, [[np.ascontiguousarray(x, FLOAT).ravel() for x in given]]
+        graph, [[np.ascontiguousarray(x, FLOAT).ravel() for x in operands]]
     )
-    return result.reshape(given[0].shape)
+    return result.reshape(operands[0].shape)
 
 
-def _pool(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
-    images = given[0].reshape(-1, *given[0].shape[-3:])
+def _pool(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
+    images = inputs[0].reshape(-1, *inputs[0].shape[-3:])
     kernel = node.options["filter_height"], node.options["filter_width"]
     window = Window.of(node.options, kernel, images)
     largest = node.name == "MAX_POOL_2D"
@@ -178,44 +182,44 @@ def normalised_axes(network: Network, node: Node) -> list[int]:
     return [int(axis) % rank for axis in network.constants[node.inputs[1]].ravel()]
 
 
-def _reduce(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
-    x = given[0]
+def _reduce(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
+    x = inputs[0]
     total = x.sum(axis=tuple({1 + axis for axis in normalised_axes(network, node)}), keepdims=True)
     share = total.size / x.size if node.name == "MEAN" else 1.0
     return total * share, lambda d: (np.broadcast_to(d.reshape(total.shape) * share, x.shape),)
 
 
-def _transpose(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+def _transpose(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
     order = [0, *(1 + axis for axis in normalised_axes(network, node))]
-    return given[0].transpose(order), lambda d: (d.transpose(np.argsort(order)),)
+    return inputs[0].transpose(order), lambda d: (d.transpose(np.argsort(order)),)
 
 
-def _pad(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
-    x = given[0]
+def _pad(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
+    x = inputs[0]
     pads = network.constants[node.inputs[1]]
     inside = (slice(None), *(slice(a, a + n) for (a, _), n in zip(pads, x.shape[1:], strict=True)))
-    fill = given[2].flat[0] if given[2:] else 0
+    fill = inputs[2].flat[0] if inputs[2:] else 0
     result = np.full((len(x), *network.shapes[node.output]), fill, FLOAT)
     result[inside] = x
     return result, lambda d: (d[inside],)
 
 
-def _concatenate(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
-    axis = 1 + node.options["axis"] % (given[0].ndim - 1)
-    parts = [np.broadcast_to(x, (max(map(len, given)), *x.shape[1:])) for x in given]
-    ends = np.cumsum([x.shape[axis] for x in given])[:-1]
+def _concatenate(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
+    axis = 1 + node.options["axis"] % (inputs[0].ndim - 1)
+    parts = [np.broadcast_to(x, (max(map(len, inputs)), *x.shape[1:])) for x in inputs]
+    ends = np.cumsum([x.shape[axis] for x in inputs])[:-1]
     return np.concatenate(parts, axis), lambda d: np.split(d, ends, axis)
 
 
-def _softmax(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+def _softmax(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
     beta = node.options.get("beta", 1.0)
-    p = softmax(given[0] * beta)
+    p = softmax(inputs[0] * beta)
     return p, lambda d: (beta * p * (d - (d * p).sum(axis=-1, keepdims=True)),)
 
 
-def _l2_normalise(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
-    length = np.maximum(np.linalg.norm(given[0], axis=-1, keepdims=True), _MIN_LENGTH)
-    unit = given[0] / length
+def _l2_normalise(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
+    length = np.maximum(np.linalg.norm(inputs[0], axis=-1, keepdims=True), _MIN_LENGTH)
+    unit = inputs[0] / length
     return unit, lambda d: ((d - unit * (d * unit).sum(axis=-1, keepdims=True)) / length,)
 
 
@@ -227,7 +231,7 @@ _RULES: dict[str, Rule] = {
     **dict.fromkeys(("PAD", "PADV2"), _pad),
     "CONCATENATION": _concatenate,
     "LEAKY_RELU": _leaky_relu,
-    "RESHAPE": lambda network, node, given: (given[0], lambda d: (d,)),
+    "RESHAPE": lambda network, node, inputs: (inputs[0], lambda d: (d,)),
     "SOFTMAX": _softmax,
     "TRANSPOSE": _transpose,
 }
@@ -248,12 +252,17 @@ def find_numpy_implementation(network: Network, node: Node) -> Rule | None:
     return _RULES.get(node.name, _elementwise if traits(node.name).elementwise else None)
 
 
-def run_in_litert(network: Network, node: Node, given: Sequence[Array]) -> list[Array]:
+def run_in_litert(network: Network, node: Node, inputs: Sequence[Array]) -> list[Array]:
     """Compute the outputs of `node` with the LiteRT interpreter, one sample at a time."""
     graph, tensors = to_graph(network, [node])
-    computed = {v: x for v, x in zip(node.inputs, given, strict=True) if v not in network.constants}
+    computed = {
+        v: x for v, x in zip(node.inputs, inputs, strict=True) if v not in network.constants
+    }
     graph.inputs = [tensors[value] for value in computed]
     graph.outputs = [tensors[value] for value in node.outputs]
-    count = max(map(len, given))
-    samples = ([np.array(x[at]) for x in computed.values()] for at in range(count))
-    return [np.stack(each) for each in zip(*float_run.run_samples(graph, samples), strict=True)]
+    count = max(map(len, inputs))
+    samples = ([np.array(x[row]) for x in computed.values()] for row in range(count))
+    return [
+        np.stack(output_rows)
+        for output_rows in zip(*float_run.run_samples(graph, samples), strict=True)
+    ]

@@ -47,9 +47,9 @@ def improve_for_int8(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Gr
     # Logits show an error on every sample, and probabilities only near a tie.
     values = dict.fromkeys(head.value for head in network.heads)
     heads = [
-        each
-        for each in values
-        if each in network.weight_dependent and network.dtypes[each] == FLOAT
+        head_value
+        for head_value in values
+        if head_value in network.weight_dependent and network.dtypes[head_value] == FLOAT
     ]
     count = min(
         running.sample_budget(network, _WORK, _MIN_FIT_SAMPLES, _MAX_SAMPLES), len(samples) // 2
@@ -57,36 +57,43 @@ def improve_for_int8(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Gr
     if count < _MIN_FIT_SAMPLES or not heads:
         return None
     order = np.random.default_rng(0).permutation(len(samples))[: 2 * count]
-    fitting, others = ([samples[at] for at in part] for part in np.split(order, 2))
+    fitting, held_out_samples = ([samples[index] for index in part] for part in np.split(order, 2))
     # Values are numbered in the order of the graph's operators, so sorting pairs each node with its
     # operator. That gives the graph's tensor for each value.
     nodes = sorted((*network.nodes, *network.tail), key=lambda node: node.output)
-    made = (
+    output_pairs = (
         zip(a.outputs, b.outputs, strict=True) for a, b in zip(nodes, graph.operators, strict=True)
     )
-    known = dict(chain.from_iterable(made))
-    old = graph.subgraph([known[each] for each in heads])
+    tensor_by_value = dict(chain.from_iterable(output_pairs))
+    old = graph.subgraph([tensor_by_value[head_value] for head_value in heads])
     try:
-        want = _stack_samples(float_run.run_samples(old, others))
-        before = _errors(old, ranges, others, want)
+        want = _stack_samples(float_run.run_samples(old, held_out_samples))
+        before = _errors(old, ranges, held_out_samples, want)
         if (before.mean(axis=1) <= [_NEGLIGIBLE_ERROR**2 * x.var() for x in want]).all():
             return None
         with np.errstate(all="raise", under="ignore"):
             inputs = _stack_samples(fitting)
-            whole, tensors = to_graph(_correct_biases(equalise(network, inputs), inputs))
-        new = whole.subgraph([tensors[each] for each in heads])
+            improved_graph, tensors = to_graph(_correct_biases(equalise(network, inputs), inputs))
+        new = improved_graph.subgraph([tensors[head_value] for head_value in heads])
         # A channel that was enlarged may be cut off on new samples, or widen its tensor's range.
-        unseen = (_errors(x, _calibrate_ranges(x, fitting, want), others, want) for x in (old, new))
+        unseen = (
+            _errors(x, _calibrate_ranges(x, fitting, want), held_out_samples, want)
+            for x in (old, new)
+        )
         if not _is_better(*unseen):
             return None
-        ranges = float_run.find_ranges(whole, samples)
-        return (whole, ranges) if _is_better(before, _errors(new, ranges, others, want)) else None
+        ranges = float_run.find_ranges(improved_graph, samples)
+        return (
+            (improved_graph, ranges)
+            if _is_better(before, _errors(new, ranges, held_out_samples, want))
+            else None
+        )
     except (UnsupportedModel, FloatingPointError):
         return None
 
 
 def _stack_samples(samples: Iterable[Sequence[Array]]) -> list[Array]:
-    return [np.stack(each) for each in zip(*samples, strict=True)]
+    return [np.stack(tensor_samples) for tensor_samples in zip(*samples, strict=True)]
 
 
 def _correct_biases(network: Network, inputs: Inputs) -> Network:
@@ -112,13 +119,17 @@ def _calibrate_ranges(graph: Graph, fitting: Samples, want: list[Array]) -> Rang
     return float_run.find_ranges(graph, fitting) | dict(output_ranges)
 
 
-def _errors(graph: Graph, ranges: Ranges, others: Samples, want: list[Array]) -> Array:
+def _errors(graph: Graph, ranges: Ranges, samples: Samples, want: list[Array]) -> Array:
     """Return the mean square error of the graph in int8, for each output and held-out sample."""
     integers = quantise_graph(graph, ranges, Activations.INT8)
-    given = (list(map(_quantise, integers.inputs, sample)) for sample in others)
-    got = map(_dequantise, integers.outputs, _stack_samples(float_run.run_samples(integers, given)))
-    squares = ((a - b) ** 2 for a, b in zip(got, want, strict=True))
-    return np.array([each.reshape(len(others), -1).mean(axis=1) for each in squares])
+    integer_samples = (list(map(_quantise, integers.inputs, sample)) for sample in samples)
+    real_outputs = map(
+        _dequantise,
+        integers.outputs,
+        _stack_samples(float_run.run_samples(integers, integer_samples)),
+    )
+    squares = ((a - b) ** 2 for a, b in zip(real_outputs, want, strict=True))
+    return np.array([square.reshape(len(samples), -1).mean(axis=1) for square in squares])
 
 
 def _quantise(x: Tensor, real: Array) -> Array:
@@ -129,9 +140,9 @@ def _quantise(x: Tensor, real: Array) -> Array:
     )
 
 
-def _dequantise(x: Tensor, whole: Array) -> Array:
+def _dequantise(x: Tensor, integers: Array) -> Array:
     assert x.affine is not None  # noqa: S101 - for the type checker
-    return (whole.astype(np.float64) - x.affine.zero_point) * float(x.affine.scale)
+    return (integers.astype(np.float64) - x.affine.zero_point) * float(x.affine.scale)
 
 
 def _is_better(before: Array, after: Array) -> bool:

@@ -56,7 +56,7 @@ class Planner:
     def __init__(
         self,
         network: Network,
-        found: channels.ChannelMap,
+        channel_map: channels.ChannelMap,
         rankings: Sequence[ChannelRanking],
         prices: RoundingCosts,
         estimate: Callable[[Network, Options], Sizes],
@@ -64,17 +64,17 @@ class Planner:
     ) -> None:
         """Prepare to plan the pruning of `network`.
 
-        `rankings` order the channels of each group of `found`. `preferred` picks the best of
+        `rankings` order the channels of each group of `channel_map`. `preferred` picks the best of
         several (divergence, time) pairs.
         """
         self._network = network
-        self._channels = found
+        self._channels = channel_map
         self._rankings = rankings
         self._prices = prices
         self._estimate = estimate
         self._preferred = preferred
         self._size_cache: dict[tuple[Widths, str], tuple[Sizes, float]] = {}
-        self.whole: Widths = tuple(len(group) for group in found.groups)
+        self.whole: Widths = tuple(len(group) for group in channel_map.groups)
         layers = network.trainable
         # Both are (layers, groups): the share of a layer's input, or of its output, that one
         # channel of the group makes up.
@@ -88,7 +88,7 @@ class Planner:
     def kept_masks(self, widths: Widths) -> dict[int, Array]:
         """Return for each tensor a mask of the channels that remain after pruning to `widths`."""
         pairs = zip(self._rankings, widths, strict=True)
-        return self._channels.kept_masks(each.order[:-width] for each, width in pairs)
+        return self._channels.kept_masks(ranking.order[:-width] for ranking, width in pairs)
 
     def plan(self, limits: Sizes, options: Options, start: Widths) -> Plan:
         """Return the pruning plan with the minimum divergence that meets `limits`, or comes
@@ -126,15 +126,15 @@ class Planner:
     def _divergence(self, widths: Widths) -> float:
         return sum(self._cost(group, width) for group, width in enumerate(widths))
 
-    def _widths_for(self, group: int, most: int) -> list[int]:
+    def _widths_for(self, group: int, max_width: int) -> list[int]:
         """Return the channel counts that a group may be pruned to, largest first.
 
         Multiples of four are favoured, since kernels are fastest with them.
         """
         count = self.whole[group]
         step = 4 * -(-count // 128) if count >= 16 else 2 if count >= 8 else 1
-        finer = {*range(step, most, step), *range(4, min(most, 4 * step), 4)}
-        return sorted({most, *finer}, reverse=True)
+        finer = {*range(step, max_width, step), *range(4, min(max_width, 4 * step), 4)}
+        return sorted({max_width, *finer}, reverse=True)
 
     def _greedy_path(self, start: Widths, size: Callable[[Array], float]) -> Iterator[Widths]:
         """Yield ever smaller channel counts, greedily pruning what saves most `size` per
@@ -160,12 +160,12 @@ class Planner:
         """
         key = widths, repr(sorted(options.items()))
         if key not in self._size_cache:
-            kept = self.kept_masks(widths)
+            keep_masks = self.kept_masks(widths)
             level = _TYPICAL_LEVEL * costs.packs_weights(options)
-            network = channels.prune(self._network, kept)
+            network = channels.prune(self._network, keep_masks)
             network = network.replace_nodes(
                 repair.round_nearest(
-                    n, self._prices.grids[n.output].step_sizes(level)[kept[n.output]]
+                    n, self._prices.grids[n.output].step_sizes(level)[keep_masks[n.output]]
                 )
                 for n in network.trainable
             )
@@ -204,7 +204,9 @@ class Planner:
         for value, numbers in self._channels.of.items():
             inside = np.isin([group[0] for group in self._channels.groups], numbers)
             sizes = np.maximum(sizes, self._network.element_count(value) * inside)
-        paths = (self._capped_path(start, each) for each in (sizes, np.ones(len(start))))
+        paths = (
+            self._capped_path(start, group_sizes) for group_sizes in (sizes, np.ones(len(start)))
+        )
         candidates = [self._first_fit(path, options, ram, limit) for path in paths]
         widths = min(
             candidates, key=lambda w: (max(self._ram(w, options), limit), self._divergence(w))
@@ -212,8 +214,10 @@ class Planner:
         aim = max(limit, self._ram(widths, options))
         costliest = sorted(range(len(start)), key=lambda group: -self._cost(group, widths[group]))
         for group in costliest[:_MAX_RESTORED_GROUPS]:
-            wider = [each for each in self._widths_for(group, start[group]) if each > widths[group]]
-            tried = [_replace_group_width(widths, group, each) for each in wider]
+            wider = [
+                width for width in self._widths_for(group, start[group]) if width > widths[group]
+            ]
+            tried = [_replace_group_width(widths, group, width) for width in wider]
             if tried and self._ram(tried[-1], options) <= aim:
                 widths = tried[bisect_left(tried, True, key=lambda w: self._ram(w, options) <= aim)]
         return widths
@@ -260,18 +264,19 @@ class Planner:
                 path = path[path.index(widths) + 1 :] or path[-1:]
             outputs = self._layer_counts(widths)[1].sum()
             forecasts = (
-                plans.get(each)
+                plans.get(path_widths)
                 or self.forecast(
                     replace(
                         plans[widths],
-                        widths=each,
+                        widths=path_widths,
                         overhead=overhead
-                        - costs.FOR_A_CHANNEL * (outputs - self._layer_counts(each)[1].sum()),
+                        - costs.FOR_A_CHANNEL
+                        * (outputs - self._layer_counts(path_widths)[1].sum()),
                         sizes=replace(sizes, possible=True),
                     ),
                     limit,
                 )
-                for each in path
+                for path_widths in path
             )
             widths = self._choose_best_plan(list(forecasts), limit).widths
         return plans[widths]
@@ -282,7 +287,9 @@ class Planner:
         """
         excess = [(not plan.sizes.possible, max(plan.sizes.flash, limit)) for plan in plans]
         least = min(excess)
-        near = [plan for plan, each in zip(plans, excess, strict=True) if each == least]
+        near = [
+            plan for plan, plan_excess in zip(plans, excess, strict=True) if plan_excess == least
+        ]
         products = (float(self._layer_counts(plan.widths)[0] @ self._positions) for plan in near)
         return near[
             self._preferred([(p.divergence, n) for p, n in zip(near, products, strict=True)])
@@ -294,10 +301,10 @@ class Planner:
         """
         weights, outputs = self._layer_counts(plan.widths)
         unpacked = plan.sizes.unpacked if costs.packs_weights(plan.options) else self._prices.grids
-        found = self._prices.allocate_bits(weights, outputs, limit - plan.overhead, unpacked)
-        sizes = replace(plan.sizes, flash=int(plan.overhead + found.size))
+        allocation = self._prices.allocate_bits(weights, outputs, limit - plan.overhead, unpacked)
+        sizes = replace(plan.sizes, flash=int(plan.overhead + allocation.size))
         return replace(
-            plan, sizes=sizes, divergence=self._divergence(plan.widths) + found.divergence
+            plan, sizes=sizes, divergence=self._divergence(plan.widths) + allocation.divergence
         )
 
 

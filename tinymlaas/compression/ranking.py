@@ -38,26 +38,26 @@ class _PruningErrorTracker:
     A pruned channel is replaced by its linear prediction from the remaining ones.
     """
 
-    def __init__(self, key: int, places: Array, found: curvature.Curvature) -> None:
+    def __init__(self, key: int, places: Array, statistics: curvature.Curvature) -> None:
         """Start from the layer's input statistics.
 
         `places` maps each input column of the layer to its channel's index in the group, or to -1.
         """
         self.key = key
         self._places = places
-        self._mean = found.mean[key].astype(FLOAT)
-        covariance = found.covariance[key]
+        self._mean = statistics.mean[key].astype(FLOAT)
+        covariance = statistics.covariance[key]
         ridge = _RIDGE * curvature.diagonal(covariance).mean() + _TINY
         self._full = covariance.ndim == 2
         self._covariance = covariance + ridge * (np.eye(len(places)) if self._full else 1)
         self._precision = np.linalg.inv(self._covariance) if self._full else 1 / self._covariance
-        self._weight = found.source[key].copy()
+        self._weight = statistics.source[key].copy()
         self._left = places >= 0
 
     def pruning_costs(self, count: int) -> Array:
         """Return the error that pruning each of the group's `count` channels next would add."""
         weight, precision = (
-            curvature.diagonal(each)[self._left] for each in (self._weight, self._precision)
+            curvature.diagonal(matrix)[self._left] for matrix in (self._weight, self._precision)
         )
         return np.bincount(self._places[self._left], np.abs(weight / precision), count)
 
@@ -155,11 +155,11 @@ def _greedy_order(readers: Sequence[_PruningErrorTracker], count: int) -> tuple[
     at_once = max(count * count // _ONE_BY_ONE_CHANNELS**2, 1)
     at_once = min(at_once, max(count // 16, 1))
     while len(order) < count - 1:
-        each = sum((reader.pruning_costs(count) for reader in readers), np.zeros(count))
-        each[order] = np.inf
-        cheapest = np.argsort(each, kind="stable")[: min(at_once, count - 1 - len(order))]
+        channel_costs = sum((reader.pruning_costs(count) for reader in readers), np.zeros(count))
+        channel_costs[order] = np.inf
+        cheapest = np.argsort(channel_costs, kind="stable")[: min(at_once, count - 1 - len(order))]
         for reader in readers:
             reader.remove_channels(cheapest)
         order += cheapest.tolist()
-        costs += each[cheapest].tolist()
+        costs += channel_costs[cheapest].tolist()
     return np.array([*order, *set(range(count)).difference(order)]), np.cumsum(costs)

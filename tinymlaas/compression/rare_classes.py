@@ -37,8 +37,10 @@ def choose_rows(network: Network, inputs: Inputs, looked_at: int) -> Array | Non
     for head, logits in zip(heads, results, strict=True):
         answers = logits > 0 if head.kind is OutputKind.BINARY else logits.argmax(axis=-1)
         if answers.size == len(answers):  # a segmentation has many classes in each sample
-            seen = slice(len(answers))
-            repeats[seen] = np.maximum(repeats[seen], _repeat_counts(answers.ravel(), count))
+            classified_rows = slice(len(answers))
+            repeats[classified_rows] = np.maximum(
+                repeats[classified_rows], _repeat_counts(answers.ravel(), count)
+            )
     if repeats.max() == 1:
         return None
     return np.random.default_rng(0).permutation(np.repeat(np.arange(count), repeats))
@@ -47,7 +49,7 @@ def choose_rows(network: Network, inputs: Inputs, looked_at: int) -> Array | Non
 def _repeat_counts(classes: Array, total: int) -> Array:
     """Return how often to repeat each sample so that rare classes get a fair share of `total`."""
     _, inverse, counts = np.unique(classes, return_inverse=True, return_counts=True)
-    wanted = _MIN_CLASS_SHARE / len(counts)
-    rare = (2 * counts <= wanted * len(classes)) & (len(classes) >= _MIN_PER_CLASS * len(counts))
-    repeats = np.minimum(wanted * total // counts, _MAX_REPEATS).astype(int)
+    min_share = _MIN_CLASS_SHARE / len(counts)
+    rare = (2 * counts <= min_share * len(classes)) & (len(classes) >= _MIN_PER_CLASS * len(counts))
+    repeats = np.minimum(min_share * total // counts, _MAX_REPEATS).astype(int)
     return np.where(rare, repeats, 1)[inverse]

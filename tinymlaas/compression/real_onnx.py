@@ -22,16 +22,20 @@ def dequantise_onnx_model(data: bytes, name: str) -> bytes:
     """
     model = onnx.load_from_string(data)
     graph = model.graph
-    known = {each.name: numpy_helper.to_array(each) for each in graph.initializer}
+    constants = {
+        initializer.name: numpy_helper.to_array(initializer) for initializer in graph.initializer
+    }
     for node in graph.node:
         if node.op_type == "Constant" and node.attribute[0].name == "value":
-            known[node.output[0]] = numpy_helper.to_array(node.attribute[0].t)
+            constants[node.output[0]] = numpy_helper.to_array(node.attribute[0].t)
     writers = {node.output[0]: node.op_type for node in graph.node if node.output}
     now_float: set[str] = set()
 
     def remove_pair(node: onnx.NodeProto, nodes: Builder) -> bool:
-        paired = node.op_type in _PAIR and all(each in known for each in node.input[1:] if each)
-        if not paired and any(each in node.op_type for each in ("Linear", "Integer")):
+        paired = node.op_type in _PAIR and all(
+            input_name in constants for input_name in node.input[1:] if input_name
+        )
+        if not paired and any(marker in node.op_type for marker in ("Linear", "Integer")):
             raise UnsupportedModel(
                 f"{name}: cannot be compressed, as it has {node.op_type}; give the float model "
                 "that it was made from, or one in the QDQ format"
@@ -39,10 +43,10 @@ def dequantise_onnx_model(data: bytes, name: str) -> bytes:
         if not paired:
             return False
         source = node.input[0]
-        scale = known[node.input[1]]
-        zero = known[node.input[2]] if any(node.input[2:]) else np.zeros((), np.uint8)
-        if node.op_type == "DequantizeLinear" and source in known:
-            real = _dequantise(known[source], scale, zero, node)
+        scale = constants[node.input[1]]
+        zero = constants[node.input[2]] if any(node.input[2:]) else np.zeros((), np.uint8)
+        if node.op_type == "DequantizeLinear" and source in constants:
+            real = _dequantise(constants[source], scale, zero, node)
             graph.initializer.append(numpy_helper.from_array(real, node.output[0]))
             return True
         # Quantisers leave a ReLU out where the result's range does its work.
@@ -52,21 +56,23 @@ def dequantise_onnx_model(data: bytes, name: str) -> bytes:
         return True
 
     rewrite_nodes(graph, remove_pair)
-    for each in (*graph.input, *graph.output):
-        if each.name in now_float:
-            each.type.tensor_type.elem_type = onnx.TensorProto.FLOAT
+    for boundary_tensor in (*graph.input, *graph.output):
+        if boundary_tensor.name in now_float:
+            boundary_tensor.type.tensor_type.elem_type = onnx.TensorProto.FLOAT
     del graph.value_info[:]
-    read = {each for node in graph.node for each in node.input}
-    read |= {each.name for each in graph.input}
-    for at in reversed(range(len(graph.initializer))):
-        if graph.initializer[at].name not in read:
-            del graph.initializer[at]
+    read = {input_name for node in graph.node for input_name in node.input}
+    read |= {graph_input.name for graph_input in graph.input}
+    for index in reversed(range(len(graph.initializer))):
+        if graph.initializer[index].name not in read:
+            del graph.initializer[index]
     return bytes(model.SerializeToString())
 
 
 def _dequantise(integers: Array, scale: Array, zero: Array, node: onnx.NodeProto) -> Array:
-    along = [1] * integers.ndim
+    broadcast_shape = [1] * integers.ndim
     if scale.size > 1:
-        along[next((each.i for each in node.attribute if each.name == "axis"), 1)] = -1
-    centred = integers.astype(np.float64) - zero.astype(np.float64).reshape(along)
-    return np.asarray(centred * scale.reshape(along), np.float32)
+        broadcast_shape[
+            next((attribute.i for attribute in node.attribute if attribute.name == "axis"), 1)
+        ] = -1
+    centred = integers.astype(np.float64) - zero.astype(np.float64).reshape(broadcast_shape)
+    return np.asarray(centred * scale.reshape(broadcast_shape), np.float32)

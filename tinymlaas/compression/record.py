@@ -28,7 +28,7 @@ def describe_layer_changes(
     An operator of the user's file that became several, such as a GRU, is one layer again.
     """
     changed = {node.output: node for node in after.nodes}
-    found = []
+    layer_changes = []
     for nodes in _reportable_node_groups(before):
         changes = []
         for old in nodes:
@@ -40,31 +40,35 @@ def describe_layer_changes(
                 whole=_COMPUTED if old.name in WEIGHTED else _OTHER,
             )
             if old.weights is not None:
-                reasons = [channels.fixed.get(each) for each in channels.of[old.output].tolist()]
-                more = _weight_bit_stats(changed[old.output], packed=old.output not in unpacked) | {
+                reasons = [
+                    channels.fixed.get(channel) for channel in channels.of[old.output].tolist()
+                ]
+                weight_fields = _weight_bit_stats(
+                    changed[old.output], packed=old.output not in unpacked
+                ) | {
                     "weights_before": old.weight_array.size,
                     "distilled": distilled and old.owner is None,
                     "whole": reasons[0] if all(reasons) else None,
                 }
-                change = change.model_copy(update=more)
+                change = change.model_copy(update=weight_fields)
             changes.append(change)
-        found.append(_merge_layer_changes(changes))
-    return tuple(found)
+        layer_changes.append(_merge_layer_changes(changes))
+    return tuple(layer_changes)
 
 
 def _reportable_node_groups(network: Network) -> list[list[Node]]:
     """Return the nodes worth reporting, grouped by the operator of the file that they come from."""
     # Operators that only move data are no layers to a user; an unrolled loop has hundreds.
     left = {node for node in network.nodes if _is_unprunable_operator(network, node)}
-    shown = {*network.trainable, *(node for node in left if not traits(node.name).moves)}
-    return _group_by_source_operator(node for node in network.nodes if node in shown)
+    reportable_nodes = {*network.trainable, *(node for node in left if not traits(node.name).moves)}
+    return _group_by_source_operator(node for node in network.nodes if node in reportable_nodes)
 
 
 def _group_by_source_operator(nodes: Iterable[Node]) -> list[list[Node]]:
-    found: dict[object, list[Node]] = {}
+    nodes_by_origin: dict[object, list[Node]] = {}
     for node in nodes:
-        found.setdefault(str(node.origin) or node, []).append(node)
-    return list(found.values())
+        nodes_by_origin.setdefault(str(node.origin) or node, []).append(node)
+    return list(nodes_by_origin.values())
 
 
 def _layer_type(nodes: Sequence[Node]) -> str:
@@ -85,17 +89,17 @@ def _weight_bit_stats(node: Node, *, packed: bool) -> dict[str, object]:
 
 def _merge_layer_changes(changes: Sequence[LayerChange]) -> LayerChange:
     """Merge the compression records of a layer's parts into one, with the last part's channels."""
-    parts = [each for each in changes if each.weights]
+    parts = [change for change in changes if change.weights]
     if len(parts) < 2:
         return (parts or changes)[-1]
-    weights = sum(each.weights for each in parts)
-    coded = sum(each.weights * (each.coded_bits or 8) for each in parts) / weights
+    weights = sum(part.weights for part in parts)
+    coded = sum(part.weights * (part.coded_bits or 8) for part in parts) / weights
     total = {
-        "weights_before": sum(each.weights_before for each in parts),
+        "weights_before": sum(part.weights_before for part in parts),
         "weights": weights,
-        "bits": max(each.bits or 0 for each in parts),
-        "coded_bits": round(coded, 2) if any(each.coded_bits for each in parts) else None,
-        "distilled": any(each.distilled for each in parts),
+        "bits": max(part.bits or 0 for part in parts),
+        "coded_bits": round(coded, 2) if any(part.coded_bits for part in parts) else None,
+        "distilled": any(part.distilled for part in parts),
     }
     return parts[-1].model_copy(update=total)
 

@@ -45,12 +45,12 @@ def refit_weights(
     original: Network,
     changed: Network,
     inputs: Inputs,
-    kept: Mapping[int, Array] | None = None,
+    keep_masks: Mapping[int, Array] | None = None,
     rounders: Rounders | None = None,
 ) -> Network:
     """Refit, and optionally round, the weights of `changed` to reproduce the outputs of `original`.
 
-    `kept` has the masks of the channels of `original` that pruning has left in `changed`.
+    `keep_masks` has the masks of the channels of `original` that pruning has left in `changed`.
     """
     original_values = running.initial_values(original, inputs)
     changed_values = running.initial_values(changed, inputs)
@@ -60,7 +60,7 @@ def refit_weights(
         original_values |= _pre_activation_outputs(original, old, original_values)
         new = node
         if node.weights is not None:
-            mask = kept[node.output] if kept else slice(None)
+            mask = keep_masks[node.output] if keep_masks else slice(None)
             want = original_values[node.output][..., mask]
             addend = _find_residual_addend(original, old)
             if (
@@ -107,9 +107,13 @@ def _pre_activation_outputs(network: Network, node: Node, values: running.Values
 
 def _find_residual_addend(network: Network, node: Node) -> int:
     """Return the value to which the result of `node` is added, if that is its only use; or -1."""
-    readers = [each for each in network.nodes if node.output in each.inputs]
-    shown = any(head.value == node.output for head in network.heads)
-    if shown or operators.activation_bounds(node) or [each.name for each in readers] != ["ADD"]:
+    readers = [reader for reader in network.nodes if node.output in reader.inputs]
+    is_compared = any(head.value == node.output for head in network.heads)
+    if (
+        is_compared
+        or operators.activation_bounds(node)
+        or [reader.name for reader in readers] != ["ADD"]
+    ):
         return -1
     # The ADD has two inputs, so subtracting the number of one leaves the number of the other.
     other = sum(readers[0].inputs) - node.output
@@ -118,23 +122,25 @@ def _find_residual_addend(network: Network, node: Node) -> int:
 
 
 def _run_node(network: Network, node: Node, values: running.Values) -> running.Values:
-    given = [values[each] for each in node.inputs]
+    inputs = [values[input_value] for input_value in node.inputs]
     if node.weights is None:
-        return running.run_node(network, node, given)
-    count = len(given[0])
+        return running.run_node(network, node, inputs)
+    count = len(inputs[0])
     size = max(_CHUNK_BYTES // network.element_count(node.output) // 4, 1)
-    found = np.empty((count, *network.shapes[node.output]), FLOAT)
-    for at in range(0, count, size):
-        (found[at : at + size],) = running.run_node(
-            network, node, [given[0][at : at + size]]
+    output = np.empty((count, *network.shapes[node.output]), FLOAT)
+    for start in range(0, count, size):
+        (output[start : start + size],) = running.run_node(
+            network, node, [inputs[0][start : start + size]]
         ).values()
-    return {node.output: found}
+    return {node.output: output}
 
 
 def round_nearest(node: Node, steps: Array) -> Node:
     """Return `node` with each weight rounded to the nearest multiple of its channel's step."""
-    each = weighted.broadcast_outputs(node, steps)
-    return replace(node, weights=np.rint(node.weight_array / each) * each, steps=steps)
+    weight_steps = weighted.broadcast_outputs(node, steps)
+    return replace(
+        node, weights=np.rint(node.weight_array / weight_steps) * weight_steps, steps=steps
+    )
 
 
 def _refit_layer(node: Node, x: Array, want: Array, rounding: tuple[Array, Rounder] | None) -> Node:
@@ -150,9 +156,9 @@ def _refit_layer(node: Node, x: Array, want: Array, rounding: tuple[Array, Round
     places = int(np.prod(view.shape[:3]))
     enough = min(max(_ROWS_PER_COLUMN * columns, _MIN_ROWS), _MAX_ROWS)
     count = min(places, enough, max(_MAX_ELEMENTS // (groups * columns), 64))
-    chosen = np.sort(np.random.default_rng(0).choice(places, count, replace=False))
-    patches = view[np.unravel_index(chosen, view.shape[:3])]
-    targets = want.reshape(places, -1)[chosen]
+    sampled_places = np.sort(np.random.default_rng(0).choice(places, count, replace=False))
+    patches = view[np.unravel_index(sampled_places, view.shape[:3])]
+    targets = want.reshape(places, -1)[sampled_places]
     # Both as (groups, rows, columns).
     patches = patches.reshape(count, -1, groups, patches.shape[-1] // groups).transpose(2, 0, 1, 3)
     patches = np.ascontiguousarray(patches).reshape(groups, count, columns)
@@ -165,7 +171,9 @@ def _refit_layer(node: Node, x: Array, want: Array, rounding: tuple[Array, Round
     for block in np.array_split(np.arange(columns), -(-columns // _BLOCK_COLUMNS)):
         part = slice(block[0], block[-1] + 1)
         block_inputs = patches[:, :, part]
-        covariance = np.stack([each.T @ each for each in block_inputs]).astype(np.float64)
+        covariance = np.stack(
+            [group_inputs.T @ group_inputs for group_inputs in block_inputs]
+        ).astype(np.float64)
         ridge = max(_RIDGE, _RIDGE_IF_FEW_ROWS * columns / count)
         variance = np.einsum("gii->g", covariance) / len(block)
         # The floors keep the system solvable where inputs are constant.

@@ -88,11 +88,11 @@ class Result:
 class Watcher(Protocol):
     """Receives progress reports while a model is being compressed."""
 
-    def report_stage(self, what: str) -> None:
-        """Report that the compression stage described by `what` has begun."""
+    def report_stage(self, stage: str) -> None:
+        """Report that a `stage` of the compression has begun."""
         return None
 
-    def report_warning(self, what: str) -> None:
+    def report_warning(self, warning: str) -> None:
         """Report something that the user should know before the compression ends."""
         return None
 

@@ -41,7 +41,7 @@ class QuantisationGrid:
     matters: Array
 
     @classmethod
-    def from_node(cls, node: Node, matters: Array | None, most: float) -> QuantisationGrid:
+    def from_node(cls, node: Node, matters: Array | None, max_step: float) -> QuantisationGrid:
         """Return the weight quantisation grid of `node`, given its channels' sensitivity `matters`.
 
         All channels share one code. Then the step that trades error against bits best is the
@@ -49,17 +49,17 @@ class QuantisationGrid:
         """
         rows = weighted.weights_as_matrix(node).reshape(len(node.bias_array), -1).astype(np.float64)
         matters = np.ones(len(rows)) if matters is None or not matters.any() else matters
-        each = curvature.diagonal(matters)
+        sensitivities = curvature.diagonal(matters)
         size = np.sqrt(np.mean(rows**2, axis=1))
         size = np.maximum(size, 1e-3 * size.mean() + _TINY)
         # A channel that no sample has used may matter for others.
-        need = each * size**2
+        need = sensitivities * size**2
         unit = size / np.maximum(need / (need.mean() or 1), 0.02) ** 0.25
         unit *= np.sqrt(np.mean((size / unit) ** 2))
         return cls(
             unit,
             np.maximum(np.abs(rows).max(axis=1), size) / _MAX_STEPS_BEFORE_FEEDBACK,
-            most,
+            max_step,
             matters,
         )
 
@@ -89,8 +89,8 @@ def huffman_bits(values: Array) -> float:
     shares = counts[counts > 0] / values.size
     entropy = float(-(shares * np.log2(shares)).sum())
     # No code word is shorter than a bit, which wastes most where one value is common.
-    most = float(shares.max())
-    return max(entropy + 0.04, 1.0 + (1.7 * (1 - most) if most > 0.4 else 0))
+    largest_share = float(shares.max())
+    return max(entropy + 0.04, 1.0 + (1.7 * (1 - largest_share) if largest_share > 0.4 else 0))
 
 
 def _round_with_feedback(steps: Array, matters: Array, weights: Array, covariance: Array) -> Array:
@@ -101,16 +101,18 @@ def _round_with_feedback(steps: Array, matters: Array, weights: Array, covarianc
     """
     groups, count, _ = weights.shape
     scale = steps.astype(np.float64).reshape(groups, count, 1)
-    columns, along = error_feedback_factors(covariance)
+    columns, input_factors = error_feedback_factors(covariance)
     scaled = (weights / scale)[:, :, columns].astype(FLOAT)
     if matters.ndim == 1:
-        scaled = round_by_columns(scaled, along)
+        scaled = round_by_columns(scaled, input_factors)
     else:
         moments = matters * np.outer(scale, scale)
         moments += np.diag(_DAMPING * (np.diag(moments) + np.diag(moments).mean()) + _TINY**2)
         for block in np.array_split(np.arange(count), -(-count // _BLOCK_ROWS)):
             rows, across = error_feedback_factors(moments[np.ix_(block, block)][None])
-            scaled[0, block[rows]] = _by_diagonals(scaled[0, block[rows]], across[0], along[0])
+            scaled[0, block[rows]] = _by_diagonals(
+                scaled[0, block[rows]], across[0], input_factors[0]
+            )
     return np.asarray(scaled[:, :, np.argsort(columns)] * scale)
 
 
@@ -118,16 +120,16 @@ def _round_to_int8_range(values: Array) -> Array:
     return np.asarray(np.rint(values).clip(-_MAX_INT8_WEIGHT, _MAX_INT8_WEIGHT))
 
 
-def _by_diagonals(weights: Array, across: Array, along: Array) -> Array:
+def _by_diagonals(weights: Array, across: Array, input_factors: Array) -> Array:
     """Round each weight after those above it and to its left: an antidiagonal at a time."""
     height, width = weights.shape
     aims = weights.copy()
-    found = np.empty_like(weights)
+    rounded_weights = np.empty_like(weights)
     for diagonal in range(height + width - 1):
         rows = np.arange(max(diagonal - width + 1, 0), min(diagonal + 1, height))
         columns = diagonal - rows
-        found[rows, columns] = whole = _round_to_int8_range(aims[rows, columns])
-        errors = weights[rows, columns] - whole
+        rounded_weights[rows, columns] = integers = _round_to_int8_range(aims[rows, columns])
+        errors = weights[rows, columns] - integers
         first = columns[-1]
-        aims[:, first:] += (across[rows].T * errors) @ along[columns, first:]
-    return found
+        aims[:, first:] += (across[rows].T * errors) @ input_factors[columns, first:]
+    return rounded_weights

@@ -36,16 +36,16 @@ class Tape:
 
 def take_rows(inputs: Inputs, which: Array | slice) -> list[Array]:
     """Return the samples selected by `which` from each of the model's input arrays."""
-    return [each[which] for each in inputs]
+    return [samples[which] for samples in inputs]
 
 
 def batches(network: Network, inputs: Inputs) -> Iterator[list[Array]]:
     """Yield the samples in batches that stay in the processor's cache."""
     elements = sum(network.element_count(node.output) for node in network.nodes)
-    most = min(max(_CACHED_ELEMENTS // max(elements, 1), 1), _MAX_BATCH_SAMPLES)
+    max_batch_size = min(max(_CACHED_ELEMENTS // max(elements, 1), 1), _MAX_BATCH_SAMPLES)
     count = len(inputs[0])
     # Take the fewest batches that will do, and make them about equally large.
-    size = -(-count // -(-count // most))
+    size = -(-count // -(-count // max_batch_size))
     for start in range(0, count, size):
         yield take_rows(inputs, slice(start, start + size))
 
@@ -75,23 +75,23 @@ def macs_per_sample(network: Network) -> int:
     return max(total, 1)
 
 
-def sample_budget(network: Network, allowed: float, least: int, most: int) -> int:
+def sample_budget(network: Network, allowed: float, least: int, max_count: int) -> int:
     """Return how many samples `network` can run within the compute budget `allowed`."""
-    return int(min(max(allowed / macs_per_sample(network), least), most))
+    return int(min(max(allowed / macs_per_sample(network), least), max_count))
 
 
 def run_node(
-    network: Network, node: Node, given: Sequence[Array], tape: Tape | None = None
+    network: Network, node: Node, inputs: Sequence[Array], tape: Tape | None = None
 ) -> Values:
-    """Run one node on the inputs `given`, and record its gradient function on `tape`."""
+    """Run one node on its `inputs`, and record its gradient function on `tape`."""
     tape = tape or Tape()
     if node.weights is not None:
-        result, tape.products[node.output] = weighted.run_layer(node, given[0])
+        result, tape.products[node.output] = weighted.run_layer(node, inputs[0])
     elif rule := operators.find_numpy_implementation(network, node):
-        result, tape.others[node.output] = rule(network, node, given)
+        result, tape.others[node.output] = rule(network, node, inputs)
     else:
-        return dict(zip(node.outputs, operators.run_in_litert(network, node, given), strict=True))
-    shape = (max(map(len, given)), *network.shapes[node.output])
+        return dict(zip(node.outputs, operators.run_in_litert(network, node, inputs), strict=True))
+    shape = (max(map(len, inputs)), *network.shapes[node.output])
     return {node.output: operators.apply_activation(node, result).reshape(shape)}
 
 
@@ -111,20 +111,20 @@ def forward(
     """Run one batch through `network`, and return every tensor by its number."""
     values = initial_values(network, inputs)
     for node in network.nodes:
-        given = [values[each] for each in node.inputs]
+        node_inputs = [values[input_value] for input_value in node.inputs]
         if edits and node.output in edits:
-            given[0] = edits[node.output](given[0])
-        values |= run_node(network, node, given, tape)
+            node_inputs[0] = edits[node.output](node_inputs[0])
+        values |= run_node(network, node, node_inputs, tape)
     return values
 
 
 def run_in_batches(
-    network: Network, inputs: Inputs, wanted: Sequence[int], edits: Edits | None = None
+    network: Network, inputs: Inputs, tensor_numbers: Sequence[int], edits: Edits | None = None
 ) -> list[Array]:
-    """Run any number of samples through `network` in batches, and return the `wanted` tensors."""
+    """Run any number of samples through `network` in batches, and return the numbered tensors."""
     runs = (forward(network, batch, edits=edits) for batch in batches(network, inputs))
-    parts = [[values[each] for each in wanted] for values in runs]
-    return [np.concatenate(each) for each in zip(*parts, strict=True)]
+    parts = [[values[number] for number in tensor_numbers] for values in runs]
+    return [np.concatenate(tensor_batches) for tensor_batches in zip(*parts, strict=True)]
 
 
 @dataclass(frozen=True)

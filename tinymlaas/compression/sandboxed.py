@@ -69,7 +69,7 @@ def select_test_set(request: Request, log: Path, seconds: float | None = None) -
 
 
 def _modules_to_preload(request: Request) -> tuple[str, ...]:
-    has_keras = any(is_keras(each) for each in (request.model, request.student) if each)
+    has_keras = any(is_keras(model) for model in (request.model, request.student) if model)
     return _TENSORFLOW if has_keras else ()
 
 
@@ -95,11 +95,11 @@ def compress_in_process(request: Request, forms: bool) -> Result:
 class _ProgressPrinter(Watcher):
     forms: bool
 
-    def report_stage(self, what: str) -> None:
-        print(f"{_STAGE.decode()}{what}", flush=True)
+    def report_stage(self, stage: str) -> None:
+        print(f"{_STAGE.decode()}{stage}", flush=True)
 
-    def report_warning(self, what: str) -> None:
-        print(f"{_WARNING.decode()}{what}", flush=True)
+    def report_warning(self, warning: str) -> None:
+        print(f"{_WARNING.decode()}{warning}", flush=True)
 
     def found(self, best: CompressedVariant) -> None:
         if self.forms:

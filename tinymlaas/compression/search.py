@@ -172,8 +172,10 @@ class _VariantSearch:
     def base_of(self, variant: CompressedVariant) -> Network:
         """Return the network that `variant` was derived from."""
         bases = self._student_bases.items()
-        own = (base for name, base in bases if f"{variant.form.name}-".startswith(f"{name}-"))
-        return next(own, self._compressor.base)
+        matching_bases = (
+            base for name, base in bases if f"{variant.form.name}-".startswith(f"{name}-")
+        )
+        return next(matching_bases, self._compressor.base)
 
     def run(self) -> tuple[CompressedVariant, ...]:
         """Make the variants, and return them with the best first."""
@@ -191,9 +193,11 @@ class _VariantSearch:
     def _make_variants(self, compressor: Compressor, limits: Sizes) -> None:
         """Make variants of the base of `compressor` at and below `limits`; students compete."""
         target = _tighten_limits(limits, *_SIZE_TARGETS[0])
-        whole = compressor.whole
-        for at, plan in enumerate(self._candidate_plans(compressor, target, whole.widths)):
-            state = compressor.prune_and_refit(whole, plan.widths)
+        unpruned_state = compressor.whole
+        for index, plan in enumerate(
+            self._candidate_plans(compressor, target, unpruned_state.widths)
+        ):
+            state = compressor.prune_and_refit(unpruned_state, plan.widths)
             if lossy := compressor.needs_distillation(state):
                 # Report a quick variant, in case the user does not wait for the training.
                 self._report_best(
@@ -202,13 +206,15 @@ class _VariantSearch:
             coarse = self._predict_loss(plan) > _SMALLEST_LOSS_SHARE * self._allowed
             hard = lossy or coarse or not plan.sizes.within(target)
             competes = hard and compressor.student is None and not self._shrinking
-            if competes and not at:
+            if competes and not index:
                 self._make_student_variants(state, plan, limits)
             if not (competes and self._skips_hopeless_pruning(state, plan, limits)):
                 self._try_smaller_size_targets(compressor, state, plan, limits)
             # A student's success does not end the pruning, nor the other way round.
             forms = (
-                each.form for each in self._variants if each.form.student == compressor.student
+                variant.form
+                for variant in self._variants
+                if variant.form.student == compressor.student
             )
             if any(form.fits and form.expected_loss <= self._allowed for form in forms):
                 return
@@ -219,10 +225,14 @@ class _VariantSearch:
             return
         target = _tighten_limits(limits, *_SIZE_TARGETS[0])
         fits = plan.sizes.within(target)
-        most = self.plain.form.instructions
-        if fits and self._request.goal.objective == "latency" and limits.instructions >= most:
-            most = plan.sizes.instructions  # a student is not to buy accuracy with time
-        target = replace(target, instructions=min(target.instructions, most))
+        max_instructions = self.plain.form.instructions
+        if (
+            fits
+            and self._request.goal.objective == "latency"
+            and limits.instructions >= max_instructions
+        ):
+            max_instructions = plan.sizes.instructions  # a student is not to buy accuracy with time
+        target = replace(target, instructions=min(target.instructions, max_instructions))
         if (trial := self._students.choose_student(target, self._goal_options)) is None:
             return
         rival = self._train_pruned_briefly(pruned, plan, target.flash) if fits else None
@@ -236,17 +246,22 @@ class _VariantSearch:
         student. Its briefly trained variant is kept then. As that is a forecast, the student must
         also be known to meet the limits: a wrong one then cannot cost the user the module.
         """
-        students = [each for each in self._variants if each.form.fits and each.form.student]
+        students = [
+            variant for variant in self._variants if variant.form.fits and variant.form.student
+        ]
         if not students:
             return False
         if not plan.sizes.within(target := _tighten_limits(limits, *_SIZE_TARGETS[0])):
             return not plan.sizes.within(_tighten_limits(limits, _OVERSHOOT, 0, _OVERSHOOT))
         rival = self._train_pruned_briefly(pruned, plan, target.flash)
-        least = min(each.form.expected_loss for each in students)
+        least = min(student.form.expected_loss for student in students)
         within_reach = _MAX_TRAINING_GAIN * max(self._allowed, least)
         if rival is None or rival.form.expected_loss <= within_reach:
             return False
-        losses = (each.form.loss or self._compressor.measure_loss(each.model) for each in students)
+        losses = (
+            student.form.loss or self._compressor.measure_loss(student.model)
+            for student in students
+        )
         if not all(map(self._is_acceptable, losses)):
             return False
         self._add_variant(rival)
@@ -312,16 +327,16 @@ class _VariantSearch:
             _MAX_FAST_TRIALS,
             persists=not student_passed,
         )
-        return any(each.form.fits for each in self._variants)
+        return any(variant.form.fits for variant in self._variants)
 
     def _may_prune_to(self, limits: Sizes) -> bool:
         """Return whether a whole training might make the original accurate within `limits`."""
         compressor = self._compressor
-        whole = self._compressor.whole
-        plan = next(self._candidate_plans(compressor, limits, whole.widths))
+        unpruned_state = self._compressor.whole
+        plan = next(self._candidate_plans(compressor, limits, unpruned_state.widths))
         if not plan.sizes.within(limits):
             return False
-        state = compressor.prune_and_refit(whole, plan.widths)
+        state = compressor.prune_and_refit(unpruned_state, plan.widths)
         if (rival := self._train_pruned_briefly(state, plan, limits.flash)) is None:
             return True
         self._add_variant(rival)
@@ -441,13 +456,17 @@ class _VariantSearch:
             choices.append({RAM_LIMIT: str(goal.ram_bytes)} | self._goal_options)
         choices.append(choices[-1] | {"objective": "flash"} | goal.options)
         plans = []
-        for at, options in enumerate(choices):
-            if options not in choices[:at]:
+        for index, options in enumerate(choices):
+            if options not in choices[:index]:
                 plain, packed = (
-                    planner.plan(limits, each, start) for each in (options, PACKED | options)
+                    planner.plan(limits, plan_options, start)
+                    for plan_options in (options, PACKED | options)
                 )
-                ours = _ratio_over_limits(packed.sizes, limits), packed.divergence / _WORTH_PACKING
-                better = ours < (_ratio_over_limits(plain.sizes, limits), plain.divergence)
+                packed_rank = (
+                    _ratio_over_limits(packed.sizes, limits),
+                    packed.divergence / _WORTH_PACKING,
+                )
+                better = packed_rank < (_ratio_over_limits(plain.sizes, limits), plain.divergence)
                 plans.append(packed if better else plain)
         nearest = min(_ratio_over_limits(plan.sizes, limits) for plan in plans)
         plans = [plan for plan in plans if _ratio_over_limits(plan.sizes, limits) == nearest]
@@ -465,7 +484,7 @@ class _VariantSearch:
         options = dict(first.options)
         plan = first
         state = compressor.retrain_if_needed(state)
-        lower = [_tighten_limits(limits, *each) for each in _SIZE_TARGETS]
+        lower = [_tighten_limits(limits, *margins) for margins in _SIZE_TARGETS]
         if self._request.front:
             reached = min(limits.flash, self.plain.form.flash_bytes)
             lower += [
@@ -475,12 +494,12 @@ class _VariantSearch:
             self._add_variant(
                 compressor.quantise_to_fit(state, first, int(limits.flash * _OVERSHOOT))
             )
-        for at, size_target in enumerate(lower):
-            if at == len(_SIZE_TARGETS):
+        for index, size_target in enumerate(lower):
+            if index == len(_SIZE_TARGETS):
                 options = PACKED | options
-            if at and not first.sizes.within(lower[0]):
+            if index and not first.sizes.within(lower[0]):
                 return  # the nearest variant has been made
-            plan = _plan_smaller(compressor.planner, plan, size_target, options) if at else plan
+            plan = _plan_smaller(compressor.planner, plan, size_target, options) if index else plan
             state = compressor.retrain_if_needed(compressor.prune_and_refit(state, plan.widths))
             self._add_variant(compressor.quantise_to_fit(state, plan, size_target.flash))
 
@@ -519,24 +538,33 @@ class _VariantSearch:
     def _ranked_variants(self) -> tuple[CompressedVariant, ...]:
         # A compile job may find that a variant fits although its estimate is slightly too large.
         slack = 1.0 if self._request.judge else _OVERSHOOT + 0.005
-        kept = [each for each in self._variants if self._baseline.smaller_flash(each.form) is None]
-        if not kept:
-            least = min((each.form for each in self._variants), key=lambda form: form.flash_bytes)
+        smaller_variants = [
+            variant
+            for variant in self._variants
+            if self._baseline.smaller_flash(variant.form) is None
+        ]
+        if not smaller_variants:
+            least = min(
+                (variant.form for variant in self._variants), key=lambda form: form.flash_bytes
+            )
             raise UnsupportedModel(
                 f"{self._request.model_name}: compressing makes it no smaller, so nothing was "
                 f"written: its float module takes about {self._baseline.smaller_flash(least):,} B "
                 f"of flash, and the smallest int8 form {least.flash_bytes:,} B; compile it as it "
                 "is, with --objective flash"
             )
-        kept.sort(key=lambda each: self._ranking_key(each.form, slack))
-        good = next((each for each in kept if self._meets_all_limits(each.form)), kept[0])
-        if good is not kept[0]:
+        smaller_variants.sort(key=lambda variant: self._ranking_key(variant.form, slack))
+        good = next(
+            (variant for variant in smaller_variants if self._meets_all_limits(variant.form)),
+            smaller_variants[0],
+        )
+        if good is not smaller_variants[0]:
             self.notes.append(
-                f"form {kept[0].form.name} was preferred, but lost too much; {good.form.name} was "
-                "then chosen on the samples that also measure its loss, so that loss may be "
-                "slightly underestimated"
+                f"form {smaller_variants[0].form.name} was preferred, but lost too much; "
+                f"{good.form.name} was then chosen on the samples that also measure its loss, so "
+                "that loss may be slightly underestimated"
             )
-        return (good, *(each for each in kept if each is not good))
+        return (good, *(variant for variant in smaller_variants if variant is not good))
 
     def _meets_all_limits(self, form: Form) -> bool:
         """Return whether a compressed variant fits, and its measured loss meets all limits."""

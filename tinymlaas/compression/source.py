@@ -107,8 +107,8 @@ class SourceModel:
             sensor=sensor,
             columns=self.model.boundary.columns,
         )
-        found = load_as_features(ExcerptReader(_as_excerpt(file)), name, tensors, features, None)
-        return replace(found, inputs=list(map(real_values, found.inputs, boundary.inputs)))
+        samples = load_as_features(ExcerptReader(_as_excerpt(file)), name, tensors, features, None)
+        return replace(samples, inputs=list(map(real_values, samples.inputs, boundary.inputs)))
 
     def replay(
         self,
@@ -177,11 +177,13 @@ class SourceModel:
         """
         samples = list_samples(inputs, indices.tolist())
         if self.integer is None and graph is not None:
-            found = list(float_run.run_samples(graph, samples))
+            sample_outputs = list(float_run.run_samples(graph, samples))
         else:
-            found = [list(self.run(sample)) for sample in samples]
-        reject_non_finite_outputs(found, self.model.boundary.outputs, name, indices.tolist())
-        stacked = (np.stack(each) for each in zip(*found, strict=True))
+            sample_outputs = [list(self.run(sample)) for sample in samples]
+        reject_non_finite_outputs(
+            sample_outputs, self.model.boundary.outputs, name, indices.tolist()
+        )
+        stacked = (np.stack(output_rows) for output_rows in zip(*sample_outputs, strict=True))
         return [x.astype(np.float32) if x.dtype.kind == "f" else x for x in stacked]
 
 
@@ -191,7 +193,7 @@ def _as_excerpt(file: bytes | Excerpt) -> Excerpt:
 
 def list_samples(inputs: Inputs, indices: Sequence[int]) -> list[list[Array]]:
     """Return the samples at `indices` as a list, each with one array for each model input."""
-    return [[x[at, ...] for x in inputs] for at in indices]
+    return [[x[index, ...] for x in inputs] for index in indices]
 
 
 def read(
@@ -212,7 +214,7 @@ def read(
     model: FloatModel
     if kind is FloatFormat.KERAS:
         model = ConvertedModel(data, name, shapes, scratch)
-    elif not is_quantised((found := inspect(data, name, shapes)).summary):
+    elif not is_quantised((inspection := inspect(data, name, shapes)).summary):
         model = (OnnxModel if kind is FloatFormat.ONNX else TfliteModel)(
             data, name, shapes, scratch
         )
@@ -220,11 +222,11 @@ def read(
         if kind is FloatFormat.ONNX:
             from tinymlaas.compression.real_onnx import dequantise_onnx_model
 
-            model = OnnxModel(dequantise_onnx_model(found.model, name), name, {}, scratch)
+            model = OnnxModel(dequantise_onnx_model(inspection.model, name), name, {}, scratch)
         else:
-            model = _DequantisedModel(found.model, found.summary)
-        notes = (*notes, *found.notes, f"{name} {_ALREADY_QUANTISED_NOTE}")
-        return SourceModel(model, notes, (found.model, found.summary))
+            model = _DequantisedModel(inspection.model, inspection.summary)
+        notes = (*notes, *inspection.notes, f"{name} {_ALREADY_QUANTISED_NOTE}")
+        return SourceModel(model, notes, (inspection.model, inspection.summary))
     return SourceModel(model, (*notes, *model.boundary.notes, *model.remarks))
 
 

@@ -71,7 +71,7 @@ class SampleFile:
     def name_groups(self, rows: Array) -> set[str]:
         """Return the names of the groups that the samples `rows` belong to."""
         numbers = [] if self.groups is None else np.unique(self.groups[rows]).tolist()
-        return {self.group_names[at] if self.group_names else str(at) for at in numbers}
+        return {self.group_names[number] if self.group_names else str(number) for number in numbers}
 
     def dependent_runs(self) -> SampleRuns | None:
         """Return the runs of samples that are not independent, if there are any."""
@@ -102,19 +102,19 @@ def split_samples(calibration: SampleFile, data: SampleFile | None) -> Split:
     Raises:
         UsageError: there are too few different samples, or a recording is too short.
     """
-    own = hash_samples(calibration.inputs)
-    first = np.unique(own, return_index=True)[1]
+    calibration_digests = hash_samples(calibration.inputs)
+    first = np.unique(calibration_digests, return_index=True)[1]
     order = np.random.default_rng(0).permutation(np.sort(first))
     runs = calibration.dependent_runs()
     if len(order) < _MIN_SAMPLES:
-        what = "sample" if len(order) == 1 else "samples"
+        noun = "sample" if len(order) == 1 else "samples"
         raise UsageError(
-            f"{calibration.name}: has {len(order)} different {what}; compressing "
+            f"{calibration.name}: has {len(order)} different {noun}; compressing "
             f"needs at least {_MIN_SAMPLES}, and works well with a few hundred"
         )
     if data is None:
         return _split_single_file(calibration, order, runs)
-    order, test, notes = _drop_duplicate_samples(own, order, calibration.name, data)
+    order, test, notes = _drop_duplicate_samples(calibration_digests, order, calibration.name, data)
     training, validation = _split_off_validation(calibration, order, runs)
     if shared := sorted(calibration.name_groups(order) & data.name_groups(test)):
         groups = name_list(shared)
@@ -126,9 +126,9 @@ def split_samples(calibration: SampleFile, data: SampleFile | None) -> Split:
 
 def _split_single_file(file: SampleFile, order: Array, runs: SampleRuns | None) -> Split:
     """Split one file into all three sets: by groups if possible, else by stretches or singly."""
-    if (held := hold_out_groups(file, order, len(order) // _TEST_ONE_IN)) is not None:
-        training, validation = _split_off_validation(file, order[~held], runs)
-        test = np.sort(order[held][:_MAX_TEST_SAMPLES])
+    if (is_held_out := hold_out_groups(file, order, len(order) // _TEST_ONE_IN)) is not None:
+        training, validation = _split_off_validation(file, order[~is_held_out], runs)
+        test = np.sort(order[is_held_out][:_MAX_TEST_SAMPLES])
         groups = name_list(sorted(file.name_groups(test)))
         note: str = Code.GROUPS_KEPT_APART(file=file.name, samples=len(test), groups=groups)
         return Split(training, validation, test, file.count_overlap(), (note,))
@@ -159,16 +159,16 @@ def _split_off_validation(
     file: SampleFile, order: Array, runs: SampleRuns | None
 ) -> tuple[Array, Array]:
     """Split the samples `order` into training and validation: by groups, stretches or singly."""
-    held = hold_out_groups(file, order, max(len(order) // _VALIDATION_ONE_IN, 2))
-    if held is not None and 2 <= held.sum() <= len(order) / 2:
-        return order[~held], order[held][:_MAX_VALIDATION_SAMPLES]
+    is_held_out = hold_out_groups(file, order, max(len(order) // _VALIDATION_ONE_IN, 2))
+    if is_held_out is not None and 2 <= is_held_out.sum() <= len(order) / 2:
+        return order[~is_held_out], order[is_held_out][:_MAX_VALIDATION_SAMPLES]
     parts = None if runs is None else _split_by_runs(order, file.classes, runs, check=False)
     training, _, validation = parts or _split_by_samples(order, file.classes, check=False)
     return training, validation
 
 
-def hold_out_groups(file: SampleFile, order: Array, wanted: int) -> Array | None:
-    """Return which of the samples `order` to hold out: about `wanted` of them, in whole groups.
+def hold_out_groups(file: SampleFile, order: Array, count: int) -> Array | None:
+    """Return which of the samples `order` to hold out: about `count` of them, in whole groups.
 
     None if there are no groups, or so few that one side would lack classes, as when each class is
     one recording.
@@ -178,34 +178,40 @@ def hold_out_groups(file: SampleFile, order: Array, wanted: int) -> Array | None
     classes = file.classes[order]
     _, groups, sizes = np.unique(file.groups[order], return_inverse=True, return_counts=True)
     # Groups are taken in this order, so one that is larger than wanted is taken only if it must be.
-    queue = np.argsort(np.maximum(sizes[groups], wanted), kind="stable")
-    held = np.empty(len(order), bool)
-    held[queue] = _assign_groups_to_sets(groups[queue], classes[queue], wanted, 0) == _TEST
-    known = classes[classes != UNKNOWN]
-    untrained, untested = (~np.isin(known, classes[side]) for side in (~held, held))
-    if not held.any() or (~held).sum() < _MIN_SAMPLES:
+    queue = np.argsort(np.maximum(sizes[groups], count), kind="stable")
+    is_held_out = np.empty(len(order), bool)
+    is_held_out[queue] = _assign_groups_to_sets(groups[queue], classes[queue], count, 0) == _TEST
+    known_classes = classes[classes != UNKNOWN]
+    untrained, untested = (
+        ~np.isin(known_classes, classes[side]) for side in (~is_held_out, is_held_out)
+    )
+    if not is_held_out.any() or (~is_held_out).sum() < _MIN_SAMPLES:
         return None
-    return None if (untrained | untested).sum() > _MAX_ONE_SIDED_SHARE * len(known) else held
+    return (
+        None
+        if (untrained | untested).sum() > _MAX_ONE_SIDED_SHARE * len(known_classes)
+        else is_held_out
+    )
 
 
 def _drop_duplicate_samples(
-    own: Array, order: Array, name: str, data: SampleFile
+    calibration_digests: Array, order: Array, name: str, data: SampleFile
 ) -> tuple[Array, Array, list[str]]:
     """Return the usable indices of the calibration and data files, with duplicates removed.
 
-    The third result is notes for the user. `own` are the digests of the calibration samples, which
-    are in the file `name`.
+    The third result is notes for the user. `calibration_digests` are those of the samples in the
+    file `name`.
     """
-    theirs = hash_samples(data.inputs)
+    data_digests = hash_samples(data.inputs)
     notes = []
-    shared = np.isin(own[order], theirs)
+    shared = np.isin(calibration_digests[order], data_digests)
     # They stay with the test samples, as far as training can do without them.
     spared = np.flatnonzero(shared)[: len(order) // 2]
     order = np.delete(order, spared)
     # Repeats would narrow the confidence interval, and tell nothing new.
-    different = np.sort(np.unique(theirs, return_index=True)[1])
-    test = different[~np.isin(theirs[different], own[order])]
-    if repeats := len(theirs) - len(different):
+    different = np.sort(np.unique(data_digests, return_index=True)[1])
+    test = different[~np.isin(data_digests[different], calibration_digests[order])]
+    if repeats := len(data_digests) - len(different):
         notes.append(f"duplicate samples in {data.name} count once: {repeats:,} were left out")
     if shared.any():
         notes.append(
@@ -249,8 +255,8 @@ def _split_by_runs(
     training = order[(parts == _TRAINING) & ~(beside_test | beside_validation)[numbers]]
     validation = order[(parts == _VALIDATION) & ~beside_test[numbers]]
     if len(validation) < 2 or len(training) < len(validation):  # too few groups to spare one
-        others = order[(parts != _TEST) & ~beside_test[numbers]]
-        training, _, validation = _split_by_samples(others, classes, check=False)
+        remaining_rows = order[(parts != _TEST) & ~beside_test[numbers]]
+        training, _, validation = _split_by_samples(remaining_rows, classes, check=False)
     if len(training) + len(validation) < _MIN_SAMPLES:
         return None
     return [
@@ -262,19 +268,21 @@ def _split_by_runs(
 
 def _find_neighbours(runs: SampleRuns, numbers: Array) -> Array:
     """Return for each run whether it is joined to one of the runs `numbers`."""
-    chosen, beside = np.zeros((2, len(runs.joined)), bool)
-    chosen[numbers] = True
-    beside[1:] |= chosen[:-1] & runs.joined[1:]
-    beside[:-1] |= chosen[1:] & runs.joined[1:]
-    return np.asarray(beside)
+    is_selected, is_neighbour = np.zeros((2, len(runs.joined)), bool)
+    is_selected[numbers] = True
+    is_neighbour[1:] |= is_selected[:-1] & runs.joined[1:]
+    is_neighbour[:-1] |= is_selected[1:] & runs.joined[1:]
+    return np.asarray(is_neighbour)
 
 
 def _group_stretches(runs: SampleRuns) -> Array:
     """Group adjacent stretches of a recording, so that few samples are lost at split boundaries."""
     places = np.arange(len(runs.joined))
-    most = min(max(len(places) // _GROUPS_PER_RECORDING, _MIN_RUNS_PER_GROUP), _MAX_GROUP_RUNS)
+    runs_per_group = min(
+        max(len(places) // _GROUPS_PER_RECORDING, _MIN_RUNS_PER_GROUP), _MAX_GROUP_RUNS
+    )
     since_start = places - np.maximum.accumulate(np.where(runs.joined, 0, places))
-    return np.cumsum(since_start % most == 0) - 1
+    return np.cumsum(since_start % runs_per_group == 0) - 1
 
 
 def _assign_groups_to_sets(
@@ -291,8 +299,8 @@ def _assign_groups_to_sets(
     )
     parts = np.full(len(sizes), _TRAINING)
     left = np.argsort(firsts)
-    for part, wanted in ((_TEST, test_count), (_VALIDATION, validation_count)):
-        count = int((np.cumsum(sizes[left]) - sizes[left] < wanted).sum())
+    for part, set_size in ((_TEST, test_count), (_VALIDATION, validation_count)):
+        count = int((np.cumsum(sizes[left]) - sizes[left] < set_size).sum())
         parts[left[:count]] = part
         left = left[count:]
     kinds = np.unique(classes[classes != UNKNOWN])

@@ -61,18 +61,18 @@ class StudentSearch:
             return None
         if (inputs := len(compressor.base.inputs)) > 1:
             has = "keeps state" if compressor.has_state else f"has {inputs} inputs"
-            why = f"the model {has}; --student trains a smaller model that you provide"
-            notes.append(Code.NO_NEW_NETWORK(why=why))
+            reason = f"the model {has}; --student trains a smaller model that you provide"
+            notes.append(Code.NO_NEW_NETWORK(why=reason))
             return None
         if compressor.layout is None:
             return None
         generator = Generator(compressor.base, compressor.layout, streams=compressor.may_stream)
         if generator.barrier is not None:
-            why = (
+            reason = (
                 f"the model ends with {generator.barrier}, which training cannot backpropagate "
                 "through; export it without that operator"
             )
-            notes.append(Code.NO_NEW_NETWORK(why=why))
+            notes.append(Code.NO_NEW_NETWORK(why=reason))
             return None
         return StudentSearch(compressor, generator, watcher) if generator.can_replace else None
 
@@ -80,8 +80,12 @@ class StudentSearch:
         """Return the student within `limits` that learns best; None if no new one fits."""
         self._watcher.report_stage("sizing new networks")
         designs = self._generator.distinct_designs()
-        sized = [(each, self._find_width(each, limits, options)) for each in designs]
-        sized = [each for each in sized if each[1] and each not in self._trained]
+        sized = [(candidate, self._find_width(candidate, limits, options)) for candidate in designs]
+        sized = [
+            design_and_width
+            for design_and_width in sized
+            if design_and_width[1] and design_and_width not in self._trained
+        ]
         compressor = self._compressor
         trials = []
         for number, (design, width) in enumerate(sized, 1):

@@ -99,31 +99,41 @@ class _ModelAndSamples:
     def from_request(request: Request, scratch: Path) -> _ModelAndSamples:
         shapes = request.shapes or {}
         name = request.calibration_name
-        given = source.read(request.model, request.model_name, shapes, request.signature, scratch)
-        given.model.boundary = given.model.boundary.with_classes(request.classes)
-        shown: Sequence[int] = range(len(given.model.boundary.outputs))
+        source_model = source.read(
+            request.model, request.model_name, shapes, request.signature, scratch
+        )
+        source_model.model.boundary = source_model.model.boundary.with_classes(request.classes)
+        visible_outputs: Sequence[int] = range(len(source_model.model.boundary.outputs))
         played = raw = None
         if request.module is None:
-            read = partial(given.load_samples, sensor=request.sensor)
-            own = read(request.calibration, name)
+            read = partial(source_model.load_samples, sensor=request.sensor)
+            calibration_samples = read(request.calibration, name)
             data = None if request.data is None else read(request.data, request.data_name)
-            check_same_order(data.columns if data else (), own.columns, request.data_name, name)
+            check_same_order(
+                data.columns if data else (), calibration_samples.columns, request.data_name, name
+            )
         else:
             # Without a target, so that all tasks of a job compute the same features.
             module = request.module.with_features(request.features).summary
-            own, data, played, raw = _replay_sample_files(given, request, module)
-            shown = module.stream.shown if module.stream else shown
+            calibration_samples, data, played, raw = _replay_sample_files(
+                source_model, request, module
+            )
+            visible_outputs = module.stream.shown if module.stream else visible_outputs
 
         def file(loaded: LoadResult, name: str) -> SampleFile:
             overlap = played.overlap if played and loaded is played.loaded else 1
             overlap = max(overlap, ceil(loaded.overlap))
-            classes = _sample_classes(given, loaded, shown[0], request)
+            classes = _sample_classes(source_model, loaded, visible_outputs[0], request)
             return SampleFile(
                 loaded.inputs, name, classes, overlap, loaded.groups, loaded.group_names
             )
 
-        parts = split_samples(file(own, name), file(data, request.data_name) if data else None)
-        return _ModelAndSamples(given, own, data, parts, played, shown, raw)
+        parts = split_samples(
+            file(calibration_samples, name), file(data, request.data_name) if data else None
+        )
+        return _ModelAndSamples(
+            source_model, calibration_samples, data, parts, played, visible_outputs, raw
+        )
 
     @property
     def evaluation_samples(self) -> LoadResult:
@@ -131,38 +141,51 @@ class _ModelAndSamples:
 
     def test_set(self, request: Request, graph: Graph | None) -> tuple[HeldOutSet, tuple[str, ...]]:
         """Run the original on the checking samples, and infer what its outputs mean."""
-        given = self.given
+        source_model = self.given
         data = self.data
-        judged = self.evaluation_samples
+        evaluation_samples = self.evaluation_samples
         parts = self.parts
         name = request.data_name if data else request.calibration_name
-        results = given.run_on_samples(graph, judged.inputs, parts.checking, name)
-        outputs = [given.model.boundary.outputs[at] for at in self.shown]
+        results = source_model.run_on_samples(
+            graph, evaluation_samples.inputs, parts.checking, name
+        )
+        outputs = [source_model.model.boundary.outputs[position] for position in self.shown]
         context = Context(
             outputs=[spec.name for spec in outputs],
             stated=request.criteria.meanings,
-            labels=None if judged.labels is None else judged.labels[parts.checking],
-            labelled_output=judged.output,
-            classes=index_by_output(given.model.boundary.classes, outputs[judged.output]),
-            signal=judged.inputs[0][parts.checking],
+            labels=None
+            if evaluation_samples.labels is None
+            else evaluation_samples.labels[parts.checking],
+            labelled_output=evaluation_samples.output,
+            classes=index_by_output(
+                source_model.model.boundary.classes, outputs[evaluation_samples.output]
+            ),
+            signal=evaluation_samples.inputs[0][parts.checking],
             overlap=parts.overlap,
-            truth=take_truth(judged.truth, parts.checking),
-            head=given.model.boundary.head,
-            groups=take_groups(judged.groups, parts.checking),
+            truth=take_truth(evaluation_samples.truth, parts.checking),
+            head=source_model.model.boundary.head,
+            groups=take_groups(evaluation_samples.groups, parts.checking),
         )
         checking = HeldOutSet(
             of_data=data is not None,
             indices=self.played.calls[parts.checking] if self.played else parts.checking,
-            expected=[results[at] for at in self.shown],
+            expected=[results[position] for position in self.shown],
             context=context,
-            spec=outputs[judged.output],
+            spec=outputs[evaluation_samples.output],
         )
         checking = _infer_output_meanings(checking, context)
-        if any(each.meaning is Meaning.RECONSTRUCTION for each in checking.meanings):
+        if any(
+            output_meaning.meaning is Meaning.RECONSTRUCTION for output_meaning in checking.meanings
+        ):
             threshold = self._find_anomaly_threshold(request, graph, checking)
             context = replace(context, original_threshold=threshold)
             checking = replace(checking, context=context)
-        notes = (*given.notes, *self.own.remarks, *(data.remarks if data else ()), *parts.notes)
+        notes = (
+            *source_model.notes,
+            *self.own.remarks,
+            *(data.remarks if data else ()),
+            *parts.notes,
+        )
         if data is not None:
             notes += tuple(
                 warn_of_other_scale(self.own.inputs[0][:, None], data.inputs[0][:, None])
@@ -171,7 +194,7 @@ class _ModelAndSamples:
             notes += (f"the labels in {name} were not used: the model does no better than chance",)
             checking = _infer_output_meanings(checking, replace(context, labels=None, truth=None))
         if checking.original_loss.accuracy is not None and len(outputs) > 1:
-            output = outputs[judged.output].name
+            output = outputs[evaluation_samples.output].name
             notes += (f"the loss is that of the labelled output {output!r}, and of no other",)
         return checking, notes
 
@@ -179,16 +202,22 @@ class _ModelAndSamples:
         self, request: Request, graph: Graph | None, checking: HeldOutSet
     ) -> float | None:
         """Return the original's threshold on the training samples, as firmware would set it."""
-        own = self.own
+        calibration_samples = self.own
         rows = self.parts.fitting[:_MAX_THRESHOLD_SAMPLES]
-        results = self.given.run_on_samples(graph, own.inputs, rows, request.calibration_name)
-        labels = None if own.labels is None else own.labels[rows]
-        context = Context(checking.context.outputs, labels=labels, signal=own.inputs[0][rows])
-        outputs = [results[at] for at in self.shown]
+        results = self.given.run_on_samples(
+            graph, calibration_samples.inputs, rows, request.calibration_name
+        )
+        labels = None if calibration_samples.labels is None else calibration_samples.labels[rows]
+        context = Context(
+            checking.context.outputs, labels=labels, signal=calibration_samples.inputs[0][rows]
+        )
+        outputs = [results[position] for position in self.shown]
         return find_original_threshold(outputs, context, checking.meanings)
 
 
-def _sample_classes(given: SourceModel, loaded: LoadResult, output: int, request: Request) -> Array:
+def _sample_classes(
+    source_model: SourceModel, loaded: LoadResult, output: int, request: Request
+) -> Array:
     """Return a class number for each sample, from its label or else from the model's prediction.
 
     Of a large file only a part is run. If the model is no classifier, all are of one class.
@@ -197,30 +226,36 @@ def _sample_classes(given: SourceModel, loaded: LoadResult, output: int, request
         return np.unique(loaded.labels, return_inverse=True)[1]
     count = len(loaded.inputs[0])
     size = sum(x[0].nbytes for x in loaded.inputs)
-    most = min(max(_CLASSIFIED_BYTES // max(size, 1), _MIN_CLASSIFIED_SAMPLES), _MAX_CLASSIFIED)
-    places = np.arange(0, count, -(-count // most))
-    found = np.full(count, UNKNOWN)
-    name = given.model.boundary.outputs[output].name
-    if given.model.boundary.outputs[output].size > _MAX_CLASSIFIED:
+    max_count = min(
+        max(_CLASSIFIED_BYTES // max(size, 1), _MIN_CLASSIFIED_SAMPLES), _MAX_CLASSIFIED
+    )
+    places = np.arange(0, count, -(-count // max_count))
+    sample_classes = np.full(count, UNKNOWN)
+    name = source_model.model.boundary.outputs[output].name
+    if source_model.model.boundary.outputs[output].size > _MAX_CLASSIFIED:
         return np.zeros(count, int)
     samples = source.list_samples(loaded.inputs, places.tolist())
-    (values,) = stack_outputs([[given.run(sample)[output]] for sample in samples])
-    stated = {
-        key: each for key, each in request.criteria.meanings.items() if key in (name, EVERY_OUTPUT)
+    (values,) = stack_outputs([[source_model.run(sample)[output]] for sample in samples])
+    stated_meanings = {
+        key: meaning
+        for key, meaning in request.criteria.meanings.items()
+        if key in (name, EVERY_OUTPUT)
     }
-    if stated.get(EVERY_OUTPUT) is Meaning.RECONSTRUCTION:  # which may be another output
+    if stated_meanings.get(EVERY_OUTPUT) is Meaning.RECONSTRUCTION:  # which may be another output
         return np.zeros(count, int)
     signal = loaded.inputs[0][places]
-    classes = given.model.boundary.classes
-    (each,) = infer_meanings([values], Context([name], stated, classes=classes, signal=signal))
-    found[places] = predicted_class_indices(values, each.meaning)
-    return found
+    classes = source_model.model.boundary.classes
+    (output_meaning,) = infer_meanings(
+        [values], Context([name], stated_meanings, classes=classes, signal=signal)
+    )
+    sample_classes[places] = predicted_class_indices(values, output_meaning.meaning)
+    return sample_classes
 
 
 def _infer_output_meanings(checking: HeldOutSet, context: Context) -> HeldOutSet:
     """Return the held-out samples with `context`, and the output meanings inferred from it."""
     meanings = infer_meanings(checking.expected, context)
-    if all(each.meaning is not Meaning.RECONSTRUCTION for each in meanings):
+    if all(output_meaning.meaning is not Meaning.RECONSTRUCTION for output_meaning in meanings):
         context = replace(context, signal=None)  # it is large, and nothing else needs it
     return replace(checking, context=context, meanings=meanings)
 
@@ -239,7 +274,7 @@ def _is_at_chance_level(checking: HeldOutSet) -> bool:
 
 
 def _replay_sample_files(
-    given: SourceModel, request: Request, module: ModelSummary
+    source_model: SourceModel, request: Request, module: ModelSummary
 ) -> tuple[LoadResult, LoadResult | None, CollectedInputs, RawSignals | None]:
     """Feed the sample files through the streaming or feature-extracting module.
 
@@ -254,27 +289,27 @@ def _replay_sample_files(
     # Neighbouring windows of one recording are nearly the same, so it is parted in stretches.
     if request.data is None or request.data == request.calibration:
         try:
-            played = given.replay(
+            played = source_model.replay(
                 request.calibration, request.calibration_name, module, request.sensor, keep_raw=True
             )
         except UsageError as error:
             advice = "the loss is measured with the module, so --data must hold the module's inputs"
             raise UsageError(*error.reasons, advice) from None
         return played.loaded, None, played, played.raw
-    played = given.replay(request.data, request.data_name, module, request.sensor)
+    played = source_model.replay(request.data, request.data_name, module, request.sensor)
     try:
-        own = given.replay(
+        calibration_replay = source_model.replay(
             request.calibration, request.calibration_name, module, request.sensor, keep_raw=True
         )
     except UsageError as as_played:
         try:
-            loaded = given.load_samples(
+            loaded = source_model.load_samples(
                 request.calibration, request.calibration_name, request.features, request.sensor
             )
         except UsageError:
             raise as_played from None
         return loaded, played.loaded, played, None
-    return own.loaded, played.loaded, played, own.raw
+    return calibration_replay.loaded, played.loaded, played, calibration_replay.raw
 
 
 def load_task(request: Request, scratch: Path) -> Task:
@@ -284,36 +319,50 @@ def load_task(request: Request, scratch: Path) -> Task:
         Rejection: a model or the samples are not accepted, or do not go together.
     """
     read = _ModelAndSamples.from_request(request, scratch)
-    given = read.given
-    own = read.own
+    source_model = read.given
+    calibration_samples = read.own
     parts = read.parts
-    most = max(_MAX_TRAINING_SAMPLE_BYTES // max(sum(x[0].nbytes for x in own.inputs), 1), 64)
-    fitting = running.take_rows(own.inputs, rows := parts.fitting[:most])
-    graph = given.quantisable_graph(fitting)
+    max_count = max(
+        _MAX_TRAINING_SAMPLE_BYTES // max(sum(x[0].nbytes for x in calibration_samples.inputs), 1),
+        64,
+    )
+    fitting = running.take_rows(calibration_samples.inputs, rows := parts.fitting[:max_count])
+    graph = source_model.quantisable_graph(fitting)
     checking, notes = read.test_set(request, graph)
     logits, guessed = _find_logit_outputs(checking, read.shown)
     student = None
-    written = given
+    written = source_model
     if request.student is not None:
-        other = _read_student(request.student, given, request, scratch / "student")
-        written = other if request.keeps_interface else given
+        other = _read_student(request.student, source_model, request, scratch / "student")
+        written = other if request.keeps_interface else source_model
         small = other.quantisable_graph(fitting)
         heads = from_graph(small).heads
-        logits |= {at for at, head in enumerate(heads) if head.kind is OutputKind.CLASSES}
+        logits |= {
+            position for position, head in enumerate(heads) if head.kind is OutputKind.CLASSES
+        }
         student = from_graph(small, logits=logits, guessed=guessed)
-    state = [at for at in range(len(graph.outputs)) if at not in read.shown]
+    state = [position for position in range(len(graph.outputs)) if position not in read.shown]
     original = from_graph(graph, logits=logits, guessed=guessed, state=state)
     if student is not None:
         if not request.keeps_interface:
             finished = to_graph(copy_endings(original, student))[0]
             student = from_graph(finished, logits=logits, guessed=guessed)
         student = replace(student, is_student=True)
-        notes += tuple(_warn_of_other_endings(original, student, given, request))
-    choosing = running.take_rows(own.inputs, parts.choosing)
-    meanings = {at: each.meaning for at, each in zip(read.shown, checking.meanings, strict=True)}
+        notes += tuple(_warn_of_other_endings(original, student, source_model, request))
+    choosing = running.take_rows(calibration_samples.inputs, parts.choosing)
+    meanings = {
+        position: output_meaning.meaning
+        for position, output_meaning in zip(read.shown, checking.meanings, strict=True)
+    }
     # Where the loss is the difference from the original, correcting the original would add to it.
-    wanted = checking.original_loss.accuracy is not None and read.shown[own.output] == 0
-    labels = own.labels[rows] if wanted and own.labels is not None else None
+    has_useful_labels = (
+        checking.original_loss.accuracy is not None and read.shown[calibration_samples.output] == 0
+    )
+    labels = (
+        calibration_samples.labels[rows]
+        if has_useful_labels and calibration_samples.labels is not None
+        else None
+    )
     return Task(
         original=original,
         student=student,
@@ -323,7 +372,7 @@ def load_task(request: Request, scratch: Path) -> Task:
         checked=read.evaluation_samples.inputs,
         checking=checking,
         notes=notes,
-        is_float=given.integer is None,
+        is_float=source_model.integer is None,
         meanings=meanings,
         labels=labels,
         raw=read.raw and read.raw.take(rows),
@@ -340,15 +389,17 @@ def _read_student(
     """
     folder.mkdir(exist_ok=True)
     name = request.student_name
-    theirs = original.model.boundary
-    shapes = ShapesInOrder({spec.name: spec.shape for spec in theirs.inputs if request.shapes})
+    original_boundary = original.model.boundary
+    shapes = ShapesInOrder(
+        {spec.name: spec.shape for spec in original_boundary.inputs if request.shapes}
+    )
     try:
         student = source.read(data, name, shapes, None, folder)
     except UsageError as error:
-        raise UsageError(*(f"the student {name}: {each}" for each in error.reasons)) from None
+        raise UsageError(*(f"the student {name}: {reason}" for reason in error.reasons)) from None
     _check_student_interface(original, student, request)
     if request.keeps_interface:
-        student.model.boundary = student.model.boundary.with_classes(theirs.classes)
+        student.model.boundary = student.model.boundary.with_classes(original_boundary.classes)
     return student
 
 
@@ -362,43 +413,49 @@ def load_test_set(request: Request, scratch: Path) -> tuple[HeldOutSet, tuple[st
     return task.checking, task.notes
 
 
-def _find_logit_outputs(checking: HeldOutSet, shown: Sequence[int]) -> tuple[set[int], list[int]]:
+def _find_logit_outputs(
+    checking: HeldOutSet, visible_outputs: Sequence[int]
+) -> tuple[set[int], list[int]]:
     """Return the positions of the outputs that are logits, and of those only guessed to be logits.
 
     The evaluation judges a guess both by its classes and by its error, so both have to be kept.
     """
     logits = set[int]()
     guessed = list[int]()
-    for position, (at, each) in enumerate(zip(shown, checking.meanings, strict=True)):
-        last = each.axis in (None, squeeze_inner(checking.expected[position]).ndim - 1)
-        is_map = each.task is TaskName.SEGMENTATION and each.axis is not None
+    for position, (model_position, output_meaning) in enumerate(
+        zip(visible_outputs, checking.meanings, strict=True)
+    ):
+        last = output_meaning.axis in (None, squeeze_inner(checking.expected[position]).ndim - 1)
+        is_map = output_meaning.task is TaskName.SEGMENTATION and output_meaning.axis is not None
         if (
-            each.meaning is Meaning.LOGITS
+            output_meaning.meaning is Meaning.LOGITS
             and last
-            and (is_map or each.task is TaskName.MULTI_CLASS)
+            and (is_map or output_meaning.task is TaskName.MULTI_CLASS)
         ):
-            logits.add(at)
-            if not each.stated and checking.context.labels_of(position) is None:
-                guessed.append(at)
+            logits.add(model_position)
+            if not output_meaning.stated and checking.context.labels_of(position) is None:
+                guessed.append(model_position)
     return logits, guessed
 
 
 def _warn_of_other_endings(
-    original: Network, student: Network, given: SourceModel, request: Request
+    original: Network, student: Network, source_model: SourceModel, request: Request
 ) -> Iterator[str]:
     """Yield a note for each output that only one of two networks turns into probabilities.
 
     Only logits are compared, so neither training nor the loss shows the difference.
     """
 
-    def describe_ending(network: Network, at: int) -> str:
-        last = reversed(find_ending(network, at).functions)
+    def describe_ending(network: Network, position: int) -> str:
+        last = reversed(find_ending(network, position).functions)
         return next((_ENDINGS[name] for name in last if name in _ENDINGS), "logits")
 
-    for at, spec in enumerate(given.model.boundary.outputs):
-        if original.heads[at].kind is student.heads[at].kind is OutputKind.REAL:
+    for output_index, spec in enumerate(source_model.model.boundary.outputs):
+        if original.heads[output_index].kind is student.heads[output_index].kind is OutputKind.REAL:
             continue
-        if (want := describe_ending(original, at)) != (have := describe_ending(student, at)):
+        if (want := describe_ending(original, output_index)) != (
+            have := describe_ending(student, output_index)
+        ):
             yield (
                 f"output {spec.name!r} now has {have}, where {request.model_name} gives {want}: "
                 f"end {request.student_name} as that model ends, or adapt the code that reads it"
@@ -409,9 +466,12 @@ def _check_student_interface(teacher: SourceModel, student: SourceModel, request
     def written(specs: tuple[TensorSpec, ...]) -> str:
         return ", ".join(f"{spec.dtype} {'×'.join(map(str, spec.shape))}" for spec in specs)
 
-    theirs = teacher.model.boundary
-    ours = student.model.boundary
-    sides = ("inputs", theirs.inputs, ours.inputs), ("outputs", theirs.outputs, ours.outputs)
+    teacher_boundary = teacher.model.boundary
+    student_boundary = student.model.boundary
+    sides = (
+        ("inputs", teacher_boundary.inputs, student_boundary.inputs),
+        ("outputs", teacher_boundary.outputs, student_boundary.outputs),
+    )
     for side, want, have in sides:
         if written(want) != written(have):
             raise UsageError(

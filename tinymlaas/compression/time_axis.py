@@ -64,29 +64,33 @@ def find_time_layout(
     if front_end is not None and not isinstance(front_end, FrontEnd):
         return None
     source, stem = _find_layers_input(network)
-    given = network.shapes[network.inputs[0]]
+    input_shape = network.shapes[network.inputs[0]]
     shape = network.shapes[source]
     window = stream.window if stream else None
     is_harmless = variation.make_harm_test(network, heads, inputs)
 
     def shifts(split: tuple[int, int, int]) -> bool:
-        if prod(split) != prod(given):
+        if prod(split) != prod(input_shape):
             return False
         x = inputs[0].reshape(-1, *split)
         return is_harmless(0, np.roll(x, variation.max_shift(x, 2), 2).reshape(inputs[0].shape))
 
-    if prod(shape) == prod(given) and front_end is not None:
-        steps = prod(given) // front_end.features.definition.width
+    if prod(shape) == prod(input_shape) and front_end is not None:
+        steps = prod(input_shape) // front_end.features.definition.width
         inner = front_end.strides[0]
-        split = prod(given) // steps // inner, steps, inner
+        split = prod(input_shape) // steps // inner, steps, inner
         hop = window.hop * steps // window.length if window else None
-    elif prod(shape) == prod(given) and window is not None and max(given) < prod(given):
-        split = _split_at(given, window.axis)
+    elif (
+        prod(shape) == prod(input_shape)
+        and window is not None
+        and max(input_shape) < prod(input_shape)
+    ):
+        split = _split_at(input_shape, window.axis)
         hop = window.hop
     else:
-        if (found := _infer_split(network, source, inputs, shifts)) is None:
+        if (inferred_split := _infer_split(network, source, inputs, shifts)) is None:
             return None
-        split = found
+        split = inferred_split
         hop = max(window.hop * split[1] // window.length, 1) if window else None
     return TimeLayout(source, stem, split, hop, shifts(split)) if split[1] >= MIN_STEPS else None
 

@@ -45,16 +45,16 @@ class Augmentation:
 
     def shift_flip(self, inputs: Inputs, count: int, generator: np.random.Generator) -> list[Array]:
         """Return `count` samples, each shifted and mirrored at random."""
-        found = running.take_rows(inputs, np.resize(generator.permutation(len(inputs[0])), count))
-        for x, shifts, mirrors in zip(found, self.shifts, self.mirrors, strict=True):
+        samples = running.take_rows(inputs, np.resize(generator.permutation(len(inputs[0])), count))
+        for x, shifts, mirrors in zip(samples, self.shifts, self.mirrors, strict=True):
             for axis in mirrors:
-                chosen = generator.random(count) < 0.5
-                x[chosen] = np.flip(x[chosen], axis)
+                is_mirrored = generator.random(count) < 0.5
+                x[is_mirrored] = np.flip(x[is_mirrored], axis)
             for axis in shifts:
                 by = generator.integers(-max_shift(x, axis), max_shift(x, axis) + 1, count)
-                for each in np.unique(by):
-                    x[by == each] = np.roll(x[by == each], each, axis)
-        return found
+                for distance in np.unique(by):
+                    x[by == distance] = np.roll(x[by == distance], distance, axis)
+        return samples
 
     def augment(self, inputs: Inputs, count: int, generator: np.random.Generator) -> list[Array]:
         """Return `count` augmented samples: shifted and mirrored, and some spliced, blended or
@@ -63,11 +63,11 @@ class Augmentation:
 
         def amounts(share: float, x: Array) -> Array:
             """Return for each sample a random amount below 1, or 0 for all but a `share`."""
-            found = generator.random(count) * (generator.random(count) < share)
-            return np.asarray(found, np.float32).reshape(-1, *[1] * (x.ndim - 1))
+            fractions = generator.random(count) * (generator.random(count) < share)
+            return np.asarray(fractions, np.float32).reshape(-1, *[1] * (x.ndim - 1))
 
-        found = self.shift_flip(inputs, count, generator)
-        for x, shifts in zip(found, self.shifts, strict=True):
+        samples = self.shift_flip(inputs, count, generator)
+        for x, shifts in zip(samples, self.shifts, strict=True):
             if x.dtype.kind != "f":
                 continue
             low = x.min()
@@ -75,14 +75,14 @@ class Augmentation:
             spread = x.std(axis=(0, *shifts), keepdims=True)
             if shifts:
                 axis = shifts[generator.integers(len(shifts))]
-                along = [-1 if each == axis else 1 for each in range(x.ndim)]
-                places = np.linspace(0, 1, x.shape[axis], endpoint=False).reshape(along)
+                broadcast_shape = [-1 if dimension == axis else 1 for dimension in range(x.ndim)]
+                places = np.linspace(0, 1, x.shape[axis], endpoint=False).reshape(broadcast_shape)
                 inside = (places + amounts(1, x)) % 1 < amounts(_SPLICED_SHARE, x) / 2
                 np.copyto(x, np.roll(x, 1, axis=0), where=inside)
             x[...] += amounts(_MIXED_SHARE, x) / 2 * (x[::-1] - x)
             noise = generator.standard_normal(x.shape, np.float32)
             np.clip(x + amounts(_NOISY_SHARE, x) * _NOISE * spread * noise, low, high, out=x)
-        return found
+        return samples
 
     def top_up_with_augmented(self, inputs: Inputs, count: int) -> list[Array]:
         """Return `count` training samples: the given ones, plus augmented ones if there are too
@@ -90,8 +90,8 @@ class Augmentation:
         """
         if (lack := count - len(inputs[0])) <= 0:
             return running.take_rows(inputs, slice(count))
-        more = self.augment(inputs, lack, np.random.default_rng(0))
-        return [np.concatenate(both) for both in zip(inputs, more, strict=True)]
+        augmented_samples = self.augment(inputs, lack, np.random.default_rng(0))
+        return [np.concatenate(both) for both in zip(inputs, augmented_samples, strict=True)]
 
 
 def max_shift(x: Array, axis: int) -> int:
@@ -123,7 +123,7 @@ def vary_recording(signal: Array, other: Array, generator: np.random.Generator) 
     rows = signal.reshape(len(signal), -1)
     speed = np.exp(generator.uniform(-_STRETCH, _STRETCH))
     places = (np.arange(steps) - steps / 2) * speed + steps / 2 + generator.random()
-    varied = np.stack([np.interp(places, np.arange(steps), each) for each in rows.T], axis=1)
+    varied = np.stack([np.interp(places, np.arange(steps), channel) for channel in rows.T], axis=1)
     mean = varied.mean(axis=0)  # such as gravity, which no gain changes
     varied = (varied - mean) * np.exp(_LOUDNESS * generator.standard_normal())
     if generator.random() < _MIXED_SHARE:
@@ -143,8 +143,11 @@ def make_harm_test(
     )
 
     def indifferent(place: int, changed: Array) -> bool:
-        given = [changed if at == place else x for at, x in enumerate(inputs)]
-        return divergence.total(parts, want, divergence.run_outputs(network, parts, given)) < limit
+        changed_inputs = [changed if position == place else x for position, x in enumerate(inputs)]
+        return (
+            divergence.total(parts, want, divergence.run_outputs(network, parts, changed_inputs))
+            < limit
+        )
 
     return indifferent
 
@@ -154,8 +157,10 @@ def find_safe(network: Network, parts: Sequence[divergence.Term], inputs: Inputs
     indifferent = make_harm_test(network, parts, inputs)
     shifts = []
     mirrors = []
-    for at, x in enumerate(inputs):
+    for position, x in enumerate(inputs):
         axes = [axis for axis in range(1, x.ndim) if x.shape[axis] >= _MIN_SPATIAL_AXIS_LENGTH]
-        shifts.append(tuple(a for a in axes if indifferent(at, np.roll(x, max_shift(x, a), a))))
-        mirrors.append(tuple(a for a in axes if indifferent(at, np.flip(x, a))))
+        shifts.append(
+            tuple(a for a in axes if indifferent(position, np.roll(x, max_shift(x, a), a)))
+        )
+        mirrors.append(tuple(a for a in axes if indifferent(position, np.flip(x, a))))
     return Augmentation(tuple(shifts), tuple(mirrors))

@@ -27,19 +27,27 @@ def from_matrix(node: Node, weights: Array) -> Array:
     return np.ascontiguousarray(ordered.reshape(node.weight_array.shape), FLOAT)
 
 
-def broadcast_outputs(node: Node, each: Array) -> Array:
+def broadcast_outputs(node: Node, per_channel: Array) -> Array:
     """Return a number for each output channel in a shape that broadcasts with the weights."""
-    return each if node.name == DEPTHWISE else each.reshape(-1, *[1] * (node.weight_array.ndim - 1))
+    return (
+        per_channel
+        if node.name == DEPTHWISE
+        else per_channel.reshape(-1, *[1] * (node.weight_array.ndim - 1))
+    )
 
 
-def broadcast_inputs(node: Node, each: Array) -> Array:
+def broadcast_inputs(node: Node, per_channel: Array) -> Array:
     """Reshape one number for each input channel so that it broadcasts with the layer's weights."""
     depth = node.weight_array.shape[-1]
     if node.groups > 1:
-        return each.reshape(node.groups, 1, 1, depth).repeat(
+        return per_channel.reshape(node.groups, 1, 1, depth).repeat(
             len(node.bias_array) // node.groups, axis=0
         )
-    return np.repeat(each, depth // len(each)) if node.name == DEPTHWISE else np.resize(each, depth)
+    return (
+        np.repeat(per_channel, depth // len(per_channel))
+        if node.name == DEPTHWISE
+        else np.resize(per_channel, depth)
+    )
 
 
 def sum_per_output(node: Node, weights: Array) -> Array:
@@ -127,8 +135,8 @@ def run_layer(node: Node, x: Array) -> tuple[Array, Back]:
         result = read @ node.weight_array.reshape(depth, -1).T
     result += node.bias_array
 
-    def back(given: Array, further: bool) -> tuple[Array | None, Array, Array]:
-        flat = given.reshape(-1, depth)
+    def back(gradient: Array, further: bool) -> tuple[Array | None, Array, Array]:
+        flat = gradient.reshape(-1, depth)
         images = flat.reshape(*view.shape[:3], depth)
         if node.name == DEPTHWISE:
             wide = np.einsum("nhijx,nhx->ijx", read, flat.reshape(*view.shape[:2], -1))
@@ -145,8 +153,8 @@ def _forward_transposed_conv(node: Node, x: Array) -> tuple[Array, Back]:
     spread, pixels = _insert_zeros(node, x)
     result, way_back = run_layer(_as_convolution(node), spread)
 
-    def back(given: Array, further: bool) -> tuple[Array | None, Array, Array]:
-        source, weights, bias = way_back(given, further)
+    def back(gradient: Array, further: bool) -> tuple[Array | None, Array, Array]:
+        source, weights, bias = way_back(gradient, further)
         source = None if source is None else source[pixels].reshape(x.shape)
         return source, weights[:, ::-1, ::-1], bias
 
@@ -165,8 +173,8 @@ def _forward_grouped_conv(node: Node, x: Array) -> tuple[Array, Back]:
         run_layer(replace(node, weights=w, bias=b, groups=1), part) for w, b, part in parts
     ]
 
-    def back(given: Array, further: bool) -> tuple[Array | None, Array, Array]:
-        pairs = zip(group_runs, np.split(given, count, -1), strict=True)
+    def back(gradient: Array, further: bool) -> tuple[Array | None, Array, Array]:
+        pairs = zip(group_runs, np.split(gradient, count, -1), strict=True)
         sources, weights, biases = zip(
             *(group_back(d, further) for (_, group_back), d in pairs), strict=True
         )
@@ -186,15 +194,17 @@ def _input_gradient(node: Node, x: Array, gradient: Array) -> Array:
     flipped = node.weight_array[:, ::-1, ::-1]
     if node.name == DEPTHWISE:
         if window.stride == (1, 1):
-            found = _apply_depthwise_kernel(
+            image_gradient = _apply_depthwise_kernel(
                 _merge_axes(window.backprop_window().patches(gradient)), flipped[0]
             )
         else:
-            found = window.sum_tap_grads(
+            image_gradient = window.sum_tap_grads(
                 images, lambda row, column: gradient * node.weight_array[0, row, column]
             )
         copies = images.shape[3] // x.shape[-1]
-        return found if copies == 1 else found.reshape(*x.shape, copies).sum(axis=-1)
+        return (
+            image_gradient if copies == 1 else image_gradient.reshape(*x.shape, copies).sum(axis=-1)
+        )
     if window.stride == (1, 1):
         weights = flipped.transpose(1, 2, 0, 3).reshape(-1, x.shape[-1])
         return np.asarray(
@@ -202,5 +212,5 @@ def _input_gradient(node: Node, x: Array, gradient: Array) -> Array:
         )
     shape = (*gradient.shape[:3], -1)
     return window.sum_tap_grads(
-        images, lambda row, at: (flat @ node.weight_array[:, row, at]).reshape(shape)
+        images, lambda row, column: (flat @ node.weight_array[:, row, column]).reshape(shape)
     )

@@ -70,43 +70,43 @@ class Window:
         """
         if self.pads == ((0, 0), (0, 0)):
             return self._strided_window_view(np.ascontiguousarray(x))
-        whole = self._new_padded_buffer(x, fill)
-        self._crop_padding(whole)[...] = x
-        return self._strided_window_view(whole)
+        padded_images = self._new_padded_buffer(x, fill)
+        self._crop_padding(padded_images)[...] = x
+        return self._strided_window_view(padded_images)
 
     def sum_tap_grads(self, like: Array, tap: Callable[[int, int], Array]) -> Array:
         """Sum the gradients `tap(row, column)` of all kernel positions into images shaped as
         `like`.
         """
-        whole = self._new_padded_buffer(like, 0.0)
-        view = self._strided_window_view(whole)
+        padded_gradient = self._new_padded_buffer(like, 0.0)
+        view = self._strided_window_view(padded_gradient)
         for row, column in np.ndindex(*self.kernel):
             view[:, :, :, row, column] += tap(row, column)
-        return self._crop_padding(whole)
+        return self._crop_padding(padded_gradient)
 
     def sum_patch_grads(self, like: Array, taps: Array) -> Array:
         """Sum the per-window gradients `taps` back into images shaped as `like`."""
         if any(self.count_positions(a) > 1 and self.stride[a] <= self.span(a) for a in (0, 1)):
             taps = np.broadcast_to(taps, (*taps.shape[:3], *self.kernel, taps.shape[5]))
             return self.sum_tap_grads(like, lambda row, column: taps[:, :, :, row, column])
-        whole = self._new_padded_buffer(like, 0.0)
-        self._strided_window_view(whole)[...] = taps
-        return self._crop_padding(whole)
+        padded_gradient = self._new_padded_buffer(like, 0.0)
+        self._strided_window_view(padded_gradient)[...] = taps
+        return self._crop_padding(padded_gradient)
 
     def _new_padded_buffer(self, x: Array, fill: float) -> Array:
         height, width = (size + sum(pads) for size, pads in zip(self.size, self.pads, strict=True))
         return np.full((len(x), height, width, x.shape[3]), fill, x.dtype)
 
-    def _crop_padding(self, whole: Array) -> Array:
+    def _crop_padding(self, padded_images: Array) -> Array:
         (top, _), (left, _) = self.pads
-        return whole[:, top : top + self.size[0], left : left + self.size[1]]
+        return padded_images[:, top : top + self.size[0], left : left + self.size[1]]
 
-    def _strided_window_view(self, whole: Array) -> Array:
-        count, height, width, depth = whole.shape
-        item = whole.itemsize
+    def _strided_window_view(self, padded_images: Array) -> Array:
+        count, height, width, depth = padded_images.shape
+        item = padded_images.itemsize
         column, row = depth * item, width * depth * item
         return as_strided(
-            whole,
+            padded_images,
             (count, self.count_positions(0), self.count_positions(1), *self.kernel, depth),
             (
                 *(height * row, row * self.stride[0], column * self.stride[1]),

@@ -29,8 +29,10 @@ class ModelWriter:
     def calibrate(self, network: Network) -> Ranges:
         """Return the minimum and maximum of each activation on the calibration samples."""
         graph, tensors = to_graph(network)
-        found = float_run.find_ranges(graph, list_samples(self.inputs, range(len(self.inputs[0]))))
-        spans = {value: found[x] for value, x in enumerate(tensors) if x in found}
+        tensor_ranges = float_run.find_ranges(
+            graph, list_samples(self.inputs, range(len(self.inputs[0])))
+        )
+        spans = {value: tensor_ranges[x] for value, x in enumerate(tensors) if x in tensor_ranges}
         io_ranges = zip((*network.inputs, *network.outputs), self.source.io_ranges, strict=True)
         return spans | {value: span for value, span in io_ranges if span is not None}
 
