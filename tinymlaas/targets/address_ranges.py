@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 
-def overlap(one: range, other: range) -> range:
+def overlap(first: range, other: range) -> range:
     """Return the addresses that two ranges share."""
-    return range(max(one.start, other.start), min(one.stop, other.stop))
+    return range(max(first.start, other.start), min(first.stop, other.stop))
 
 
 def subtract(spans: Iterable[range], holes: Iterable[range]) -> list[range]:
@@ -21,4 +21,4 @@ def subtract(spans: Iterable[range], holes: Iterable[range]) -> list[range]:
                 left.append(range(start, hole.start))
                 start = max(start, hole.stop)
         left.append(range(start, span.stop))
-    return [each for each in left if each]
+    return [remainder for remainder in left if remainder]

@@ -59,8 +59,8 @@ def load_boards() -> tuple[ListedBoard, ...]:
             _, *cells = (line + "\t" * _COLUMNS).split("\t")[:_COLUMNS]
             board_id, name, vendor, chip, mhz, flash, ram = cells
             numbers = (round(float(mhz or 0) * 1e6), int(flash or 0), int(ram or 0))
-            stated = Overrides(*(each or None for each in numbers))
-            boards.append(ListedBoard(board_id, name, vendor, chip, stated))
+            clock_and_sizes = Overrides(*(number or None for number in numbers))
+            boards.append(ListedBoard(board_id, name, vendor, chip, clock_and_sizes))
     return tuple(boards)
 
 
@@ -82,15 +82,15 @@ def _index() -> tuple[dict[str, list[ListedBoard]], ...]:
 
 def find_boards(text: str) -> list[ListedBoard]:
     """Return the boards that are called `text`. A part number names a chip, and so none of them."""
-    wanted = normalise(text)
+    query = normalise(text)
     (exact, loose, _) = _index()
-    meant_id = USUAL.get(wanted) or USUAL.get("".join(split_words(text)))
-    found = exact.get(normalise(meant_id or wanted)) or loose.get(wanted, [])
+    meant_id = USUAL.get(query) or USUAL.get("".join(split_words(text)))
+    boards = exact.get(normalise(meant_id or query)) or loose.get(query, [])
     if len(text.split()) == 1 and families.find_supported(text):
-        chips = (normalise(each.chip).removeprefix("at") for each in found)
-        if any(chip.startswith(wanted.removeprefix("at")) for chip in chips):
+        chips = (normalise(board.chip).removeprefix("at") for board in boards)
+        if any(chip.startswith(query.removeprefix("at")) for chip in chips):
             return []
-    return found
+    return boards
 
 
 def find_chip_in_name(text: str) -> tuple[str, families.Part, list[str]] | None:
@@ -109,19 +109,19 @@ def find_chip_in_name(text: str) -> tuple[str, families.Part, list[str]] | None:
 
 def find_boards_with_chip(part: families.Part, words: Sequence[str] = ()) -> list[ListedBoard]:
     """Return the boards with a chip of the line of `part`, whose names have all the `words`."""
-    found = []
+    boards = []
     for board in load_boards():
         if part.line in normalise(board.chip) and board.line == part.line:
             names = " ".join(split_words(f"{board.id} {board.name} {board.vendor}"))
-            found += [board] * all(word in names for word in words)
-    return found
+            boards += [board] * all(word in names for word in words)
+    return boards
 
 
 def parse_zephyr_target(text: str) -> str | None:
     """Return the board's ID in ``nrf5340dk/nrf5340/cpuapp``; None if it has not that chip."""
     if (target := _ZEPHYR_TARGET.fullmatch(text.lower())) is None:
         return None
-    chips = [normalise(each.chip) for each in find_boards(target[1])]
+    chips = [normalise(board.chip) for board in find_boards(target[1])]
     return target[1] if chips and all(chip.startswith(target[2]) for chip in chips) else None
 
 
@@ -132,10 +132,12 @@ def find_boards_beginning(text: str) -> list[ListedBoard]:
 
 def find_boards_by_chip_prefix(text: str) -> list[ListedBoard]:
     """Return the boards with a supported chip whose number begins with `text`."""
-    wanted = normalise(text)
-    if len(wanted) < _MIN_CHIP_PREFIX_CHARS:
+    prefix = normalise(text)
+    if len(prefix) < _MIN_CHIP_PREFIX_CHARS:
         return []
-    return [each for each in load_boards() if normalise(each.chip).startswith(wanted) and each.part]
+    return [
+        board for board in load_boards() if normalise(board.chip).startswith(prefix) and board.part
+    ]
 
 
 def derive_profile(boards: Sequence[ListedBoard], part: families.Part) -> Derived:
@@ -143,26 +145,30 @@ def derive_profile(boards: Sequence[ListedBoard], part: families.Part) -> Derive
 
     The lists add up all RAM regions, so a size only ever makes the chip's memory smaller.
     """
-    board = next(each for each in boards if each.part == part)
-    made = derived_profiles.profile_from_part(board.chip, part)
-    for each in boards:
-        made = boot_loaders.leave_out(made, boot_loaders.load_boot_loaders().get(each.id))
-    chip = made.profile
-    assumed = dict(made.assumed)
+    board = next(candidate for candidate in boards if candidate.part == part)
+    derivation = derived_profiles.profile_from_part(board.chip, part)
+    for listed_board in boards:
+        derivation = boot_loaders.leave_out(
+            derivation, boot_loaders.load_boot_loaders().get(listed_board.id)
+        )
+    chip = derivation.profile
+    assumed = dict(derivation.assumed)
     clock, flash, ram = (
         min(filter(None, values), default=None)
-        for values in zip(*(vars(each.stated).values() for each in boards), strict=True)
+        for values in zip(*(vars(candidate.stated).values() for candidate in boards), strict=True)
     )
     most_flash = chip.memory[0].length
     if part.flash_assumed:  # it is on the board, and not in the chip
         most_flash = part.family.usable_flash_bytes(flash or most_flash)
     elif flash and flash < most_flash:
         assumed.pop("part", None)  # which may say that there is no boot loader
-    largest_ram = max(each.length for each in chip.memory if each.kind is MemoryKind.RAM)
-    stated = Overrides(
+    largest_ram = max(region.length for region in chip.memory if region.kind is MemoryKind.RAM)
+    board_overrides = Overrides(
         clock, flash and min(flash, most_flash), ram if ram and ram < largest_ram else None
     )
     names = {"name": derived_profiles.to_board_name(board.id), "title": board.name}
-    profile = overrides.apply(chip, stated)[0].model_copy(update=names)
-    assumed = {key: text for key, text in assumed.items() if key not in stated.given_fields()}
+    profile = overrides.apply(chip, board_overrides)[0].model_copy(update=names)
+    assumed = {
+        key: text for key, text in assumed.items() if key not in board_overrides.given_fields()
+    }
     return Derived(profile, assumed, f"{board.name} ({board.chip})")

@@ -29,29 +29,31 @@ def load_boot_loaders() -> dict[str, BootLoader]:
     """Return the boot loaders by their boards' IDs in PlatformIO and Zephyr."""
     rows = tomllib.loads(TABLE.read_text(encoding="utf-8"))["boot_loader"]
     loaders = map(BootLoader.model_validate, rows)
-    return {board: each for each in loaders for board in each.boards.split()}
+    return {board: loader for loader in loaders for board in loader.boards.split()}
 
 
-def leave_out(made: Derived, loader: BootLoader | None) -> Derived:
-    """Return `made` without the memory of `loader`, and with a note if it had any."""
+def leave_out(derivation: Derived, loader: BootLoader | None) -> Derived:
+    """Return `derivation` without the memory of `loader`, and with a note if it had any."""
     if loader is None:
-        return made
+        return derivation
     memory = tuple(
-        _cut_region(each, loader.flash_start, loader.flash_end)
-        if each.kind is MemoryKind.FLASH
-        else _cut_region(each, loader.ram_start, _END_OF_ADDRESSES)
-        for each in made.profile.memory
+        _cut_region(region, loader.flash_start, loader.flash_end)
+        if region.kind is MemoryKind.FLASH
+        else _cut_region(region, loader.ram_start, _END_OF_ADDRESSES)
+        for region in derivation.profile.memory
     )
-    if memory == made.profile.memory:
-        return made
+    if memory == derivation.profile.memory:
+        return derivation
     # The chip's note may say that there is no boot loader.
-    assumed = {key: text for key, text in made.assumed.items() if key != "part"}
+    assumed = {key: text for key, text in derivation.assumed.items() if key != "part"}
     assumed["boot loader"] = (
         f"it has its usual boot loader, which leaves the flash from {memory[0].origin:#x} to "
         f"{memory[0].origin + memory[0].length:#x}"
     )
     return replace(
-        made, profile=made.profile.model_copy(update={"memory": memory}), assumed=assumed
+        derivation,
+        profile=derivation.profile.model_copy(update={"memory": memory}),
+        assumed=assumed,
     )
 
 

@@ -91,21 +91,21 @@ def _load_builtin(name: str) -> DeviceProfile:
     return load_file(PROFILES / f"{name}{profile_files.SUFFIX}")
 
 
-def get(name_or_path: str, given: Overrides = overrides.NONE) -> DeviceProfile:
+def get(name_or_path: str, user_overrides: Overrides = overrides.NONE) -> DeviceProfile:
     """Return the board profile for a name, part number, core or file; see `find` for the rules.
 
     Raises:
         UnknownBoard: there is no such name (the nearest are suggested) or file.
         InvalidBoard: the file has mistakes; one reason each.
     """
-    return find(name_or_path, given).profile
+    return find(name_or_path, user_overrides).profile
 
 
-def find(name_or_path: str, given: Overrides = overrides.NONE) -> Board:
+def find(name_or_path: str, user_overrides: Overrides = overrides.NONE) -> Board:
     """Return a board by its name, a part number, a core or a file.
 
     The file is a profile (``.toml``), a ``platformio.ini``, a Zephyr build's ``.config`` or a
-    linker's ``.map``. The clock and memory sizes in `given` override those of the board.
+    linker's ``.map``. The clock and memory sizes in `user_overrides` override those of the board.
 
     A name may be written in any case, may be that of its MCU, in `board_names` or in `board_table`,
     and may end early where no other real board begins so. The user's own board goes first.
@@ -115,24 +115,24 @@ def find(name_or_path: str, given: Overrides = overrides.NONE) -> Board:
             may be meant.
         InvalidBoard: the file has mistakes; one reason each.
     """
-    found = _resolve_file_or_name(name_or_path, given)
-    if isinstance(found, Derived):
-        return _finish_derived_board(name_or_path, found, given)
-    profile, remarks = override_profile(found.profile, given)
-    if not found.shipped:
-        warnings = check.find_profile_warnings(found.path)
+    board = _resolve_file_or_name(name_or_path, user_overrides)
+    if isinstance(board, Derived):
+        return _finish_derived_board(name_or_path, board, user_overrides)
+    profile, remarks = override_profile(board.profile, user_overrides)
+    if not board.shipped:
+        warnings = check.find_profile_warnings(board.path)
         remarks += (
-            f"{found.path}: {each.message}"
-            for each in warnings
-            if not (each.key == "clock_hz" and given.clock)
+            f"{board.path}: {warning.message}"
+            for warning in warnings
+            if not (warning.key == "clock_hz" and user_overrides.clock)
         )
-    found = replace(found, remarks=(*found.remarks, *remarks))
-    if profile == found.profile:
-        return found
-    return replace(found, profile=profile, shipped=False, made=True)
+    board = replace(board, remarks=(*board.remarks, *remarks))
+    if profile == board.profile:
+        return board
+    return replace(board, profile=profile, shipped=False, made=True)
 
 
-def find_by_name(text: str, given: Overrides = overrides.NONE) -> Board:
+def find_by_name(text: str, user_overrides: Overrides = overrides.NONE) -> Board:
     """Return the board that `find` takes `text` for, but read no file: for a farm's clients.
 
     Raises:
@@ -142,112 +142,126 @@ def find_by_name(text: str, given: Overrides = overrides.NONE) -> Board:
         raise UnknownBoard(
             "board must be a name: send your own profile as JSON in the field device"
         )
-    return find(text, given)
+    return find(text, user_overrides)
 
 
-def override_profile(profile: DeviceProfile, given: Overrides) -> tuple[DeviceProfile, list[str]]:
+def override_profile(
+    profile: DeviceProfile, user_overrides: Overrides
+) -> tuple[DeviceProfile, list[str]]:
     """Apply the user's clock and memory overrides to a board `profile`; return it with remarks.
 
     Raises:
         UsageError: a size is given for a board that has no memory map.
         InvalidBoard: the result breaks a rule, as with more RAM than the core can address.
     """
-    result, remarks = overrides.apply(profile, given)
+    result, remarks = overrides.apply(profile, user_overrides)
     if result == profile:
         return profile, remarks
     result = check.parse_profile(profile_text.as_toml(result), profile.name)
     slow = [
-        why
-        for key, why in plausibility.find_implausible(result)
-        if key == "clock_hz" and given.clock
+        warning
+        for key, warning in plausibility.find_implausible(result)
+        if key == "clock_hz" and user_overrides.clock
     ]
     return result, [f"{result.name} is taken as {profile_text.summary(result)}", *remarks, *slow]
 
 
-def _resolve_file_or_name(text: str, given: Overrides) -> Board | Derived:
+def _resolve_file_or_name(text: str, user_overrides: Overrides) -> Board | Derived:
     if profile_files.is_profile(text):
         return Board(load_file(Path(text)), Path(text))
     if project := profile_files.parse_platformio_spec(text):
         from tinymlaas.targets import platformio_ini  # like the other readers, seldom needed
 
-        return platformio_ini.read(Path(project[0]), project[1], given, _find_platformio_board)
+        return platformio_ini.read(
+            Path(project[0]), project[1], user_overrides, _find_platformio_board
+        )
     if linked := profile_files.parse_map_spec(text):
-        return _read_map_file(Path(linked[0]), linked[1], given)
+        return _read_map_file(Path(linked[0]), linked[1], user_overrides)
     if profile_files.file_of(text):
         from tinymlaas.targets import zephyr_config
 
-        return zephyr_config.read(Path(text), given)
+        return zephyr_config.read(Path(text), user_overrides)
     name, additions = external_memory.split_additions(text)
-    found = _resolve_board_name(name, given)
+    board = _resolve_board_name(name, user_overrides)
     if not additions:
-        return found
-    made = found if isinstance(found, Derived) else Derived(found.profile, {})
+        return board
+    derivation = board if isinstance(board, Derived) else Derived(board.profile, {})
     # --ram-size and --flash-size are those of the chip, so they come first.
-    inside = overrides.apply(made.profile, given)[0]
-    return external_memory.add_memories(name, replace(made, profile=inside), additions)
+    inside = overrides.apply(derivation.profile, user_overrides)[0]
+    return external_memory.add_memories(name, replace(derivation, profile=inside), additions)
 
 
-def _read_map_file(path: Path, chip: str | None, given: Overrides) -> Derived:
+def _read_map_file(path: Path, chip: str | None, user_overrides: Overrides) -> Derived:
     """Return the profile of `chip`, or of the chip that the build shows, with the map's regions."""
     from tinymlaas.targets import zephyr_config
     from tinymlaas.targets.map_profile import MapFile
 
     linked = MapFile(path)
     config = path.with_name(profile_files.ZEPHYR_SUFFIX)
-    given = given.merge_over(Overrides(flash=1, ram=1))  # nobody is asked for what the map has
+    user_overrides = user_overrides.merge_over(
+        Overrides(flash=1, ram=1)
+    )  # nobody is asked for what the map has
     if chip is None and path.name == zephyr_config.MAP_NAME and config.is_file():
-        return linked.with_regions(zephyr_config.read(config, given))
+        return linked.with_regions(zephyr_config.read(config, user_overrides))
     if chip is None:
-        made = derived_profiles.profile_from_part(*linked.detect_chip())
+        derivation = derived_profiles.profile_from_part(*linked.detect_chip())
     else:
-        found = _resolve_board_name(chip, given)
-        made = found if isinstance(found, Derived) else Derived(found.profile, {})
-    profile = linked.with_float_abi(made.profile)
-    return linked.with_regions(Derived(profile, made.assumed, profile.mcu if chip is None else ""))
+        board = _resolve_board_name(chip, user_overrides)
+        derivation = board if isinstance(board, Derived) else Derived(board.profile, {})
+    profile = linked.with_float_abi(derivation.profile)
+    return linked.with_regions(
+        Derived(profile, derivation.assumed, profile.mcu if chip is None else "")
+    )
 
 
-def _resolve_board_name(text: str, given: Overrides) -> Board | Derived:
+def _resolve_board_name(text: str, user_overrides: Overrides) -> Board | Derived:
     try:
-        return _resolve_whole_name(text, given)
+        return _resolve_whole_name(text, user_overrides)
     except UnknownBoard:
         if board_id := board_table.parse_zephyr_target(text):
-            return _resolve_whole_name(board_id, given)
+            return _resolve_whole_name(board_id, user_overrides)
         bare = " ".join(board_names.split_words(text))
         if board_table.find_boards(bare) or _shipped_name_of(bare):
-            return _resolve_whole_name(bare, given)
+            return _resolve_whole_name(bare, user_overrides)
         raise
 
 
-def _resolve_whole_name(text: str, given: Overrides) -> Board | Derived:
+def _resolve_whole_name(text: str, user_overrides: Overrides) -> Board | Derived:
     """Return the board that all of `text` names.
 
     An exact name comes first, the user's own before a shipped one. Next is a board that `text`
     resembles, unless it is rather the name of a board in `board_table` or of another chip. Last
     come that table, part numbers and cores.
     """
-    own = load_user_boards()
-    if text in own.boards:
-        return own.boards[text]
-    if text in own.broken:
-        raise own.broken[text]
+    user_boards = load_user_boards()
+    if text in user_boards.boards:
+        return user_boards.boards[text]
+    if text in user_boards.broken:
+        raise user_boards.broken[text]
     if text in _names():
-        return _get_board_by_name(text, own)
+        return _get_board_by_name(text, user_boards)
     try:
-        board = _resolve_inexact(text, own)
+        board = _resolve_inexact(text, user_boards)
     except UnknownBoard:
-        if found := _resolve_listed(text, own, None) or _resolve_chip(text, own, given):
-            return found
+        if fallback_board := _resolve_listed(text, user_boards, None) or _resolve_chip(
+            text, user_boards, user_overrides
+        ):
+            return fallback_board
         raise
     if board.shipped and not _is_called(board.profile, text):
-        if listed := _resolve_listed(text, own, board):
-            return listed
+        if listed_board := _resolve_listed(text, user_boards, board):
+            return listed_board
         if not _is_safe_guess(text, board.profile):
-            return _resolve_chip(text, own, given) or _refuse_name(text, own)
+            return _resolve_chip(text, user_boards, user_overrides) or _refuse_name(
+                text, user_boards
+            )
     remarks = (*board.remarks, *families.describe_smaller_parts(text, board.profile.mcu))
     return _derive_if_other_chip(text, board) or replace(board, remarks=remarks)
 
 
-def _resolve_chip(text: str, own: UserBoards, given: Overrides) -> Board | Derived | None:
+def _resolve_chip(
+    text: str, user_boards: UserBoards, user_overrides: Overrides
+) -> Board | Derived | None:
     """Return the profile for a part number or a core, or for a board's name with its chip in it.
 
     Where the part number leaves the size open, the listed board with the other words decides.
@@ -258,22 +272,24 @@ def _resolve_chip(text: str, own: UserBoards, given: Overrides) -> Board | Deriv
     chip_in_name = board_table.find_chip_in_name(text)
     # Its last item has the words beside the part number.
     if chip_in_name is None or not chip_in_name[2]:
-        return _derive_chip_profile(text, given)
+        return _derive_chip_profile(text, user_overrides)
     number, part, words = chip_in_name
     is_size_open = bool(part.others) or part.flash_assumed
-    named = board_table.find_boards_with_chip(part, words) if is_size_open else []
-    sizes = {each.part.flash_kib for each in named if each.part and not each.part.others}
+    matching_boards = board_table.find_boards_with_chip(part, words) if is_size_open else []
+    sizes = {
+        board.part.flash_kib for board in matching_boards if board.part and not board.part.others
+    }
     if part.others and len(sizes) == 1:
-        return _choose_listed(text, named, own, None)
-    if made := _derive_chip_profile(text, given):
-        return made
-    if not is_size_open or given.flash:
+        return _choose_listed(text, matching_boards, user_boards, None)
+    if derivation := _derive_chip_profile(text, user_overrides):
+        return derivation
+    if not is_size_open or user_overrides.flash:
         return replace(derived_profiles.profile_from_part(number, part), taken_as=number.upper())
-    if len({normalise(each.name) for each in named}) == 1:
-        return _choose_listed(text, named, own, None)
-    choices = named or board_table.find_boards_with_chip(part)
-    shown = list(dict.fromkeys(map(_describe_listed, choices)))[:_MAX_SHOWN_CANDIDATES]
-    hint = f"did you mean {' or '.join(shown)}? Otherwise " if shown else ""
+    if len({normalise(board.name) for board in matching_boards}) == 1:
+        return _choose_listed(text, matching_boards, user_boards, None)
+    choices = matching_boards or board_table.find_boards_with_chip(part)
+    suggestions = list(dict.fromkeys(map(_describe_listed, choices)))[:_MAX_SHOWN_CANDIDATES]
+    hint = f"did you mean {' or '.join(suggestions)}? Otherwise " if suggestions else ""
     raise UnknownBoard(
         f"no board is called '{text}', and {number.upper()} comes with several sizes of flash; "
         f"{hint}give the whole part number, or --flash-size"
@@ -282,40 +298,44 @@ def _resolve_chip(text: str, own: UserBoards, given: Overrides) -> Board | Deriv
 
 def _is_called(board: DeviceProfile, text: str) -> bool:
     """Return whether `text` is the whole name, alias, title or MCU of a shipped `board`."""
-    names = {normalise(each) for each in (board.name, board.title, board.mcu)}
+    names = {normalise(name) for name in (board.name, board.title, board.mcu)}
     bare = {normalise(text).removeprefix(maker) for maker in ("", *board_names.MAKERS)}
     return bool(bare & names) or board.name in map(board_names.ALIASES.get, bare)
 
 
 def _is_safe_guess(text: str, board: DeviceProfile) -> bool:
     """Return whether `text`, which begins like the shipped `board` or its MCU, means no other."""
-    wanted = normalise(text)
+    query = normalise(text)
     mcu = normalise(board.mcu)
-    if wanted.startswith(mcu) and not normalise(board.name).startswith(wanted):
+    if query.startswith(mcu) and not normalise(board.name).startswith(query):
         if board.vendor == "Espressif":  # whose part numbers may end in anything
-            return _ESP_PACKAGE.match(wanted.removeprefix(mcu)) is not None
-        known = families.find_supported(board.mcu)
-        return bool(families.find_supported(text)) if known else len(text.split()) == 1
-    begun = board_table.find_boards_beginning(text)
-    return mcu.startswith(wanted) or all(_has_as_much(each, board) for each in begun)
+            return _ESP_PACKAGE.match(query.removeprefix(mcu)) is not None
+        board_part = families.find_supported(board.mcu)
+        return bool(families.find_supported(text)) if board_part else len(text.split()) == 1
+    prefix_matches = board_table.find_boards_beginning(text)
+    return mcu.startswith(query) or all(
+        _has_as_much(listed_board, board) for listed_board in prefix_matches
+    )
 
 
-def _has_as_much(listed: ListedBoard, board: DeviceProfile) -> bool:
-    """Return whether a `listed` board is the shipped `board`, or has its chip and no less flash."""
-    if _shipped_name_of(listed.id) == board.name:
+def _has_as_much(listed_board: ListedBoard, board: DeviceProfile) -> bool:
+    """Return whether a `listed_board` is the shipped `board`, or has its chip and no less flash."""
+    if _shipped_name_of(listed_board.id) == board.name:
         return True
-    part = listed.part
+    part = listed_board.part
     board_part = families.find_supported(board.mcu)
     same = (
         part.line == board_part.line
         if part and board_part
-        else _is_same_chip(listed.chip, board.mcu)
+        else _is_same_chip(listed_board.chip, board.mcu)
     )
-    flash = listed.stated.flash or (part.flash_kib * 1024 if part else None)
+    flash = listed_board.stated.flash or (part.flash_kib * 1024 if part else None)
     return same and (flash is None or not board.memory or flash >= board.memory[0].length)
 
 
-def _resolve_listed(text: str, own: UserBoards, guess: Board | None) -> Board | Derived | None:
+def _resolve_listed(
+    text: str, user_boards: UserBoards, guess: Board | None
+) -> Board | Derived | None:
     """Return the real board that is called `text`; None if the table has none.
 
     `guess` is the shipped board that `text` resembles.
@@ -323,31 +343,35 @@ def _resolve_listed(text: str, own: UserBoards, guess: Board | None) -> Board | 
     Raises:
         UnknownBoard: boards with different chips have that name, or its chip is not supported.
     """
-    found = board_table.find_boards(text)
-    return _choose_listed(text, found, own, guess) if found else None
+    listed_boards = board_table.find_boards(text)
+    return _choose_listed(text, listed_boards, user_boards, guess) if listed_boards else None
 
 
 def _choose_listed(
-    text: str, found: list[ListedBoard], own: UserBoards, guess: Board | None
+    text: str, listed_boards: list[ListedBoard], user_boards: UserBoards, guess: Board | None
 ) -> Board | Derived:
-    """Return one profile for the `found` boards, which all go by `text`; see `_resolve_listed`."""
-    if len({each.line for each in found if each.part}) > 1:
-        raise UnknownBoard(_describe_ambiguity(text, map(_describe_listed, found)))
-    names = [name for each in found if (name := _shipped_name_of(each.id))]
+    """Return one profile for the `listed_boards`, which all go by `text`; see `_resolve_listed`."""
+    if len({board.line for board in listed_boards if board.part}) > 1:
+        raise UnknownBoard(_describe_ambiguity(text, map(_describe_listed, listed_boards)))
+    names = [name for board in listed_boards if (name := _shipped_name_of(board.id))]
     if guess is not None and _abbreviates(guess.profile, normalise(text)):
-        names += [guess.profile.name] * all(_has_as_much(each, guess.profile) for each in found)
+        names += [guess.profile.name] * all(
+            _has_as_much(board, guess.profile) for board in listed_boards
+        )
     if names:
-        return _with_match_remark(text, _get_board_by_name(names[0], own))
-    if parts := [part for each in found if (part := each.part)]:
+        return _with_match_remark(text, _get_board_by_name(names[0], user_boards))
+    if parts := [part for board in listed_boards if (part := board.part)]:
         smallest = min(parts, key=lambda part: (bool(part.others), part.flash_kib, part.row.ram))
-        made = board_table.derive_profile([each for each in found if each.part], smallest)
+        derivation = board_table.derive_profile(
+            [board for board in listed_boards if board.part], smallest
+        )
         # Not every boot loader and partition is known, so the agent's slots could cover one. Only
         # a name that used to give a shipped board keeps the slots that its devices have.
         pages = {"flash": None if guess is None else _find_flash_geometry(smallest)}
-        return replace(made, profile=made.profile.model_copy(update=pages))
-    chip = found[0].chip
+        return replace(derivation, profile=derivation.profile.model_copy(update=pages))
+    chip = listed_boards[0].chip
     families.find(chip)  # which raises with the reason, if it has one
-    same = [each.name for each in all_boards() if _is_same_chip(each.mcu, chip)]
+    same = [profile.name for profile in all_boards() if _is_same_chip(profile.mcu, chip)]
     other = f"{' or '.join(same)} has that chip too; or " if same else ""
     raise UnknownBoard(
         f"'{text}' has the chip {chip}, which has no profile: {other}if its core is a Cortex-M or "
@@ -369,8 +393,8 @@ def _find_flash_geometry(part: families.Part) -> FlashGeometry | None:
     return None
 
 
-def _is_same_chip(one: str, other: str) -> bool:
-    short, long = sorted((normalise(one), normalise(other)), key=len)
+def _is_same_chip(chip: str, other: str) -> bool:
+    short, long = sorted((normalise(chip), normalise(other)), key=len)
     return len(short) >= _MIN_MCU_NAME_CHARS and long.startswith(short)
 
 
@@ -379,12 +403,12 @@ def _derive_from_name(text: str) -> Derived | None:
     numbers = board_names.find_part_numbers(re.sub("[ -]+", "_", text))
     for number in (*numbers, *text.split()[1:][-1:]):
         if (part := families.find_supported(number)) and not part.others:
-            made = derived_profiles.profile_from_part(number, part)
-            return replace(made, taken_as=number.upper())
+            derivation = derived_profiles.profile_from_part(number, part)
+            return replace(derivation, taken_as=number.upper())
     return None
 
 
-def _derive_chip_profile(text: str, given: Overrides) -> Derived | None:
+def _derive_chip_profile(text: str, user_overrides: Overrides) -> Derived | None:
     """Return a generated profile if `text` is a part number or a core's name, or else None.
 
     Raises:
@@ -394,12 +418,14 @@ def _derive_chip_profile(text: str, given: Overrides) -> Derived | None:
         return derived_profiles.profile_from_part(text, part)
     if (core := derived_profiles.parse_core_name(text)) is None:
         return _derive_from_name(text)
-    if not (given.clock and given.flash and given.ram):
+    if not (user_overrides.clock and user_overrides.flash and user_overrides.ram):
         raise UnknownBoard(
             f"{text} is a core, so give its chip's clock and memory too, as in --clock 170MHz "
             "--flash-size 512k --ram-size 128k; 'tinymlaas boards show' writes these into a profile"
         )
-    return derived_profiles.from_sizes(*core, given.clock, given.flash, given.ram)
+    return derived_profiles.from_sizes(
+        *core, user_overrides.clock, user_overrides.flash, user_overrides.ram
+    )
 
 
 def _derive_if_other_chip(text: str, board: Board) -> Derived | None:
@@ -413,7 +439,10 @@ def _derive_if_other_chip(text: str, board: Board) -> Derived | None:
     if not board.shipped or part is None or board_part is None or part.others:
         return None
     chip = derived_profiles.profile_from_part(text, part)
-    ends = {each.memory[0].origin + each.memory[0].length for each in (chip.profile, board.profile)}
+    ends = {
+        candidate.memory[0].origin + candidate.memory[0].length
+        for candidate in (chip.profile, board.profile)
+    }
     # A boot loader may stand before the board's flash, or behind it.
     same_size = (
         not (board_part.others or board_part.flash_assumed)
@@ -423,17 +452,21 @@ def _derive_if_other_chip(text: str, board: Board) -> Derived | None:
     return None if same_flash and (board_part.others or board_part.row == part.row) else chip
 
 
-def _finish_derived_board(text: str, made: Derived, given: Overrides) -> Board:
+def _finish_derived_board(text: str, derivation: Derived, user_overrides: Overrides) -> Board:
     """Apply the overrides to a generated profile, validate it, and list what was assumed."""
-    profile, remarks = overrides.apply(made.profile, given)
+    profile, remarks = overrides.apply(derivation.profile, user_overrides)
     profile = check.parse_profile(profile_text.as_toml(profile), text)
-    assumed = (why for key, why in made.assumed.items() if key not in given.given_fields())
-    what = f"{made.taken_as}: " if made.taken_as else ""
+    assumed = (
+        assumption
+        for key, assumption in derivation.assumed.items()
+        if key not in user_overrides.given_fields()
+    )
+    chip_prefix = f"{derivation.taken_as}: " if derivation.taken_as else ""
     lines = (
-        f"{text} is taken as {what}{profile_text.summary(profile)}",
-        *(f"assumed: {why}" for why in assumed),
+        f"{text} is taken as {chip_prefix}{profile_text.summary(profile)}",
+        *(f"assumed: {assumption}" for assumption in assumed),
         *remarks,
-        *(why for _, why in plausibility.find_implausible(profile)),
+        *(warning for _, warning in plausibility.find_implausible(profile)),
     )
     return Board(profile, Path(profile_files.file_of(text) or families.TABLE), lines, made=True)
 
@@ -441,7 +474,7 @@ def _finish_derived_board(text: str, made: Derived, given: Overrides) -> Board:
 def _find_platformio_board(board: str) -> DeviceProfile | None:
     """Return the profile whose whole name or alias is the PlatformIO board ID `board`, if any."""
     names = _spell_board_id(board)
-    return next((each for each in all_boards() if normalise(each.name) in names), None)
+    return next((profile for profile in all_boards() if normalise(profile.name) in names), None)
 
 
 def _shipped_name_of(board_id: str) -> str | None:
@@ -453,13 +486,15 @@ def _shipped_name_of(board_id: str) -> str | None:
 def _spell_board_id(board_id: str) -> set[str]:
     bare = {normalise(board_id).removeprefix(maker) for maker in ("", *board_names.MAKERS)}
     aliases = board_names.ALIASES | board_names.PLATFORMIO
-    return {normalise(aliases.get(each, each)) for each in bare}
+    return {normalise(aliases.get(spelling, spelling)) for spelling in bare}
 
 
-def _get_board_by_name(name: str, own: UserBoards) -> Board:
+def _get_board_by_name(name: str, user_boards: UserBoards) -> Board:
     """Return the board called exactly `name`, preferring the user's own to a built-in one."""
     path = PROFILES / f"{name}{profile_files.SUFFIX}"
-    return own.boards.get(name) or Board(_load_builtin(name), path, own.remarks, shipped=True)
+    return user_boards.boards.get(name) or Board(
+        _load_builtin(name), path, user_boards.remarks, shipped=True
+    )
 
 
 def load_user_boards() -> UserBoards:
@@ -478,11 +513,11 @@ def load_user_boards() -> UserBoards:
             except InvalidBoard as error:
                 broken.setdefault(path.stem, error)
             else:
-                there = boards.get(profile.name)
-                if there is None:
+                earlier_board = boards.get(profile.name)
+                if earlier_board is None:
                     boards[profile.name] = Board(profile, path, _override_notes(profile.name, path))
                 else:
-                    remarks.append(f"{path} is ignored: {there.path} has the same name")
+                    remarks.append(f"{path} is ignored: {earlier_board.path} has the same name")
     return UserBoards(boards, broken, tuple(remarks))
 
 
@@ -501,33 +536,40 @@ def _override_notes(name: str, path: Path) -> tuple[str, ...]:
 
 def all_boards() -> list[DeviceProfile]:
     """Return all boards, shipped and the user's own, in alphabetical order."""
-    own = load_user_boards()
-    return [_get_board_by_name(name, own).profile for name in sorted({*_names(), *own.boards})]
+    user_boards = load_user_boards()
+    return [
+        _get_board_by_name(name, user_boards).profile
+        for name in sorted({*_names(), *user_boards.boards})
+    ]
 
 
-def _resolve_inexact(text: str, own: UserBoards) -> Board:
+def _resolve_inexact(text: str, user_boards: UserBoards) -> Board:
     """Return the single board that `text` matches as an alias, MCU name or abbreviation.
 
     Raises:
         UnknownBoard: it means none, or several.
     """
-    known = [_get_board_by_name(name, own) for name in sorted({*_names(), *own.boards})]
-    wanted = normalise(text)
-    if wanted and text == text.strip():
-        if by_name := [each for each in known if normalise(each.profile.name) == wanted]:
+    boards = [
+        _get_board_by_name(name, user_boards) for name in sorted({*_names(), *user_boards.boards})
+    ]
+    query = normalise(text)
+    if query and text == text.strip():
+        if by_name := [board for board in boards if normalise(board.profile.name) == query]:
             return by_name[0]
-        if by_file := [each for each in own.boards.values() if normalise(each.path.stem) == wanted]:
+        if by_file := [
+            board for board in user_boards.boards.values() if normalise(board.path.stem) == query
+        ]:
             return by_file[0]
-        bare = (wanted.removeprefix(maker) for maker in ("", *board_names.MAKERS))
+        bare = (query.removeprefix(maker) for maker in ("", *board_names.MAKERS))
         # Older boards are tried first, so that an abbreviation keeps its meaning; see `LATER`.
-        earlier = (b for b in known if not (b.shipped and _is_recently_added(b.profile)))
-        if len(found := _match_mcu_or_title(wanted, list(earlier))) != 1:
-            found = next(filter(None, (_find_matches(name, known) for name in bare if name)), [])
-        if len(found) == 1:
-            return _with_match_remark(text, found[0])
-        if found:
-            raise UnknownBoard(_describe_ambiguity(text, map(_describe_board, found)))
-    return _refuse_name(text, own)
+        earlier = (b for b in boards if not (b.shipped and _is_recently_added(b.profile)))
+        if len(matches := _match_mcu_or_title(query, list(earlier))) != 1:
+            matches = next(filter(None, (_find_matches(name, boards) for name in bare if name)), [])
+        if len(matches) == 1:
+            return _with_match_remark(text, matches[0])
+        if matches:
+            raise UnknownBoard(_describe_ambiguity(text, map(_describe_board, matches)))
+    return _refuse_name(text, user_boards)
 
 
 def _with_match_remark(text: str, board: Board) -> Board:
@@ -535,64 +577,82 @@ def _with_match_remark(text: str, board: Board) -> Board:
     return replace(board, remarks=(remark, *board.remarks))
 
 
-def _refuse_name(text: str, own: UserBoards) -> NoReturn:
+def _refuse_name(text: str, user_boards: UserBoards) -> NoReturn:
     """Raise `UnknownBoard`, with the boards that begin with `text`, or else resemble it."""
-    known = [_get_board_by_name(name, own) for name in sorted({*_names(), *own.boards})]
-    if begun := board_table.find_boards_beginning(text):
-        wanted = normalise(text)
-        ours = [
+    boards = [
+        _get_board_by_name(name, user_boards) for name in sorted({*_names(), *user_boards.boards})
+    ]
+    if prefix_matches := board_table.find_boards_beginning(text):
+        query = normalise(text)
+        catalog_names = [
             _describe_board(b)
-            for b in known
-            if wanted in normalise(b.profile.name) or _abbreviates(b.profile, wanted)
+            for b in boards
+            if query in normalise(b.profile.name) or _abbreviates(b.profile, query)
         ]
-        others = [_describe_listed(each) for each in begun if not _shipped_name_of(each.id)]
-        raise UnknownBoard(_describe_ambiguity(text, ours + others or map(_describe_listed, begun)))
+        listed_names = [
+            _describe_listed(listed_board)
+            for listed_board in prefix_matches
+            if not _shipped_name_of(listed_board.id)
+        ]
+        raise UnknownBoard(
+            _describe_ambiguity(
+                text, catalog_names + listed_names or map(_describe_listed, prefix_matches)
+            )
+        )
     with_chip = dict.fromkeys(map(_describe_listed, board_table.find_boards_by_chip_prefix(text)))
-    near = list(with_chip)[:_MAX_SHOWN_CANDIDATES] or _suggest_board_names(normalise(text), known)
+    near = list(with_chip)[:_MAX_SHOWN_CANDIDATES] or _suggest_board_names(normalise(text), boards)
     hint = f"did you mean {' or '.join(near)}? " if near else ""
     reasons = [
         f"no board is called '{text}'; {hint}`tinymlaas boards` lists all, or give a part "
         "number, a platformio.ini, a Zephyr build's .config, a map file, a core, or your own "
         "FILE.toml"
     ]
-    raise UnknownBoard(*reasons, *own.remarks)
+    raise UnknownBoard(*reasons, *user_boards.remarks)
 
 
-def _find_matches(wanted: str, known: list[Board]) -> list[Board]:
-    """Return the boards whose name, alias, MCU or title is `wanted`, or else starts with it."""
-    names = (wanted, normalise(board_names.ALIASES.get(wanted, "")))
-    if by_name := [each for each in known if normalise(each.profile.name) in names]:
+def _find_matches(query: str, boards: list[Board]) -> list[Board]:
+    """Return the boards whose name, alias, MCU or title is `query`, or else starts with it."""
+    names = (query, normalise(board_names.ALIASES.get(query, "")))
+    if by_name := [board for board in boards if normalise(board.profile.name) in names]:
         return by_name[:1]
-    found = _match_mcu_or_title(wanted, known)
-    preferred = [each for each in found if not each.profile.name.startswith(board_names.YIELDING)]
-    others = (b.profile for b in found if b not in preferred)
-    named = any(normalise(n).startswith(wanted) for each in others for n in (each.name, each.title))
-    return found if named else preferred or found
+    matches = _match_mcu_or_title(query, boards)
+    preferred = [
+        board for board in matches if not board.profile.name.startswith(board_names.YIELDING)
+    ]
+    yielding_profiles = (b.profile for b in matches if b not in preferred)
+    has_name_match = any(
+        normalise(n).startswith(query)
+        for profile in yielding_profiles
+        for n in (profile.name, profile.title)
+    )
+    return matches if has_name_match else preferred or matches
 
 
-def _match_mcu_or_title(wanted: str, known: list[Board]) -> list[Board]:
-    """Return the boards whose MCU or title is `wanted`, or else those that match it as a prefix."""
-    found = [b for b in known if wanted in (normalise(b.profile.mcu), normalise(b.profile.title))]
-    return found or [board for board in known if _matches_prefix(board.profile, wanted)]
+def _match_mcu_or_title(query: str, boards: list[Board]) -> list[Board]:
+    """Return the boards whose MCU or title is `query`, or else those that match it as a prefix."""
+    exact_matches = [
+        b for b in boards if query in (normalise(b.profile.mcu), normalise(b.profile.title))
+    ]
+    return exact_matches or [board for board in boards if _matches_prefix(board.profile, query)]
 
 
 def _is_recently_added(board: DeviceProfile) -> bool:
     return board.name.startswith(board_names.LATER)
 
 
-def _matches_prefix(board: DeviceProfile, wanted: str) -> bool:
-    """Return whether `wanted` abbreviates a name of `board`, or is its MCU's name plus a suffix."""
+def _matches_prefix(board: DeviceProfile, query: str) -> bool:
+    """Return whether `query` abbreviates a name of `board`, or is its MCU's name plus a suffix."""
     mcu = normalise(board.mcu)
-    whole = (
+    starts_with_mcu = (
         mcu not in ("any", *board_names.FAMILIES)
         and len(mcu) >= _MIN_MCU_NAME_CHARS
-        and wanted.startswith(mcu)
+        and query.startswith(mcu)
     )
-    return whole or _abbreviates(board, wanted)
+    return starts_with_mcu or _abbreviates(board, query)
 
 
-def _abbreviates(board: DeviceProfile, wanted: str) -> bool:
-    return any(normalise(name).startswith(wanted) for name in (board.name, board.title, board.mcu))
+def _abbreviates(board: DeviceProfile, query: str) -> bool:
+    return any(normalise(name).startswith(query) for name in (board.name, board.title, board.mcu))
 
 
 def _describe_board(board: Board) -> str:
@@ -604,29 +664,33 @@ def _describe_listed(board: ListedBoard) -> str:
 
 
 def _describe_ambiguity(text: str, boards: Iterable[str]) -> str:
-    shown = list(dict.fromkeys(boards))
-    more = len(shown) - _MAX_SHOWN_CANDIDATES
-    if more > 1:
-        shown = [*shown[:_MAX_SHOWN_CANDIDATES], f"{more} others"]
-    listed = " or ".join(filter(None, (", ".join(shown[:-1]), shown[-1])))
-    return f"'{text}' may be {listed}: give the full name"
+    choices = list(dict.fromkeys(boards))
+    excess_count = len(choices) - _MAX_SHOWN_CANDIDATES
+    if excess_count > 1:
+        choices = [*choices[:_MAX_SHOWN_CANDIDATES], f"{excess_count} others"]
+    choice_text = " or ".join(filter(None, (", ".join(choices[:-1]), choices[-1])))
+    return f"'{text}' may be {choice_text}: give the full name"
 
 
-def _suggest_board_names(wanted: str, known: Iterable[Board]) -> list[str]:
-    """Suggest up to three board names that contain `wanted` or have a similar name or title."""
+def _suggest_board_names(query: str, boards: Iterable[Board]) -> list[str]:
+    """Suggest up to three board names that contain `query` or have a similar name or title."""
     # Where two boards have the same key below, the later one wins.
     preferred_last = sorted(
-        known, key=lambda b: not b.profile.name.startswith(board_names.YIELDING)
+        boards, key=lambda b: not b.profile.name.startswith(board_names.YIELDING)
     )
-    named = {
+    by_name_or_mcu = {
         normalise(n): b.profile.name
         for b in preferred_last
         for n in (b.profile.mcu, b.profile.name)
     }
-    containing = [name for plain, name in named.items() if len(wanted) > 2 and wanted in plain]
-    by_spelling = {normalise(b.profile.title): b.profile.name for b in preferred_last} | named
+    containing = [
+        name for plain, name in by_name_or_mcu.items() if len(query) > 2 and query in plain
+    ]
+    by_spelling = {
+        normalise(b.profile.title): b.profile.name for b in preferred_last
+    } | by_name_or_mcu
     similar = [
-        by_spelling[each]
-        for each in difflib.get_close_matches(wanted, by_spelling, n=6, cutoff=_MIN_SIMILARITY)
+        by_spelling[spelling]
+        for spelling in difflib.get_close_matches(query, by_spelling, n=6, cutoff=_MIN_SIMILARITY)
     ]
     return list(dict.fromkeys([*containing, *similar]))[:3]

@@ -78,15 +78,15 @@ ChipCheck = Callable[[DeviceProfile], Iterable[tuple[str, str, bool]]]
 """Yields (key, reason, is only a warning) for each ``[chip]`` setting that a compiler rejects."""
 
 
-def parse_profile(text: str, what: str) -> DeviceProfile:
-    """Return the board profile in the TOML `text`. `what` names its source in error messages.
+def parse_profile(text: str, source_name: str) -> DeviceProfile:
+    """Return the board profile in the TOML `text`. Error messages begin with `source_name`.
 
     Raises:
         InvalidBoard: it breaks a rule.
     """
     profile, mistakes = _parse_and_validate(text)
     if profile is None:
-        raise InvalidBoard(*(one_line(f"{what}: {m.key}: {m.message}") for m in mistakes))
+        raise InvalidBoard(*(one_line(f"{source_name}: {m.key}: {m.message}") for m in mistakes))
     return profile
 
 
@@ -98,14 +98,17 @@ def find_profile_warnings(path: Path) -> list[Problem]:
     profile, _, text = _read_profile_file(path)
     if profile is None:
         return []
-    found = dict(plausibility.find_implausible(profile))
+    warnings_by_key = dict(plausibility.find_implausible(profile))
     index = line_index(text)
     if profile.float_abi is FloatAbi.SOFTFP and "float_abi" not in load_toml(text):
-        found["float_abi"] = (
+        warnings_by_key["float_abi"] = (
             'the FPU is used, with the float ABI "softfp"; write float_abi = "hard" if your '
             "firmware is built so"
         )
-    return [Problem(line_of((key,), index), key, why, warning=True) for key, why in found.items()]
+    return [
+        Problem(line_of((key,), index), key, warning, warning=True)
+        for key, warning in warnings_by_key.items()
+    ]
 
 
 def check_file(path: Path, check_chip: ChipCheck = lambda _: ()) -> list[Problem]:
@@ -123,9 +126,9 @@ def check_file(path: Path, check_chip: ChipCheck = lambda _: ()) -> list[Problem
         )
         line = line_of(("name",), line_index(text))
         mistakes = [Problem(line, "name", message, warning=True)]
-    for key, why, warning in check_chip(profile) if profile is not None else ():
+    for key, reason, warning in check_chip(profile) if profile is not None else ():
         line = line_of(("chip", key), line_index(text))
-        mistakes.append(Problem(line, f"chip.{key}", why, warning))
+        mistakes.append(Problem(line, f"chip.{key}", reason, warning))
     return sorted(mistakes, key=lambda mistake: mistake.line)
 
 
@@ -253,8 +256,8 @@ def _format_validation_error(detail: ErrorDetails, fields: list[str]) -> str:
         return f'must be lower-case letters, digits and "{joiner}", not {json.dumps(value)}'
     text = str(detail["msg"]).removeprefix("Value error, ").removeprefix("Input should be ")
     text = text if text.startswith("must ") else f"must be {text}"
-    shown = json.dumps(value, default=str)
-    return f"{text}, not {shown}" if len(shown) < _MAX_SHOWN_VALUE_CHARS else text
+    value_text = json.dumps(value, default=str)
+    return f"{text}, not {value_text}" if len(value_text) < _MAX_SHOWN_VALUE_CHARS else text
 
 
 # What of a memory region may be malformed: the whole, or a field that is not merely unknown.

@@ -128,7 +128,7 @@ class CoreRecord:
     @property
     def machine_names(self) -> tuple[str, ...]:
         """The simulators for this core that a board profile may name as its `simulator`."""
-        return tuple(sorted((*(each.name for each in self.machines), *self.simulators)))
+        return tuple(sorted((*(machine.name for machine in self.machines), *self.simulators)))
 
     def machine_flags(self, target: CapabilityClass) -> tuple[str, ...]:
         """Return the C compiler's flags (-mcpu, -mfpu, -march, …) for this core on `target`.

@@ -100,8 +100,10 @@ def profile_from_part(text: str, part: families.Part) -> Derived:
         facts["timing"] = family.timing.model_copy(update={"wait_states": waits})
     if record_of(family.core).small:
         facts["cpu"] = cpu = row.cpu or part.line
-        own = f"simavr-{cpu}"
-        facts["simulator"] = own if own in record_of(family.core).simulators else None
+        simulator_name = f"simavr-{cpu}"
+        facts["simulator"] = (
+            simulator_name if simulator_name in record_of(family.core).simulators else None
+        )
     assumed = {"clock": f"it runs at its highest clock, {mhz} MHz; to change that, use --clock"}
     if part.flash_assumed:
         assumed["flash"] = (
@@ -122,16 +124,16 @@ def profile_from_part(text: str, part: families.Part) -> Derived:
 
 def parse_core_name(text: str) -> tuple[Core, Fpu] | None:
     """Return the core that `text` names, as in cortex-m0+, Cortex-M4F or rv32imafc, and its FPU."""
-    wanted = re.sub("[^a-z0-9]", "", text.lower().replace("+", "plus")).removeprefix("arm")
+    query = re.sub("[^a-z0-9]", "", text.lower().replace("+", "plus")).removeprefix("arm")
     for core in cores_in_families(CoreFamily.CORTEX_M, CoreFamily.RV32):
         record = record_of(core)
         name = core.replace("-", "")
         fpus = list(record.fpus)
-        if wanted == name:
+        if query == name:
             return core, fpus[0] if record.always_fpu else Fpu.NONE
-        if fpus and wanted == f"{name}f":
+        if fpus and query == f"{name}f":
             return core, fpus[0]
-        if Fpu.DOUBLE in fpus and wanted in (f"{name}fd", f"{name}dp"):
+        if Fpu.DOUBLE in fpus and query in (f"{name}fd", f"{name}dp"):
             return core, Fpu.DOUBLE
     return None
 

@@ -42,7 +42,7 @@ class Esp32Board:
 def parse_flash_size(text: str) -> int:
     """Return the bytes of a whole flash chip, such as ``8M``. Raises UsageError for others."""
     with contextlib.suppress(ValueError):
-        if (size := parse_size(text)) in (each << 20 for each in FLASH_MEGABYTES):
+        if (size := parse_size(text)) in (megabytes << 20 for megabytes in FLASH_MEGABYTES):
             return size
     raise UsageError(f"--flash-size {text[:40]!r}: give the whole flash, such as 4M, 8M or 16M")
 
@@ -52,12 +52,12 @@ def find_esp32_board(target: CapabilityClass, profile: DeviceProfile | None) -> 
 
     A module does not always record its board's `profile`. Its addresses then tell the chip.
     """
-    flash = next((each for each in target.memory if each.kind is MemoryKind.FLASH), None)
-    rams = {each.name: each for each in target.memory if each.kind is MemoryKind.RAM}
+    flash = next((region for region in target.memory if region.kind is MemoryKind.FLASH), None)
+    rams = {region.name: region for region in target.memory if region.kind is MemoryKind.RAM}
     psram = rams.pop(EXTERNAL_RAM, None)
     if flash is None or not rams or not record_of(target.core).idf_target:
         return None
-    ram = max(rams.values(), key=lambda each: each.length)
+    ram = max(rams.values(), key=lambda region: region.length)
     part = families.find_supported(profile.mcu) if profile and profile.is_esp32 else None
     part = part or _find_part_by_addresses(target, flash.origin, ram.origin)
     if part is None:
@@ -73,7 +73,7 @@ def find_esp32_board(target: CapabilityClass, profile: DeviceProfile | None) -> 
 
 
 def _find_part_by_addresses(target: CapabilityClass, flash: int, ram: int) -> families.Part | None:
-    sizes = {each.length / 1024 for each in target.memory}
+    sizes = {region.length / 1024 for region in target.memory}
     rows = [
         row
         for family in families.load_family_table().family
@@ -82,16 +82,24 @@ def _find_part_by_addresses(target: CapabilityClass, flash: int, ram: int) -> fa
         for row in family.parts
     ]
     # The C5, C6, C61 and H2 share their addresses. The C6 is the usual one, and has the most RAM.
-    row = max(rows, key=lambda each: (each.ram[0] in sizes, each.ram), default=None)
+    row = max(rows, key=lambda candidate: (candidate.ram[0] in sizes, candidate.ram), default=None)
     return families.find(f"esp{row.lines}") if row else None
 
 
 def _find_flash_bytes(part: families.Part, length: int, profile: DeviceProfile | None) -> int:
     """Infer the bytes of a board's whole flash chip from the `length` that a module may use."""
-    whole = 1 << (length - 1).bit_length()
-    if length < max(whole, FLASH_MEGABYTES[0] << 20) - BOOT_BYTES:  # a partition, or what is free
-        return max(whole, part.flash_kib << 10)
-    listed = board_table.find_boards(profile.name) if profile else []
-    stated = min(filter(None, (each.stated.flash for each in listed)), default=part.flash_kib << 10)
+    chip_bytes = 1 << (length - 1).bit_length()
+    if (
+        length < max(chip_bytes, FLASH_MEGABYTES[0] << 20) - BOOT_BYTES
+    ):  # a partition, or what is free
+        return max(chip_bytes, part.flash_kib << 10)
+    listed_boards = board_table.find_boards(profile.name) if profile else []
+    listed_bytes = min(
+        filter(None, (board.stated.flash for board in listed_boards)), default=part.flash_kib << 10
+    )
     # A profile leaves out the flash that the core cannot address.
-    return max(whole, stated) if part.family.usable_flash_bytes(stated) == length else whole
+    return (
+        max(chip_bytes, listed_bytes)
+        if part.family.usable_flash_bytes(listed_bytes) == length
+        else chip_bytes
+    )

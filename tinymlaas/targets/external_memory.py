@@ -49,21 +49,21 @@ def split_additions(text: str) -> tuple[str, dict[str, str | None]]:
     """Split a board's name from the memories that are added to it, each with its size if given."""
     additions: dict[str, str | None] = {}
     for _ in range(_MAX_ADDITIONS):
-        if found := _ADDITION.search(text):
-            text = text[: found.start()]
-            additions[found[1].lower()] = found[2]
+        if match := _ADDITION.search(text):
+            text = text[: match.start()]
+            additions[match[1].lower()] = match[2]
     return text, additions
 
 
 def psram_bytes(part_number: str) -> int | None:
     """Return the PSRAM in a part number of Espressif's: ESP32-S3-WROOM-1-N16R8 has 8 MiB."""
-    found = _PSRAM_IN_PART_NUMBER.fullmatch(part_number)
-    return int(found[1]) * _MIB or None if found else None
+    match = _PSRAM_IN_PART_NUMBER.fullmatch(part_number)
+    return int(match[1]) * _MIB or None if match else None
 
 
 def list_additions(profile: DeviceProfile, kind: MemoryKind) -> list[str]:
     """Return the names of the external memories of this `kind` that `profile` could have too."""
-    if any(each.name == _region_name(kind) for each in profile.memory):
+    if any(region.name == _region_name(kind) for region in profile.memory):
         return []
     return [name for name, window in _windows_of(profile).items() if window.kind is kind]
 
@@ -72,8 +72,8 @@ def find_lacking_memory(
     reports: Iterable[CandidateReport], profile: DeviceProfile
 ) -> list[MemoryKind]:
     """Return the kinds of memory that the board has too little of for the nearest candidate."""
-    large = (each for each in reports if each.cause is ReasonCode.TOO_LARGE)
-    return min(filter(None, (_lacked_by(each, profile) for each in large)), key=len, default=[])
+    large = (report for report in reports if report.cause is ReasonCode.TOO_LARGE)
+    return min(filter(None, (_lacked_by(report, profile) for report in large)), key=len, default=[])
 
 
 def _lacked_by(report: CandidateReport, profile: DeviceProfile) -> list[MemoryKind]:
@@ -84,19 +84,20 @@ def _lacked_by(report: CandidateReport, profile: DeviceProfile) -> list[MemoryKi
     return [
         kind
         for kind, size in needed.items()
-        if size > max((each.length for each in profile.memory if each.kind is kind), default=size)
+        if size
+        > max((region.length for region in profile.memory if region.kind is kind), default=size)
     ]
 
 
-def add_memories(text: str, made: Derived, additions: Mapping[str, str | None]) -> Derived:
-    """Return the profile `made` for the board `text`, with these external memories.
+def add_memories(text: str, derivation: Derived, additions: Mapping[str, str | None]) -> Derived:
+    """Return the derived profile of the board `text`, with these external memories.
 
     Raises:
         UnknownBoard: its chip cannot map one of them, or a size is missing or malformed.
     """
-    profile = made.profile
-    assumed = dict(made.assumed)
-    for name, given in additions.items():
+    profile = derivation.profile
+    assumed = dict(derivation.assumed)
+    for name, size_text in additions.items():
         window = _windows_of(profile).get(name)
         if window is None or name not in list_additions(profile, window.kind):
             raise UnknownBoard(
@@ -104,22 +105,28 @@ def add_memories(text: str, made: Derived, additions: Mapping[str, str | None]) 
                 f"{EXTERNAL_FLASH if name == 'flash' else EXTERNAL_RAM}"
             )
         try:
-            size = parse_size(given) if given else psram_bytes(text) if name == "psram" else None
+            size = (
+                parse_size(size_text)
+                if size_text
+                else psram_bytes(text)
+                if name == "psram"
+                else None
+            )
         except ValueError:
             size = None
         if not size:
             raise UnknownBoard(f"give the size of the {name}, as in {text}+{name}=8M")
         profile = _add_region(profile, window, min(size, window.max_bytes))
         assumed[name] = f"the {name} takes {window.line_nanoseconds} ns for a cache line"
-    return replace(made, profile=profile, assumed=assumed)
+    return replace(derivation, profile=profile, assumed=assumed)
 
 
 def _add_region(profile: DeviceProfile, window: _Window, size: int) -> DeviceProfile:
     waits = round(window.line_nanoseconds * (profile.clock_hz or 0) / 1e9)
     changes: dict[str, object] = {"wait_states": waits, "first_word_wait_states": 0}
     if window.kind is MemoryKind.RAM:
-        rams = (each for each in profile.memory if each.kind is MemoryKind.RAM)
-        inside = max(rams, key=lambda each: each.length)
+        rams = (region for region in profile.memory if region.kind is MemoryKind.RAM)
+        inside = max(rams, key=lambda region: region.length)
         if size <= inside.length:
             raise UnknownBoard(
                 f"an external RAM must be larger than the chip's {inside.length:,} B"
@@ -128,10 +135,10 @@ def _add_region(profile: DeviceProfile, window: _Window, size: int) -> DevicePro
     name = _region_name(window.kind)
     origin = window.origin
     memory = [  # an ESP32-S3's flash and PSRAM share one range of addresses
-        each.model_copy(update={"length": min(each.length, origin - each.origin)})
-        if each.origin < origin
-        else each
-        for each in profile.memory
+        region.model_copy(update={"length": min(region.length, origin - region.origin)})
+        if region.origin < origin
+        else region
+        for region in profile.memory
     ]
     memory.append(MemoryRegion(name=name, kind=window.kind, origin=origin, length=size))
     timing = (profile.timing or Timing()).model_copy(update=changes)

@@ -90,9 +90,9 @@ class Family(Model):
 
         `size` is a whole flash chip, which is a power of two, or a part of one.
         """
-        whole = 1 << (size - 1).bit_length()
-        if whole > self.boot_flash * 1024:
-            size = min(size, whole - self.boot_flash * 1024)
+        chip_bytes = 1 << (size - 1).bit_length()
+        if chip_bytes > self.boot_flash * 1024:
+            size = min(size, chip_bytes - self.boot_flash * 1024)
         return min(size, self.mapped_flash * 1024) if self.mapped_flash else size
 
     def wait_states(self, hertz: int) -> int:
@@ -159,9 +159,9 @@ def find(text: str) -> Part | None:
     number = normalise_part_number(text)
     if not _PART_NUMBER.fullmatch(number):
         return None
-    for each in load_family_table().unsupported:
-        if re.fullmatch(each.pattern, number):
-            raise UnknownBoard(f"{text} is not supported: {each.reason}")
+    for exclusion in load_family_table().unsupported:
+        if re.fullmatch(exclusion.pattern, number):
+            raise UnknownBoard(f"{text} is not supported: {exclusion.reason}")
     for name, numbering in load_family_table().numbering.items():
         if match := re.fullmatch(numbering.pattern, number):
             line = match["line"].replace("-", "")
@@ -183,8 +183,10 @@ def _match_part(text: str, numbering_name: str, line: str, size: str | None) -> 
         return None
     family, row = rows[0]
     if not row.sizes:
-        known = row.flash or numbering.sizes.get(size or "")
-        return Part(family, row, line, known or family.external_flash or 0, known is None)
+        internal_kib = row.flash or numbering.sizes.get(size or "")
+        return Part(
+            family, row, line, internal_kib or family.external_flash or 0, internal_kib is None
+        )
     variants = {
         code: Part(family, row, line, row.flash or numbering.sizes[code])
         for family, row in rows
@@ -192,13 +194,13 @@ def _match_part(text: str, numbering_name: str, line: str, size: str | None) -> 
     }
     if size is None:
         least = min(variants.values(), key=lambda part: (part.flash_kib, part.row.ram))
-        others = sorted({part.flash_kib for part in variants.values() if part is not least})
-        return Part(least.family, least.row, line, least.flash_kib, others=tuple(others))
+        other_sizes = sorted({part.flash_kib for part in variants.values() if part is not least})
+        return Part(least.family, least.row, line, least.flash_kib, others=tuple(other_sizes))
     if size not in variants:
-        made = ", ".join(f"{code} ({part.flash_kib} KiB)" for code, part in variants.items())
+        size_codes = ", ".join(f"{code} ({part.flash_kib} KiB)" for code, part in variants.items())
         raise UnknownBoard(
-            f"{text}: no such chip is known with the size code {size}, only with {made}; check the "
-            "part number, or leave out its end and give --flash-size and --ram-size"
+            f"{text}: no such chip is known with the size code {size}, only with {size_codes}; "
+            "check the part number, or leave out its end and give --flash-size and --ram-size"
         )
     return variants[size]
 
@@ -220,17 +222,22 @@ def find_largest(part: Part) -> Part:
     for code in load_family_table().numbering[name].sizes:
         with contextlib.suppress(UnknownBoard):
             variants.append(_match_part(part.line, name, part.line, code) or part)
-    return max(variants, key=lambda each: (each.flash_kib, each.row.ram))
+    return max(variants, key=lambda variant: (variant.flash_kib, variant.row.ram))
 
 
 def describe_smaller_parts(text: str, chip: str) -> list[str]:
     """Return a remark if `text` lacks its size code, and `chip` is not the smallest of its line."""
     part = find_supported(text)
-    taken = find_supported(chip)
-    if part is None or taken is None or not part.others or taken.flash_kib <= part.flash_kib:
+    chip_part = find_supported(chip)
+    if (
+        part is None
+        or chip_part is None
+        or not part.others
+        or chip_part.flash_kib <= part.flash_kib
+    ):
         return []
-    smaller = sorted({each for each in (part.flash_kib, *part.others) if each < taken.flash_kib})
+    smaller = sorted({kib for kib in (part.flash_kib, *part.others) if kib < chip_part.flash_kib})
     return [
-        f"that chip has {taken.flash_kib} KiB of flash, but smaller parts exist, with "
+        f"that chip has {chip_part.flash_kib} KiB of flash, but smaller parts exist, with "
         f"{', '.join(map(str, smaller))} KiB: give the whole part number if yours is another"
     ]

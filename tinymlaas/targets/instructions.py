@@ -162,7 +162,7 @@ def _decode_load_store(name: str, kind: Kind, operands: str, size: int) -> Instr
         values, _, place = operands.partition("[")
     moved = tuple(_ARM_REGISTER.findall(values))
     address = tuple(_ARM_REGISTER.findall(place))
-    words = sum(2 if each.startswith("d") else 1 for each in moved)
+    words = sum(2 if register.startswith("d") else 1 for register in moved)
     loads = kind in (Kind.LOAD, Kind.LOAD_MANY)
     if words > 1:
         kind = Kind.LOAD_MANY if loads else Kind.STORE_MANY

@@ -49,8 +49,8 @@ def parse_map(text: str) -> LinkerMap | None:
     )
     if not regions:
         return None
-    ends = {each.span.stop for each in regions}
-    taken = []
+    ends = {region.span.stop for region in regions}
+    used_spans = []
     bss = None
     for name, address, size, load in _SECTION.findall(body.partition(_END)[0]):
         span = _span(address, size)
@@ -60,10 +60,10 @@ def parse_map(text: str) -> LinkerMap | None:
             continue
         if name in (".bss", "bss"):
             bss = span.start
-        taken.append(span)
+        used_spans.append(span)
         if load and not _UNINITIALISED.search(name):
-            taken.append(_span(load, size))
-    return LinkerMap(regions, tuple(taken), bss)
+            used_spans.append(_span(load, size))
+    return LinkerMap(regions, tuple(used_spans), bss)
 
 
 def _span(start: str, length: str) -> range:

@@ -146,7 +146,7 @@ VIRT = Machine(
 # The E34 is an E31 with single-precision floats. Unicorn's nearest core also has doubles.
 VIRT_WITH_FPU = replace(
     VIRT,
-    arguments=tuple(each.replace("sifive-e31", "sifive-e34") for each in VIRT.arguments),
+    arguments=tuple(argument.replace("sifive-e31", "sifive-e34") for argument in VIRT.arguments),
     unicorn_cpu="UC_CPU_RISCV32_SIFIVE_U34",
 )
 # An ESP32-P4, whose vector instructions trap into our model of them.

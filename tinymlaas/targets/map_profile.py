@@ -56,12 +56,12 @@ class MapFile:
         data = read_input(path, "map file", linker_map.MAX_MAP_BYTES)
         self._path = path
         self._text = data.decode("latin-1")  # the paths in it may have any encoding
-        found = linker_map.parse_map(self._text)
-        if found is None:
+        parsed_map = linker_map.parse_map(self._text)
+        if parsed_map is None:
             raise InvalidBoard(
                 f"{path} lists no memory regions: give the file that GNU ld writes with -Wl,-Map"
             )
-        self._map = found
+        self._map = parsed_map
 
     def detect_chip(self) -> tuple[str, families.Part]:
         """Return the part number and the chip that the names of the linked files show.
@@ -84,34 +84,40 @@ class MapFile:
         Raises:
             InvalidBoard: they are those of the chip's second core.
         """
-        found = _MULTILIB.search(self._text)
+        multilib = _MULTILIB.search(self._text)
         for chip, libraries, core in _SECOND_CORES:
-            if found and re.match(chip, profile.mcu.upper()) and re.search(libraries, found[0]):
+            if (
+                multilib
+                and re.match(chip, profile.mcu.upper())
+                and re.search(libraries, multilib[0])
+            ):
                 raise InvalidBoard(
                     f"{self._path} has the libraries of the {profile.mcu}'s second core: add the "
                     f"core that it was built for, as in {self._path}:{core}, and give --clock"
                 )
-        if found is None or profile.fpu is Fpu.NONE:
+        if multilib is None or profile.fpu is Fpu.NONE:
             return profile
-        if found[1] == "nofp":
+        if multilib[1] == "nofp":
             soft = {"fpu": Fpu.NONE, "mve": Mve.NONE, "float_abi": FloatAbi.SOFT}
             return profile.model_copy(update=soft)
-        return profile.model_copy(update={"float_abi": FloatAbi(found[1])})
+        return profile.model_copy(update={"float_abi": FloatAbi(multilib[1])})
 
-    def with_regions(self, made: Derived) -> Derived:
-        """Return `made` with the linker's regions, and a note on what the firmware takes of them.
+    def with_regions(self, derivation: Derived) -> Derived:
+        """Return `derivation` with the linker's regions, and a note on the firmware's share.
 
         Raises:
             InvalidBoard: they do not describe a chip's flash and RAM.
         """
-        chip = made.profile
+        chip = derivation.profile
         if record_of(chip.core).small or chip.core.hosted:
             raise InvalidBoard(
                 f"{self._path}: a map file is read only for a 32-bit microcontroller"
             )
         notes: dict[str, str] = {}
         flash, ram = self._choose_esp_regions(chip) or self._choose_regions(chip, notes)
-        names = {each.origin: each.name for each in chip.memory}  # which [timing] refers to
+        names = {
+            chip_region.origin: chip_region.name for chip_region in chip.memory
+        }  # which [timing] refers to
         names[flash[0].span.start] = "flash"
         memory: dict[str, MemoryRegion] = {}
         for kind, regions in ((MemoryKind.FLASH, flash), (MemoryKind.RAM, ram)):
@@ -123,7 +129,9 @@ class MapFile:
                 length = len(region.span)
                 memory[name] = MemoryRegion(name=name, kind=kind, origin=origin, length=length)
         settled = ("flash", "ram", "part", "addresses")
-        assumed = {key: text for key, text in made.assumed.items() if key not in settled} | notes
+        assumed = {
+            key: text for key, text in derivation.assumed.items() if key not in settled
+        } | notes
         if self._map.taken:
             used_flash = self._count_taken(flash[0])
             used_ram = self._count_taken(ram[0])
@@ -136,7 +144,7 @@ class MapFile:
                 f"{len(ram[0].span) - used_ram}"
             )
         profile = overrides.with_memory(chip, tuple(memory.values()))
-        return replace(made, profile=profile, assumed=assumed)
+        return replace(derivation, profile=profile, assumed=assumed)
 
     def _count_taken(self, region: Region) -> int:
         """Return the bytes of `region` outside its largest gap."""
@@ -149,32 +157,44 @@ class MapFile:
 
         Those that are larger than the `chip`'s are cut, with a sentence in `notes`.
         """
-        usable = [each for each in self._map.regions if not _NOT_FOR_DATA.search(each.name.lower())]
+        usable = [
+            candidate
+            for candidate in self._map.regions
+            if not _NOT_FOR_DATA.search(candidate.name.lower())
+        ]
         usable.sort(key=self._count_taken, reverse=True)
         if (bss := self._map.bss) is not None:  # an arena lands there, not beside a large stack
-            usable.sort(key=lambda each: bss not in each.span)
-        flash = [each for each in usable if _is_flash(each)]
-        ram = [each for each in usable if not _is_flash(each)]
+            usable.sort(key=lambda candidate: bss not in candidate.span)
+        flash = [candidate for candidate in usable if _is_flash(candidate)]
+        ram = [candidate for candidate in usable if not _is_flash(candidate)]
         if not flash or not ram:
-            lacking = "RAM" if flash else "flash"
-            raise InvalidBoard(f"{self._path} has no region of {lacking}: give the board's name")
-        flash[1:] = (each for each in flash[1:] if _MORE_FLASH.search(each.name.lower()))
-        ram[1:] = (each for each in ram[1:] if _MORE_RAM.search(each.name.lower()))
-        flash, ram = ([_cut_to_chip(each, chip, notes) for each in kind] for kind in (flash, ram))
-        kept: list[Region] = []
+            missing_kind = "RAM" if flash else "flash"
+            raise InvalidBoard(
+                f"{self._path} has no region of {missing_kind}: give the board's name"
+            )
+        flash[1:] = (
+            candidate for candidate in flash[1:] if _MORE_FLASH.search(candidate.name.lower())
+        )
+        ram[1:] = (candidate for candidate in ram[1:] if _MORE_RAM.search(candidate.name.lower()))
+        flash, ram = (
+            [_cut_to_chip(candidate, chip, notes) for candidate in kind] for kind in (flash, ram)
+        )
+        disjoint_regions: list[Region] = []
         for region in (flash[0], ram[0], *flash[1:], *ram[1:]):  # Zephyr lists some memory twice
-            if not any(overlap(region.span, each.span) for each in kept):
-                kept.append(region)
-        if ram[0] not in kept:
+            if not any(overlap(region.span, other.span) for other in disjoint_regions):
+                disjoint_regions.append(region)
+        if ram[0] not in disjoint_regions:
             raise InvalidBoard(f"{self._path}: {flash[0].name} and {ram[0].name} overlap")
-        return [each for each in flash if each in kept], [each for each in ram if each in kept]
+        return [candidate for candidate in flash if candidate in disjoint_regions], [
+            candidate for candidate in ram if candidate in disjoint_regions
+        ]
 
     def _choose_esp_regions(self, chip: DeviceProfile) -> tuple[list[Region], list[Region]] | None:
         """Return an ESP32's segments for constants and static data; None for another chip.
 
         The first is a window onto the flash, so the app's partition or the flash limits it.
         """
-        by_name = {each.name: each for each in self._map.regions}
+        by_name = {region.name: region for region in self._map.regions}
         flash, ram = (
             next(filter(None, map(by_name.get, names)), None) for names in (_ESP_FLASH, _ESP_RAM)
         )
@@ -207,12 +227,12 @@ def _cut_to_chip(region: Region, chip: DeviceProfile, notes: dict[str, str]) -> 
     kind = MemoryKind.FLASH if _is_flash(region) else MemoryKind.RAM
     largest = families.find_largest(part)
     memory = derived_profiles.profile_from_part(chip.mcu, largest).profile.memory
-    own = [each for each in memory if each.kind is kind]
-    home = next((each for each in own if 0 <= start - each.origin < each.length), None)
+    banks = [bank for bank in memory if bank.kind is kind]
+    home = next((bank for bank in banks if 0 <= start - bank.origin < bank.length), None)
     if home is None:  # it is external, or an alias
         return region
     # Scripts join banks of RAM, and use some that the table leaves out.
-    is_plausible = kind is MemoryKind.RAM and len(region.span) <= 2 * sum(r.length for r in own)
+    is_plausible = kind is MemoryKind.RAM and len(region.span) <= 2 * sum(r.length for r in banks)
     end = home.origin + home.length
     if is_plausible or region.span.stop <= end:
         return region

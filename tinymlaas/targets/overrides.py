@@ -79,19 +79,23 @@ def _resize_memory(
     The region that is kept is the first flash, where the core starts, or the largest RAM.
     """
     outside = (EXTERNAL_RAM, EXTERNAL_FLASH)
-    regions = [each for each in profile.memory if each.kind is kind and each.name not in outside]
+    regions = [
+        region for region in profile.memory if region.kind is kind and region.name not in outside
+    ]
     if not regions:
         raise UsageError(f"--{kind}-size: {profile.name} has no memory map; use --max-{kind}")
-    kept = regions[0] if kind is MemoryKind.FLASH else max(regions, key=lambda each: each.length)
-    if size > kept.length and len(regions) > 1:
+    main_region = (
+        regions[0] if kind is MemoryKind.FLASH else max(regions, key=lambda region: region.length)
+    )
+    if size > main_region.length and len(regions) > 1:
         remarks.append(
             f"--{kind}-size makes one region of {size:,} B, but the largest of {profile.name} has "
-            f"{kept.length:,} B, and a module's {kind} cannot span two"
+            f"{main_region.length:,} B, and a module's {kind} cannot span two"
         )
     memory: list[MemoryRegion] = [
-        each.model_copy(update={"length": size}) if each is kept else each
-        for each in profile.memory
-        if each is kept or each not in regions
+        region.model_copy(update={"length": size}) if region is main_region else region
+        for region in profile.memory
+        if region is main_region or region not in regions
     ]
     return with_memory(profile, tuple(memory))
 
@@ -99,7 +103,7 @@ def _resize_memory(
 def with_memory(profile: DeviceProfile, memory: tuple[MemoryRegion, ...]) -> DeviceProfile:
     """Return `profile` with this `memory`, and without its fast RAM if that region is gone."""
     timing = profile.timing
-    if timing is not None and timing.fast_ram not in (each.name for each in memory):
+    if timing is not None and timing.fast_ram not in (region.name for region in memory):
         timing = timing.model_copy(update={"fast_ram": ""})
     return profile.model_copy(update={"memory": memory, "timing": timing})
 

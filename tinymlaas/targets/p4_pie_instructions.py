@@ -83,7 +83,7 @@ def encode_p4_pie(line: str, version: int) -> int:
         if text not in operand.spellings:
             raise ValueError(f"{text} is not allowed in '{line}'")
         number = operand.spellings.index(text)
-        word |= sum((number >> at & 1) << place for at, place in enumerate(operand.bits))
+        word |= sum((number >> bit & 1) << place for bit, place in enumerate(operand.bits))
     return word
 
 
@@ -91,7 +91,7 @@ def disassemble_p4_pie(word: int) -> tuple[str, str] | None:
     """Return the mnemonic and the operands of `word`, in either version; None if it is no PIE."""
     for name, operands, mask, fixed in _list_patterns():
         if word & mask == fixed:
-            return PREFIX + name, ",".join(_spell(word, each) for each in operands)
+            return PREFIX + name, ",".join(_spell(word, operand) for operand in operands)
     return None
 
 
@@ -101,10 +101,10 @@ def _list_patterns() -> list[tuple[str, tuple[_Operand, ...], int, int]]:
     for name, words in _WORDS.items():
         for version, word in words.items():
             operands = _list_operands(name, version)
-            mask = ~sum(1 << place for each in operands for place in each.bits)
+            mask = ~sum(1 << place for operand in operands for place in operand.bits)
             patterns.append((name, operands, mask, word))
     return patterns
 
 
 def _spell(word: int, operand: _Operand) -> str:
-    return operand.spellings[sum((word >> at & 1) << n for n, at in enumerate(operand.bits))]
+    return operand.spellings[sum((word >> place & 1) << n for n, place in enumerate(operand.bits))]

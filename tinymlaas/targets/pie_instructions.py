@@ -142,7 +142,7 @@ def encode_pie(line: str) -> bytes:
         # An immediate is signed, so half of its range is negative. Registers and lanes are not.
         if rest or not 0 <= number + (0 if operand.file or operand.lane else count // 2) < count:
             raise ValueError(f"{text} is out of range in '{line}'")
-        word |= sum((number >> at & 1) << place for at, place in enumerate(operand.bits))
+        word |= sum((number >> bit & 1) << place for bit, place in enumerate(operand.bits))
     return word.to_bytes(_size_of(word), "little")
 
 
@@ -152,11 +152,11 @@ def decode_pie(code: bytes) -> Instruction | None:
     word = int.from_bytes(code[:size], "little")
     # An instruction of three bytes can only be PIE if its lowest four bits are 4.
     for name, form in _FORMS.items() if size == 4 or word & 15 == 4 else ():
-        if word & ~sum(1 << place for each in form.operands for place in each.bits) != form.word:
+        if word & ~sum(1 << place for field in form.operands for place in field.bits) != form.word:
             continue
         used = [("acc", form.accumulator)]
         for operand, role in zip(form.operands, form.roles, strict=True):
-            number = sum((word >> place & 1) << at for at, place in enumerate(operand.bits))
+            number = sum((word >> place & 1) << bit for bit, place in enumerate(operand.bits))
             used += [(f"{operand.file}{number}", role)] if operand.file else []
         writes, reads = (tuple(n for n, role in used if role in (way, "b")) for way in "wr")
         return Instruction(PREFIX + name, form.kind, size, writes, reads)

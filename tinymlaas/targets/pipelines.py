@@ -43,9 +43,9 @@ class Pipeline:
         self.last = now
         return cycles
 
-    def branch_penalty_cycles(self, branch: Instruction, taken: int, executed: int) -> int:
-        """Return the further cycles of a `branch` that jumped `taken` of `executed` times."""
-        return taken * self.REFILL
+    def branch_penalty_cycles(self, branch: Instruction, jump_count: int, executed: int) -> int:
+        """Return the further cycles of a `branch` that jumped `jump_count` of `executed` times."""
+        return jump_count * self.REFILL
 
     def repeat_cycles(self, loop: Iterable[Instruction]) -> int | None:
         """Return the cycles of another iteration of the `loop` that was just issued.
@@ -58,7 +58,7 @@ class Pipeline:
         return 1 + now.words if now.kind in _MULTIPLE_TRANSFERS else self.CYCLES.get(now.kind, 1)
 
     def _uses_previous(self, registers: Iterable[str]) -> bool:
-        return any(each in self.last.writes for each in registers)
+        return any(register in self.last.writes for register in registers)
 
 
 class CortexM0Plus(Pipeline):
@@ -141,7 +141,7 @@ class CortexM33(Pipeline):
             return int(last.size != 2)
         slow = last.kind in _LOADS or last.kind in _MULTIPLIES or bool(last.shifted)
         needed = (*now.reads, *now.shifted, *now.address)
-        stall = slow and any(each in needed for each in last.writes[-1:])
+        stall = slow and any(register in needed for register in last.writes[-1:])
         return self.CYCLES.get(now.kind, now.words) + stall
 
 
@@ -174,9 +174,9 @@ class CortexM55(CortexM33):
         *body, end = loop
         return sum(map(self.issue_cycles, body)) if end.kind is Kind.LOOP_END else None
 
-    def branch_penalty_cycles(self, branch: Instruction, taken: int, executed: int) -> int:
+    def branch_penalty_cycles(self, branch: Instruction, jump_count: int, executed: int) -> int:
         """Return a branch's extra cycles. A low-overhead loop pays for one iteration only."""
-        turns = executed - taken if branch.kind is Kind.LOOP_END else taken
+        turns = executed - jump_count if branch.kind is Kind.LOOP_END else jump_count
         return turns * self.REFILL
 
     def _cycles(self, now: Instruction) -> int:
@@ -198,9 +198,13 @@ class CortexM55(CortexM33):
         """Return the first cycle in which all vector and float operands are available."""
         leads = dict.fromkeys(now.late, -1 if now.kind is Kind.VECTOR_MEMORY else 0)
         leads |= dict.fromkeys(now.reads, 0)
-        leads |= {each: self._GATHER_LEAD for each in now.address if each.startswith("q")}
-        known = leads.keys() & self._ready.keys()
-        return max((self._ready[each] + leads[each] for each in known), default=0)
+        leads |= {
+            register: self._GATHER_LEAD for register in now.address if register.startswith("q")
+        }
+        tracked_registers = leads.keys() & self._ready.keys()
+        return max(
+            (self._ready[register] + leads[register] for register in tracked_registers), default=0
+        )
 
     def _result_delay(self, now: Instruction) -> int:
         """Return how long the next instruction would wait for a vector or float result."""
@@ -243,12 +247,14 @@ class CortexM7(Pipeline):
         self._slot_free = False
         return sum(map(self.issue_cycles, loop))
 
-    def branch_penalty_cycles(self, branch: Instruction, taken: int, executed: int) -> int:
+    def branch_penalty_cycles(self, branch: Instruction, jump_count: int, executed: int) -> int:
         """Return the cycles that a branch loses to misprediction on a Cortex-M7.
 
         The more frequent direction is predicted, but a target loaded from memory is not.
         """
-        missed = min(taken, executed - taken) if branch.kind is Kind.BRANCH else taken
+        missed = (
+            min(jump_count, executed - jump_count) if branch.kind is Kind.BRANCH else jump_count
+        )
         return missed * self._MISPREDICTED
 
     def _cycles(self, now: Instruction) -> int:
@@ -292,7 +298,7 @@ class CortexM7(Pipeline):
         for register in (*now.reads, *now.late, *now.shifted, *now.address):
             if register not in self._results:
                 continue
-            made, maker = self._results[register]
+            issue_cycle, maker = self._results[register]
             latency = self._LATENCY.get(maker.kind, 1)
             if maker.kind in _LOADS:
                 # The fourth letter marks a load of a byte or a half word: ldrb, ldrh, ldrsb, ldrsh.
@@ -303,7 +309,7 @@ class CortexM7(Pipeline):
                 latency = self._LATENCY[Kind.FLOAT]  # of the sum, even after a load
             elif register not in now.reads:
                 latency -= 2 if maker.kind is Kind.FLOAT_ACCUMULATE else 1
-            cycle = max(cycle, made + latency)
+            cycle = max(cycle, issue_cycle + latency)
         return cycle
 
 
@@ -338,9 +344,9 @@ class Rv32WithFpu(Rv32):
         Kind.VECTOR_MEMORY: 2,
     }
 
-    def branch_penalty_cycles(self, branch: Instruction, taken: int, executed: int) -> int:
+    def branch_penalty_cycles(self, branch: Instruction, jump_count: int, executed: int) -> int:
         """Return the cycles that a branch loses, if its more frequent direction is predicted."""
-        return min(taken, executed - taken) * self.REFILL
+        return min(jump_count, executed - jump_count) * self.REFILL
 
     def _cycles(self, now: Instruction) -> int:
         late = self.last.kind in (Kind.FLOAT, Kind.FLOAT_ACCUMULATE) and now.kind is not Kind.STORE
@@ -381,7 +387,7 @@ class XtensaLx7(Pipeline):
         self._last_store = 0
         self._in_assembly = False
 
-    def branch_penalty_cycles(self, branch: Instruction, taken: int, executed: int) -> int:
+    def branch_penalty_cycles(self, branch: Instruction, jump_count: int, executed: int) -> int:
         """Return a jump's extra cycles.
 
         Only a loop's last instruction jumps without a branch. The next turn may then have to wait
@@ -390,9 +396,11 @@ class XtensaLx7(Pipeline):
         if not self._in_assembly:
             return 0
         if branch.kind is Kind.BRANCH:
-            return taken * self.REFILL
-        starts = (self._ready.get(each, 0) - cycle for each, cycle in self._first_read.items())
-        return taken * (max([self._cycle, *starts]) - self._cycle)
+            return jump_count * self.REFILL
+        starts = (
+            self._ready.get(register, 0) - cycle for register, cycle in self._first_read.items()
+        )
+        return jump_count * (max([self._cycle, *starts]) - self._cycle)
 
     def _cycles(self, now: Instruction) -> int:
         self._in_assembly &= self.last.kind is not Kind.BRANCH
@@ -410,7 +418,7 @@ class XtensaLx7(Pipeline):
 
     def _take_cycle(self, now: Instruction) -> int:
         """Return the cycle in which an instruction starts, and keep track of the idle ones."""
-        ready = max((self._ready.get(each, 0) for each in now.reads), default=0)
+        ready = max((self._ready.get(register, 0) for register in now.reads), default=0)
         if now.kind in (Kind.LOAD, Kind.STORE):
             ready = max(ready, self._last_store)  # which may have the same address
         if self._in_assembly or now.kind is Kind.BRANCH or now.kind in self.CYCLES:

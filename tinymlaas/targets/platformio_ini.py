@@ -53,11 +53,11 @@ class _Project:
         try:
             self._ini.read_string(read_text(path, _MAX_FILE_BYTES), path.name)
         except configparser.Error as error:
-            why = one_line(" ".join(str(error).split()))[:200]
-            raise InvalidBoard(f"{path} is not a valid platformio.ini: {why}") from None
+            reason = one_line(" ".join(str(error).split()))[:200]
+            raise InvalidBoard(f"{path} is not a valid platformio.ini: {reason}") from None
 
     def environments(self) -> list[str]:
-        return [each[4:] for each in self._ini.sections() if each.startswith("env:")]
+        return [section[4:] for section in self._ini.sections() if section.startswith("env:")]
 
     def items(self, section: str, key: str) -> list[str]:
         return _split_list(self.get(section, key))
@@ -66,16 +66,18 @@ class _Project:
         """Return an option with its ``${section.key}`` variables expanded; empty if it is unset."""
         text = self._get_unexpanded(section, key)
         for _ in range(_MAX_VARIABLES):
-            found = _VARIABLE.search(text)
-            if found is None:
+            variable = _VARIABLE.search(text)
+            if variable is None:
                 return text.strip()
-            if found[1] == "sysenv":
-                value = os.environ.get(found[2], "")
-            elif found[1] == "this" and found[2] == "__env__":
+            if variable[1] == "sysenv":
+                value = os.environ.get(variable[2], "")
+            elif variable[1] == "this" and variable[2] == "__env__":
                 value = section.removeprefix("env:")
             else:
-                value = self._get_unexpanded(section if found[1] == "this" else found[1], found[2])
-            text = text[: found.start()] + value + text[found.end() :]
+                value = self._get_unexpanded(
+                    section if variable[1] == "this" else variable[1], variable[2]
+                )
+            text = text[: variable.start()] + value + text[variable.end() :]
             if len(text) > _MAX_VALUE_CHARS:
                 break
         raise InvalidBoard(f"{self.path}: the variables in {key} refer to each other without end")
@@ -83,10 +85,10 @@ class _Project:
     def _get_unexpanded(self, section: str, key: str) -> str:
         """Return an option's unexpanded text from `section`, those it extends, or ``[env]``."""
         waiting = ["env", section] if section.startswith("env:") else [section]
-        seen = set()
+        visited_sections = set()
         while waiting:
-            if (name := waiting.pop()) not in seen and self._ini.has_section(name):
-                seen.add(name)
+            if (name := waiting.pop()) not in visited_sections and self._ini.has_section(name):
+                visited_sections.add(name)
                 if key in self._ini[name]:
                     return self._ini[name][key]
                 waiting += _split_list(self._ini[name].get("extends", ""))
@@ -94,7 +96,7 @@ class _Project:
 
 
 def _split_list(text: str) -> list[str]:
-    return [each.strip() for each in re.split("[,\n]", text) if each.strip()]
+    return [part.strip() for part in re.split("[,\n]", text) if part.strip()]
 
 
 class _Environment:
@@ -113,26 +115,28 @@ class _Environment:
         home = Path("~/.platformio")
         core = os.environ.get("PLATFORMIO_CORE_DIR") or project.get("platformio", "core_dir")
         core_dir = project.path.parent / os.path.expanduser(core or home)
-        own = project.path.parent / (project.get("platformio", "boards_dir") or "boards")
+        project_boards_dir = project.path.parent / (
+            project.get("platformio", "boards_dir") or "boards"
+        )
         platform = project.get(self.section, "platform").partition("@")[0].strip().split("/")[-1]
         # Several platforms may have a board of that name.
         installed = sorted(
             core_dir.glob("platforms/*/boards"), key=lambda p: (p.parent.name != platform, p)
         )
-        for folder in (own, core_dir / "boards", *installed):
+        for folder in (project_boards_dir, core_dir / "boards", *installed):
             if (file := folder / f"{self.board}.json").is_file():
                 try:
-                    found = json.loads(read_text(file, _MAX_FILE_BYTES))
+                    manifest = json.loads(read_text(file, _MAX_FILE_BYTES))
                 except (ValueError, RecursionError):
-                    found = None
-                if not isinstance(found, dict):
+                    manifest = None
+                if not isinstance(manifest, dict):
                     raise InvalidBoard(f"{file} is not a board's manifest in JSON")
-                return found
+                return manifest
         return {}
 
     def get(self, table: str, key: str) -> str:
-        listed = self.manifest.get(table)
-        value = listed.get(key, "") if isinstance(listed, dict) else ""
+        manifest_table = self.manifest.get(table)
+        value = manifest_table.get(key, "") if isinstance(manifest_table, dict) else ""
         return self.project.get(self.section, f"board_{table}.{key}") or str(value)
 
     def get_number(self, table: str, key: str, read: Callable[[str], int]) -> int | None:
@@ -149,17 +153,20 @@ class _Environment:
         return is_st and bool(frameworks) and frameworks <= _FRAMEWORKS_WITHOUT_FPU
 
     def build_flags(self) -> str:
-        own = self.project.get(self.section, "build_flags")
-        return f"{self.get('build', 'extra_flags')} {own}"
+        project_flags = self.project.get(self.section, "build_flags")
+        return f"{self.get('build', 'extra_flags')} {project_flags}"
 
 
 def read(
-    path: Path, name: str | None, given: Overrides, named: Callable[[str], DeviceProfile | None]
+    path: Path,
+    name: str | None,
+    user_overrides: Overrides,
+    find_profile: Callable[[str], DeviceProfile | None],
 ) -> Derived:
     """Generate a board profile from the PlatformIO environment `name`, or the default one.
 
-    `given` supplies a clock or size that the project lacks. `named` returns the catalog's profile
-    for a PlatformIO board ID, or None.
+    `user_overrides` supplies a clock or size that the project lacks. `find_profile` returns the
+    catalog's profile for a PlatformIO board ID, or None.
 
     Raises:
         UnknownBoard: the file cannot be read, or its chip is not supported.
@@ -167,19 +174,27 @@ def read(
     """
     project = _Project(path)
     environment = _Environment(project, _choose_environment(project, name))
-    stated = Overrides(
+    project_overrides = Overrides(
         environment.get_number("build", "f_cpu", parse_clock_hertz),
         environment.get_number("upload", "maximum_size", _parse_memory_size)
         or environment.get_number("upload", "flash_size", _parse_memory_size),
         environment.get_number("upload", "maximum_ram_size", _parse_memory_size),
     )
-    made = _identify_chip(environment, given.merge_over(stated), named)
-    stated = _cap_sizes_to_chip(stated, made.profile)
+    derivation = _identify_chip(
+        environment, user_overrides.merge_over(project_overrides), find_profile
+    )
+    project_overrides = _cap_sizes_to_chip(project_overrides, derivation.profile)
     # A table of pages counts from the flash's origin, and so do the agent's slots.
-    if made.profile.flash is None and (loader := _find_boot_loader(environment)):
-        made, stated = _leave_out_boot_loader(made, stated, loader)
-    profile = overrides.apply(made.profile, stated)[0]
-    assumed = {key: text for key, text in made.assumed.items() if key not in stated.given_fields()}
+    if derivation.profile.flash is None and (loader := _find_boot_loader(environment)):
+        derivation, project_overrides = _leave_out_boot_loader(
+            derivation, project_overrides, loader
+        )
+    profile = overrides.apply(derivation.profile, project_overrides)[0]
+    assumed = {
+        key: text
+        for key, text in derivation.assumed.items()
+        if key not in project_overrides.given_fields()
+    }
     if not environment.manifest:
         assumed["manifest"] = (
             f"the board was identified by its name alone, as PlatformIO's {environment.board}.json "
@@ -191,38 +206,40 @@ def read(
 
 def _find_boot_loader(environment: _Environment) -> boot_loaders.BootLoader | None:
     """Return the board's usual boot loader, or the one that the address of an upload implies."""
-    usual = boot_loaders.load_boot_loaders().get(environment.board)
+    usual_loader = boot_loaders.load_boot_loaders().get(environment.board)
     if not environment.get("upload", "offset_address"):
-        return usual
+        return usual_loader
     start = environment.get_number("upload", "offset_address", lambda text: int(text, 0)) or 0
-    is_usual = usual is not None and usual.flash_start == start
-    return usual if is_usual else boot_loaders.BootLoader(flash_start=start)
+    is_usual = usual_loader is not None and usual_loader.flash_start == start
+    return usual_loader if is_usual else boot_loaders.BootLoader(flash_start=start)
 
 
 def _leave_out_boot_loader(
-    made: Derived, stated: Overrides, loader: boot_loaders.BootLoader
+    derivation: Derived, project_overrides: Overrides, loader: boot_loaders.BootLoader
 ) -> tuple[Derived, Overrides]:
     """Return the chip and the manifest's sizes without `loader`, which these may or may not count.
 
     A size above the chip's says which of its line it is, so that is applied first.
     """
-    if not made.profile.memory:
-        return made, stated
-    flash, ram = (_measure_largest(made.profile, kind) for kind in _KINDS)
+    if not derivation.profile.memory:
+        return derivation, project_overrides
+    flash, ram = (_measure_largest(derivation.profile, kind) for kind in _KINDS)
     larger = Overrides(
-        flash=stated.flash if (stated.flash or 0) > flash else None,
-        ram=stated.ram if (stated.ram or 0) > ram else None,
+        flash=project_overrides.flash if (project_overrides.flash or 0) > flash else None,
+        ram=project_overrides.ram if (project_overrides.ram or 0) > ram else None,
     )
-    whole = replace(made, profile=overrides.apply(made.profile, larger)[0])
-    left = boot_loaders.leave_out(whole, loader)
+    full_chip = replace(derivation, profile=overrides.apply(derivation.profile, larger)[0])
+    left = boot_loaders.leave_out(full_chip, loader)
     flash, ram = (_measure_largest(left.profile, kind) for kind in _KINDS)
     return left, Overrides(
-        stated.clock, stated.flash and min(stated.flash, flash), stated.ram and min(stated.ram, ram)
+        project_overrides.clock,
+        project_overrides.flash and min(project_overrides.flash, flash),
+        project_overrides.ram and min(project_overrides.ram, ram),
     )
 
 
 def _measure_largest(profile: DeviceProfile, kind: MemoryKind) -> int:
-    return max(each.length for each in profile.memory if each.kind is kind)
+    return max(region.length for region in profile.memory if region.kind is kind)
 
 
 def _parse_memory_size(text: str) -> int:
@@ -235,23 +252,23 @@ def _choose_environment(project: _Project, name: str | None) -> str:
     names = project.environments()
     if not names:
         raise InvalidBoard(f"{project.path} has no section [env:NAME]")
-    wanted = [name] if name else project.items("platformio", "default_envs") or names
-    if len(wanted) != 1 or wanted[0] not in names:
-        listed = ", ".join(names[:12])
+    selected_names = [name] if name else project.items("platformio", "default_envs") or names
+    if len(selected_names) != 1 or selected_names[0] not in names:
+        names_text = ", ".join(names[:12])
         raise InvalidBoard(
-            f"{project.path} has the environments {listed}: name one, as in "
+            f"{project.path} has the environments {names_text}: name one, as in "
             f"{project.path}:{names[0]}"
         )
-    return wanted[0]
+    return selected_names[0]
 
 
 def _identify_chip(
-    environment: _Environment, sizes: Overrides, named: Callable[[str], DeviceProfile | None]
+    environment: _Environment, sizes: Overrides, find_profile: Callable[[str], DeviceProfile | None]
 ) -> Derived:
     """Identify an environment's chip by its part number, its board ID, or its core and `sizes`."""
     mcu = environment.get("build", "mcu")
     board = environment.board
-    if not mcu and (profile := named(board)) is not None:
+    if not mcu and (profile := find_profile(board)) is not None:
         return Derived(profile, {})
     cpu = derived_profiles.parse_core_name(environment.get("build", "cpu"))
     core = cpu or derived_profiles.parse_core_name(_march(environment))
@@ -261,7 +278,7 @@ def _identify_chip(
         if cpu is None or cpu[0] is part.family.core:
             return derived_profiles.profile_from_part(number, part)
         core = cpu[0], next(iter(record_of(cpu[0]).fpus), Fpu.NONE)  # the chip's second core
-    if (profile := named(board)) is not None and (cpu is None or cpu[0] is profile.core):
+    if (profile := find_profile(board)) is not None and (cpu is None or cpu[0] is profile.core):
         return Derived(profile, {})
     if core is not None and sizes.clock and sizes.flash and sizes.ram:
         kind, fpu = core
@@ -277,21 +294,25 @@ def _march(environment: _Environment) -> str:
     return re.split("[x_]", environment.get("build", "march"))[0]
 
 
-def _cap_sizes_to_chip(stated: Overrides, chip: DeviceProfile) -> Overrides:
+def _cap_sizes_to_chip(project_overrides: Overrides, chip: DeviceProfile) -> Overrides:
     """Drop or cap the PlatformIO memory sizes that exceed a single memory region of `chip`.
 
     Manifests add up all RAM regions, or count the heap of an ESP32, which static data cannot use.
     """
     if not chip.memory or chip.mcu == "any":
-        return stated
+        return project_overrides
     largest = _measure_largest(chip, MemoryKind.RAM)
     part = families.find(chip.mcu)
     if part is not None and part.others:  # the size tells which of the line it is
-        return stated
-    flash = stated.flash
+        return project_overrides
+    flash = project_overrides.flash
     if flash and part is not None:
         flash = part.family.usable_flash_bytes(flash)
-    return Overrides(stated.clock, flash, stated.ram if (stated.ram or 0) < largest else None)
+    return Overrides(
+        project_overrides.clock,
+        flash,
+        project_overrides.ram if (project_overrides.ram or 0) < largest else None,
+    )
 
 
 def _with_build_abi(
@@ -303,8 +324,8 @@ def _with_build_abi(
     """
     if family_of(profile.core) is CoreFamily.RV32:
         # WCH's platform leaves the FPU unused unless it is asked for.
-        usual = profile.core.replace("f", "") if profile.vendor == "WCH" else ""
-        core = derived_profiles.parse_core_name(_march(environment) or usual)
+        default_march = profile.core.replace("f", "") if profile.vendor == "WCH" else ""
+        core = derived_profiles.parse_core_name(_march(environment) or default_march)
         if core is None or core[0] is profile.core or not record_of(profile.core).always_fpu:
             return profile
         assumed["part"] = (

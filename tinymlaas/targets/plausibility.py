@@ -16,29 +16,29 @@ _SLOWEST_HZ = 1_000_000
 _WITHOUT_WAITING_HZ = 24_000_000  # up to here most flash needs no wait states
 
 
-def implied_defaults(given: Mapping[str, object]) -> dict[str, object]:
+def implied_defaults(raw_fields: Mapping[str, object]) -> dict[str, object]:
     """Return the values of `dsp`, `fpu` and `float_abi` that the core and its FPU imply.
 
-    `given` holds a profile's keys before validation. Keys that it already has are not returned.
+    `raw_fields` holds a profile's keys before validation. Keys that it has are not returned.
     """
-    if given.get("core") not in cores_in_families(CoreFamily.CORTEX_M, CoreFamily.RV32):
+    if raw_fields.get("core") not in cores_in_families(CoreFamily.CORTEX_M, CoreFamily.RV32):
         return {}
-    record = record_of(Core(str(given["core"])))
-    found: dict[str, object] = {}
+    record = record_of(Core(str(raw_fields["core"])))
+    defaults: dict[str, object] = {}
     if record.dsp == (True,):
-        found["dsp"] = True
+        defaults["dsp"] = True
     if record.always_fpu:
-        found |= {"fpu": next(iter(record.fpus)), "float_abi": FloatAbi.HARD}
-    elif given.get("fpu") in tuple(record.fpus):
+        defaults |= {"fpu": next(iter(record.fpus)), "float_abi": FloatAbi.HARD}
+    elif raw_fields.get("fpu") in tuple(record.fpus):
         # softfp uses the FPU, and links with all firmware that the soft ABI links with.
-        found["float_abi"] = FloatAbi.SOFTFP
-    return {key: value for key, value in found.items() if key not in given}
+        defaults["float_abi"] = FloatAbi.SOFTFP
+    return {key: value for key, value in defaults.items() if key not in raw_fields}
 
 
 def fill_defaults(profile: DeviceProfile) -> DeviceProfile:
     """Return a profile built in Python, with `implied_defaults` for the fields it left unset."""
-    given = {key: getattr(profile, key) for key in profile.model_fields_set}
-    return profile.model_copy(update=implied_defaults(given))
+    explicit_fields = {key: getattr(profile, key) for key in profile.model_fields_set}
+    return profile.model_copy(update=implied_defaults(explicit_fields))
 
 
 def find_implausible(profile: DeviceProfile) -> Iterator[tuple[str, str]]:
@@ -48,15 +48,17 @@ def find_implausible(profile: DeviceProfile) -> Iterator[tuple[str, str]]:
         meant = clock * (1000 if clock >= 1000 else 1_000_000)
         yield "clock_hz", f"the clock is only {clock:,} Hz; {meant / 1e6:g} MHz are {meant:_} Hz"
     fast = profile.timing.fast_ram if profile.timing else ""
-    if fast and fast not in (each.name for each in profile.memory if each.kind is MemoryKind.RAM):
+    if fast and fast not in (
+        region.name for region in profile.memory if region.kind is MemoryKind.RAM
+    ):
         yield "timing", f"fast_ram names {fast}, but no RAM region has that name"
     if profile.core not in cores_in_families(CoreFamily.CORTEX_M, CoreFamily.RV32):
         return
     if profile.fpu is not Fpu.NONE and profile.float_abi is FloatAbi.SOFT:
-        why = (
+        warning = (
             'the soft float ABI leaves the FPU unused, and floats are slow; take "hard" or "softfp"'
         )
-        yield "float_abi", why
+        yield "float_abi", warning
     if profile.timing is None and (clock or 0) > _WITHOUT_WAITING_HZ:
-        why = "flash wait states are not known, so the time is underestimated if there are any"
-        yield "timing", f"{why}; a [timing] table in the profile gives them"
+        warning = "flash wait states are not known, so the time is underestimated if there are any"
+        yield "timing", f"{warning}; a [timing] table in the profile gives them"

@@ -22,14 +22,14 @@ def is_profile(name: str) -> bool:
 
 def parse_platformio_spec(text: str) -> tuple[str, str | None] | None:
     """Return the file and the environment in ``platformio.ini`` or ``platformio.ini:NAME``."""
-    found = _PLATFORMIO.fullmatch(text)
-    return None if found is None else (found[1], found[2])
+    match = _PLATFORMIO.fullmatch(text)
+    return None if match is None else (match[1], match[2])
 
 
 def parse_map_spec(text: str) -> tuple[str, str | None] | None:
     """Return the file and the chip in ``firmware.map`` or ``firmware.map:CHIP``."""
-    found = _MAP.fullmatch(text)
-    return None if found is None else (found[1], found[2])
+    match = _MAP.fullmatch(text)
+    return None if match is None else (match[1], match[2])
 
 
 def file_of(text: str) -> str | None:
@@ -46,7 +46,7 @@ def list_builtin_boards() -> list[str]:
 
 def user_profile_folders(environment: Mapping[str, str] = os.environ) -> list[Path]:
     """Return the folders of the user's board profiles, from the list in TINYMLAAS_BOARDS."""
-    return [Path(each) for each in environment.get(VARIABLE, "").split(os.pathsep) if each]
+    return [Path(folder) for folder in environment.get(VARIABLE, "").split(os.pathsep) if folder]
 
 
 def user_profile_files(folder: Path) -> list[Path]:
@@ -59,5 +59,7 @@ def user_profile_files(folder: Path) -> list[Path]:
 
 def list_board_names() -> Iterator[str]:
     """Yield the sorted names of all boards: built-in ones, and the user's profile files."""
-    own = (path.stem for folder in user_profile_folders() for path in user_profile_files(folder))
-    yield from sorted({*list_builtin_boards(), *own})
+    user_board_names = (
+        path.stem for folder in user_profile_folders() for path in user_profile_files(folder)
+    )
+    yield from sorted({*list_builtin_boards(), *user_board_names})

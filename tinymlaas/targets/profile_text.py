@@ -20,7 +20,7 @@ def as_toml(profile: DeviceProfile, comments: Iterable[str] = ()) -> str:
         data["float_abi"] = profile.float_abi.value  # if omitted, "soft" would become "softfp"
     memory = data.pop("memory", [])
     tables = {key: data.pop(key) for key in list(data) if isinstance(data[key], dict)}
-    blocks = [[f"# {one_line(each)}" for each in comments], [*_format_toml_entries(data)]]
+    blocks = [[f"# {one_line(comment)}" for comment in comments], [*_format_toml_entries(data)]]
     blocks += ([f"[{name}]", *_format_toml_entries(table)] for name, table in tables.items())
     blocks += (["[[memory]]", *_format_toml_entries(region)] for region in memory)
     return "\n\n".join("\n".join(block) for block in blocks if block) + "\n"
@@ -47,7 +47,9 @@ def summary(profile: DeviceProfile) -> str:
     if profile.clock_hz is not None:
         facts.append(f"{profile.clock_hz / 1e6:g} MHz")
     for kind, label in ((MemoryKind.FLASH, "flash"), (MemoryKind.RAM, "RAM")):
-        if sizes := [f"{each.length / _KIB:g}" for each in profile.memory if each.kind is kind]:
+        if sizes := [
+            f"{region.length / _KIB:g}" for region in profile.memory if region.kind is kind
+        ]:
             facts.append(f"{' + '.join(sizes)} KiB of {label}")
     if profile.timing is not None:
         facts.append(f"wait states: {profile.timing.wait_states}")

@@ -28,7 +28,9 @@ def facts_from_profile(board: str) -> Mapping[str, object]:
 @functools.cache
 def _facts_by_board() -> dict[str, Mapping[str, object]]:
     def largest(board: DeviceProfile, kind: MemoryKind) -> int:
-        return max((each.length for each in board.memory if each.kind is kind), default=_UNLIMITED)
+        return max(
+            (region.length for region in board.memory if region.kind is kind), default=_UNLIMITED
+        )
 
     return {
         board.name: {
@@ -50,8 +52,10 @@ def profile_of(facts: DeviceFacts) -> DeviceProfile:
     Raises:
         Rejection: no board has such a core.
     """
-    boards = [each for each in catalog.all_boards() if each.core.value == facts.core]
-    boards = [each for each in boards if not each.accelerator]  # an image can call no driver
+    boards = [profile for profile in catalog.all_boards() if profile.core.value == facts.core]
+    boards = [
+        profile for profile in boards if not profile.accelerator
+    ]  # an image can call no driver
     if not boards:
         raise Rejection(
             f"{facts.name} reports the core {facts.core!a}, which no board has: correct its "

@@ -92,8 +92,8 @@ def _check_extensions(facts: ProfileValues, core: Core) -> Found:
         has = "does not have" if facts.dsp else "always has"
         yield ("dsp",), f"a {core} {has} the DSP extension"
     if facts.mve not in (None, Mve.NONE) and not record.mve:
-        others = " and ".join(each.name for each in RECORDS if each.mve)
-        yield ("mve",), f"a {core} does not have MVE; of the cores known only {others} does"
+        mve_cores = " and ".join(core_record.name for core_record in RECORDS if core_record.mve)
+        yield ("mve",), f"a {core} does not have MVE; of the cores known only {mve_cores} does"
     if facts.mve is Mve.FLOAT and facts.fpu is Fpu.NONE:
         yield ("mve",), "floating-point MVE needs an FPU, and fpu is none"
 
@@ -121,7 +121,7 @@ def _check_cpu(facts: ProfileValues, core: Core) -> Found:
     if record_of(core).small and not facts.cpu:
         yield ("cpu",), f"a board with an {core} core must name gcc's -mmcu name, as in {_EXAMPLE}"
     if not record_of(core).small and facts.cpu:
-        small = " and ".join(each.name for each in RECORDS if each.small)
+        small = " and ".join(record.name for record in RECORDS if record.small)
         yield ("cpu",), f"only {small} boards name a cpu; remove it for {core}"
 
 
@@ -162,14 +162,16 @@ def _check_overlaps(facts: ProfileValues) -> Found:
                 )
 
 
-def _regions_overlap(one: MemoryRegion, other: MemoryRegion, core: Core | None) -> bool:
+def _regions_overlap(region: MemoryRegion, other: MemoryRegion, core: Core | None) -> bool:
     if (
         core
         and family_of(core) in (CoreFamily.AVR, CoreFamily.CUSTOM)
-        and one.kind is not other.kind
+        and region.kind is not other.kind
     ):
         return False  # program and data may have address spaces of their own
-    return one.origin < other.origin + other.length and other.origin < one.origin + one.length
+    return (
+        region.origin < other.origin + other.length and other.origin < region.origin + region.length
+    )
 
 
 def _format_region_range(region: MemoryRegion) -> str:
@@ -181,10 +183,12 @@ def _check_simulator(facts: ProfileValues) -> Found:
         return
     if facts.simulator not in _MACHINES:
         near = difflib.get_close_matches(facts.simulator, _MACHINES, n=3)
-        known = f"did you mean {', '.join(near)}?" if near else f"known: {', '.join(_MACHINES)}"
-        yield ("simulator",), f'there is no simulated machine "{facts.simulator}"; {known}'
-    elif facts.core and facts.simulator not in (own := record_of(facts.core).machine_names):
-        machines = ", ".join(own) or "none; leave the key out"
+        hint = f"did you mean {', '.join(near)}?" if near else f"known: {', '.join(_MACHINES)}"
+        yield ("simulator",), f'there is no simulated machine "{facts.simulator}"; {hint}'
+    elif facts.core and facts.simulator not in (
+        core_machines := record_of(facts.core).machine_names
+    ):
+        machines = ", ".join(core_machines) or "none; leave the key out"
         yield (
             ("simulator",),
             f"{facts.simulator} does not run {facts.core} code; machines that do: {machines}",

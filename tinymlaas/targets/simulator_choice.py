@@ -39,10 +39,14 @@ def forced_simulator() -> str:
 
 def unicorn_folder() -> Path | None:
     """Return the folder that holds the package `unicorn`, without importing it; None if absent."""
-    found = importlib.util.find_spec(UNICORN)
-    if found is None or found.origin is None or importlib.util.find_spec("capstone") is None:
+    module_spec = importlib.util.find_spec(UNICORN)
+    if (
+        module_spec is None
+        or module_spec.origin is None
+        or importlib.util.find_spec("capstone") is None
+    ):
         return None
-    return Path(found.origin).parents[1]
+    return Path(module_spec.origin).parents[1]
 
 
 def unicorn_replaces(emulator: str) -> bool:
@@ -80,6 +84,8 @@ def how_to_use_unicorn() -> str:
 
 def describe_replacements() -> str:
     """Return Unicorn's version and the emulators that it replaces here, for digests; or ""."""
-    emulators = {each.emulator for core in RECORDS for each in core.machines if each.unicorn_cpu}
+    emulators = {
+        machine.emulator for core in RECORDS for machine in core.machines if machine.unicorn_cpu
+    }
     replaced = sorted(filter(unicorn_replaces, emulators))
     return f"{unicorn_version()} for {' '.join(replaced)}" if replaced else ""

@@ -62,7 +62,7 @@ def with_estimated_time(
 def estimate_worst_cycles(work: SampleWork, board: DeviceProfile) -> int:
     """Estimate the cycles of the slowest sample on `board`."""
     mean = work.mean_factor * estimate_cycles(work.total, board)
-    slowest = max(estimate_cycles(each, board, work.total) for each in work.slowest)
+    slowest = max(estimate_cycles(sample_work, board, work.total) for sample_work in work.slowest)
     return round(max(mean, work.worst_factor * slowest))
 
 
@@ -127,7 +127,10 @@ def _with_first_reads(later: Work, first: Work, total: Work) -> Work:
         return later
     loads = later.flash.lines[0][0] / max(first.flash.lines[0][0], 1)
     lines = tuple(
-        tuple(min(round(loads * one), most) for one, most in zip(ones, totals, strict=True))
+        tuple(
+            min(round(loads * first_misses), total_misses)
+            for first_misses, total_misses in zip(ones, totals, strict=True)
+        )
         for ones, totals in zip(first.flash.lines, total.flash.lines, strict=True)
     )
     reads = {
@@ -191,14 +194,16 @@ def with_time(
 
 
 def with_measured_cycles(
-    report: CandidateReport, board: DeviceProfile | None, found: BoardTime
+    report: CandidateReport, board: DeviceProfile | None, board_time: BoardTime
 ) -> CandidateReport:
     """Return `report` with the cycles measured on a real board in place of the modelled ones."""
-    if board is not None and board.clock_hz != found.clock_hz:
+    if board is not None and board.clock_hz != board_time.clock_hz:
         board = None  # its power is known only at its own clock
-    found = found.model_copy(update={"modelled_cycles": report.cycles})
-    report = report.model_copy(update={"cycles": found.cycles, "on_board": found})
-    return with_time(report, board, round(1e3 * found.cycles / found.clock_hz, 6), Level.MEASURED)
+    board_time = board_time.model_copy(update={"modelled_cycles": report.cycles})
+    report = report.model_copy(update={"cycles": board_time.cycles, "on_board": board_time})
+    return with_time(
+        report, board, round(1e3 * board_time.cycles / board_time.clock_hz, 6), Level.MEASURED
+    )
 
 
 def with_cpu_load(report: CandidateReport, hops_per_second: float) -> CandidateReport:
@@ -215,20 +220,20 @@ def with_cpu_load(report: CandidateReport, hops_per_second: float) -> CandidateR
     return report.model_copy(update={"real_time": pace})
 
 
-def estimate_cycles(work: Work, board: DeviceProfile, whole: Work | None = None) -> int:
+def estimate_cycles(work: Work, board: DeviceProfile, inference_work: Work | None = None) -> int:
     """Estimate the cycles that traced `work` takes on `board`, including memory wait states.
 
-    `whole` is the complete inference, if `work` is only a part of it.
+    `inference_work` is the complete inference, if `work` is only a part of it.
     """
     correction = (board.timing or _NO_WAITING).correction
     waited: float = work.accelerator_cycles
     if board.clock_hz and board.accelerator_clock_hz:
         waited *= board.clock_hz / board.accelerator_clock_hz
-    return round((work.cycles + waited) * correction) + wait_cycles(work, board, whole)
+    return round((work.cycles + waited) * correction) + wait_cycles(work, board, inference_work)
 
 
 def wait_cycles(
-    work: Work, board: DeviceProfile, whole: Work | None = None, *, cold: bool = False
+    work: Work, board: DeviceProfile, inference_work: Work | None = None, *, cold: bool = False
 ) -> int:
     """Estimate the cycles that an inference spends waiting for flash and slow RAM on `board`.
 
@@ -236,12 +241,12 @@ def wait_cycles(
     If the caches are `cold`, those are read once.
     """
     timing = board.timing or _NO_WAITING
-    whole = whole or work
-    if work.flash is None or whole.flash is None:
+    inference_work = inference_work or work
+    if work.flash is None or inference_work.flash is None:
         return 0
     waits = 0.0
     arena = work.arena_lines
-    whole_arena = whole.arena_lines
+    whole_arena = inference_work.arena_lines
     if (
         arena
         and whole_arena
@@ -249,9 +254,9 @@ def wait_cycles(
     ):
         waits += arena[_cache_size_index(timing.data_cache_bytes)] * timing.ram_wait_states
     if timing.wait_states:
-        flash = _FlashWaits.of(timing, whole.cycles, whole.flash)
-        sizes = _divide_caches(whole.flash, flash)
-        code, data = (CACHE_BYTES[-1] if cold and each is None else each for each in sizes)
+        flash = _FlashWaits.of(timing, inference_work.cycles, inference_work.flash)
+        sizes = _divide_caches(inference_work.flash, flash)
+        code, data = (CACHE_BYTES[-1] if cold and size is None else size for size in sizes)
         waits += flash.count(work.flash, code, data)
     return round(waits * timing.correction)
 
@@ -307,7 +312,9 @@ class _FlashWaits:
         )
 
 
-def _divide_caches(whole: FlashReads, flash: _FlashWaits) -> tuple[int | None, int | None]:
+def _divide_caches(
+    inference_reads: FlashReads, flash: _FlashWaits
+) -> tuple[int | None, int | None]:
     """Return the bytes of cache that code and constants have; None for those that stay in it.
 
     A shared cache keeps what is used most, so it is taken to be divided in the best way.
@@ -315,16 +322,16 @@ def _divide_caches(whole: FlashReads, flash: _FlashWaits) -> tuple[int | None, i
     timing = flash.timing
     # A jump into a line fetches the part before its target too.
     # The misses of the largest cache, at index -1, are taken for what is read at least once.
-    code = whole.code_bytes[-1] + whole.jumps[-1] * timing.line_bytes // 2
-    data = _count_flash_data_reads(whole, timing)[-1] * timing.line_bytes
+    code = inference_reads.code_bytes[-1] + inference_reads.jumps[-1] * timing.line_bytes // 2
+    data = _count_flash_data_reads(inference_reads, timing)[-1] * timing.line_bytes
     size = timing.data_cache_bytes
     if not timing.shared_cache:
         return _size_if_exceeded(timing.code_cache_bytes, code), _size_if_exceeded(size, data)
     if code + data <= size:
         return None, None
-    parts = [each for each in CACHE_BYTES if each <= size]
+    parts = [part_bytes for part_bytes in CACHE_BYTES if part_bytes <= size]
     splits = [split for part in parts for split in ((part, size - part), (size - part, part))]
-    return min(splits, key=lambda split: flash.count(whole, *split))
+    return min(splits, key=lambda split: flash.count(inference_reads, *split))
 
 
 def _size_if_exceeded(size: int, needed: int) -> int | None:
@@ -334,7 +341,7 @@ def _size_if_exceeded(size: int, needed: int) -> int | None:
 def _count_flash_data_reads(reads: FlashReads, timing: Timing) -> Sequence[int]:
     if timing.line_bytes in LINE_BYTES:
         return reads.lines[LINE_BYTES.index(timing.line_bytes)]
-    return [min(2 * each, reads.lines[0][0]) for each in reads.lines[0]]  # one word wide
+    return [min(2 * misses, reads.lines[0][0]) for misses in reads.lines[0]]  # one word wide
 
 
 def _misses_at(misses: Sequence[int], size: int | None) -> float:

@@ -61,7 +61,11 @@ def _table_header_path(statement: dict[str, Any], index: dict[KeyPath, int]) -> 
     while isinstance(value, dict) and value:
         ((key, value),) = value.items()
         path = (*path, key)
-        elements = sum(1 for known in index if known[:-1] == path and isinstance(known[-1], int))
+        elements = sum(
+            1
+            for indexed_path in index
+            if indexed_path[:-1] == path and isinstance(indexed_path[-1], int)
+        )
         if isinstance(value, list):
             path = (*path, elements)
             value = value[0]

@@ -21,6 +21,6 @@ def find_unused_npu(board: DeviceProfile) -> str | None:
     """Return the name of the board's NPU if no module for this profile uses it, or else None."""
     if board.accelerator:
         return None
-    known = (npu for starts, npu in _OF_CHIP.items() if board.mcu.upper().startswith(starts))
-    listed = "NPU" if "npu" in board.peripherals else None
-    return _OF_BOARD.get(board.name) or next(known, listed)
+    chip_npus = (npu for starts, npu in _OF_CHIP.items() if board.mcu.upper().startswith(starts))
+    generic_name = "NPU" if "npu" in board.peripherals else None
+    return _OF_BOARD.get(board.name) or next(chip_npus, generic_name)

@@ -29,7 +29,7 @@ def tools_installed() -> bool:
 
 @cache  # this is called for every layer; the arguments serve only as the cache's key
 def _tools_found(_path: str | None, _toolchains: str | None) -> bool:
-    record = next(each for each in RECORDS if each.family is CoreFamily.XTENSA)
+    record = next(core_record for core_record in RECORDS if core_record.family is CoreFamily.XTENSA)
     needed = (record.tools.compiler, f"{record.tools.prefix}gcc", record.machines[0].emulator)
     return all(map(tool_paths.find_tool, needed)) and Path(XTENSA_LIBC, "lib/libm.a").is_file()
 
@@ -39,8 +39,8 @@ def runs_on_xtensa(target: CapabilityClass) -> bool:
 
     Those for the ESP32-S2 never are: it has neither the FPU nor the MAC16 unit that they use.
     """
-    whole = family_of(target.core) is CoreFamily.XTENSA and target.fpu is not Fpu.NONE
-    return whole and tools_installed()
+    is_xtensa_with_fpu = family_of(target.core) is CoreFamily.XTENSA and target.fpu is not Fpu.NONE
+    return is_xtensa_with_fpu and tools_installed()
 
 
 def explain_stand_in(target: CapabilityClass) -> str:
@@ -70,6 +70,6 @@ def target_of_library(target: CapabilityClass, library: bytes) -> CapabilityClas
     """Return the target that `library` was compiled for: `target`, or Xtensa's RV32 stand-in."""
     if family_of(target.core) is not CoreFamily.XTENSA:
         return target
-    at = library.find(_ELF) + _MACHINE_AT
-    machine = int.from_bytes(library[at : at + 2], "little")
+    offset = library.find(_ELF) + _MACHINE_AT
+    machine = int.from_bytes(library[offset : offset + 2], "little")
     return target if machine == _EM_XTENSA else rv32_stand_in_target(target)

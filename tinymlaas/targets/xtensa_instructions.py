@@ -56,8 +56,8 @@ def decode_xtensa(code: bytes) -> Instruction:
 
 def _classify_others(op0: int, op2: int, t: int, r: int) -> _Form:
     if op0 == 2:  # with an offset or a constant of 8 bits
-        others: dict[int, _Form] = {10: (Kind.ALU, "t", ""), 4: _STORE, 5: _STORE, 6: _STORE}
-        return others.get(r) or ((Kind.ALU, "t", "s") if r >= 12 else _LOAD)
+        forms_by_r: dict[int, _Form] = {10: (Kind.ALU, "t", ""), 4: _STORE, 5: _STORE, 6: _STORE}
+        return forms_by_r.get(r) or ((Kind.ALU, "t", "s") if r >= 12 else _LOAD)
     if op0 == 3:
         return (Kind.STORE, "", "sT") if r & 4 else (Kind.LOAD, "T", "s")
     if op0 == 4:

@@ -38,12 +38,12 @@ class _Config:
         return int(text, 0)
 
 
-def read(path: Path, given: Overrides) -> Derived:
+def read(path: Path, user_overrides: Overrides) -> Derived:
     """Generate a board profile from a Zephyr build's .config, completed from the chip table.
 
     Raises:
         UnknownBoard: the file cannot be read.
-        InvalidBoard: it is not a Zephyr build's, or it and `given` do not say enough.
+        InvalidBoard: it is not a Zephyr build's, or it and `user_overrides` do not say enough.
     """
     config = _Config(path)
     soc = config.values.get("SOC") or config.values.get("SOC_SERIES")
@@ -52,27 +52,29 @@ def read(path: Path, given: Overrides) -> Derived:
             f"{path} has no CONFIG_SOC: give the file that a Zephyr build writes, "
             "build/zephyr/.config, or with sysbuild build/APPLICATION/zephyr/.config"
         )
-    known = _look_up_soc(soc)
-    core = _detect_core(config, known)
+    table_chip = _look_up_soc(soc)
+    core = _detect_core(config, table_chip)
     if core is None:
         raise InvalidBoard(f"{path}: the core of {soc[:60]} is not one that tinymlaas builds for")
     # A chip may have two different cores, and the table describes only one. On RISC-V a difference
     # does not show that: there the core's name follows from the extensions that the build enables.
-    if known is not None and known.profile.core is not core and not config.is_on("RISCV"):
-        known = None
-    assumed = dict(known.assumed) if known else {}
+    if table_chip is not None and table_chip.profile.core is not core and not config.is_on("RISCV"):
+        table_chip = None
+    assumed = dict(table_chip.assumed) if table_chip else {}
     assumed.pop("part", None)  # about cores and reserved memory, which the build has settled
     # Elsewhere this symbol is the rate of a timer, such as the 32,768 Hz of an nRF.
     clock = (
         config.get_number("SYS_CLOCK_HW_CYCLES_PER_SEC") if config.is_on("CORTEX_M_SYSTICK") else 0
     )
-    memory = _memory_regions(config, known, given, assumed)
-    if known is None:
-        if not (clock or given.clock):
+    memory = _memory_regions(config, table_chip, user_overrides, assumed)
+    if table_chip is None:
+        if not (clock or user_overrides.clock):
             raise InvalidBoard(f"{path} does not say the clock of {soc[:60]}: give --clock")
-        profile = derived_profiles.from_core(soc, core, Fpu.NONE, clock or given.clock or 0, memory)
+        profile = derived_profiles.from_core(
+            soc, core, Fpu.NONE, clock or user_overrides.clock or 0, memory
+        )
     else:
-        profile = overrides.apply(known.profile, Overrides(clock or None))[0]
+        profile = overrides.apply(table_chip.profile, Overrides(clock or None))[0]
     if clock:
         assumed.pop("clock", None)
     name = config.values.get("BOARD") or soc
@@ -86,19 +88,19 @@ def read(path: Path, given: Overrides) -> Derived:
         facts["simulator"] = record_of(core).machines[0].name
     profile = overrides.with_memory(profile, memory)
     profile = profile.model_copy(update={**facts, "rtoses": ("zephyr",)})
-    made = Derived(_with_extensions(profile, config, assumed), assumed)
+    derivation = Derived(_with_extensions(profile, config, assumed), assumed)
     if config.is_on("BOARD_HAS_NRF5_BOOTLOADER"):  # Zephyr's flash reaches over it
-        made = boot_loaders.leave_out(made, boot_loaders.load_boot_loaders().get(name))
+        derivation = boot_loaders.leave_out(derivation, boot_loaders.load_boot_loaders().get(name))
     if not config.is_on("PARTITION_MANAGER_ENABLED"):
-        return made
+        return derivation
     if (linked := path.with_name(MAP_NAME)).is_file():
-        return MapFile(linked).with_regions(made)
-    if not (given.flash and given.ram):
+        return MapFile(linked).with_regions(derivation)
+    if not (user_overrides.flash and user_overrides.ram):
         raise InvalidBoard(
             f"{path}: nRF Connect's Partition Manager decides the sizes, and {MAP_NAME} is not "
             "there to show them: build the firmware, or give --flash-size and --ram-size"
         )
-    return made
+    return derivation
 
 
 def _look_up_soc(soc: str) -> Derived | None:
@@ -107,37 +109,44 @@ def _look_up_soc(soc: str) -> Derived | None:
     return None if part is None else derived_profiles.profile_from_part(soc, part)
 
 
-def _detect_core(config: _Config, known: Derived | None) -> Core | None:
+def _detect_core(config: _Config, table_chip: Derived | None) -> Core | None:
     names = [
         s.removeprefix("CPU_") for s in config.values if s.startswith("CPU_") and config.is_on(s)
     ]
     if config.is_on("RISCV") and not config.is_on("64BIT") and not config.is_on("RISCV_ISA_RV32E"):
-        has = "".join(each for each in "MAFC" if config.is_on(f"RISCV_ISA_EXT_{each}"))
+        has = "".join(
+            extension for extension in "MAFC" if config.is_on(f"RISCV_ISA_EXT_{extension}")
+        )
         usable = has if config.is_on("FPU") else has.replace("F", "")
         names.append(f"RV32I{usable}")
     for name in names:
-        if found := derived_profiles.parse_core_name(name):
-            return found[0]
-    if known is not None and record_of(known.profile.core).family is not CoreFamily.CORTEX_M:
-        return known.profile.core
+        if core_and_fpu := derived_profiles.parse_core_name(name):
+            return core_and_fpu[0]
+    if (
+        table_chip is not None
+        and record_of(table_chip.profile.core).family is not CoreFamily.CORTEX_M
+    ):
+        return table_chip.profile.core
     return None
 
 
 def _memory_regions(
-    config: _Config, known: Derived | None, given: Overrides, assumed: dict[str, str]
+    config: _Config, table_chip: Derived | None, user_overrides: Overrides, assumed: dict[str, str]
 ) -> tuple[MemoryRegion, ...]:
-    """Return the flash and the RAM region, each from the build, the `known` chip or `given`.
+    """Return the flash and the RAM region, each from the build, `table_chip` or `user_overrides`.
 
     If the build states a size, the assumption about it is removed from `assumed`.
 
     Raises:
         InvalidBoard: none of the three has the size.
     """
-    chip_regions = known.profile.memory if known else ()
+    chip_regions = table_chip.profile.memory if table_chip else ()
     offset = config.get_number("FLASH_LOAD_OFFSET")
     flash = config.get_number("FLASH_LOAD_SIZE") or config.get_number("FLASH_SIZE") * _KIB - offset
     ram = config.get_number("SRAM_SIZE") * _KIB
-    if known and known.profile.vendor == "Espressif":  # its flash is mapped, and counted in bytes
+    if (
+        table_chip and table_chip.profile.vendor == "Espressif"
+    ):  # its flash is mapped, and counted in bytes
         return chip_regions[0], chip_regions[1].model_copy(
             update={"length": min(ram or inf, chip_regions[1].length)}
         )
@@ -153,7 +162,7 @@ def _memory_regions(
             assumed.pop(name, None)
         elif chip_regions:
             regions.append(chip_regions[place])
-        elif size := getattr(given, name):
+        elif size := getattr(user_overrides, name):
             default_origin = derived_profiles.RAM_ORIGIN if name == "ram" else 0
             regions.append(derived_profiles.make_region(name, origin or default_origin, size))
         else:
