@@ -77,27 +77,27 @@ def chips_for(cpu: str) -> tuple[Chip, ...]:
     Raises:
         ToolchainError: simavr or avr-gcc is not installed.
     """
-    found = sandbox.call(
+    chips = sandbox.call(
         find_compatible_chips,
         cpu,
         step=WorkKind.LINK,
         what=f"looking for a simulated {cpu}",
     )
-    return found
+    return chips
 
 
 def find_compatible_chips(cpu: str) -> tuple[Chip, ...]:
     """Find the chips for `chips_for`; runs in the sandbox, as it calls gcc."""
-    own = _read_chip_specs(cpu)
-    if own is None:
+    target_chip = _read_chip_specs(cpu)
+    if target_chip is None:
         return ()
     simulated_cpus = tools.run(
         [simavr_path(), "--list-cores"], Path(), _PROBE_TIMEOUT
     ).stdout.split()
-    names = dict.fromkeys((cpu, _LARGEST_COMPATIBLE.get(own.architecture, "")))
+    names = dict.fromkeys((cpu, _LARGEST_COMPATIBLE.get(target_chip.architecture, "")))
     candidates = (_read_chip_specs(name) for name in names if name in simulated_cpus)
     usable = (chip for chip in candidates if chip and chip.prints and chip.ram >= _MIN_RAM_BYTES)
-    if own.architecture in _LINKS_WITH_STAND_IN:
+    if target_chip.architecture in _LINKS_WITH_STAND_IN:
         return tuple(usable)
     return tuple(replace(chip, built_for=cpu) for chip in usable)
 

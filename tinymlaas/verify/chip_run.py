@@ -64,10 +64,10 @@ def run_on_chip(
         samples=len(samples),
         reset=boundary.stateful and not sequence,
     )
-    inputs, outputs = ([each.spec for each in side] for side in (task.inputs, task.outputs))
+    inputs, outputs = ([tensor.spec for tensor in side] for side in (task.inputs, task.outputs))
     files = {f"{task.module}/{p}": data for p, data in members.items() if p.startswith(_SHOWN)}
     raw = (data for sample in samples for data in harness_streams.to_bytes(sample, inputs))
-    ran, stream = runner.run(task, files | {task.samples_file: b"".join(raw)})
+    run_report, stream = runner.run(task, files | {task.samples_file: b"".join(raw)})
     size = sum(spec.nbytes for spec in outputs)
     if len(stream) != size * len(samples):
         raise CompilerCrashed(
@@ -81,9 +81,9 @@ def run_on_chip(
         ),
         instructions=None,
         instructions_by_sample=(),
-        stack_bytes=ran.stack_bytes,
-        machine=ran.machine,
-        simulator=f"run by the compiler {runner.name} in {ran.simulator}",
+        stack_bytes=run_report.stack_bytes,
+        machine=run_report.machine,
+        simulator=f"run by the compiler {runner.name} in {run_report.simulator}",
         level=Level.SIMULATED,
     )
-    return result, ran
+    return result, run_report

@@ -72,14 +72,14 @@ class Module:
         places = self._tensor_views("inputs")
         if len(inputs) != len(places):
             raise ValueError(f"the module has {len(places)} input(s), not {len(inputs)}")
-        for place, given in zip(places, map(np.asarray, inputs), strict=True):
-            fits = place.dtype.kind == "f" or np.array_equal(given.astype(place.dtype), given)
-            if not fits or given.squeeze().shape not in (place.squeeze().shape, (place.size,)):
+        for place, array in zip(places, map(np.asarray, inputs), strict=True):
+            fits = place.dtype.kind == "f" or np.array_equal(array.astype(place.dtype), array)
+            if not fits or array.squeeze().shape not in (place.squeeze().shape, (place.size,)):
                 raise ValueError(
                     f"the input is {place.dtype}{list(place.shape)}, "
-                    f"not {given.dtype}{list(given.shape)}"
+                    f"not {array.dtype}{list(array.shape)}"
                 )
-            place[...] = given.reshape(place.shape)
+            place[...] = array.reshape(place.shape)
         (self._core or self._runner).run()
         return [place.copy() for place in self._tensor_views("outputs")]
 
@@ -89,12 +89,12 @@ class Module:
             self._core.call("setup")
 
     def _tensor_views(self, side: str) -> list[NDArray[Any]]:
-        found = [
+        layouts = [
             (t["spec"]["dtype"], t["spec"]["shape"], t["offset"]) for t in self._manifest[side]
         ]
         return [
             np.frombuffer(self._arena.data, dtype, prod(shape), offset).reshape(shape)
-            for dtype, shape, offset in found
+            for dtype, shape, offset in layouts
         ]
 
 

@@ -111,15 +111,15 @@ def to_bytes(sample: Sample, inputs: Sequence[TensorSpec]) -> list[bytes]:
     Raises:
         ValueError: an array does not have its tensor's shape or type.
     """
-    found = []
+    tensor_bytes = []
     for spec, array in zip(inputs, sample, strict=True):
         if array.shape != spec.shape or array.dtype != np.dtype(spec.dtype.value):
             raise ValueError(
                 f"{spec.name} is {spec.dtype.value}{list(spec.shape)}, "
                 f"not {array.dtype}{list(array.shape)}"
             )
-        found.append(array.astype(array.dtype.newbyteorder("<"), copy=False).tobytes())
-    return found
+        tensor_bytes.append(array.astype(array.dtype.newbyteorder("<"), copy=False).tobytes())
+    return tensor_bytes
 
 
 def decode(
@@ -127,38 +127,39 @@ def decode(
     samples: int,
     outputs: Sequence[TensorSpec],
     tensors: int | None = None,
-    shown: Sequence[int] = (),
+    arena_sizes: Sequence[int] = (),
 ) -> HarnessOutput:
     """Parse the binary output of the test harness for `samples` samples.
 
     For a run with a script, `tensors` is the number of inputs and outputs. If it shows arenas,
-    `shown` has their bytes for each sample.
+    `arena_sizes` has their bytes for each sample.
 
     Raises:
         BrokenStream: the stream is too long or too short.
     """
     offsets_start = 2 * _MEASUREMENT.size
     header_bytes, sample_bytes, guarded_bytes = _measure_records(outputs, tensors)
-    if len(stream) != header_bytes + samples * guarded_bytes + sum(shown):
+    if len(stream) != header_bytes + samples * guarded_bytes + sum(arena_sizes):
         raise BrokenStream(f"{len(stream)} bytes")
-    *starts, _ = list_boundaries(outputs, tensors, shown or [0] * samples)
+    *starts, _ = list_boundaries(outputs, tensors, arena_sizes or [0] * samples)
     empty, init, *measured = (
-        Measurement(*_MEASUREMENT.unpack_from(stream, at)) for at in (0, _MEASUREMENT.size, *starts)
+        Measurement(*_MEASUREMENT.unpack_from(stream, start))
+        for start in (0, _MEASUREMENT.size, *starts)
     )
     return HarnessOutput(
         empty,
         init,
         tuple(measured),
-        tuple(parse_outputs(stream, at + _MEASUREMENT.size, outputs) for at in starts),
+        tuple(parse_outputs(stream, start + _MEASUREMENT.size, outputs) for start in starts),
         tuple(offset for (offset,) in _OFFSET.iter_unpack(stream[offsets_start:header_bytes])),
         tuple(
-            _OFFSET.unpack_from(stream, at + sample_bytes)[0]
-            for at in starts
+            _OFFSET.unpack_from(stream, start + sample_bytes)[0]
+            for start in starts
             if guarded_bytes > sample_bytes
         ),
         tuple(
-            stream[at + guarded_bytes : at + guarded_bytes + n]
-            for at, n in zip(starts, shown, strict=False)
+            stream[start + guarded_bytes : start + guarded_bytes + n]
+            for start, n in zip(starts, arena_sizes, strict=False)
             if n
         ),
     )
@@ -172,19 +173,19 @@ def _measure_records(outputs: Sequence[TensorSpec], tensors: int | None) -> tupl
 
 
 def list_boundaries(
-    outputs: Sequence[TensorSpec], tensors: int | None, shown: Sequence[int]
+    outputs: Sequence[TensorSpec], tensors: int | None, arena_sizes: Sequence[int]
 ) -> list[int]:
     """Return where each sample begins in the harness's output, then its end; see `decode`."""
     first, _, step = _measure_records(outputs, tensors)
-    return list(accumulate((step + more for more in shown), initial=first))
+    return list(accumulate((step + arena_size for arena_size in arena_sizes), initial=first))
 
 
-def parse_outputs(stream: bytes, at: int, outputs: Sequence[TensorSpec]) -> tuple[Array, ...]:
-    """Parse consecutive output tensors from the harness's bytes, starting at offset `at`."""
-    found = []
+def parse_outputs(stream: bytes, offset: int, outputs: Sequence[TensorSpec]) -> tuple[Array, ...]:
+    """Parse consecutive output tensors from the harness's bytes, starting at `offset`."""
+    arrays = []
     for spec in outputs:
         dtype = np.dtype(spec.dtype.value)
-        flat = np.frombuffer(stream, dtype.newbyteorder("<"), spec.size, at)
-        found.append(flat.astype(dtype).reshape(spec.shape))
-        at += spec.nbytes
-    return tuple(found)
+        flat = np.frombuffer(stream, dtype.newbyteorder("<"), spec.size, offset)
+        arrays.append(flat.astype(dtype).reshape(spec.shape))
+        offset += spec.nbytes
+    return tuple(arrays)

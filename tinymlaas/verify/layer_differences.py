@@ -23,7 +23,7 @@ _TOLERANCE_BY_FLOAT_BYTES = {4: FLOAT32_TOLERANCE, 2: FLOAT16_TOLERANCE}
 def compare_layers(
     taps: Sequence[Tap],
     reference: Sequence[Sequence[Array]],
-    got: Sequence[Sequence[Array]],
+    module_tensors: Sequence[Sequence[Array]],
     *,
     exact: bool,
 ) -> list[LayerNumerics]:
@@ -35,13 +35,13 @@ def compare_layers(
     Raises:
         Failure: a tensor has another shape or type than the reference's.
     """
-    found = []
+    comparisons = []
     for index, tap in enumerate(taps):
         expected = [[sample[index]] for sample in reference]
-        actual = [[sample[index]] for sample in got]
+        actual = [[sample[index]] for sample in module_tensors]
         bound = 0.0 if exact else relative_rounding_error([values for (values,) in expected])
-        found.append(describe_tap(tap, compare(expected, actual, [bound])))
-    return found
+        comparisons.append(describe_tap(tap, compare(expected, actual, [bound])))
+    return comparisons
 
 
 def describe_tap(tap: Tap, numerics: Numerics) -> LayerNumerics:
@@ -50,15 +50,15 @@ def describe_tap(tap: Tap, numerics: Numerics) -> LayerNumerics:
     return LayerNumerics(layer=tap.layer, operator=tap.operator, tensor=name, numerics=numerics)
 
 
-def from_tap_layout(tap: Tap, array: Array, own: Array) -> Array:
-    """Return a module's tensor like the reference's `own`, which supplies dropped channels."""
-    if array.dtype != own.dtype:
+def from_tap_layout(tap: Tap, array: Array, reference_array: Array) -> Array:
+    """Return a module's tensor like `reference_array`, which supplies dropped channels."""
+    if array.dtype != reference_array.dtype:
         # The module has int8 where the reference has uint8. Flipping the top bit adds 128.
         array = np.asarray(array.view(np.uint8) ^ np.uint8(128))
-    found = np.array(own, order="C")
-    view = found.transpose(tap.axes) if tap.axes else found
+    merged_array = np.array(reference_array, order="C")
+    view = merged_array.transpose(tap.axes) if tap.axes else merged_array
     view[(..., list(tap.channels)) if tap.channels else ...] = array
-    return found
+    return merged_array
 
 
 def to_tap_layout(tap: Tap, array: Array, rounded: Array | None = None) -> Array:
@@ -75,14 +75,14 @@ def to_tap_layout(tap: Tap, array: Array, rounded: Array | None = None) -> Array
     return array[..., list(tap.channels)] if tap.channels else array
 
 
-def summarise(found: Sequence[LayerNumerics], tensors: int) -> Layers:
+def summarise(comparisons: Sequence[LayerNumerics], tensors: int) -> Layers:
     """Summarise the layer-by-layer comparison for a module's verification certificate."""
     return Layers(
         tensors=tensors,
-        compared=len(found),
-        exact=sum(each.numerics.bit_exact for each in found),
-        first=_first_or_none(each for each in found if not each.numerics.bit_exact),
-        beyond=_first_or_none(each for each in found if _exceeds_tolerance(each.numerics)),
+        compared=len(comparisons),
+        exact=sum(layer.numerics.bit_exact for layer in comparisons),
+        first=_first_or_none(layer for layer in comparisons if not layer.numerics.bit_exact),
+        beyond=_first_or_none(layer for layer in comparisons if _exceeds_tolerance(layer.numerics)),
     )
 
 
@@ -95,15 +95,15 @@ def describe_layers(layers: Layers) -> str:
     if blamed is None:
         return f"no layer differs among those compared: {coverage}"
     error = blamed.numerics.max_rel_error
-    how = "first differs" if blamed is layers.first else "first differs by more than rounding"
+    verdict = "first differs" if blamed is layers.first else "first differs by more than rounding"
     return (
-        f"{how} at layer {blamed.layer} {blamed.operator} {blamed.tensor!r}: "
+        f"{verdict} at layer {blamed.layer} {blamed.operator} {blamed.tensor!r}: "
         f"off by {error:.2g} of that tensor's range ({coverage})"
     )
 
 
-def _first_or_none(found: Iterable[LayerNumerics]) -> LayerNumerics | None:
-    return next(iter(found), None)
+def _first_or_none(comparisons: Iterable[LayerNumerics]) -> LayerNumerics | None:
+    return next(iter(comparisons), None)
 
 
 def _exceeds_tolerance(numerics: Numerics) -> bool:

@@ -58,7 +58,8 @@ def too_large_to_run(estimate: Estimate, target: CapabilityClass) -> bool:
     """Return whether a module certainly needs more memory than each simulated machine has."""
     machines = record_of(target.core).machines
     return bool(machines) and all(
-        estimate.flash_at_least > each.flash.length + (each.weights.length if each.weights else 0)
-        or estimate.ram_at_least > each.ram.length
-        for each in machines
+        estimate.flash_at_least
+        > machine.flash.length + (machine.weights.length if machine.weights else 0)
+        or estimate.ram_at_least > machine.ram.length
+        for machine in machines
     )

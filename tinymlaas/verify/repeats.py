@@ -74,7 +74,9 @@ def plan_fills(samples: int) -> list[int]:
 
 
 def _make_repeat_sequence(numbers: Sequence[int], order: int, fault: str) -> list[Repeat]:
-    return [Repeat(number, 0 if at else order, fault) for at, number in enumerate(numbers)]
+    return [
+        Repeat(number, 0 if position else order, fault) for position, number in enumerate(numbers)
+    ]
 
 
 def check_memory(
@@ -112,8 +114,8 @@ def check_repeats(
         RunFailed: a bit differs.
     """
     for repeat, again in zip(repeats, outputs[len(outputs) - len(repeats) :], strict=True):
-        for tensor, one, other in zip(tensors, outputs[repeat.sample], again, strict=True):
-            if one.tobytes() != other.tobytes():
+        for tensor, original, other in zip(tensors, outputs[repeat.sample], again, strict=True):
+            if original.tobytes() != other.tobytes():
                 raise RunFailed(
                     f"on {machine} the module gives a different {tensor.spec.name} for the same "
                     f"sample {repeat.fault}; {_BUG}"

@@ -175,7 +175,7 @@ def run_module(
         # An accelerator's driver is only a stand-in here.
         bounds_stack=bound_stack and can_bound_stack(target.core) and not target.accelerator,
     )
-    ran = call_shared(
+    job_result = call_shared(
         link_and_run,
         job,
         tools=_tool_versions(job),
@@ -185,11 +185,11 @@ def run_module(
     )
     saved = b""
     if arena is not None:
-        ran, saved = _split_off_arena(ran, boundary.arena.size)
-    answers = _checked_harness_outputs(ran, job, boundary.arena.size)
+        job_result, saved = _split_off_arena(job_result, boundary.arena.size)
+    answers = _checked_harness_outputs(job_result, job, boundary.arena.size)
     if not thorough:
-        return replace(_result(ran, job, answers, len(samples)), arena=saved)
-    result = _result(ran, job, answers, min(len(samples), repeats.FIRST))
+        return replace(_result(job_result, job, answers, len(samples)), arena=saved)
+    result = _result(job_result, job, answers, min(len(samples), repeats.FIRST))
     for answer in answers:
         tensors = (*boundary.inputs, *boundary.outputs)
         repeats.check_memory(answer, tensors, boundary.arena.size, result.machine)
@@ -200,12 +200,14 @@ def run_module(
 
 
 def _make_orders(
-    fills: Sequence[int], resets: Collection[int], shown: Collection[int]
+    fills: Sequence[int], resets: Collection[int], shown_samples: Collection[int]
 ) -> list[int]:
     """Return the harness's order for each sample, with its fill. The first needs no reset."""
     resets = set(resets) - {0}
-    shown = set(shown)
-    return [RESET * (n in resets) | SHOW * (n in shown) | fill for n, fill in enumerate(fills)]
+    shown_samples = set(shown_samples)
+    return [
+        RESET * (n in resets) | SHOW * (n in shown_samples) | fill for n, fill in enumerate(fills)
+    ]
 
 
 def can_show_arena(target: CapabilityClass) -> bool:
@@ -219,17 +221,17 @@ def can_resume(manifest: ModuleManifest) -> bool:
 
     Our compiler keeps all state in the arena, and no addresses. Others do not promise that.
     """
-    ours = manifest.compiler.name in (NATIVE, "cmsis-nn")
-    return ours and can_show_arena(manifest.target) and not manifest.chip
+    is_own_compiler = manifest.compiler.name in (NATIVE, "cmsis-nn")
+    return is_own_compiler and can_show_arena(manifest.target) and not manifest.chip
 
 
-def _split_off_arena(ran: JobResult, size: int) -> tuple[JobResult, bytes]:
+def _split_off_arena(job_result: JobResult, size: int) -> tuple[JobResult, bytes]:
     """Separate the saved arena of `size` bytes from the harness's answer, which it follows."""
-    if len(ran.parts) != 1 or len(ran.parts[0].stream) < size:
+    if len(job_result.parts) != 1 or len(job_result.parts[0].stream) < size:
         raise RunFailed("the harness ended before it had saved the module's arena")
-    (part,) = ran.parts
+    (part,) = job_result.parts
     end = len(part.stream) - size
-    return replace(ran, parts=(replace(part, stream=part.stream[:end]),)), part.stream[end:]
+    return replace(job_result, parts=(replace(part, stream=part.stream[:end]),)), part.stream[end:]
 
 
 def _guard_bytes(core: Core) -> int:
@@ -285,9 +287,11 @@ def _run_targets(target: CapabilityClass, cache: Path | None) -> Iterator[RunTar
         )
     for machine in machines:
         if isinstance(machine, Chip):
-            own = target.model_copy(update={"cpu": machine.built_for})
+            chip_target = target.model_copy(update={"cpu": machine.built_for})
             defines = () if machine.built_for == machine.cpu else simavr.STAND_IN_REGISTERS
-            yield RunTarget(machine, own, _build_harness(own, simavr.SOURCES, defines, cache))
+            yield RunTarget(
+                machine, chip_target, _build_harness(chip_target, simavr.SOURCES, defines, cache)
+            )
         else:
             parts = _build_harness(
                 target, bare_metal.sources(machine), machine.clock.defines, cache
@@ -310,18 +314,20 @@ def _build_harness(
     return firmware_objects(paths, target, defines=defines, cache=cache)
 
 
-def _checked_harness_outputs(ran: JobResult, job: RunJob, arena_bytes: int) -> list[HarnessOutput]:
-    """Return the harness's answers in `ran`, after checking them.
+def _checked_harness_outputs(
+    job_result: JobResult, job: RunJob, arena_bytes: int
+) -> list[HarnessOutput]:
+    """Return the harness's answers in `job_result`, after checking them.
 
     Raises:
         RunFailed: a stream is incomplete, or its content is impossible.
     """
-    if not 0 <= ran.place < len(job.places):
+    if not 0 <= job_result.place < len(job.places):
         raise RunFailed("the module was run on an unknown machine")
-    if sum(part.samples for part in ran.parts) != len(job.samples):
+    if sum(part.samples for part in job_result.parts) != len(job.samples):
         raise RunFailed("the module was run on the wrong samples")
-    shown = iter(_list_shown_bytes(job, arena_bytes))
-    return [_decode_harness_output(part, job, shown) for part in ran.parts]
+    arena_sizes = iter(_list_shown_bytes(job, arena_bytes))
+    return [_decode_harness_output(part, job, arena_sizes) for part in job_result.parts]
 
 
 def _list_shown_bytes(job: RunJob, arena_bytes: int) -> list[int]:
@@ -332,31 +338,31 @@ def _list_shown_bytes(job: RunJob, arena_bytes: int) -> list[int]:
 def _list_output_ends(job: RunJob, arena_bytes: int) -> list[int]:
     """Return the size of the harness's output after each sample."""
     tensors = len(job.inputs) + len(job.outputs) if job.script else None
-    shown = _list_shown_bytes(job, arena_bytes)
-    return harness_streams.list_boundaries(job.outputs, tensors, shown)[1:]
+    arena_sizes = _list_shown_bytes(job, arena_bytes)
+    return harness_streams.list_boundaries(job.outputs, tensors, arena_sizes)[1:]
 
 
 def _result(
-    ran: JobResult, job: RunJob, answers: Sequence[HarnessOutput], measured: int
+    job_result: JobResult, job: RunJob, answers: Sequence[HarnessOutput], measured: int
 ) -> RunResult:
     """Build a run's result: all outputs, and instructions and stack of the first samples."""
-    where = job.places[ran.place].where
-    counted = job.places[0].counter or family_of(job.target.core) is CoreFamily.MSP430
-    counts = ran.instructions if counted else ()
-    if isinstance(where, Machine):
+    runner = job.places[job_result.place].where
+    has_counts = job.places[0].counter or family_of(job.target.core) is CoreFamily.MSP430
+    counts = job_result.instructions if has_counts else ()
+    if isinstance(runner, Machine):
         counts = tuple(
-            n for each in answers for n in bare_metal.instruction_counts(each, where.clock)
+            n for answer in answers for n in bare_metal.instruction_counts(answer, runner.clock)
         )
     if min(counts, default=0) < 0:
         raise RunFailed("the harness has counted fewer instructions than an empty call takes")
-    costs = counts or ran.cycles
+    costs = counts or job_result.cycles
     counts = counts[:measured]
-    machine, simulator = _machine_names(where, job.target)
+    machine, simulator = _machine_names(runner, job.target)
     level = Level.MEASURED if machine in NATIVE_MACHINES else Level.SIMULATED
     if job.target.accelerator == GPU:
         machine = GPU_STAND_IN
         level = Level.HOST
-    if job.places[ran.place].target.core is not job.target.core:
+    if job.places[job_result.place].target.core is not job.target.core:
         machine = OTHER_CORE
         level = Level.ESTIMATED
     return RunResult(
@@ -367,32 +373,34 @@ def _result(
         machine=machine,
         simulator=simulator,
         level=level,
-        work=ran.work,
+        work=job_result.work,
         costs=costs,
         arenas=tuple(arena for answer in answers for arena in answer.arenas),
-        sample_work=ran.sample_work,
-        stack=_check_stack_bound(answers, ran.stack_bound),
+        sample_work=job_result.sample_work,
+        stack=_check_stack_bound(answers, job_result.stack_bound),
     )
 
 
-def _machine_names(where: Machine | Chip | None, target: CapabilityClass) -> tuple[str, str]:
+def _machine_names(machine: Machine | Chip | None, target: CapabilityClass) -> tuple[str, str]:
     """Return the names of the machine that runs a module, and of its simulator."""
     if family_of(target.core) is CoreFamily.MSP430:
         return mspdebug.MACHINE, mspdebug.SIMULATOR
-    if where is None:
+    if machine is None:
         return host.identify(target.core)
-    if target.accelerator in ETHOS_U and isinstance(where, Machine):
-        simulator = f"tinymlaas's interpreter of command streams and {bare_metal.version(where)}"
-        return f"{where.name}+{target.accelerator}", simulator
-    return where.name, SIMAVR if isinstance(where, Chip) else bare_metal.version(where)
+    if target.accelerator in ETHOS_U and isinstance(machine, Machine):
+        simulator = f"tinymlaas's interpreter of command streams and {bare_metal.version(machine)}"
+        return f"{machine.name}+{target.accelerator}", simulator
+    return machine.name, SIMAVR if isinstance(machine, Chip) else bare_metal.version(machine)
 
 
-def _decode_harness_output(part: HarnessRun, job: RunJob, shown: Iterator[int]) -> HarnessOutput:
+def _decode_harness_output(
+    part: HarnessRun, job: RunJob, arena_sizes: Iterator[int]
+) -> HarnessOutput:
     if part.samples < 0:
         raise RunFailed("the module was run on the wrong samples")
     tensors = len(job.inputs) + len(job.outputs) if job.script else None
     try:
-        sizes = list(islice(shown, part.samples))
+        sizes = list(islice(arena_sizes, part.samples))
         return harness_streams.decode(part.stream, part.samples, job.outputs, tensors, sizes)
     except harness_streams.BrokenStream as error:
         raise RunFailed(f"the harness ended early, after {error} of its answer") from None

@@ -192,7 +192,7 @@ class RunFolder:
     def run_command(
         self,
         command: Sequence[str],
-        where: str,
+        machine_name: str,
         output: Path | None = None,
         until: Callable[[], bool] | None = None,
         *,
@@ -211,14 +211,16 @@ class RunFolder:
             )
         except tools.TimedOut:
             raise RunTimedOut(
-                f"the module did not finish on {where} within {timeout:g} s "
+                f"the module did not finish on {machine_name} within {timeout:g} s "
                 f"({len(self.job.samples)} samples)"
             ) from None
         if done.returncode < 0:
             name = signal.Signals(-done.returncode).name
             if simulated:
-                raise RunFailed(f"the simulator of {where} was ended by {name}: {_error_of(done)}")
-            raise RunFailed(f"the module crashed on {where}: {name}")
+                raise RunFailed(
+                    f"the simulator of {machine_name} was ended by {name}: {_error_of(done)}"
+                )
+            raise RunFailed(f"the module crashed on {machine_name}: {name}")
         return done
 
     def read_result(self, number: int, work: ModuleWork | None = None) -> JobResult:

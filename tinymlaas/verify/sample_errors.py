@@ -36,16 +36,22 @@ class Errors:
 
         A leeway above the range allows NaN and infinity: a variance that cancels may fall below 0.
         """
-        counted = self.absolute
+        errors = self.absolute
         if self.of_numbers is not None:
-            counted = np.where(leeway > self.scale, self.of_numbers, counted)
-        return np.asarray(counted > np.asarray(bounds) * self.scale + leeway)
+            errors = np.where(leeway > self.scale, self.of_numbers, errors)
+        return np.asarray(errors > np.asarray(bounds) * self.scale + leeway)
 
 
 def sample_errors(
-    expected: Sequence[Array], actual: Sequence[Array], known: Sequence[Array], *, stepped: bool
+    expected: Sequence[Array],
+    actual: Sequence[Array],
+    other_outputs: Sequence[Array],
+    *,
+    stepped: bool,
 ) -> Errors:
-    """Compare outputs, each of shape (samples, …); `known` are the reference's for other samples.
+    """Compare outputs, each of shape (samples, …); `other_outputs` are those of other samples.
+
+    `expected` and `other_outputs` come from the reference.
 
     An integer output, and any of a model that rounds to steps, has one range for all samples. A
     float has that of the sample itself, or that of the typical samples if it is wider. Saturated
@@ -54,12 +60,16 @@ def sample_errors(
     any range, since they would excuse all other elements.
     """
     pairs = [*map(_hide_huge_values, expected, actual)]
-    expected = [one for one, _ in pairs]
+    expected = [reference for reference, _ in pairs]
     actual = [other for _, other in pairs]
-    known = [_hide_huge_values(each, each)[0] for each in known]
+    other_outputs = [_hide_huge_values(output, output)[0] for output in other_outputs]
     scales = [
-        _sample_scales(one, value_range([one, others]), whole=stepped or one.dtype.kind != "f")
-        for one, others in zip(expected, known, strict=True)
+        _sample_scales(
+            reference,
+            value_range([reference, other_samples]),
+            whole=stepped or reference.dtype.kind != "f",
+        )
+        for reference, other_samples in zip(expected, other_outputs, strict=True)
     ]
     absolute = of_numbers = max_differences(expected, actual)
     if (absolute >= WORST).any():
@@ -70,14 +80,16 @@ def sample_errors(
 
 def max_differences(expected: Sequence[Array], actual: Sequence[Array]) -> Array:
     """Return the largest difference of each sample and output; `WORST` for NaN against a number."""
-    found = []
-    for one, other in zip(map(_flatten_rows, expected), map(_flatten_rows, actual), strict=True):
+    differences = []
+    for reference, output in zip(
+        map(_flatten_rows, expected), map(_flatten_rows, actual), strict=True
+    ):
         with np.errstate(invalid="ignore"):
-            apart = np.abs(one - other)
+            apart = np.abs(reference - output)
         if np.isnan(apart).any():
-            apart[(one == other) | (np.isnan(one) & np.isnan(other))] = 0.0
-        found.append(np.fmin(apart.max(axis=1, initial=0.0), WORST))
-    return np.stack(found, axis=1)
+            apart[(reference == output) | (np.isnan(reference) & np.isnan(output))] = 0.0
+        differences.append(np.fmin(apart.max(axis=1, initial=0.0), WORST))
+    return np.stack(differences, axis=1)
 
 
 def measure_rms_error(expected: Sequence[Array], actual: Sequence[Array], largest: float) -> float:
@@ -86,11 +98,13 @@ def measure_rms_error(expected: Sequence[Array], actual: Sequence[Array], larges
     Errors beyond the stated `largest` one belong to inconclusive inputs, and are left out.
     """
     worst = 0.0
-    for one, other in zip(map(_flatten_rows, expected), map(_flatten_rows, actual), strict=True):
+    for reference, output in zip(
+        map(_flatten_rows, expected), map(_flatten_rows, actual), strict=True
+    ):
         with np.errstate(invalid="ignore"):
-            errors = np.abs(one - other) / value_range([one])
-        if (counted := errors[errors <= largest]).size:
-            worst = max(worst, float(np.sqrt(np.mean(counted**2))))
+            errors = np.abs(reference - output) / value_range([reference])
+        if (conclusive_errors := errors[errors <= largest]).size:
+            worst = max(worst, float(np.sqrt(np.mean(conclusive_errors**2))))
     return worst
 
 
@@ -109,10 +123,10 @@ def pick_nearer(
     """
     better = max_differences(exact, actual) < max_differences(expected, actual)
     better &= ~find_lost_numbers(expected, exact)
-    found = tuple(each.copy() for each in expected)
-    for number, each in enumerate(found):
-        each[better[:, number]] = exact[number][better[:, number]]
-    return found
+    nearest = tuple(output.copy() for output in expected)
+    for number, nearest_output in enumerate(nearest):
+        nearest_output[better[:, number]] = exact[number][better[:, number]]
+    return nearest
 
 
 def _hide_huge_values(expected: Array, actual: Array) -> tuple[Array, Array]:

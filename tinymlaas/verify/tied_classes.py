@@ -18,16 +18,16 @@ def accept_tied_classes(expected: Sequence[Array], actual: Sequence[Array]) -> t
     It is if the module's own scores choose a class that ties with the reference's, and no other
     sample shows that this class has another label. Other kinds of outputs are returned unchanged.
     """
-    kinds = [each.dtype.kind for each in expected]
+    kinds = [output.dtype.kind for output in expected]
     if kinds != ["i", "f"] or expected[1].shape[:-1] != expected[0].shape:
         return tuple(expected)
     (labels, scores) = expected
     (own_labels, own_scores) = actual
     best = scores.argmax(axis=-1)
-    chosen = own_scores.argmax(axis=-1)
-    gap = scores.max(axis=-1) - np.take_along_axis(scores, chosen[..., None], -1)[..., 0]
+    module_best = own_scores.argmax(axis=-1)
+    gap = scores.max(axis=-1) - np.take_along_axis(scores, module_best[..., None], -1)[..., 0]
     label_of = dict(zip(best.ravel().tolist(), labels.ravel().tolist(), strict=True))
     labels = labels.copy()
-    for at in map(tuple, np.argwhere((best != chosen) & (gap <= TIE))):
-        labels[at] = label_of.get(int(chosen[at]), own_labels[at])
+    for position in map(tuple, np.argwhere((best != module_best) & (gap <= TIE))):
+        labels[position] = label_of.get(int(module_best[position]), own_labels[position])
     return labels, scores

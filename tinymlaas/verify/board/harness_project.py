@@ -182,5 +182,5 @@ def _place_arena_in_psram(
 
 
 def _idf_target(board: DeviceProfile | None) -> str:
-    found = _ESP32.match(board.mcu) if board else None
-    return f"esp32{(found[1] or '').lower()}" if found else ""
+    match = _ESP32.match(board.mcu) if board else None
+    return f"esp32{(match[1] or '').lower()}" if match else ""

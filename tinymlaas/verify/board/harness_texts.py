@@ -36,10 +36,12 @@ _COUNTED = {
 
 def makefile(sources: Sequence[str], manifest: ModuleManifest, libraries: Sequence[str]) -> str:
     """Return ``harness.mk``; `libraries` are the module's, for each float ABI."""
-    others = [path for path in libraries if path != library_path(manifest.name)]
+    other_libraries = [path for path in libraries if path != library_path(manifest.name)]
     return _FRAGMENT.format(
         flags=" ".join(manifest.compiler.cflags),
-        other="".join(f"# Firmware that passes floats the other way takes {p}.\n" for p in others),
+        other="".join(
+            f"# Firmware that passes floats the other way takes {p}.\n" for p in other_libraries
+        ),
         sources=" ".join(f"$(TINYMLAAS_DIR)/{name}" for name in sources),
         library=library_path(manifest.name),
     )

@@ -143,10 +143,10 @@ class _ComPortLink:
 
     def receive(self, seconds: float) -> bytes:
         """Poll the Windows serial port for up to `seconds`; return its bytes, or b"" if none."""
-        until = time.monotonic() + seconds
+        deadline = time.monotonic() + seconds
         with _wrap_os_errors(self.name):
             while not (waiting := self._port.in_waiting):
-                if time.monotonic() >= until:
+                if time.monotonic() >= deadline:
                     return b""
                 time.sleep(_POLL_SECONDS)
             return bytes(self._port.read(waiting))

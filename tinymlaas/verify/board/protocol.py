@@ -111,10 +111,12 @@ class HarnessClient:
         Raises:
             BoardFailed: the module refuses.
         """
-        found = self._request_measurement("i", 0)
-        if found.status != 0:
-            raise BoardFailed(f"on {self._link.name} the module's init returned {found.status}")
-        return found
+        measurement = self._request_measurement("i", 0)
+        if measurement.status != 0:
+            raise BoardFailed(
+                f"on {self._link.name} the module's init returned {measurement.status}"
+            )
+        return measurement
 
     def run(self, number: int, inputs: Sequence[bytes]) -> CallMeasurement:
         """Run one inference on `inputs`, the `number`-th since init.
@@ -124,9 +126,9 @@ class HarnessClient:
         """
         for _ in range(_TRIES):
             self.write_inputs(inputs)
-            found = self._invoke(number % _INDEX_MODULUS)
-            if found is not None:
-                return found
+            measurement = self._invoke(number % _INDEX_MODULUS)
+            if measurement is not None:
+                return measurement
         raise self._damaged_requests_error()
 
     def write_inputs(self, inputs: Sequence[bytes]) -> None:
@@ -155,12 +157,14 @@ class HarnessClient:
     def _invoke(self, run: int) -> CallMeasurement | None:
         """Run the module once, even if the request is repeated; None if an input was damaged."""
         try:
-            found = self._request_measurement("x", run)
+            measurement = self._request_measurement("x", run)
         except _InputsDamaged:
             return None
-        if found.status != 0:
-            raise BoardFailed(f"on {self._link.name} the module's invoke returned {found.status}")
-        return found
+        if measurement.status != 0:
+            raise BoardFailed(
+                f"on {self._link.name} the module's invoke returned {measurement.status}"
+            )
+        return measurement
 
     def _request_measurement(self, kind: str, index: int) -> CallMeasurement:
         status, low_word, high_word, _ = _MEASUREMENT.unpack(
@@ -200,9 +204,9 @@ class HarnessClient:
 
     def _send(self, request: bytes) -> float:
         """Send `request`; return the latest time at which its last byte has left."""
-        begun = time.monotonic()
+        start_time = time.monotonic()
         self._link.send(request, self._patience)
-        return max(time.monotonic(), begun + len(request) / self._link.speed)
+        return max(time.monotonic(), start_time + len(request) / self._link.speed)
 
     def _await_answer(self, kind: int, size: int, sent: float, wait: float) -> _Answer | None:
         """Wait for the board's reply, or its report of a damaged request; None on a timeout.

@@ -19,12 +19,12 @@ def with_progress(
     """Yield each of `samples`; a sample counts as done when the next one is asked for."""
     total = len(samples)
     progress.stage(_WHO, f"0 of {total:,} samples")
-    begun = reported = clock()
+    start_time = reported = clock()
     for done, sample in enumerate(samples, 1):
         yield sample
         now = clock()
         if done < total and now - reported >= _REPORT_EVERY_SECONDS:
-            left = (now - begun) / done * (total - done)
+            left = (now - start_time) / done * (total - done)
             progress.stage(_WHO, f"{done:,} of {total:,} samples, about {_format_time(left)} left")
             reported = now
     progress.end(_WHO, f"{total:,} of {total:,} samples")

@@ -53,10 +53,10 @@ def run_on_board(
         if number in resets:
             board.init()
         counts.append(board.run(number, harness_streams.to_bytes(sample, inputs)).count - overhead)
-        got = b"".join(board.read_output(i, spec.nbytes) for i, spec in enumerate(outputs))
-        answers.append(harness_streams.parse_outputs(got, 0, outputs))
-    counted = tuple(counts) if min(counts, default=0) > 0 else ()
-    instructions, cycles = (counted, ()) if facts.counts_instructions else ((), counted)
+        output_bytes = b"".join(board.read_output(i, spec.nbytes) for i, spec in enumerate(outputs))
+        answers.append(harness_streams.parse_outputs(output_bytes, 0, outputs))
+    valid_counts = tuple(counts) if min(counts, default=0) > 0 else ()
+    instructions, cycles = (valid_counts, ()) if facts.counts_instructions else ((), valid_counts)
     # An inference may overwrite its inputs, and running again on overwritten indices is not safe.
     may_have_indices = any(spec.dtype in (DType.INT32, DType.INT64) for spec in inputs)
     timing = time_inference(

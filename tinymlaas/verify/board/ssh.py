@@ -58,7 +58,7 @@ def run_over_ssh(job: RunJob, place: str, patience: float) -> RunResult:
     seconds = max(math.ceil(patience), 1)
     options = (f"ConnectTimeout={seconds}", f"ServerAliveInterval={seconds}")
     ssh = shutil.which("ssh") or tools.require("ssh", "openssh-client")  # the user's own: no job
-    command = [ssh, "-T", *(f"-o{each}" for each in options)]
+    command = [ssh, "-T", *(f"-o{option}" for option in options)]
     command += ["--", parse_destination(place), f"sh -c {shlex.quote(_SCRIPT)}"]
     program = sandbox.call(
         host.link_static_program,
@@ -109,7 +109,7 @@ def _parse_run_result(
         answer = harness_streams.decode(stream, len(job.samples), job.outputs)
     except harness_streams.BrokenStream as error:
         raise Failure(f"{place} answered with {error} instead of the outputs") from None
-    stack = max(each.stack for each in (answer.init, *answer.samples))
+    stack = max(measurement.stack for measurement in (answer.init, *answer.samples))
     return RunResult(
         outputs=answer.outputs,
         instructions=None,
@@ -118,7 +118,7 @@ def _parse_run_result(
         machine=f"the board at {place}",
         simulator="",
         level=Level.MEASURED,
-        milliseconds=max(min(each.count for each in answer.samples), 1) / 1e6,
+        milliseconds=max(min(measurement.count for measurement in answer.samples), 1) / 1e6,
     )
 
 

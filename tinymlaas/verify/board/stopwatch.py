@@ -64,13 +64,13 @@ def time_inference(
         for _ in range(_TRIES):
             if times:
                 board.write_inputs(inputs)
-            begun = clock()
+            start_time = clock()
             answer = board.time_batch(times)
             if answer is None:
                 return None
-            seconds.append(clock() - begun)
+            seconds.append(clock() - start_time)
             answers.append(answer)
-        return _BatchDuration(min(seconds), min(answers, key=lambda each: each.ticks))
+        return _BatchDuration(min(seconds), min(answers, key=lambda reply: reply.ticks))
 
     empty = shortest(0)
     for times in _REPEATS if repeatable else _REPEATS[:1]:

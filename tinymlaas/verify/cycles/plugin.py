@@ -47,11 +47,11 @@ def get_unicorn_hooks(cache: Path | None) -> bytes:
     flags = ["-ffreestanding", "-fno-stack-protector", "-fvisibility=hidden"]
     if sys.platform != "darwin":  # there every library needs libSystem
         flags.append("-nostdlib")
-    made = _load_or_compile(_HOOKS, sys.platform, compiler, flags, cache)
-    if made is None:
+    library = _load_or_compile(_HOOKS, sys.platform, compiler, flags, cache)
+    if library is None:
         remedy = extras.install_command(zig.EXTRA)
         raise ToolNotInstalled("Unicorn needs a C compiler for this machine", remedy=remedy)
-    return made
+    return library
 
 
 def _name_zig_target() -> str:
@@ -71,16 +71,16 @@ def _load_or_compile(
 ) -> bytes | None:
     contents = {path.name: path.read_bytes() for path in (source, _TRACER)}
     key = object_cache.make_key((variant, platform.machine()), contents)
-    made = object_cache.load(cache, key)
-    if made is None and compiler is not None:
-        made = sandbox.call(
+    library = object_cache.load(cache, key)
+    if library is None and compiler is not None:
+        library = sandbox.call(
             compile_plugin,
             [*compiler, *flags, str(source)],
             step=WorkKind.COMPILE,
             what="compiling the cycle model",
         )
-        object_cache.store_object(cache, key, made)
-    return made
+        object_cache.store_object(cache, key, library)
+    return library
 
 
 def compile_plugin(command: list[str]) -> bytes:

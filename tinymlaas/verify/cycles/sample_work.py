@@ -44,12 +44,14 @@ def measure_sample_work(
     max_cost = max(costs)
     facts: dict[str, object] = {"samples": len(costs), "given": given}
     if tracer and first.flash and len(samples) > 1:
-        chosen = choose_traced_samples(len(samples), max_cost)
-        if len(chosen) > 1 and (traced := tracer([samples[number] for number in chosen])):
+        sample_numbers = choose_traced_samples(len(samples), max_cost)
+        if len(sample_numbers) > 1 and (
+            traced := tracer([samples[number] for number in sample_numbers])
+        ):
             # The factors scale the traced calls to all samples. The first traced call is never
             # among the slowest, since it alone finds the caches empty.
-            facts["mean_factor"] = mean_cost / sum(costs[number] for number in chosen)
-            facts["worst_factor"] = max_cost / max(costs[number] for number in chosen[1:])
+            facts["mean_factor"] = mean_cost / sum(costs[number] for number in sample_numbers)
+            facts["worst_factor"] = max_cost / max(costs[number] for number in sample_numbers[1:])
             return traced.model_copy(update=facts)
     if (
         max(max_cost, first_cost) - min(*costs, first_cost)

@@ -93,7 +93,10 @@ class Trace:
     def prepare(self) -> tuple[str, ...]:
         """Write the plugin and its input beside the program; return QEMU's arguments."""
         emulators = map(self.listing.function_addresses, _EMULATORS)
-        numbers = (*(n for each in emulators for n in (each.start, each.stop)), *self.settings())
+        numbers = (
+            *(n for addresses in emulators for n in (addresses.start, addresses.stop)),
+            *self.settings(),
+        )
         (self._folder / "trace.in").write_text(
             " ".join(f"{number:x}" for number in numbers), newline="\n"
         )
@@ -124,7 +127,7 @@ class Trace:
             for layer in self._tracing.layers
             if layer.function in parts
         )
-        total = _sum_work(counts for each in parts.values() for counts in each)
+        total = _sum_work(counts for calls in parts.values() for counts in calls)
         return ModuleWork(total=total, layers=tuple(layers), long_steps=_slowest_steps(steps))
 
     def read_sample_work(self) -> SampleWork | None:
@@ -135,11 +138,11 @@ class Trace:
         if len(traced := self._read_parts()) < 2:
             return None
         calls = [[*self._count_cycles(lines, head[1]), *head[2:]] for head, *lines in traced]
-        lines = [line for _, *each in traced for line in each]
+        lines = [line for _, *call_lines in traced for line in call_lines]
         # Only all calls together show how often a branch is mispredicted.
         cycles, _ = self._count_cycles(lines, sum(head[1] for head, *_ in traced))
         factor = cycles / max(sum(call[0] for call in calls), 1)
-        calls = [[round(factor * own), *rest] for own, *rest in calls]
+        calls = [[round(factor * call_cycles), *rest] for call_cycles, *rest in calls]
         slowest = _slowest_steps([call] for call in calls[1:])
         return SampleWork(total=_sum_work(calls), slowest=slowest)
 
@@ -213,5 +216,5 @@ def _sum_work(parts: Iterable[Sequence[int]]) -> Work:
     code, jumps, by8, by16, by32 = (tuple(reads[n * sizes : (n + 1) * sizes]) for n in range(5))
     flash = FlashReads(code_bytes=code, jumps=jumps, lines=(by8, by16, by32))
     arena = tuple(reads[5 * sizes :])
-    counted = arena if any(arena) else None
-    return Work(cycles=cycles, instructions=instructions, flash=flash, arena_lines=counted)
+    arena_lines = arena if any(arena) else None
+    return Work(cycles=cycles, instructions=instructions, flash=flash, arena_lines=arena_lines)

@@ -39,7 +39,7 @@ def emulate_npu(accelerator: str, folder: Path) -> Iterator[None]:
     for path in paths:
         os.mkfifo(path)
     # While these are open, opening a pipe never waits. Closing them ends the thread.
-    held = [os.open(path, os.O_RDWR) for path in paths]
+    descriptors = [os.open(path, os.O_RDWR) for path in paths]
     with ThreadPoolExecutor(1) as thread:
         calls = paths[0].open("rb", buffering=0)
         answers = paths[1].open("wb", buffering=0)
@@ -47,7 +47,7 @@ def emulate_npu(accelerator: str, folder: Path) -> Iterator[None]:
         try:
             yield
         finally:
-            for descriptor in held:
+            for descriptor in descriptors:
                 os.close(descriptor)
             _raise_emulation_error(served.exception(), accelerator)
 

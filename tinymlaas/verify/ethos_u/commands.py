@@ -165,23 +165,23 @@ def decode(payload: bytes, accelerator: str) -> tuple[Operation, ...]:
     if payload[:4] != b"COP1" or len(payload) % 4:
         raise BadStream("it is not a payload for Arm's driver")
     words = struct.unpack(f"<{len(payload) // 4}I", payload)
-    at = 1
+    position = 1
     npu = None
-    while at + 1 < len(words):
-        action = words[at]
-        at = at + 1
-        if action & 0xFF == _CONFIGURATION and words[at] >> 28 < len(_PRODUCTS):
+    while position + 1 < len(words):
+        action = words[position]
+        position = position + 1
+        if action & 0xFF == _CONFIGURATION and words[position] >> 28 < len(_PRODUCTS):
             # The top four bits give the product, and the lowest four log2 of its MACs.
-            npu = Npu(_PRODUCTS[words[at] >> 28], 1 << (words[at] & 15))
-            at = at + 2
+            npu = Npu(_PRODUCTS[words[position] >> 28], 1 << (words[position] & 15))
+            position = position + 2
         elif action & 0xFF == _STREAM:
             if npu is None or npu.name != accelerator:
                 raise BadStream(f"it is for {npu.name if npu else 'no NPU'}, not {accelerator}")
             # The number of words has its low 16 bits in the action's upper half, and 8 more in its
             # second byte.
-            if at % 4 or at + (action >> 16 | (action & 0xFF00) << 8) != len(words):
+            if position % 4 or position + (action >> 16 | (action & 0xFF00) << 8) != len(words):
                 raise BadStream("its commands are not aligned, or not as many as it says")
-            return tuple(_decode_operations(words[at:], npu))
+            return tuple(_decode_operations(words[position:], npu))
         elif action & 0xFF != _PADDING:
             raise Unsupported(f"the driver's action {action:#x}")
     raise BadStream("it has no commands for the NPU")
@@ -191,17 +191,17 @@ def _decode_operations(words: tuple[int, ...], npu: Npu) -> Iterator[Operation]:
     names = _U85_REGISTERS if npu.is_u85 else _REGISTERS
     registers: dict[str, int] = {}
     numbered = enumerate(words)
-    for at, word in numbered:
+    for position, word in numbered:
         code = word & 0xFFFF
         value = word >> 16
         if code == _STOP:
             return
         if code in _OPERATIONS:
-            yield Operation(npu, _OPERATIONS[code], value, 4 * at, dict(registers))
+            yield Operation(npu, _OPERATIONS[code], value, 4 * position, dict(registers))
         elif code in names:
             # A long command takes its second word from the iterator, so the loop skips that word.
             long = code & _LONG
             registers[names[code]] = value << 32 | next(numbered, (0, 0))[1] if long else value
         elif code not in _TIMING:
-            raise Unsupported(f"command {code:#06x} at byte {4 * at}")
+            raise Unsupported(f"command {code:#06x} at byte {4 * position}")
     raise BadStream("it does not end with a stop command for the NPU")

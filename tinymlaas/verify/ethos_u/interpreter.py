@@ -66,17 +66,17 @@ def _convolve_or_pool(op: Operation, memory: Memory) -> Array | None:
     if op.npu.is_u85:
         accumulator_source = op.bits("ACC_FORMAT", 4, 2)
         if accumulator_source:
-            kept = (
+            earlier_sums = (
                 memory.accumulators
                 if accumulator_source == _KEEP
                 else memory.read(op, "IFM2", op.shape)
             )
-            if kept is None or kept.shape != sums.shape:
+            if earlier_sums is None or earlier_sums.shape != sums.shape:
                 raise BadStream(
                     "no operation has left it its accumulators, which this NPU step reuses"
                 )
             is_max_pool = op.kind == "POOL" and _mode_name(op, _POOLS) == "max"
-            sums = np.maximum(sums, kept) if is_max_pool else sums + kept
+            sums = np.maximum(sums, earlier_sums) if is_max_pool else sums + earlier_sums
         memory.accumulators = sums
         if op.bits("ACC_FORMAT", 6, 1):
             return None

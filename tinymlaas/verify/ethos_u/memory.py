@@ -39,7 +39,7 @@ class Memory:
     """
 
     def __init__(self, regions: Sequence[bytes | bytearray]) -> None:
-        self._regions = [np.frombuffer(each, np.uint8) for each in regions]
+        self._regions = [np.frombuffer(region, np.uint8) for region in regions]
         self._tables = np.full(_TABLE_BYTES, -1, np.int16)  # -1: never loaded
         self._chained: dict[int, Array] = {}
         self.accumulators: Array | None = None
@@ -77,21 +77,25 @@ class Memory:
 
     def read_table(self, start: int, count: int, dtype: np.dtype[Any]) -> Array:
         """Return `count` entries of a lookup table."""
-        found = self._tables[start : start + count * dtype.itemsize]
-        if len(found) < count * dtype.itemsize or found.min() < 0:
+        table_bytes = self._tables[start : start + count * dtype.itemsize]
+        if len(table_bytes) < count * dtype.itemsize or table_bytes.min() < 0:
             raise BadStream("it uses a table that it has not loaded")
-        return found.astype(np.uint8).view(dtype).astype(np.int64)
+        return table_bytes.astype(np.uint8).view(dtype).astype(np.int64)
 
     def read(self, op: Operation, name: str, shape: Sequence[int]) -> Array:
         """Read the NPU's input feature map IFM or IFM2 as int64, minus its zero point."""
         if _is_chained(op, name):
-            found = self._chained.get(op.bits(f"{name}_REGION"))
-            if found is None or found.shape != tuple(shape):
+            feature_map = self._chained.get(op.bits(f"{name}_REGION"))
+            if feature_map is None or feature_map.shape != tuple(shape):
                 raise BadStream(f"no operation has left its {name} in the chain of fused NPU steps")
         else:
             view, places = self._locate(op, name, shape)
-            found = view[places].astype(np.int64)
-        return found - zero_point(op, name) if element_dtype(op, name).itemsize < 4 else found
+            feature_map = view[places].astype(np.int64)
+        return (
+            feature_map - zero_point(op, name)
+            if element_dtype(op, name).itemsize < 4
+            else feature_map
+        )
 
     def write(self, op: Operation, values: Array) -> None:
         """Store `values` as the output feature map of the NPU operation `op`."""

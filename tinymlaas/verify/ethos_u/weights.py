@@ -98,11 +98,11 @@ def decode_biases_and_scales(op: Operation, memory: Memory) -> tuple[Array, Arra
     records = np.zeros((op.size("OFM_DEPTH"), _RECORD), np.int64)
     cores = 1 if op.npu.is_u85 else op.npu.weight_decoder_count
     for core in range(cores):
-        own = records[core::cores]
+        core_records = records[core::cores]
         data = _read_stream(op, memory, "SCALE", core)
-        if len(data) < own.size:
+        if len(data) < core_records.size:
             raise BadStream("it has fewer scales than channels in an NPU operation's output")
-        own[:] = data[: own.size].reshape(own.shape)
+        core_records[:] = data[: core_records.size].reshape(core_records.shape)
     # A record has the bias up to byte `bias_end`, then the scale up to `scale_end`, then the shift.
     # Both numbers are little-endian, and the bias is signed.
     bias_end, scale_end = (6 if op.bits("ACC_FORMAT", 0, 2) else 4, 8) if op.npu.is_u85 else (5, 9)
@@ -128,7 +128,9 @@ def _streams_to_ohwi(layout: _WeightLayout, streams: tuple[bytes, ...]) -> Array
     if layout.fast:  # one stream, in which the decoders take turns
         _, depth, taps = _u85_block_sizes(layout)
         turn = layout.microblock * depth * taps // len(orders)
-        orders = [np.stack([each.reshape(-1, turn) for each in orders], axis=1).ravel()]
+        orders = [
+            np.stack([decoder_order.reshape(-1, turn) for decoder_order in orders], axis=1).ravel()
+        ]
     weights = np.zeros((layout.outputs, *layout.kernel, layout.inputs), np.int16)
     for places, stream in zip(orders, streams, strict=True):
         values = _decode_fast_format(stream) if layout.fast else _decompress_weights(stream)
@@ -218,10 +220,10 @@ def _u85_weight_order(layout: _WeightLayout, decoder: int) -> Iterator[Array]:
     """
     depth, microblock_depth, taps_per_step = _u85_block_sizes(layout)
     group = 1 if layout.depthwise else 16 if layout.sparse else 8
-    own = np.arange(layout.microblock) // 4 % layout.npu.weight_decoder_count == decoder
+    decoder_mask = np.arange(layout.microblock) // 4 % layout.npu.weight_decoder_count == decoder
     for number, first in enumerate(range(0, layout.outputs, layout.block)):
         outputs = _index_rows(first, min(layout.block, layout.outputs - first), layout.microblock)[
-            :, own
+            :, decoder_mask
         ]
         # Every other block of outputs takes the input channels in reverse order.
         begins = range(0, layout.inputs, depth)[:: -1 if number % 2 else 1]
@@ -249,6 +251,7 @@ def _u85_tap_order(
     if layout.depthwise and (layout.wide or layout.npu.macs > 256):
         gap = 2 if layout.npu.macs <= 512 else 6
     runs = (
-        taps[at : at + taps_per_step] + [_NONE] * gap for at in range(0, len(taps), taps_per_step)
+        taps[start : start + taps_per_step] + [_NONE] * gap
+        for start in range(0, len(taps), taps_per_step)
     )
     return [tap for run in runs for tap in run]

@@ -162,13 +162,13 @@ class Board:
             if profile and placed and cycles is not None:
                 by_layer = watch.time_layers(run, arena, lambda: loaded.restart(samples[0]), placed)
                 watch.check_layer_sum(by_layer, cycles)
-        known = [each for each in (cycles, *counts) if each is not None]
+        valid_counts = [count for count in (cycles, *counts) if count is not None]
         measurement = Measurement(
             place=CodePlace.FLASH if self._flash else CodePlace.RAM,
             address=loaded.address,
             counter=self._core.counter,
-            min_cycles=min(known, default=None),
-            max_cycles=max(known, default=None),
+            min_cycles=min(valid_counts, default=None),
+            max_cycles=max(valid_counts, default=None),
             first_run_cycles=first_run,
             layers=by_layer,
             unsteady=watch.is_unreliable,
@@ -227,20 +227,20 @@ def _locate_fault(
     fault: CpuFault, loaded: _LoadedImage, layers: Sequence[Layer], sample: Sequence[bytes]
 ) -> ModuleFailed:
     """Build the error for a module's CPU fault, re-running the sample to find the layer."""
-    where = f"{fault.address:#x}"
+    location = f"{fault.address:#x}"
     offset = fault.address - loaded.address
     if 0 <= offset < image_format.HEADER_BYTES + len(loaded.image.content):
-        where += f" (offset {offset:#x} of the image)"
+        location += f" (offset {offset:#x} of the image)"
     if layers:
         try:
             loaded.restart(sample)
             loaded.watch.time_layer_calls(loaded.address + loaded.image.run, loaded.arena, layers)
         except CpuFault as again:
             if again.layer is not None:
-                where += f", in layer {layers[again.layer].operator}"
+                location += f", in layer {layers[again.layer].operator}"
         except NotEnoughBreakpoints:
             pass
     return ModuleFailed(
-        f"the module took {fault.cause} at {where}; the board was restored: check that the "
+        f"the module took {fault.cause} at {location}; the board was restored: check that the "
         "board's profile has the right core, extensions and RAM"
     )

@@ -69,5 +69,7 @@ def find_chip_traits(target: CapabilityClass, profile: DeviceProfile | None) -> 
 
 def _traits_of_mcu(mcu: str) -> ChipTraits:
     name = re.sub("[^a-z0-9]", "", mcu.lower())
-    usual = _UNKNOWN if name == "any" else ChipTraits()
-    return next((traits for start, traits in _TRAITS.items() if re.match(start, name)), usual)
+    default_traits = _UNKNOWN if name == "any" else ChipTraits()
+    return next(
+        (traits for start, traits in _TRAITS.items() if re.match(start, name)), default_traits
+    )

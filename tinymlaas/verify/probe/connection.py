@@ -89,7 +89,7 @@ class ProbeSetup:
 def parse_flash_range(text: str) -> range:
     """Parse ``START:END``, where END is the first address that is not included."""
     with contextlib.suppress(ValueError):
-        start, end = (int(each, 0) for each in text.split(":"))
+        start, end = (int(address, 0) for address in text.split(":"))
         if 0 <= start < end <= 1 << 32:
             return range(start, end)
     raise UsageError("--flash-range takes two addresses, START:END, such as 0x80000:0xc0000")
@@ -97,10 +97,10 @@ def parse_flash_range(text: str) -> range:
 
 def parse_host_and_port(address: str) -> tuple[str, int]:
     """Parse ``HOST:PORT``. As in GDB, the host may be left out for this machine."""
-    found = _ADDRESS.fullmatch(address)
-    if found is None or not 0 < int(found[2]) < 1 << 16:
+    match = _ADDRESS.fullmatch(address)
+    if match is None or not 0 < int(match[2]) < 1 << 16:
         raise UsageError(f"--gdb takes HOST:PORT, such as localhost:3333, not {address!r}")
-    return (found[1] or "localhost").strip("[]"), int(found[2])
+    return (match[1] or "localhost").strip("[]"), int(match[2])
 
 
 def check_target(target: CapabilityClass, profile: DeviceProfile | None = None) -> None:

@@ -284,9 +284,9 @@ class HaltedCore(ABC):
     def _stub_is_intact(self) -> bool:
         stub = self._relocated_stub()[: self.offsets["box"]]
         done = self.offsets["done"]
-        found = self.read_memory(self._ram.start, len(stub))
+        ram_content = self.read_memory(self._ram.start, len(stub))
         # Some servers show the breakpoint that they have written at `done`.
-        return found[:done] == stub[:done] and found[done + 4 :] == stub[done + 4 :]
+        return ram_content[:done] == stub[:done] and ram_content[done + 4 :] == stub[done + 4 :]
 
     def _repair_stub(self) -> None:
         """Reinstall the debug stub in the board's RAM if a module has overwritten it."""
@@ -378,9 +378,9 @@ class HaltedCore(ABC):
             seconds = 0.0
             previous_pc = None
             while True:
-                begun = time.perf_counter()
+                start_time = time.perf_counter()
                 stopped = self.remote.run(limit - seconds)
-                seconds += time.perf_counter() - begun
+                seconds += time.perf_counter() - start_time
                 pc = self.remote.get("pc")
                 if pc == self.address_of("done") or pc in stops:
                     return pc, seconds
@@ -414,8 +414,8 @@ class HaltedCore(ABC):
 
 
 def _unexpected_reset_error(pc: int | None = None) -> BoardNeedsReset:
-    where = "was reset" if pc is None else f"left the module and is at {pc:#x}"
+    event = "was reset" if pc is None else f"left the module and is at {pc:#x}"
     return BoardNeedsReset(
-        f"the core {where}, most likely because a watchdog expired while the firmware was "
+        f"the core {event}, most likely because a watchdog expired while the firmware was "
         "paused: reset the board, and use a firmware without a watchdog"
     )

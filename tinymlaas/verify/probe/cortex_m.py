@@ -83,16 +83,18 @@ class CortexM(HaltedCore):
         """Raise `WrongBoard` if the CPUID shows another core. Unknown Cortex-Ms are accepted."""
         registers = self.remote.registers
         if "r12" not in registers or "x12" in registers:
-            found = "a core that is not a Cortex-M"
+            actual_core = "a core that is not a Cortex-M"
         else:
             part = self.remote.read_word(_CPUID) >> 4 & 0xFFF
-            known = [core for core in non_custom_cores() if record_of(core).part_number == part]
-            if not part or not known or self.target.core in known:
+            matching_cores = [
+                core for core in non_custom_cores() if record_of(core).part_number == part
+            ]
+            if not part or not matching_cores or self.target.core in matching_cores:
                 return
-            found = f"a {known[0]}"
+            actual_core = f"a {matching_cores[0]}"
         raise WrongBoard(
-            f"the module is for a {self.target.core}, but the board has {found}: compile it for "
-            "this board"
+            f"the module is for a {self.target.core}, but the board has {actual_core}: compile it "
+            "for this board"
         )
 
     def exit_interrupt(self) -> None:

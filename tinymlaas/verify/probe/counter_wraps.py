@@ -24,7 +24,7 @@ def total_cycles_from_periods(counts: Sequence[int]) -> int | None:
 
     for wraps in range(_MAX_WRAPS):
         cycles = wraps * SYSTICK_PERIODS[0] + counts[0]
-        if all(fits(cycles, *each) for each in zip(counts, SYSTICK_PERIODS, strict=True)):
+        if all(fits(cycles, *reading) for reading in zip(counts, SYSTICK_PERIODS, strict=True)):
             return cycles
     return None
 

@@ -32,8 +32,10 @@ class FirmwareLayout:
         spans = list(memory)
         if self.regions:
             spans = [overlap(span, region) for span in spans for region in self.regions]
-        own = (span for span in spans if any(overlap(span, each) for each in self.taken))
-        return subtract(own, self.taken)
+        firmware_spans = (
+            span for span in spans if any(overlap(span, section) for section in self.taken)
+        )
+        return subtract(firmware_spans, self.taken)
 
 
 def read_firmware_layout(path: Path) -> FirmwareLayout:
@@ -43,15 +45,19 @@ def read_firmware_layout(path: Path) -> FirmwareLayout:
         UsageError: it is neither.
     """
     data = read_input(path, "firmware", _MAX_FILE_BYTES)
-    if found := linker_map.parse_map("" if data[:4] == b"\x7fELF" else data.decode("latin-1")):
-        return FirmwareLayout(path.name, found.taken, tuple(each.span for each in found.regions))
+    if memory_map := linker_map.parse_map("" if data[:4] == b"\x7fELF" else data.decode("latin-1")):
+        return FirmwareLayout(
+            path.name, memory_map.taken, tuple(region.span for region in memory_map.regions)
+        )
     try:
         sections = elf_image.parse_sections(io.BytesIO(data))
     except elf_image.DamagedObject:
         raise UsageError(
             f"--firmware: {path} is neither an ELF file nor GNU ld's map with memory regions"
         ) from None
-    taken = [range(each.load, each.load + each.size) for each in sections if each.stored]
+    used_ranges = [
+        range(section.load, section.load + section.size) for section in sections if section.stored
+    ]
     # The Pico SDK's heap has all RAM that is left.
-    taken += (range(s.address, s.address + s.size) for s in sections if s.name != ".heap")
-    return FirmwareLayout(path.name, tuple(taken))
+    used_ranges += (range(s.address, s.address + s.size) for s in sections if s.name != ".heap")
+    return FirmwareLayout(path.name, tuple(used_ranges))

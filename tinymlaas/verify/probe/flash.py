@@ -47,11 +47,11 @@ def list_flash_sectors(memory_map: str, target: CapabilityClass) -> list[range]:
             size = int(block[1], 0)
             starts = range(start, start + int(attributes["length"], 0), size)
             sectors += (
-                range(at, at + size)
-                for at in starts
-                if any(at in region and at + size <= region.stop for region in allowed)
+                range(address, address + size)
+                for address in starts
+                if any(address in region and address + size <= region.stop for region in allowed)
             )
-    return sorted(sectors, key=lambda each: each.start)
+    return sorted(sectors, key=lambda sector: sector.start)
 
 
 class Flash:
@@ -147,13 +147,17 @@ class Flash:
     def _report_changes(self, before: Mapping[range, bytes | None]) -> None:
         with self._remote.suspend_cancellation():
             after = self._hash_sectors()
-        changed = [f"{each.start:#x}" for each in self._sectors if after[each] != before[each]]
+        changed = [
+            f"{sector.start:#x}" for sector in self._sectors if after[sector] != before[sector]
+        ]
         if changed:
-            more = len(changed) - _MAX_LISTED_CHANGES
-            listed = ", ".join(changed[:_MAX_LISTED_CHANGES]) + f" and {more:,} more" * (more > 0)
+            unlisted_count = len(changed) - _MAX_LISTED_CHANGES
+            address_list = ", ".join(
+                changed[:_MAX_LISTED_CHANGES]
+            ) + f" and {unlisted_count:,} more" * (unlisted_count > 0)
             self._warn(
-                f"the flash has changed during the run, in the sectors at {listed}: unless the "
-                "firmware writes there whenever it starts, check its settings, and name unused "
+                f"the flash has changed during the run, in the sectors at {address_list}: unless "
+                "the firmware writes there whenever it starts, check its settings, and name unused "
                 "sectors with --flash-range"
             )
 
@@ -182,7 +186,7 @@ class Flash:
             end = first.start + struct.unpack_from("<I", head, _SIZE_AT)[0]
             if head.startswith(_MARK) and first.start < end <= self._sectors[-1].stop:
                 image.decode(self._remote.read(first.start, end - first.start))
-                sectors = [each for each in self._sectors if first.start <= each.start < end]
+                sectors = [sector for sector in self._sectors if first.start <= sector.start < end]
                 if self._is_erased(range(end, sectors[-1].stop)):
                     return sectors
         return []

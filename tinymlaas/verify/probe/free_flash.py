@@ -48,19 +48,19 @@ class FreeFlash:
             WrongBoard: there are none that may be borrowed.
         """
         flash = range(sectors[0].start, sectors[-1].stop)
-        used = [each for each in sectors if each not in erased]
+        used = [sector for sector in sectors if sector not in erased]
         if self.given is not None:
             spans = [self.given]
         elif self.firmware is not None:
             spans = _spans_behind_firmware(self.firmware, sectors, erased)
         else:
             margin = len(flash) // _MARGIN_SHARE
-            near_data = (range(each.start - margin, each.stop + margin) for each in used)
+            near_data = (range(sector.start - margin, sector.stop + margin) for sector in used)
             spans = subtract([_below_top(flash)], near_data)
         runs = [run for span in spans for run in _erased_runs_within(span, sectors, erased)]
         if self.given is None and self.firmware is not None:
             # What follows other data may be that data's reserve.
-            first = next((each for each in sectors if each.start >= spans[0].start), None)
+            first = next((sector for sector in sectors if sector.start >= spans[0].start), None)
             runs = [run for run in runs if run[0] == first]
         run = max(runs, key=_bytes_of, default=[])
         if _bytes_of(run) < size:
@@ -71,8 +71,8 @@ class FreeFlash:
             )
         if self.given is None and self.firmware is None:  # the middle is farthest from any store
             latest = run[0].start + (_bytes_of(run) - size) // 2
-            run = [each for each in run if each.stop > latest]
-        return [each for each in run if each.start < run[0].start + size]
+            run = [sector for sector in run if sector.stop > latest]
+        return [sector for sector in run if sector.start < run[0].start + size]
 
 
 def _spans_behind_firmware(
@@ -80,16 +80,18 @@ def _spans_behind_firmware(
 ) -> list[range]:
     """Return the flash that the firmware would grow into, up to where a store may begin."""
     flash = range(sectors[0].start, sectors[-1].stop)
-    own = [each for each in firmware.taken if overlap(each, flash)]
-    if not own or any(own[0].start in each for each in erased):
+    flash_sections = [section for section in firmware.taken if overlap(section, flash)]
+    if not flash_sections or any(flash_sections[0].start in sector for sector in erased):
         raise WrongBoard(
             f"{firmware.name} does not match the firmware in this board's flash: give --firmware "
             "the file of the build that was loaded"
         )
     # Sections near the top are a store or a signature, and not the program's end.
-    program = [each for each in own if each.start in _below_top(flash)] or own
-    end = max(each.stop for each in program)
-    gap = next((each for each in firmware.find_gaps([flash]) if each.start == end), range(0))
+    program = [
+        section for section in flash_sections if section.start in _below_top(flash)
+    ] or flash_sections
+    end = max(section.stop for section in program)
+    gap = next((span for span in firmware.find_gaps([flash]) if span.start == end), range(0))
     if gap.stop == flash.stop:  # Zephyr gives the linker all flash, also its storage partition
         return [overlap(gap, _below_top(flash))]
     return [range(gap.start, gap.stop - 1)]  # a boot loader keeps a trailer in the last sector

@@ -57,7 +57,9 @@ def round_up(number: int, step: int) -> int:
 def address_ranges(target: CapabilityClass, kind: MemoryKind) -> list[range]:
     """Return the addresses of each of the target's memory regions of this `kind`."""
     return [
-        range(each.origin, each.origin + each.length) for each in target.memory if each.kind is kind
+        range(region.origin, region.origin + region.length)
+        for region in target.memory
+        if region.kind is kind
     ]
 
 
@@ -72,22 +74,22 @@ def ram_ranges(target: CapabilityClass, size: int, free: FreeRam, hint: str) -> 
     regions = address_ranges(target, MemoryKind.RAM)
     if (address := free.address) is not None:
         start = round_up(address, ALIGNMENT)
-        if not any(start in each and start + size <= each.stop for each in regions):
-            listed = ", ".join(f"{each.start:#x} to {each.stop:#x}" for each in regions)
+        if not any(start in region and start + size <= region.stop for region in regions):
+            region_list = ", ".join(f"{region.start:#x} to {region.stop:#x}" for region in regions)
             raise WrongBoard(
                 f"--ram-address {address:#x}: the {size:,} bytes needed from there on are not "
-                f"within the board's RAM ({listed})"
+                f"within the board's RAM ({region_list})"
             )
         return [range(start, start + size)]
-    regions.sort(key=lambda each: each.start in _COUPLED_TO_DATA_BUS)
+    regions.sort(key=lambda region: region.start in _COUPLED_TO_DATA_BUS)
     spans = subtract(regions, free.shared)
     if free.firmware is None:
-        found = [place for span in spans for place in _ranges_at_region_ends(span, size)]
+        candidates = [place for span in spans for place in _ranges_at_region_ends(span, size)]
     else:
         spans = free.firmware.find_gaps(spans)
-        found = [place for span in spans for place in _range_in_middle(span, size)]
-    if found:
-        return found
+        candidates = [place for span in spans for place in _range_in_middle(span, size)]
+    if candidates:
+        return candidates
     needs = f"this run needs {size:,} bytes of RAM in one piece"
     largest = max(map(len, regions))
     if size > largest or spans == regions:

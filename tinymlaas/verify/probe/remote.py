@@ -120,7 +120,7 @@ class GdbClient:
             return ""
         return re.sub(
             r'<xi:include\s+href="([\w.-]+)"\s*/>',
-            lambda found: self.fetch_xml(kind, found[1], depth + 1),
+            lambda match: self.fetch_xml(kind, match[1], depth + 1),
             text.decode(errors="replace"),
         )
 
@@ -154,8 +154,8 @@ class GdbClient:
         digits = self._request(b"p%x" % register.number) if self._reads_one_register else b""
         if not digits:  # pyOCD gives only all registers at once
             self._reads_one_register = False
-            before = {each for each in self.registers.values() if each.number < register.number}
-            start = 2 * sum(each.size for each in before)
+            before = {other for other in self.registers.values() if other.number < register.number}
+            start = 2 * sum(other.size for other in before)
             digits = self.request("g")[start : start + 2 * register.size]
         if not digits or _ERROR.fullmatch(digits):
             raise GdbError(f"the register {name} cannot be read")
@@ -282,14 +282,14 @@ class GdbClient:
         """Return the next packet that is not console output; None if `seconds` pass first."""
         deadline = time.monotonic() + seconds
         while True:
-            while (found := _PACKET.search(self._buffer)) is None:
+            while (packet := _PACKET.search(self._buffer)) is None:
                 if not self._fill_buffer(deadline):
                     return None
-            self._buffer = self._buffer[found.end() :]
+            self._buffer = self._buffer[packet.end() :]
             if self._acknowledge:
                 self._transmit(b"+")
             # Run-length encoding: "x*n" is x and another ord(n) - 29 of it.
-            body = re.sub(rb"(.)\*(.)", lambda m: m[1] * (m[2][0] - 28), found[1], flags=re.DOTALL)
+            body = re.sub(rb"(.)\*(.)", lambda m: m[1] * (m[2][0] - 28), packet[1], flags=re.DOTALL)
             if (console := _CONSOLE.fullmatch(body)) is None:
                 return body
             self._console = (self._console + _unhex(console[1]))[-_MAX_REPLY_BYTES:]

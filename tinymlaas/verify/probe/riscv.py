@@ -41,11 +41,11 @@ class RiscV(HaltedCore):
 
     def check_core_type(self) -> None:
         """Raise `WrongBoard` unless the core is an RV32 with the extensions the module needs."""
-        wanted = self.target.core.value
+        core_name = self.target.core.value
         registers = self.remote.registers
         if "sp" not in registers or "ra" not in registers or registers["ra"].size != 4:
             raise WrongBoard(
-                f"the module is for an {wanted}, but the board has a core that is not an RV32: "
+                f"the module is for an {core_name}, but the board has a core that is not an RV32: "
                 "compile it for this board"
             )
         if "mstatus" not in registers or "mtvec" not in registers:
@@ -55,11 +55,13 @@ class RiscV(HaltedCore):
         present = self._read_optional_register("misa")  # 0 if the core does not tell
         needed = record_of(self.target.core).extensions
         # misa has one bit for each extension: bit 0 for A, bit 1 for B, and so on.
-        lacking = [letter for letter in needed if not present >> ord(letter) - ord("a") & 1]
-        if present and lacking:
+        missing_extensions = [
+            letter for letter in needed if not present >> ord(letter) - ord("a") & 1
+        ]
+        if present and missing_extensions:
             raise WrongBoard(
-                f"the module is for an {wanted}, but the board's core lacks the extension "
-                f"{lacking[0].upper()}: compile it for this board"
+                f"the module is for an {core_name}, but the board's core lacks the extension "
+                f"{missing_extensions[0].upper()}: compile it for this board"
             )
 
     def _read_optional_register(self, name: str) -> int:
@@ -85,7 +87,9 @@ class RiscV(HaltedCore):
         if first not in registers:
             raise GdbError(f"the GDB server does not offer the register {first}")
         start = registers[first].number
-        return [name for name, each in registers.items() if 0 <= each.number - start < count]
+        return [
+            name for name, register in registers.items() if 0 <= register.number - start < count
+        ]
 
     def _mask_interrupts(self) -> None:
         self.remote.write_register("mstatus", self.remote.get("mstatus") & ~_INTERRUPTS_ON)

@@ -98,8 +98,8 @@ def identify_server(remote: GdbClient) -> Server | None:
 
 def pyocd_erase_mode(remote: GdbClient) -> str | None:
     """Return how pyOCD erases before it programs; None if the server is another one."""
-    found = re.match(r"Option 'chip_erase' = (\w+)", remote.monitor("show option chip_erase"))
-    return found[1] if found else None
+    match = re.match(r"Option 'chip_erase' = (\w+)", remote.monitor("show option chip_erase"))
+    return match[1] if match else None
 
 
 def pyocd_arguments(target: str | None, probe_id: str | None) -> list[str]:
@@ -183,8 +183,8 @@ def run_debug_server(
 
 
 def _pyocd_command() -> list[str] | None:
-    if found := shutil.which("pyocd"):
-        return [str(Path(found).absolute())]
+    if program := shutil.which("pyocd"):
+        return [str(Path(program).absolute())]
     return [sys.executable, "-m", "pyocd"] if find_spec("pyocd") else None
 
 
@@ -251,11 +251,11 @@ def _wait_for_port(
     while True:
         ended = process.poll() is not None
         text = log.read_text(errors="replace")
-        found = _LISTENING.search(text[: text.rfind("\n") + 1])
+        listening_match = _LISTENING.search(text[: text.rfind("\n") + 1])
         # The first advice is for a read-protected chip, which fails even if the server listens.
-        if found and not re.search(_ADVICE[0][0], text):
-            return int(found[1])
-        if found or ended or time.monotonic() > deadline:
+        if listening_match and not re.search(_ADVICE[0][0], text):
+            return int(listening_match[1])
+        if listening_match or ended or time.monotonic() > deadline:
             raise explain_start_failure(server, text)
         checkpoint()
         time.sleep(0.05)
@@ -273,8 +273,8 @@ def explain_start_failure(server: Server, log: str) -> BoardUnavailable:
             return BoardUnavailable(advice)
     lines = [line for line in re.sub(r"\x1b\[[0-9;]*m", "", log).splitlines() if line.strip()]
     errors = [line for line in lines if re.search(r"Error|^\d+ [CE] ", line)]
-    said = (errors or lines or ["nothing"])[-1]
+    last_message = (errors or lines or ["nothing"])[-1]
     return BoardUnavailable(
         f"{server} cannot reach the chip: check its power and wiring, and --probe-target",
-        f"{server} said: {said}",
+        f"{server} said: {last_message}",
     )

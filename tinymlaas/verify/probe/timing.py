@@ -96,9 +96,11 @@ class Stopwatch:
 
     def check_counts_agree(self, counts: Iterable[int | None]) -> None:
         """Flag the measurement as unreliable if cycle `counts` for the same input disagree."""
-        known = [each for each in counts if each is not None]
-        if known and _counts_differ(min(known), max(known), _STEADY_SHARE):
-            self._unsteadiness = f"the same input took {min(known):,} to {max(known):,} cycles"
+        valid_counts = [count for count in counts if count is not None]
+        if valid_counts and _counts_differ(min(valid_counts), max(valid_counts), _STEADY_SHARE):
+            self._unsteadiness = (
+                f"the same input took {min(valid_counts):,} to {max(valid_counts):,} cycles"
+            )
 
     def check_counts_positive(self, counts: Iterable[int | None]) -> None:
         """Flag the measurement as unreliable if a whole inference appears to take 0 cycles."""
@@ -166,7 +168,7 @@ class Stopwatch:
         which `counter_wraps.total_cycles_from_periods` finds the number of wraps.
         """
         if not any(map(self._needs_repeats, first)):
-            return [self._subtract_overhead(self._correct_wraps_by_clock(each)) for each in first]
+            return [self._subtract_overhead(self._correct_wraps_by_clock(call)) for call in first]
         runs = [first]
         for period in counter_wraps.SYSTICK_PERIODS[1:]:
             self._core.set_counter_period(period)

@@ -40,10 +40,10 @@ class Watch:
     def choose(summary: ModelSummary, places: Sequence[Place], tensors: Sequence[Array]) -> Watch:
         """Choose which of a model's tensors (`places`) to observe; `tensors` are example values."""
         numeric = [
-            (place, each.size)
-            for place, each in zip(places, tensors, strict=True)
-            if each.size
-            and (each.dtype.kind == "f" or each.dtype.name in ("int8", "uint8", "int16"))
+            (place, tensor.size)
+            for place, tensor in zip(places, tensors, strict=True)
+            if tensor.size
+            and (tensor.dtype.kind == "f" or tensor.dtype.name in ("int8", "uint8", "int16"))
         ]
         softmaxes_and_sigmoids = (
             use for use in summary.operators if use.name in (*SOFTMAX, *SIGMOID)
@@ -71,7 +71,7 @@ class Watch:
         Each entry stands for a condition, such as "channel 3 saturates", and is 0 unless the input
         meets it. Each tensor has the same weight, however many channels it has.
         """
-        found = [np.zeros(0, np.float32)]
+        coverage_parts = [np.zeros(0, np.float32)]
         for tensor in tensors:
             rows = np.moveaxis(tensor, self.channel_axis, -1) if tensor.ndim > 2 else tensor
             rows = rows.reshape(-1, rows.shape[-1] if rows.ndim else 1)[:, :_MAX_CHANNELS]
@@ -80,14 +80,19 @@ class Watch:
                 states = [high > 0, low <= 0]
                 ends = []
             else:
-                least, most = np.iinfo(tensor.dtype).min, np.iinfo(tensor.dtype).max
-                lowest, highest = low == least, high == most
-                active = (high > least) & (low < most)
-                states = [active, active & (high > least + (most - least) // 4), lowest, highest]
+                least, greatest = np.iinfo(tensor.dtype).min, np.iinfo(tensor.dtype).max
+                lowest, highest = low == least, high == greatest
+                active = (high > least) & (low < greatest)
+                states = [
+                    active,
+                    active & (high > least + (greatest - least) // 4),
+                    lowest,
+                    highest,
+                ]
                 ends = [lowest.any(), highest.any()]
-            found += [np.concatenate(states) / np.float32(len(high))]
-            found += [np.array(ends, np.float32) * _ALL_CHANNELS]
-        return np.concatenate(found, dtype=np.float32)
+            coverage_parts += [np.concatenate(states) / np.float32(len(high))]
+            coverage_parts += [np.array(ends, np.float32) * _ALL_CHANNELS]
+        return np.concatenate(coverage_parts, dtype=np.float32)
 
 
 def pick_by_coverage(features: Array, count: int) -> list[int]:

@@ -59,17 +59,18 @@ def is_saturated(scores: Array) -> bool:
 
 
 def find_decision_output(
-    summary: ModelSummary, outputs: Sequence[Array], named: int = 0
+    summary: ModelSummary, outputs: Sequence[Array], class_count: int = 0
 ) -> int | None:
     """Return the index of the output with the class scores or a single yes/no score, or None.
 
-    An output qualifies if it is a probability in all `outputs`, or if its size equals `named`, the
-    number of class names. Tree models give None: their test inputs are chosen to cover leaves.
+    An output qualifies if it is a probability in all `outputs`, or if its size equals
+    `class_count`, the number of class names. Tree models give None: their test inputs are chosen to
+    cover leaves.
     """
     if summary.trees is not None or not any(spec.size for spec in summary.inputs):
         return None
-    number = find_classification_output(summary, named) if named else None
-    if number is not None and summary.outputs[number].size == named > 1:
+    number = find_classification_output(summary, class_count) if class_count else None
+    if number is not None and summary.outputs[number].size == class_count > 1:
         return number
     number = guess_scores_output(summary)
     spec = summary.outputs[number]
@@ -88,5 +89,5 @@ def find_decision_output(
 
 def find_unseen_classes(scores: Array, spec: TensorSpec) -> list[int]:
     """Return the classes that win in no sample of `scores`."""
-    seen = set(classify(scores, spec).tolist())
-    return [n for n in range(min(max(spec.size, 2), MAX_WATCHED_CLASSES)) if n not in seen]
+    winners = set(classify(scores, spec).tolist())
+    return [n for n in range(min(max(spec.size, 2), MAX_WATCHED_CLASSES)) if n not in winners]

@@ -83,12 +83,12 @@ def _generate_test_frame(front_end: ImageFrontEnd, random: np.random.RandomState
 
     keys = front_end.features
     down = np.linspace(0, 1, keys.height)[:, None]
-    along = np.linspace(0, 1, keys.width)
+    across = np.linspace(0, 1, keys.width)
     scene = np.full((keys.height, keys.width, 3), random.randint(256, size=3))
     for _ in range(random.randint(1, _MAX_SHAPES)):
         (y, x) = random.rand(2)
         (high, wide) = 2.0 ** random.uniform(-5, -1, 2)
-        inside = ((down - y) / high) ** 2 + ((along - x) / wide) ** 2 < 1
+        inside = ((down - y) / high) ** 2 + ((across - x) / wide) ** 2 < 1
         scene[inside] = random.randint(256, size=3)
     noise = 1 << random.randint(1, 7)
     scene += random.randint(-noise, noise + 1, scene.shape)

@@ -140,10 +140,12 @@ class Tracer:
         if shapes and not all(parts) and math.prod(shapes[result]) <= _MAX_PARTLY_TRACED:
             pairs = zip(parts, sources, strict=True)
             parts = [part or AffineTensor.make_untraced(shapes[source]) for part, source in pairs]
-        known = [part for part in parts if part is not None and part.shaped]
-        if len(known) == len(parts):
-            fields = zip(*((part.places, part.gain, part.offset) for part in known), strict=True)
-            places, gain, offset = (np.concatenate(each, axis) for each in fields)
+        shaped_parts = [part for part in parts if part is not None and part.shaped]
+        if len(shaped_parts) == len(parts):
+            fields = zip(
+                *((part.places, part.gain, part.offset) for part in shaped_parts), strict=True
+            )
+            places, gain, offset = (np.concatenate(arrays, axis) for arrays in fields)
             self._record(result, AffineTensor(places, gain, offset))
 
     def arithmetic(self, kind: str, result: Name, source: Name, value: Array, first: bool) -> None:
@@ -171,7 +173,7 @@ class Tracer:
     def _get_if_alignable(self, source: Name, *constants: Array | float) -> AffineTensor | None:
         """Return a traced tensor, unless per-element constants cannot be aligned with it."""
         tensor = self.traced.get(source)
-        if tensor is None or tensor.shaped or all(np.size(each) == 1 for each in constants):
+        if tensor is None or tensor.shaped or all(np.size(constant) == 1 for constant in constants):
             return tensor
         return None
 
@@ -198,8 +200,8 @@ class Tracer:
         """Record the input values at which a comparison of `source` with `values` flips."""
         tensor = self._get_if_alignable(source, values)
         if tensor is not None and np.broadcast(tensor.places, values).size <= self._elements_left:
-            places, found = np.broadcast_arrays(tensor.places, tensor.inputs_for(values))
-            self.record_thresholds(places.ravel(), found.ravel())
+            places, thresholds = np.broadcast_arrays(tensor.places, tensor.inputs_for(values))
+            self.record_thresholds(places.ravel(), thresholds.ravel())
 
     def record_thresholds(self, places: Array, values: Array) -> None:
         """Record that the model compares its input elements at `places` with these `values`."""

@@ -38,8 +38,8 @@ class InnerTensors:
 
     def head(self, count: int) -> InnerTensors:
         """Return a copy with only the values recorded for samples whose index is below `count`."""
-        kept = bisect_left(self.samples, count)
-        return InnerTensors(self.places, self.samples[:kept], tuple(a[:kept] for a in self.arrays))
+        end = bisect_left(self.samples, count)
+        return InnerTensors(self.places, self.samples[:end], tuple(a[:end] for a in self.arrays))
 
     def is_consistent(self, count: int) -> bool:
         """Return whether the fields agree in length, and stay within the limits on size.
@@ -50,8 +50,8 @@ class InnerTensors:
             len(self.places) == len(self.arrays) <= MAX_PLACES
             and len(self.samples) <= MAX_SAMPLES
             and list(self.samples) == sorted(n for n in set(self.samples) if 0 <= n < count)
-            and all(each.shape[:1] == (len(self.samples),) for each in self.arrays)
-            and sum(each.nbytes for each in self.arrays) <= MAX_BYTES
+            and all(array.shape[:1] == (len(self.samples),) for array in self.arrays)
+            and sum(array.nbytes for array in self.arrays) <= MAX_BYTES
         )
 
 

@@ -71,7 +71,7 @@ class ReferenceOutputs:
 
     def head(self, count: int) -> ReferenceOutputs:
         """Return the reference runtime's outputs for only the first `count` samples."""
-        return replace(self, outputs=[each[:count] for each in self.outputs])
+        return replace(self, outputs=[output[:count] for output in self.outputs])
 
 
 @dataclass(frozen=True)
@@ -114,25 +114,25 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
     golden, _ = generator.generate_golden_inputs(budget.GOLDEN_SAMPLES)
     runner = _ReferenceRunner(files, generator, golden[0], effort, sequence=True)
     if effort is Effort.PLAIN:
-        found = runner.run_checked(golden)
-        return replace(found, remark=found.remark or _ONLY_USUAL_INPUTS)
+        vectors = runner.run_checked(golden)
+        return replace(vectors, remark=vectors.remark or _ONLY_USUAL_INPUTS)
     watch = runner.choose_watch(golden[0])
     search = InputSearch(summary, generator, runner.open_fastest(watch.places).run, watch)
-    chosen = search.choose(replace_golden=not summary.stateful)
-    samples = [*chosen.golden, *chosen.further]
+    selection = search.choose(replace_golden=not summary.stateful)
+    samples = [*selection.golden, *selection.further]
     searched = search.calls
     if summary.stateful:
         fast_reference = runner.open_fastest(watch.only_logits().places)
         episodes = SequenceSearch(summary, generator, fast_reference.run)
-        calls = episodes.choose(budget.extra_count(summary) - len(chosen.further))
+        calls = episodes.choose(budget.extra_count(summary) - len(selection.further))
         # The first episode is the most telling. It ships with the golden inputs, for self-tests.
         first = calls[: budget.EPISODE_CALLS]
         rest = calls[budget.EPISODE_CALLS :]
-        samples = [*chosen.golden, *first, *chosen.further, *rest]
+        samples = [*selection.golden, *first, *selection.further, *rest]
         # A count of 0 stays 0. Any other grows by the calls that now come before those inputs.
-        chosen = replace(chosen, needed=chosen.needed and chosen.needed + len(first))
+        selection = replace(selection, needed=selection.needed and selection.needed + len(first))
         searched += episodes.calls
-    needed = len(chosen.golden) + chosen.needed if hints.all_leaves else NEVER
+    needed = len(selection.golden) + selection.needed if hints.all_leaves else NEVER
     return replace(runner.run_checked(samples), needed=needed, searched=searched)
 
 
@@ -143,12 +143,12 @@ def _signal_test_vectors(files: ModelFiles, front_end: FrontEnd, effort: Effort)
         front_end, generator.random, budget.GOLDEN_SAMPLES + budget.extra_count(files.summary)
     )
     samples = [
-        [each, *generator.to_sample(generator.generate_typical_input())[1:]] for each in signal
+        [hop, *generator.to_sample(generator.generate_typical_input())[1:]] for hop in signal
     ]
     runner = _ReferenceRunner(files, generator, samples[0], effort, sequence=True)
-    found = runner.run_checked(samples)
-    start = find_telling_start(files.summary, found.answers.outputs)
-    return runner.run_checked(samples[start:] + samples[:start]) if start else found
+    vectors = runner.run_checked(samples)
+    start = find_telling_start(files.summary, vectors.answers.outputs)
+    return runner.run_checked(samples[start:] + samples[:start]) if start else vectors
 
 
 def _stream_test_vectors(files: ModelFiles, stream: Stream, effort: Effort) -> GoldenVectors:
@@ -166,8 +166,8 @@ def _stream_test_vectors(files: ModelFiles, stream: Stream, effort: Effort) -> G
             unstreamed.summary, generator, runner.open_fastest(watch.places).run, watch
         )
         windows[:0] = search.choose_stream_windows()
-    more = (generator.to_sample(generator.generate_typical_input()) for _ in count())
-    hops = split_into_hops(chain(windows, more), stream)
+    typical_windows = (generator.to_sample(generator.generate_typical_input()) for _ in count())
+    hops = split_into_hops(chain(windows, typical_windows), stream)
     samples = list(islice(hops, budget.GOLDEN_SAMPLES + budget.extra_count(files.summary)))
     hop_generator = InputGenerator(
         files.summary, find_input_hints(files), non_negative=non_negative
@@ -247,7 +247,7 @@ def measure_tolerance(files: ModelFiles, samples: list[Sample], name: str, seque
     generator = InputGenerator(files.summary, find_input_hints(files))
     runner = _ReferenceRunner(files, generator, samples[0], Effort.BOTH, sequence=sequence)
     return runner.rounding_margin(
-        next(each for each in runner.openers if each().name == name), samples
+        next(opener for opener in runner.openers if opener().name == name), samples
     )
 
 
@@ -311,7 +311,7 @@ class _ReferenceRunner:
         """
         if self.openers[0] != self._runners.open_second:
             return False
-        for sample in (self._sample, [np.zeros_like(each) for each in self._sample]):
+        for sample in (self._sample, [np.zeros_like(array) for array in self._sample]):
             with suppress(UnsupportedModel):
                 self._runners.open_standard(fast=True).run(sample)
                 return False
@@ -336,20 +336,20 @@ class _ReferenceRunner:
         summary = self._files.summary
         if not self._both or summary.stream or self.openers[0] != self._runners.open_second:
             return None
-        places, shown = plan_inner_tensors(self._files, len(samples))
+        places, sample_numbers = plan_inner_tensors(self._files, len(samples))
         outputs = []
-        kept = []
+        inner_arrays = []
         count = len(summary.outputs)
-        wanted = set(shown)
+        recorded_numbers = set(sample_numbers)
         try:
             reference = self.openers[0](keep=places)
             for number, sample in enumerate(samples):
-                found = self._run_sample(reference, sample)
-                outputs.append(found[:count])
-                kept += [found[count:]] * (number in wanted)
+                tensors = self._run_sample(reference, sample)
+                outputs.append(tensors[:count])
+                inner_arrays += [tensors[count:]] * (number in recorded_numbers)
         except Rejection:
             return None
-        inner = InnerTensors(tuple(places), tuple(shown), tuple(stack(kept)))
+        inner = InnerTensors(tuple(places), tuple(sample_numbers), tuple(stack(inner_arrays)))
         return ReferenceOutputs(reference.name, list(stack(outputs)), reference.exact), inner
 
     def _run_sample(self, reference: Reference, sample: Sample) -> list[Array]:
@@ -381,8 +381,8 @@ class _ReferenceRunner:
 
     def run_in_float64(self, samples: Sequence[Sample]) -> list[Array]:
         """Return the model's float64 outputs, for as many of `samples` as can be computed."""
-        found = self._run_until_rejected(self._runners.open_float64_runtime, samples)
-        return found.outputs if found else []
+        answers = self._run_until_rejected(self._runners.open_float64_runtime, samples)
+        return answers.outputs if answers else []
 
     def _run_until_rejected(
         self, opener: Opener, samples: Sequence[Sample]
@@ -403,14 +403,14 @@ class _ReferenceRunner:
         return measure_rounding_error(
             self._files,
             self._drawing,
-            lambda each, other=None: self._run_with(other or opener, each).outputs,
+            lambda batch, other=None: self._run_with(other or opener, batch).outputs,
             samples,
         )
 
     def run_checked(self, samples: list[Sample]) -> GoldenVectors:
         """Compute the expected outputs of `samples`, and check that both references agree."""
-        ran = self._run_with_inner_tensors(samples)
-        first, inner = ran or (self._run_with(self.openers[0], samples), InnerTensors())
+        exact_run = self._run_with_inner_tensors(samples)
+        first, inner = exact_run or (self._run_with(self.openers[0], samples), InnerTensors())
         second = self._run_second_reference(samples[:_CROSS_CHECKED_SAMPLES])
         vectors = GoldenVectors(list(stack(samples)), first, None, self._as_given, inner=inner)
         if second is None or _dtypes_and_shapes(second) != _dtypes_and_shapes(first):
@@ -441,7 +441,7 @@ class _ReferenceRunner:
         notable = gross = np.array(float_tolerances(files.summary.outputs)) * _FLOAT_MARGIN
         steps = np.zeros(len(expected))
         if files.quantised:
-            is_float = [each.dtype.kind == "f" for each in expected]
+            is_float = [output.dtype.kind == "f" for output in expected]
             is_quantised = [spec.quantization is not None for spec in files.summary.outputs]
             steps = QUANTIZED_STEPS * np.where(
                 is_float, _quantisation_steps(first, second), is_quantised
@@ -465,17 +465,19 @@ def _can_open(opener: Opener) -> bool:
 
 
 def _dtypes_and_shapes(answers: ReferenceOutputs) -> list[tuple[object, ...]]:
-    return [(each.dtype, each.shape[1:]) for each in answers.outputs]
+    return [(output.dtype, output.shape[1:]) for output in answers.outputs]
 
 
 def _quantisation_steps(*answers: ReferenceOutputs) -> list[float]:
     """Estimate each output's quantisation step as the smallest gap between its values."""
-    found = []
-    for outputs in zip(*(each.outputs for each in answers), strict=True):
-        values = np.unique(np.concatenate([each.ravel() for each in outputs]).astype(np.float64))
+    steps = []
+    for outputs in zip(*(answer.outputs for answer in answers), strict=True):
+        values = np.unique(
+            np.concatenate([output.ravel() for output in outputs]).astype(np.float64)
+        )
         gaps = np.diff(values[np.isfinite(values)])
-        found.append(float(gaps.min()) if gaps.size else 0.0)
-    return found
+        steps.append(float(gaps.min()) if gaps.size else 0.0)
+    return steps
 
 
 def _describe_mismatch(

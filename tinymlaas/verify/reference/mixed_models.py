@@ -97,7 +97,7 @@ class MixedReference(Interpreter):
 
     def _prepare(self, node: Node) -> Kernel:
         if not self._layers:
-            self._layers = {id(each): n for n, each in enumerate(self._graphs[0].nodes)}
+            self._layers = {id(graph_node): n for n, graph_node in enumerate(self._graphs[0].nodes)}
         if id(node) not in self._layers:  # a loop is delegated whole, or not at all
             return super()._prepare(node)
         try:
@@ -120,7 +120,11 @@ class MixedReference(Interpreter):
     def _delegate(self, layer: int) -> Kernel:
         graph = self._declared[0]
         operator = graph.operators[layer]
-        called = (each.name for n in operator.subgraphs for each in self._declared[n].operators)
+        called = (
+            inner_operator.name
+            for n in operator.subgraphs
+            for inner_operator in self._declared[n].operators
+        )
         if any(name in _VARIABLE_OPERATORS for name in called):
             raise UnsupportedModel(f"{self.name} lacks {operator.name} with variables")
         positions = {
@@ -147,8 +151,10 @@ def _extract_operator(tree: Any, layer: int, inputs: Sequence[int], *, calls: bo
     numbers: dict[int, int] = {}
 
     def renumber(indices: Sequence[int] | None) -> list[int]:
-        given = () if indices is None else map(int, indices)
-        return [numbers.setdefault(index, len(numbers)) if index >= 0 else -1 for index in given]
+        old_indices = () if indices is None else map(int, indices)
+        return [
+            numbers.setdefault(index, len(numbers)) if index >= 0 else -1 for index in old_indices
+        ]
 
     graph = copy(tree.subgraphs[0])
     operator = copy(graph.operators[layer])

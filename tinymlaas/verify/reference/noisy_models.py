@@ -51,7 +51,7 @@ NOISE_MARGIN = 4.0
 
 def is_flat(sample: Sequence[Array]) -> bool:
     """Return whether one of a sample's inputs has the same value in all of its several elements."""
-    return any(each.size > 1 and each.min() == each.max() for each in sample)
+    return any(array.size > 1 and array.min() == array.max() for array in sample)
 
 
 def choose_noise_margins(samples: Sequence[Sequence[Array]], *, linked: bool) -> Array:
@@ -86,7 +86,7 @@ def add_noise_to_sums(data: bytes, form: ModelFormat, pattern: int) -> bytes:
         return add_onnx_noise(data, pattern, _ONNX_SUMS)
     tree = unpack(data)
     graph = read_tflite(data).graphs[0]
-    sums = {each.outputs[0] for each in graph.operators if each.name in _TFLITE_SUMS}
+    sums = {layer.outputs[0] for layer in graph.operators if layer.name in _TFLITE_SUMS}
     inserted = 0
     for index, operator in enumerate(graph.operators):
         for operand, number in enumerate(operator.inputs):
@@ -117,9 +117,9 @@ def add_onnx_noise(data: bytes, pattern: int, operators: Collection[str] = ()) -
             computed.update(filter(None, node.output))
         for operand, name in enumerate(node.input):
             kind = types.get(name) if name in computed else None
-            chosen = not operators or node.op_type in operators or name in results
-            if chosen and kind is not None and kind.elem_type == onnx.TensorProto.FLOAT:
-                shape = tuple(each.dim_value or 1 for each in kind.shape.dim)
+            is_selected = not operators or node.op_type in operators or name in results
+            if is_selected and kind is not None and kind.elem_type == onnx.TensorProto.FLOAT:
+                shape = tuple(dimension.dim_value or 1 for dimension in kind.shape.dim)
                 place = len(nodes.kept)
                 values = onnx.numpy_helper.from_array(draw_factors(shape, pattern, place))
                 factor = nodes.add("Constant", output=f"tinymlaas_noise_{place}", value=values)
@@ -150,7 +150,7 @@ def make_noisy_models(data: bytes, pairs: int) -> Iterator[bytes]:
     factors = [_insert_mul(tree, tree.subgraphs[number], index) for number, index in layers[::-1]]
     random = np.random.default_rng(0)
     for _ in range(pairs):
-        noises = [random.choice((-_NOISE, _NOISE), each.shape) for each in factors]
+        noises = [random.choice((-_NOISE, _NOISE), factor.shape) for factor in factors]
         for sign in (1, -1):
             for tensor, noise in zip(factors, noises, strict=True):
                 values = np.asarray(1 + sign * noise, "<f4")

@@ -40,18 +40,25 @@ def onnx_hints(static: bytes, summary: ModelSummary) -> Hints:
 
 def _trace_ensembles(nodes: Any, tracer: Tracer, summary: ModelSummary, missing: bool) -> None:
     kinds = [np.dtype(spec.dtype.value).kind != "f" for spec in summary.inputs]
-    whole = np.repeat(kinds, [spec.size for spec in summary.inputs])
+    integer_mask = np.repeat(kinds, [spec.size for spec in summary.inputs])
     # Only trees define what NaN does; ArgMax, Max or Cast may do anything with it.
     nan = missing and all(
         node.op_type.startswith("TreeEnsemble") or node.output[0] in tracer.traced
         for node in nodes
         if any(name in tracer.traced for name in node.input)
     )
-    most = budget.extra_count(summary)
+    max_inputs = budget.extra_count(summary)
     for node in nodes:
         if node.op_type.startswith("TreeEnsemble"):
             try:
-                trace_trees(tracer, node.input[0], read_ensemble(node), most, whole=whole, nan=nan)
+                trace_trees(
+                    tracer,
+                    node.input[0],
+                    read_ensemble(node),
+                    max_inputs,
+                    whole=integer_mask,
+                    nan=nan,
+                )
             except _UNUSABLE:
                 tracer.hints.all_leaves = False
 
@@ -59,7 +66,7 @@ def _trace_ensembles(nodes: Any, tracer: Tracer, summary: ModelSummary, missing:
 def _attributes(node: Any) -> dict[str, Any]:
     from onnx import helper
 
-    return {each.name: helper.get_attribute_value(each) for each in node.attribute}
+    return {attribute.name: helper.get_attribute_value(attribute) for attribute in node.attribute}
 
 
 class _Graph:
@@ -71,14 +78,14 @@ class _Graph:
         self.nodes = model.graph.node
         self._tracer = tracer
         self._shapes = static_shapes(infer_shapes(model).graph)
-        self._constants = {each.name: each for each in model.graph.initializer}
+        self._constants = {initializer.name: initializer for initializer in model.graph.initializer}
 
     def _constant(self, name: str) -> Array:
         """Return the value of an ONNX constant; raise `LookupError` for any other tensor."""
         from onnx import TensorProto, numpy_helper
 
-        found = self._constants[name]
-        value = numpy_helper.to_array(found) if isinstance(found, TensorProto) else found
+        constant = self._constants[name]
+        value = numpy_helper.to_array(constant) if isinstance(constant, TensorProto) else constant
         return np.reshape(value, self._shapes.get(name, np.shape(value)))
 
     def trace(self, node: Any) -> None:
@@ -125,50 +132,50 @@ class _Graph:
     def _trace_data_movement(self, node: Any) -> None:
         kind = node.op_type
         tracer = self._tracer
-        given = _attributes(node)
+        attributes = _attributes(node)
         result = node.output[0]
         source = node.input[0]
         if kind == "Cast":
-            tracer.trace_cast(result, source, real=given["to"] in _REAL)
+            tracer.trace_cast(result, source, real=attributes["to"] in _REAL)
         elif kind in _RESHAPES or (kind == "Expand" and self._has_same_size(source, result)):
             shape = self._shapes.get(result)
             tracer.rearrange(result, source, None if shape is None else lambda x: x.reshape(shape))
         elif kind == "Transpose":
-            tracer.rearrange(result, source, lambda x: x.transpose(given.get("perm")))
+            tracer.rearrange(result, source, lambda x: x.transpose(attributes.get("perm")))
         elif kind == "Gather" and node.input[1] in self._constants:
             places = self._constant(node.input[1])
             tracer.rearrange(
-                result, source, lambda x: np.asarray(x.take(places, given.get("axis", 0)))
+                result, source, lambda x: np.asarray(x.take(places, attributes.get("axis", 0)))
             )
         elif kind == "Where" and node.input[1] in self._constants:  # replaces missing values
             tracer.rearrange(result, node.input[2], lambda x: x.reshape(self._shapes[result]))
         elif kind == "Concat":
-            tracer.trace_concat(result, node.input, given["axis"], self._shapes)
+            tracer.trace_concat(result, node.input, attributes["axis"], self._shapes)
         elif kind == "Slice" and self._constants.keys() >= set(node.input[1:]):
             tracer.rearrange(result, source, lambda x: x[self._read_slices(node, x.ndim)])
         elif kind == "Split":
-            tracer.split(node.output, source, [self._shapes[each] for each in node.output])
+            tracer.split(node.output, source, [self._shapes[name] for name in node.output])
         elif kind in _MOVES:
-            for each in node.output:
-                tracer.rearrange(each, source, None)
+            for output_name in node.output:
+                tracer.rearrange(output_name, source, None)
 
-    def _has_same_size(self, one: str, other: str) -> bool:
-        known = one in self._shapes and other in self._shapes
-        return known and math.prod(self._shapes[one]) == math.prod(self._shapes[other])
+    def _has_same_size(self, first: str, other: str) -> bool:
+        has_shapes = first in self._shapes and other in self._shapes
+        return has_shapes and math.prod(self._shapes[first]) == math.prod(self._shapes[other])
 
     def _read_slices(self, node: Any, rank: int) -> tuple[slice, ...]:
         starts, ends, *rest = (self._constant(name).tolist() for name in node.input[1:])
         axes = rest[0] if rest else range(len(starts))
         steps = rest[1] if rest[1:] else [1] * len(starts)
-        found = [slice(None)] * rank
+        slices = [slice(None)] * rank
         for axis, *part in zip(axes, starts, ends, steps, strict=True):
-            found[axis] = slice(*part)
-        return tuple(found)
+            slices[axis] = slice(*part)
+        return tuple(slices)
 
     def _trace_parameterised_layer(self, node: Any) -> None:
         kind = node.op_type
         tracer = self._tracer
-        given = _attributes(node)
+        attributes = _attributes(node)
         source = node.input[0]
         if kind not in ("BatchNormalization", "Gemm", "MatMul", "QuantizeLinear"):
             return
@@ -179,17 +186,21 @@ class _Graph:
             step = float(first.min())
             tracer.set_range(source, *((n - zero.mean()) * step for n in (limits.min, limits.max)))
         elif kind == "BatchNormalization":
-            along = (-1, *[1] * (len(self._shapes[source]) - 2))
-            mean = rest[1].reshape(along)
-            deviation = np.sqrt(rest[2].reshape(along) + 1e-5)
+            channel_shape = (-1, *[1] * (len(self._shapes[source]) - 2))
+            mean = rest[1].reshape(channel_shape)
+            deviation = np.sqrt(rest[2].reshape(channel_shape) + 1e-5)
             tracer.scale((source, "normalised"), source, 1 / deviation, -mean / deviation)
         else:
-            weights = first.T if given.get("transB") else first
-            bias = rest[0] * given.get("beta", 1.0) if rest else self._added_bias(node.output[0])
-            tracer.trace_dense(source, weights * np.float64(given.get("alpha", 1.0)), bias)
+            weights = first.T if attributes.get("transB") else first
+            bias = (
+                rest[0] * attributes.get("beta", 1.0) if rest else self._added_bias(node.output[0])
+            )
+            tracer.trace_dense(source, weights * np.float64(attributes.get("alpha", 1.0)), bias)
 
     def _added_bias(self, name: str) -> Array | float:
         """Return the constant bias that an Add node applies to the tensor `name`, or 0."""
         sums = (node.input for node in self.nodes if node.op_type == "Add" and name in node.input)
-        known = (each for pair in sums for each in pair if each in self._constants)
-        return next(map(self._constant, known), 0.0)
+        constant_names = (
+            operand for pair in sums for operand in pair if operand in self._constants
+        )
+        return next(map(self._constant, constant_names), 0.0)

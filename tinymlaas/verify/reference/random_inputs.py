@@ -63,10 +63,10 @@ class InputGenerator:
             self._expand(side) for side in zip(*limits, strict=True)
         )
         self._threshold_places = np.concatenate(
-            [np.zeros(0, int), *(each for each, _ in hints.thresholds)]
+            [np.zeros(0, int), *(places for places, _ in hints.thresholds)]
         )
         self._threshold_values = np.concatenate(
-            [np.zeros(0), *(each for _, each in hints.thresholds)]
+            [np.zeros(0), *(thresholds for _, thresholds in hints.thresholds)]
         )
         # A wide integer is taken for an index or a count, unless the model reads it as a real
         # number or compares it with a threshold. A narrow one is a quantised value.
@@ -95,7 +95,7 @@ class InputGenerator:
         ranged = self._has_range
         size = self._has_range.size
         spread = np.where(ranged, (self._high - self._low) / 4, hints.spread)
-        found = [(np.where(ranged, (self._low + self._high) / 2, hints.centre), spread)]
+        distributions = [(np.where(ranged, (self._low + self._high) / 2, hints.centre), spread)]
         if self._threshold_places.size:
             number = np.bincount(self._threshold_places, minlength=size)
             mean = np.bincount(self._threshold_places, self._threshold_values, size) / np.maximum(
@@ -107,11 +107,11 @@ class InputGenerator:
                 size,
             )
             wide = np.maximum(np.sqrt(squares / np.maximum(number, 1)), spread)
-            found.insert(0, (np.where(number > 0, mean, found[0][0]), wide))
+            distributions.insert(0, (np.where(number > 0, mean, distributions[0][0]), wide))
         if hints.middle is not None:
-            found.append(hints.middle)
+            distributions.append(hints.middle)
         zeros = [s.quantization.zero_point if s.quantization else 0 for s in self._summary.inputs]
-        return [*found, (self._expand(zeros), np.where(ranged, spread / 2, 1.0))]
+        return [*distributions, (self._expand(zeros), np.where(ranged, spread / 2, 1.0))]
 
     def to_sample(self, point: Array) -> Sample:
         """Round, clip and reshape a flat vector of reals into valid input tensors for the model."""
@@ -122,7 +122,7 @@ class InputGenerator:
         valid = self._make_valid(points)
         parts = zip(np.split(valid, self._tensor_ends, axis=1), self._summary.inputs, strict=True)
         tensors = [x.astype(spec.dtype.value).reshape(len(x), *spec.shape) for x, spec in parts]
-        return [[each[number, ...] for each in tensors] for number in range(len(points))]
+        return [[tensor[number, ...] for tensor in tensors] for number in range(len(points))]
 
     def _make_valid(self, points: Array) -> Array:
         valid = np.where(self._is_integer, np.round(points), points)
@@ -141,9 +141,9 @@ class InputGenerator:
             )
         ]
 
-    def generate_golden_inputs(self, usual: int) -> tuple[list[Sample], list[Sample]]:
-        """Return golden test inputs: `usual` random ones and two extremes, with valid indices."""
-        plain = [flatten_sample(each) for each in golden_inputs(self._summary, usual)]
+    def generate_golden_inputs(self, random_count: int) -> tuple[list[Sample], list[Sample]]:
+        """Return golden inputs: `random_count` random ones and two extremes, with valid indices."""
+        plain = [flatten_sample(sample) for sample in golden_inputs(self._summary, random_count)]
         quantised = self._has_range & ~self._is_integer
         for point in plain[1:3]:  # values near 1 may be a single step of a quantiser
             share = self.random.random_sample(point.size)
@@ -151,7 +151,7 @@ class InputGenerator:
         index = self._hints.index
         for point in plain:
             point[index] = self._draw_ints()[index]
-        edges = [flatten_sample(each) for each in edge_inputs(self._summary)]
+        edges = [flatten_sample(sample) for sample in edge_inputs(self._summary)]
         edges[1][index] = self._max_valid[index]
         return [*map(self.to_sample, plain)], [*map(self.to_sample, edges)]
 
@@ -170,8 +170,8 @@ class InputGenerator:
         level = random.randint(2) * random.standard_normal()
         point = centre + spread * (level + 2.0 ** random.randint(-2, 3) * pattern)
         if self._threshold_places.size and random.randint(2):
-            chosen = random.randint(self._threshold_places.size, size=point.size)
-            point[self._threshold_places[chosen]] = self._threshold_values[chosen]
+            picks = random.randint(self._threshold_places.size, size=point.size)
+            point[self._threshold_places[picks]] = self._threshold_values[picks]
         if (front_end := self._summary.front_end) is not None:
             point[: front_end.input.size] = make_signals(front_end, random, 1).ravel()
         return self._randomise_discrete_elements(point)
@@ -187,12 +187,12 @@ class InputGenerator:
         box = np.zeros(shape)
         sizes = [max(n // self.random.choice((1, 2, 4, 8)), 1) for n in shape]
         starts = [self.random.randint(max(n - k, 0) + 1) for n, k in zip(shape, sizes, strict=True)]
-        box[tuple(slice(at, at + k) for at, k in zip(starts, sizes, strict=True))] = 3
+        box[tuple(slice(start, start + k) for start, k in zip(starts, sizes, strict=True))] = 3
         return box.ravel()
 
-    def blend(self, one: Array, other: Array, shares: Array) -> Array:
-        """Return the points at these `shares` of the way from `one` to `other`."""
-        return np.where(self._discrete, other, one + shares * (other - one))
+    def blend(self, start: Array, other: Array, shares: Array) -> Array:
+        """Return the points at these `shares` of the way from `start` to `other`."""
+        return np.where(self._discrete, other, start + shares * (other - start))
 
     def add_noise(self, points: Array) -> Array:
         """Return `points` with independent noise of one random strength."""
@@ -244,7 +244,11 @@ class InputGenerator:
     def generate_border_inputs(self) -> Iterator[Array]:
         """Yield test inputs that lie on either side of the thresholds of decision trees."""
         for turn in zip_longest(*self._hints.borders):
-            yield from (self._complete_input(each) for each in turn if each is not None)
+            yield from (
+                self._complete_input(border_input)
+                for border_input in turn
+                if border_input is not None
+            )
 
     def _complete_input(self, partial: PartialInput) -> Array:
         point = self.generate_typical_input()
@@ -272,15 +276,15 @@ class InputGenerator:
         change = size * (np.sign(point) if outwards else self.random.choice((-1, 1), point.size))
         # A user's sample may lie outside of what is drawn here, and must not be moved there.
         inside = (self._min_valid <= point) & (point <= self._max_valid) & (size > 0)
-        one, other = (flatten_sample(self.to_sample(point + side * change)) for side in (1, -1))
-        return self._split_into_tensors(np.where(inside, one, point)), self._split_into_tensors(
+        first, other = (flatten_sample(self.to_sample(point + side * change)) for side in (1, -1))
+        return self._split_into_tensors(np.where(inside, first, point)), self._split_into_tensors(
             np.where(inside, other, point)
         )
 
 
 def flatten_sample(sample: Sample) -> Array:
     """Flatten a sample's input tensors into a single float64 vector."""
-    return np.concatenate([np.ravel(each).astype(np.float64) for each in sample])
+    return np.concatenate([np.ravel(array).astype(np.float64) for array in sample])
 
 
 def _dtype_range(spec: TensorSpec) -> tuple[float, float]:

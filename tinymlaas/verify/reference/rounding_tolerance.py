@@ -144,9 +144,9 @@ def _find_near_ties(files: ModelFiles, samples: Sequence[Sample]) -> list[bool]:
     tie = _TIE_WITH_INT8_WEIGHTS if summary.int8_weights else _TIE
     tied = []
     for sample in samples:
-        kept = reference.run(sample)[len(summary.outputs) :]
+        scores = reference.run(sample)[len(summary.outputs) :]
         # Each choice is a place, an axis and a sign.
-        tied.append(any(_is_tie(s, *c[1:], tie) for s, c in zip(kept, choices, strict=True)))
+        tied.append(any(_is_tie(s, *c[1:], tie) for s, c in zip(scores, choices, strict=True)))
     return tied
 
 
@@ -165,12 +165,12 @@ def _argmax_argmin_inputs(files: ModelFiles) -> list[tuple[Place, int, int]]:
         graph = read_tflite(files.static).graphs[0]
         buffers = constant_bytes(files.static)
         operators = graph.operators
-        results = [[str(index) for index in each.outputs] for each in operators]
+        results = [[str(index) for index in operator.outputs] for operator in operators]
         readers = [
-            (each.name, str(each.inputs[0]), int.from_bytes(axis, "little", signed=True))
-            for each in operators
-            if each.name.startswith("ARG_")
-            and (axis := buffers[graph.tensors[each.inputs[-1]].buffer])
+            (operator.name, str(operator.inputs[0]), int.from_bytes(axis, "little", signed=True))
+            for operator in operators
+            if operator.name.startswith("ARG_")
+            and (axis := buffers[graph.tensors[operator.inputs[-1]].buffer])
         ]
     else:
         from tinymlaas.models.onnx.graph import parse_onnx

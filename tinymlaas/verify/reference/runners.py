@@ -176,8 +176,8 @@ class RuntimeFactory:
 
 def outputs_match_model(summary: ModelSummary, outputs: Sequence[Array]) -> bool:
     """Return whether `outputs` have the types and shapes of the model's."""
-    wanted = [(np.dtype(spec.dtype.value), spec.shape) for spec in summary.outputs]
-    return [(array.dtype, array.shape) for array in outputs] == wanted
+    declared_types = [(np.dtype(spec.dtype.value), spec.shape) for spec in summary.outputs]
+    return [(array.dtype, array.shape) for array in outputs] == declared_types
 
 
 def _onnx_file(files: ModelFiles) -> bytes:
@@ -203,14 +203,17 @@ def _onnx_file(files: ModelFiles) -> bytes:
     automatic = {
         node.output[0]
         for node in model.graph.node
-        if any(each.name == "auto_pad" and each.s.startswith(b"SAME") for each in node.attribute)
+        if any(
+            attribute.name == "auto_pad" and attribute.s.startswith(b"SAME")
+            for attribute in node.attribute
+        )
     }
     static = parse_onnx(files.static).graph.node if automatic else ()
     pads = {
-        node.output[0]: list(each.ints)
+        node.output[0]: list(attribute.ints)
         for node in static
-        for each in node.attribute
-        if each.name == "pads" and node.output[0] in automatic
+        for attribute in node.attribute
+        if attribute.name == "pads" and node.output[0] in automatic
     }
     set_pads(model.graph, pads)
     shapes = {spec.name: spec.shape for spec in files.summary.outputs}
@@ -271,10 +274,10 @@ class _NumPyReference:
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:
         """Run one inference in the NumPy reference, within its budget of Python calls."""
-        copies = [each.copy() for each in inputs]  # some operators write into their inputs
+        copies = [array.copy() for array in inputs]  # some operators write into their inputs
         outputs = self._call_wrapping_errors(self._compute_within_budget, copies)
         specs = self._summary.outputs
-        if [np.shape(each) for each in outputs] != [spec.shape for spec in specs]:
+        if [np.shape(output) for output in outputs] != [spec.shape for spec in specs]:
             raise InvalidModel(f"{self.name} computes outputs of different shapes")
         with np.errstate(over="ignore"):
             return [np.array(y, spec.dtype.value) for y, spec in zip(outputs, specs, strict=True)]

@@ -158,7 +158,7 @@ class InputSearch:
 
     def rank_samples(self, samples: Sequence[Sample], count: int) -> list[int]:
         """Return the indices of the `count` samples that together reach most of the model."""
-        tried = ((n, self._try_point(flatten_sample(each))) for n, each in enumerate(samples))
+        tried = ((n, self._try_point(flatten_sample(sample))) for n, sample in enumerate(samples))
         pool = {trial: number for number, trial in tried if trial is not None}
         return [pool[trial] for trial in self._pick_by_new_coverage(list(pool), count)]
 
@@ -168,17 +168,17 @@ class InputSearch:
 
     def _try_sample(self, sample: Sample) -> list[Array] | None:
         """Run a test input in the reference; None if it fails or gives NaN or infinity."""
-        found = self._try_with_tensors(sample)
-        return found and found[: len(self._summary.outputs)]
+        tensors = self._try_with_tensors(sample)
+        return tensors and tensors[: len(self._summary.outputs)]
 
     def _try_with_tensors(self, sample: Sample) -> list[Array] | None:
         self.calls += 1
         try:
-            found = self._run(sample)
+            tensors = self._run(sample)
         except UnsupportedModel:
             return None
-        outputs = found[: len(self._summary.outputs)]
-        return found if all(np.isfinite(each).all() for each in outputs) else None
+        outputs = tensors[: len(self._summary.outputs)]
+        return tensors if all(np.isfinite(output).all() for output in outputs) else None
 
     def _try_points(self, points: Iterator[Array] | Sequence[Array]) -> list[Trial]:
         return [trial for point in points if (trial := self._try_point(point)) is not None]
@@ -187,16 +187,16 @@ class InputSearch:
         sample = self._drawing.to_sample(point)
         count = len(self._summary.outputs)
         watch = self._watch
-        if (found := self._try_with_tensors(sample)) is None:
+        if (tensors := self._try_with_tensors(sample)) is None:
             return None
-        scores = found[self._scored]
+        scores = tensors[self._scored]
         spec = self._summary.outputs[self._scored]
-        logits = scores if watch.logits is None else found[count + watch.logits]
+        logits = scores if watch.logits is None else tensors[count + watch.logits]
         winner = int(classify(scores[None], spec)[0]) if spec.size else 0
         margins = class_margins(logits[None])[0, :MAX_SOUGHT_CLASSES] if spec.size else np.zeros(0)
-        activity = watch.measure_activity(found[count:])
+        activity = watch.measure_activity(tensors[count:])
         clear = wins_clearly(scores, spec)
-        return Trial(point, sample, found[:count], winner, clear, margins, activity)
+        return Trial(point, sample, tensors[:count], winner, clear, margins, activity)
 
     def _candidates(self, tries: int) -> list[Trial]:
         """Collect candidate test inputs: typical ones, unseen classes, and class boundaries.
@@ -209,10 +209,12 @@ class InputSearch:
         pool += self._seek_unseen_classes(pool, tries // 4)
         starts = pool[:]
         for turn in range(tries // 4 // _BISECTION_STEPS):
-            one = starts[turn % len(starts)]
-            others = [each for each in starts if each.winner != one.winner]
-            if others:
-                pool += self._find_boundary(one, others[self._drawing.random.randint(len(others))])
+            start = starts[turn % len(starts)]
+            rivals = [trial for trial in starts if trial.winner != start.winner]
+            if rivals:
+                pool += self._find_boundary(
+                    start, rivals[self._drawing.random.randint(len(rivals))]
+                )
         return pool
 
     def _seek_unseen_classes(self, pool: list[Trial], tries: int) -> list[Trial]:
@@ -231,17 +233,17 @@ class InputSearch:
         classes = range(len(pool[0].margins))
         steps = list[Trial]()
         best = [max(pool, key=lambda trial: trial.margins[n]) for n in classes]
-        seen = {trial.winner for trial in pool if trial.clear}
+        winners = {trial.winner for trial in pool if trial.clear}
         last_call = self.calls + tries
         while self.calls < last_call:
-            unseen = [n for n in classes if n not in seen]
+            unseen = [n for n in classes if n not in winners]
             if not unseen:
                 last_call = min(last_call, self.calls + _SATURATING_STEPS)
                 unseen = self._find_class_to_saturate(best)
             if not unseen:
                 break
-            wanted = unseen[self._drawing.random.randint(len(unseen))]
-            start = best[wanted]
+            target_class = unseen[self._drawing.random.randint(len(unseen))]
+            start = best[target_class]
             change = self._drawing.draw_change()
             for sign in (1, -1):
                 if (
@@ -252,9 +254,9 @@ class InputSearch:
                 for number in nearer:
                     best[number] = candidate
                 # Keep the candidate only if it has come nearer to a class, or a new class has won.
-                steps += [candidate] * bool(nearer or candidate.winner not in seen)
-                seen |= {candidate.winner} if candidate.clear else set()
-                if wanted in nearer:
+                steps += [candidate] * bool(nearer or candidate.winner not in winners)
+                winners |= {candidate.winner} if candidate.clear else set()
+                if target_class in nearer:
                     break
         return steps
 
@@ -289,10 +291,10 @@ class InputSearch:
                     gaps += [(low, middle), (middle, high)]
         return list(trials_by_logit.values())[:count]
 
-    def _find_boundary(self, one: Trial, other: Trial) -> Iterator[Trial]:
+    def _find_boundary(self, first: Trial, other: Trial) -> Iterator[Trial]:
         for _ in range(_BISECTION_STEPS):
-            for middle in self._try_points([(one.point + other.point) / 2]):
-                one, other = (middle, other) if middle.winner == one.winner else (one, middle)
+            for middle in self._try_points([(first.point + other.point) / 2]):
+                first, other = (middle, other) if middle.winner == first.winner else (first, middle)
                 yield middle
 
     def _pick_by_new_coverage(self, pool: list[Trial], count: int) -> list[Trial]:
@@ -300,12 +302,14 @@ class InputSearch:
         if not pool:
             return []
         reached = [self._coverage_features(trial) for trial in pool]
-        columns = {each: n for n, each in enumerate(sorted(set().union(*reached)))}
+        columns = {feature: n for n, feature in enumerate(sorted(set().union(*reached)))}
         winners = np.unique([trial.winner for trial in pool], return_inverse=True)[1]
         classes = np.eye(winners.max() + 1)[winners]
         outputs = np.zeros((len(pool), len(columns)))
-        for row, own in zip(outputs, reached, strict=True):
-            row[[columns[each] for each in own]] = _OUTPUT_WEIGHT / max(len(own), 1)
+        for row, trial_features in zip(outputs, reached, strict=True):
+            row[[columns[feature] for feature in trial_features]] = _OUTPUT_WEIGHT / max(
+                len(trial_features), 1
+            )
         classes[[not trial.clear for trial in pool]] /= 2
         features = np.hstack([outputs, np.stack([trial.activity for trial in pool])])
         # A class that has not won yet outweighs all else.
@@ -314,7 +318,7 @@ class InputSearch:
 
     def _coverage_features(self, trial: Trial) -> set[tuple[int, int, float]]:
         """Return a test input's coverage of the outputs: their signs and magnitudes."""
-        found: set[tuple[int, int, float]] = set()
+        features: set[tuple[int, int, float]] = set()
         for number, spec in enumerate(self._summary.outputs):
             values = dequantise(
                 trial.outputs[number].ravel()[:: spec.size // _MAX_WATCHED_ELEMENTS + 1], spec
@@ -325,40 +329,50 @@ class InputSearch:
                 # last. A score within 1/200 of 1 is saturated.
                 powers = np.clip(np.frexp(values)[1] // 2, -5, 4) + 6
                 values = np.sign(values) * powers * (np.abs(values - 1) > 1 / 200)
-            found |= {(number, *each) for each in enumerate(values.tolist())}
-        return found
+            features |= {(number, *element_bin) for element_bin in enumerate(values.tolist())}
+        return features
 
     def _improve_golden_inputs(
         self, golden: list[Sample], novel: list[Trial], pool: list[Trial]
     ) -> list[Sample]:
         """Return the `golden` inputs, replacing those with near-equal outputs by `novel` ones."""
-        outputs = [self._try_sample(each) for each in golden]
+        outputs = [self._try_sample(sample) for sample in golden]
         spare = iter(pool)
-        for place, found in enumerate(outputs):
-            if found is None and self._is_refused(golden[place]) and (trial := next(spare, None)):
+        for place, sample_outputs in enumerate(outputs):
+            if (
+                sample_outputs is None
+                and self._is_refused(golden[place])
+                and (trial := next(spare, None))
+            ):
                 golden[place] = trial.sample
                 outputs[place] = trial.outputs
-        known = [each for each in outputs if each is not None]
-        if len(known) < len(golden):  # where a model gives NaN, so must its module
+        golden_outputs = [answer for answer in outputs if answer is not None]
+        if len(golden_outputs) < len(golden):  # where a model gives NaN, so must its module
             return golden
-        duplicates = [n for n in range(len(known)) if self._matches_any(known[n], known[:n], known)]
-        if _has_tiny_output_range(known):  # the first input is traced for the cycles, and stays
+        duplicates = [
+            n
+            for n in range(len(golden_outputs))
+            if self._matches_any(golden_outputs[n], golden_outputs[:n], golden_outputs)
+        ]
+        if _has_tiny_output_range(
+            golden_outputs
+        ):  # the first input is traced for the cycles, and stays
             duplicates = sorted({*duplicates, 1, 2})
-        elif len(known) - len(duplicates) >= _MIN_DISTINCT_OUTPUTS:
+        elif len(golden_outputs) - len(duplicates) >= _MIN_DISTINCT_OUTPUTS:
             return golden
         for trial in novel:
-            everything = [*known, trial.outputs]
-            if duplicates and not self._matches_any(trial.outputs, known, everything):
+            everything = [*golden_outputs, trial.outputs]
+            if duplicates and not self._matches_any(trial.outputs, golden_outputs, everything):
                 place = duplicates[0]
                 perturbed = self._drawing.perturb(trial.sample, 1, steps=True)
-                perturbed_outputs = [self._try_sample(each) for each in perturbed]
+                perturbed_outputs = [self._try_sample(neighbour) for neighbour in perturbed]
                 # Firmware must repeat a golden output, so rounding must not move it.
                 if all(
                     e and self._matches_any(e, [trial.outputs], everything, 4)
                     for e in perturbed_outputs
                 ):
                     golden[place] = trial.sample
-                    known[duplicates.pop(0)] = trial.outputs
+                    golden_outputs[duplicates.pop(0)] = trial.outputs
         return golden
 
     def _is_refused(self, sample: Sample) -> bool:
@@ -371,23 +385,23 @@ class InputSearch:
     def _matches_any(
         self,
         outputs: list[Array],
-        others: list[list[Array]],
+        candidates: list[list[Array]],
         everything: list[list[Array]],
         margin: int = 1,
     ) -> bool:
-        """Return whether `outputs` match one of `others` within the verification tolerance."""
-        bounds = [each / margin for each in tolerances(self._summary.outputs, everything)]
+        """Return whether `outputs` match one of `candidates` within the verification tolerance."""
+        bounds = [tolerance / margin for tolerance in tolerances(self._summary.outputs, everything)]
         return any(
             is_within(compare([*everything, other], [*everything, outputs], bounds))
-            for other in others
+            for other in candidates
         )
 
 
 def _has_tiny_output_range(samples: list[list[Array]]) -> bool:
     """Return whether a float output varies so little that rounding exceeds its tolerance."""
-    outputs = (np.stack(each) for each in zip(*samples, strict=True))
-    real = (each for each in outputs if each.dtype == np.float32 and each.size)
-    return any(0 < np.ptp(each) < _MIN_RELATIVE_RANGE * np.abs(each).max() for each in real)
+    outputs = (np.stack(arrays) for arrays in zip(*samples, strict=True))
+    real = (output for output in outputs if output.dtype == np.float32 and output.size)
+    return any(0 < np.ptp(output) < _MIN_RELATIVE_RANGE * np.abs(output).max() for output in real)
 
 
 def class_margins(logits: Array) -> Array:

@@ -51,7 +51,7 @@ def find_telling_start(summary: ModelSummary, outputs: Sequence[Array]) -> int:
     all saturated, the start moves so that they end at the answer that differs most from the first.
     """
     count = budget.golden_input_count(summary)
-    values = [np.unique(each[:count]).tolist() for each in outputs]
+    values = [np.unique(output[:count]).tolist() for output in outputs]
     if measure_sensitivity(summary.outputs, values) >= SENSITIVE:
         return 0
     scores = np.nan_to_num(outputs[guess_scores_output(summary)].astype(np.float64))
@@ -91,32 +91,35 @@ class SequenceSearch:
 
         Returns the best sequence for each class, followed by some intermediate ones.
         """
-        pool = [each for _ in range(_STARTS) if (each := self._try(self._draw_episode()))]
+        pool = [attempt for _ in range(_STARTS) if (attempt := self._try(self._draw_episode()))]
         if not pool or len(pool[0].margins) > MAX_SOUGHT_CLASSES:
             return []
         classes = range(len(pool[0].margins))
         steps = list[_Episode]()
         best = [max(pool, key=lambda episode: episode.margins[n]) for n in classes]
-        seen = set().union(*(episode.classes for episode in pool))
+        winners = set().union(*(episode.classes for episode in pool))
         for turn in range(budget.sequence_trial_count(self._summary) // _CALLS // 2):
-            unseen = [n for n in classes if n not in seen]
+            unseen = [n for n in classes if n not in winners]
             if not unseen and not best[-1].saturated:
                 unseen = [classes[-1]]
             if not unseen:
                 break
-            wanted = unseen[turn % len(unseen)]
-            start = best[wanted]
+            target_class = unseen[turn % len(unseen)]
+            start = best[target_class]
             change = self._draw_change()
             for sign in (1, -1):
-                found = self._try(self._drawing.clip(start.points + sign * change))
-                if found is not None and found.margins[wanted] >= start.margins[wanted]:
-                    best[wanted] = found
-                    seen = seen | found.classes
-                    steps.append(found)
+                candidate = self._try(self._drawing.clip(start.points + sign * change))
+                if (
+                    candidate is not None
+                    and candidate.margins[target_class] >= start.margins[target_class]
+                ):
+                    best[target_class] = candidate
+                    winners = winners | candidate.classes
+                    steps.append(candidate)
                     break
         intermediate = steps[:: len(steps) // _KEPT_STEPS + 1]
         # An episode may be in both lists. It holds arrays, so repeats are dropped by identity.
-        return list({id(each): each for each in (*best[::-1], *intermediate)}.values())
+        return list({id(episode): episode for episode in (*best[::-1], *intermediate)}.values())
 
     def _draw_episode(self) -> Array:
         """Generate a short random input sequence, a row for each call: noisy plateaus and ramps."""
@@ -144,11 +147,13 @@ class SequenceSearch:
 
     def _try_call(self, sample: Sample) -> list[Array] | None:
         try:
-            found = self._run(sample)
+            tensors = self._run(sample)
         except UnsupportedModel:
             return None
-        floats = (each for each in found[: len(self._summary.outputs)] if each.dtype.kind == "f")
-        return found if all(np.isfinite(each).all() for each in floats) else None
+        floats = (
+            output for output in tensors[: len(self._summary.outputs)] if output.dtype.kind == "f"
+        )
+        return tensors if all(np.isfinite(output).all() for output in floats) else None
 
     def _try(self, points: Array) -> _Episode | None:
         """Run the model on the input sequence `points` and record its response; None if it fails.
@@ -156,14 +161,14 @@ class SequenceSearch:
         The first half of the outputs is ignored, since it depends on the previous sequence.
         """
         self.calls += len(points)
-        ran = [self._try_call(sample) for sample in self._drawing.to_samples(points)]
-        late = [each for each in ran[_CALLS // 2 :] if each is not None]
+        responses = [self._try_call(sample) for sample in self._drawing.to_samples(points)]
+        late = [response for response in responses[_CALLS // 2 :] if response is not None]
         spec = self._summary.outputs[self._scored]
-        if any(each is None for each in ran) or not spec.size:
+        if any(response is None for response in responses) or not spec.size:
             return None
-        scores = np.stack([each[self._scored] for each in late])
+        scores = np.stack([response[self._scored] for response in late])
         has_logits = len(late[0]) > len(self._summary.outputs)
-        logits = np.stack([each[-1] for each in late]) if has_logits else scores
+        logits = np.stack([response[-1] for response in late]) if has_logits else scores
         classes = frozenset(classify(scores, spec).tolist())
         return _Episode(
             points,

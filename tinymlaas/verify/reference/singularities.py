@@ -52,13 +52,13 @@ def find_singularities(files: ModelFiles, samples: Sequence[Sequence[Array]]) ->
     places = list_places(files.static, files.summary.format)
     names = [operators[layer].outputs[output] for layer, output in places]
     runtime = RuntimeFactory(files, samples[0]).open_standard(keep=places)
-    found = []
+    ratings = []
     for sample in samples:
         tensors = dict(zip(names, runtime.run(sample)[len(files.summary.outputs) :], strict=True))
         huge = {name for name, x in tensors.items() if has_huge_values(x)}
         nan = {name for name, x in tensors.items() if x.dtype.kind == "f" and np.isnan(x).any()}
-        found.append(int(max((_rate(each, huge, nan) for each in operators), default=0)))
-    return found
+        ratings.append(int(max((_rate(operator, huge, nan) for operator in operators), default=0)))
+    return ratings
 
 
 def needs_non_negative_inputs(files: ModelFiles) -> bool:
@@ -75,7 +75,7 @@ def needs_non_negative_inputs(files: ModelFiles) -> bool:
         if find_singularities(files, [signed]) != [Singularity.UNDEFINED]:
             return False
         outputs = RuntimeFactory(files, signed).open_standard().run(signed)
-        is_hidden = all(np.isfinite(each).all() for each in outputs)
+        is_hidden = all(np.isfinite(output).all() for output in outputs)
         return is_hidden and find_singularities(files, [magnitudes]) != [Singularity.UNDEFINED]
     except (Rejection, ValueError):  # for example a sequence of tensors
         return False
@@ -99,8 +99,10 @@ def _rate(operator: _Operator, huge: set[object], nan: set[object]) -> Singulari
 def _list_operators(files: ModelFiles) -> list[_Operator]:
     if files.summary.format is ModelFormat.TFLITE:
         operators = read_tflite(files.static).graphs[0].operators
-        return [_Operator(each.name, each.inputs, each.outputs) for each in operators]
+        return [
+            _Operator(operator.name, operator.inputs, operator.outputs) for operator in operators
+        ]
     from tinymlaas.models.onnx.graph import parse_onnx
 
     nodes = parse_onnx(files.static).graph.node
-    return [_Operator(each.op_type, list(each.input), list(each.output)) for each in nodes]
+    return [_Operator(node.op_type, list(node.input), list(node.output)) for node in nodes]

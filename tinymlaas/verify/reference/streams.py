@@ -45,46 +45,53 @@ class StreamReference:
         """Slide the window by one hop of `inputs`, run the whole model, and feed its state back."""
         stream = self._stream
         window = self._stream.window
-        for at, new in zip(stream.given, inputs, strict=True):
-            slides = window is not None and at in window.inputs
+        for position, new in zip(stream.given, inputs, strict=True):
+            slides = window is not None and position in window.inputs
             if window is not None and slides:
-                joined = np.concatenate([self._inputs[at], new], window.axis)
-                self._inputs[at] = joined.take(
+                joined = np.concatenate([self._inputs[position], new], window.axis)
+                self._inputs[position] = joined.take(
                     range(window.hop, joined.shape[window.axis]), window.axis
                 )
             else:
-                self._inputs[at] = new
+                self._inputs[position] = new
         if self._restarts:
             self._model.reset()
         outputs = self._model.run(self._inputs)
-        for given, computed in stream.state:
-            self._inputs[given] = _requantise_state(
-                outputs[computed], source=stream.outputs[computed], target=stream.inputs[given]
+        for state_input, computed in stream.state:
+            self._inputs[state_input] = _requantise_state(
+                outputs[computed],
+                source=stream.outputs[computed],
+                target=stream.inputs[state_input],
             )
         kept_tensors = outputs[len(stream.outputs) :]
-        shown = [outputs[at] for at in stream.shown]
+        public_outputs = [outputs[number] for number in stream.shown]
         if any(self._has_overflowed(*pair) for pair in stream.state):
             self.reset()  # as the module does, which then gives no answer
-            shown = [np.full_like(x, np.nan if x.dtype.kind == "f" else 0) for x in shown]
-        return shown + kept_tensors
+            public_outputs = [
+                np.full_like(x, np.nan if x.dtype.kind == "f" else 0) for x in public_outputs
+            ]
+        return public_outputs + kept_tensors
 
-    def _has_overflowed(self, given: int, computed: int) -> bool:
-        """Return whether the state in the input `given` has overflowed; output `computed` feeds it.
+    def _has_overflowed(self, state_input: int, computed: int) -> bool:
+        """Return whether the state in `state_input` has overflowed; output `computed` feeds it.
 
         It has if it is past the limit and depends on its own earlier value, which a cache of past
         inputs does not. To find out, the model is run on arbitrary ordinary inputs with two
         different states. The result must differ, and must not be a mere copy of the state.
         """
-        state = self._inputs[given]
+        state = self._inputs[state_input]
         if self._has_variables or (np.abs(state) < self._limit).all():
             return False
         inputs = [np.full_like(x, 0.7) if x.dtype.kind == "f" else x for x in self._inputs]
-        first = [x if at in self._stream.given else np.zeros_like(x) for at, x in enumerate(inputs)]
+        first = [
+            x if position in self._stream.given else np.zeros_like(x)
+            for position, x in enumerate(inputs)
+        ]
         if (np.abs(self._model.run(first)[computed]) >= self._limit).any():
             return False  # it starts at infinity
         results = []
         for probe in (0.25, 0.5):
-            inputs[given] = np.full_like(state, probe)
+            inputs[state_input] = np.full_like(state, probe)
             results.append(self._model.run(inputs)[computed].copy())
         return bool(((results[0] != results[1]) & (results[0] != 0.25)).any())
 
@@ -102,11 +109,11 @@ def split_into_hops(samples: Iterable[Sequence[Array]], stream: Stream) -> Itera
     for sample in samples:
         for hop in range(window.length // window.hop if window else 1):
             inputs = list(sample)
-            for at in window.inputs if window else ():
+            for position in window.inputs if window else ():
                 assert window is not None  # noqa: S101 - for the type checker
                 steps = range(hop * window.hop, (hop + 1) * window.hop)
-                inputs[at] = sample[at].take(steps, window.axis)
-            yield [inputs[at] for at in stream.given]
+                inputs[position] = sample[position].take(steps, window.axis)
+            yield [inputs[number] for number in stream.given]
 
 
 def _zero_point_tensor(spec: TensorSpec) -> Array:

@@ -131,21 +131,23 @@ class _Graph:
             parts = self._read_slices(place, operator)
             tracer.rearrange(result, source, lambda x: x[parts].reshape(tensor.shape))
         elif kind in ("SPLIT", "SPLIT_V"):
-            shapes = [self.graph.tensors[each].shape for each in operator.outputs]
+            shapes = [self.graph.tensors[index].shape for index in operator.outputs]
             tracer.split(operator.outputs, operator.inputs[kind == "SPLIT"], shapes)
         elif kind == "GATHER":
             places = self._constant(operator.inputs[1])
             axis = self._axis(place, "GatherOptions")
             tracer.rearrange(result, source, lambda x: np.asarray(x.take(places, axis)))
         elif kind in _MOVES:
-            for each in operator.outputs:
-                tracer.rearrange(each, source, None)
+            for output in operator.outputs:
+                tracer.rearrange(output, source, None)
 
     def _read_slices(self, place: int, operator: TfliteOperator) -> tuple[slice, ...]:
-        starts, ends, *rest = (self._constant(each).tolist() for each in operator.inputs[1:])
+        starts, ends, *rest = (self._constant(index).tolist() for index in operator.inputs[1:])
         if not rest:  # SLICE has sizes
             sizes = self.graph.tensors[operator.outputs[0]].shape
-            return tuple(slice(at, at + size) for at, size in zip(starts, sizes, strict=True))
+            return tuple(
+                slice(begin, begin + size) for begin, size in zip(starts, sizes, strict=True)
+            )
         options = self._read_builtin_options(place, "StridedSliceOptions")
         return tuple(
             slice(start, start + 1 or None)

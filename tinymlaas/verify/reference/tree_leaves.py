@@ -46,11 +46,11 @@ class _Node:
 
 
 def trace_trees(
-    tracer: Tracer, source: str, ensemble: Ensemble, most: int, *, whole: Array, nan: bool
+    tracer: Tracer, source: str, ensemble: Ensemble, max_inputs: int, *, whole: Array, nan: bool
 ) -> None:
     """Add to the hints the thresholds of `ensemble`, and inputs for its leaves and thresholds.
 
-    There are at most `most` inputs for leaves. `whole` marks the elements of the model's inputs
+    There are at most `max_inputs` for leaves. `whole` marks the elements of the model's inputs
     that are integers. With `nan`, each branch is also tried with a missing value.
     """
     tensor = tracer.traced.get(source)
@@ -58,46 +58,53 @@ def trace_trees(
     if tensor is None or not tensor.shaped:
         hints.all_leaves = False
         return
-    row = tensor.rearrange(lambda each: each.reshape(-1, each.shape[-1])[0])
+    row = tensor.rearrange(lambda array: array.reshape(-1, array.shape[-1])[0])
     sizes = accumulate(tree.size for tree in ensemble.trees)
     trees = ensemble.trees[: bisect_right(list(sizes), _MAX_BRANCHES)]
     branches = defaultdict[int, list[Branch]](list)
-    for node in (each for tree in trees for each in nodes(tree) if isinstance(each, Branch)):
+    for node in (
+        tree_node for tree in trees for tree_node in nodes(tree) if isinstance(tree_node, Branch)
+    ):
         branches[node.feature].append(node)
-    values = {n: _choose_values(tracer, row, n, each, whole) for n, each in branches.items()}
+    values = {
+        n: _choose_values(tracer, row, n, feature_branches, whole)
+        for n, feature_branches in branches.items()
+    }
     missing = {n for n in values if nan and not whole[row.places[n]]}
     search = _TreeSearch(trees, values, missing, row)
-    hints.leaves += search.reach_leaves(most - len(hints.leaves))
+    hints.leaves += search.reach_leaves(max_inputs - len(hints.leaves))
     hints.all_leaves &= len(trees) == len(ensemble.trees) and search.reached_all_leaves
     hints.all_leaves &= bool(row.traced_mask[list(values)].all())
     hints.borders.append(search.try_thresholds())
 
 
 def _choose_values(
-    tracer: Tracer, row: AffineTensor, feature: int, branches: Sequence[Branch], whole: Array
+    tracer: Tracer, row: AffineTensor, feature: int, branches: Sequence[Branch], integer_mask: Array
 ) -> list[float]:
     """Return the nearest values on both sides of a feature's thresholds, and its sets' members."""
     place = row.places[feature]
     gain = row.gain[feature]
     offset = row.offset[feature]
-    limits = np.array([each.threshold for each in branches if each.members is None])
-    members = np.unique([value for each in branches for value in each.members or ()])
-    others = [members.max() + 1] if members.size else []
+    limits = np.array([branch.threshold for branch in branches if branch.members is None])
+    members = np.unique([value for branch in branches for value in branch.members or ()])
+    non_members = [members.max() + 1] if members.size else []
     recorded = (np.r_[limits, members] - offset) / gain
     if np.isnan(gain):  # such as an encoded category; `_pick_input` leaves it to chance
-        beside = _neighbouring_floats(limits)
-    elif whole[place]:
+        neighbours = _neighbouring_floats(limits)
+    elif integer_mask[place]:
         below = np.floor((limits - offset) / gain)
-        beside = np.r_[below, below + 1] * gain + offset
+        neighbours = np.r_[below, below + 1] * gain + offset
     elif gain == 1 and not offset:
-        beside = _neighbouring_floats(limits)
-        recorded = np.r_[beside, members]  # the measurement of rounding errors leaves these alone
+        neighbours = _neighbouring_floats(limits)
+        recorded = np.r_[
+            neighbours, members
+        ]  # the measurement of rounding errors leaves these alone
     else:
         margin = _MARGIN * (np.abs(limits) + abs(offset)) + _FLOAT.tiny
-        beside = np.r_[limits - margin, limits + margin]
+        neighbours = np.r_[limits - margin, limits + margin]
     tracer.record_thresholds(np.full(recorded.size, place), recorded)
-    found = np.unique(np.r_[beside, members, others])
-    return found[np.abs(found) < _FLOAT.max].tolist() or [0.0]
+    candidates = np.unique(np.r_[neighbours, members, non_members])
+    return candidates[np.abs(candidates) < _FLOAT.max].tolist() or [0.0]
 
 
 def _neighbouring_floats(limits: Array) -> Array:
@@ -129,7 +136,9 @@ class _TreeSearch:
         self._steps = 0
         self._sets: dict[Branch, int] = {}
         # For each feature, the mask of all its values without NaN, and then with NaN if allowed.
-        self._numbers = {n: (1 << len(each) + 1) - 1 - _NAN for n, each in values.items()}
+        self._numbers = {
+            n: (1 << len(candidates) + 1) - 1 - _NAN for n, candidates in values.items()
+        }
         self._allowed = {n: mask | _NAN * (n in missing) for n, mask in self._numbers.items()}
         self._roots = [self._build(tree, self._allowed, by_numbers=True) for tree in trees]
 
@@ -151,7 +160,7 @@ class _TreeSearch:
         if tree.members is None:
             bits = [passing := bisect_right(values, tree.threshold), passing + 1]
         else:
-            bits = [bisect_right(values, each) for each in tree.members]
+            bits = [bisect_right(values, member) for member in tree.members]
             bits.append(max((allowed ^ left).bit_length() - 1, 0))
         node = _Node(tree, untried=[bit for bit in dict.fromkeys((*bits, 0)) if allowed >> bit & 1])
         sides: list[_Node | None] = []
@@ -171,8 +180,10 @@ class _TreeSearch:
         if branch.members is None:  # not stored: the masks of a large forest would fill the memory
             numbers = (2 << bisect_right(values, branch.threshold)) - 2
         elif (numbers := self._sets.get(branch, -1)) < 0:
-            finite = (each for each in branch.members if abs(each) < _FLOAT.max)
-            numbers = self._sets[branch] = sum(2 << bisect_left(values, each) for each in finite)
+            finite = (member for member in branch.members if abs(member) < _FLOAT.max)
+            numbers = self._sets[branch] = sum(
+                2 << bisect_left(values, member) for member in finite
+            )
         return numbers | _NAN * branch.missing_left
 
     def _children(self, node: _Node, narrowed: Box, box: Box) -> list[tuple[_Node, Box]]:
@@ -188,9 +199,9 @@ class _TreeSearch:
             if side and mask
         ]
 
-    def reach_leaves(self, most: int) -> Iterator[PartialInput]:
-        """Yield up to `most` inputs that together reach all leaves."""
-        for _ in range(most):
+    def reach_leaves(self, max_inputs: int) -> Iterator[PartialInput]:
+        """Yield up to `max_inputs` test inputs that together reach all leaves."""
+        for _ in range(max_inputs):
             roots = sorted(self._roots, key=lambda root: -root.open_leaves)
             if self.reached_all_leaves or self._steps > _MAX_STEPS:
                 return
@@ -221,11 +232,11 @@ class _TreeSearch:
         self._steps = 0
         while self._steps < _MAX_STEPS:
             box = dict(self._allowed)
-            found = False
+            has_narrowed = False
             for root in sorted(self._roots, key=lambda root: -root.open_values):
-                while self._narrow_to_threshold(box, root, give_up=not found):
-                    found = True
-            if not found:
+                while self._narrow_to_threshold(box, root, give_up=not has_narrowed):
+                    has_narrowed = True
+            if not has_narrowed:
                 return
             yield self._pick_input(box, self._allowed)
 
@@ -242,13 +253,15 @@ class _TreeSearch:
                 decisive_box = self._make_branch_matter(node, bit, narrowed, box)
                 if decisive_box is not None or give_up:
                     node.untried.remove(bit)
-                    for each in path:
-                        each.open_values -= 1
+                    for ancestor in path:
+                        ancestor.open_values -= 1
                 if decisive_box is not None:
                     box |= decisive_box
                     return True
-            children = [each for each in self._children(node, narrowed, box) if each[0].open_values]
-            children.sort(key=lambda each: each[0].open_values)
+            children = [
+                child for child in self._children(node, narrowed, box) if child[0].open_values
+            ]
+            children.sort(key=lambda child: child[0].open_values)
             pending += [([*path, side], part) for side, part in children]
         return False
 
@@ -263,9 +276,9 @@ class _TreeSearch:
             return None
         fixed = narrowed | {branch.feature: 1 << bit}
         tries = 0
-        for one, first in self._walk(branch.left, fixed, box):
-            for other, both in self._walk(branch.right, first, box):
-                if one != other:
+        for left_leaf, first in self._walk(branch.left, fixed, box):
+            for right_leaf, both in self._walk(branch.right, first, box):
+                if left_leaf != right_leaf:
                     return both
                 if (tries := tries + 1) == _MAX_LEAF_PAIRS:
                     return None
@@ -289,7 +302,7 @@ class _TreeSearch:
             sides = [(tree.left, left), (tree.right, allowed ^ left)]
             pending += [
                 (side, narrowed if mask == allowed else narrowed | {tree.feature: mask})
-                for side, mask in sorted(sides, key=lambda each: -each[0].size)
+                for side, mask in sorted(sides, key=lambda pair: -pair[0].size)
                 if mask
             ]
 
@@ -303,5 +316,5 @@ class _TreeSearch:
             self._values[n][bit - 1] if bit else np.nan
             for n, bit in zip(features, bits, strict=True)
         ]
-        chosen = self._row.rearrange(lambda each: each[features])
-        return chosen.places, chosen.inputs_for(np.array(values))
+        selection = self._row.rearrange(lambda array: array[features])
+        return selection.places, selection.inputs_for(np.array(values))

@@ -70,25 +70,31 @@ def measure_archive_accuracy(
     tensors = get_io_tensors(archive)
     read = partial(load_samples, manifest, data)
     loaded = read(tensors)
-    found = Accuracy(module=archive.digest, data=data.digest, samples=0, accuracy=None)
+    accuracy = Accuracy(module=archive.digest, data=data.digest, samples=0, accuracy=None)
     threshold = read_record(archive).anomaly_threshold
     if loaded.answers is not None or threshold is not None:
         linked = sequence or manifest.is_streaming
-        ran = run_archive(
+        outputs = run_archive(
             archive, loaded.samples, cache, sequence=linked, runners=runners, resets=loaded.starts
         ).outputs
         loaded = samples_for_evaluation(tensors, loaded, read)
         evaluation = evaluate_outputs(
-            manifest, tensors, loaded, ran, meanings=meanings, limits=limits, threshold=threshold
+            manifest,
+            tensors,
+            loaded,
+            outputs,
+            meanings=meanings,
+            limits=limits,
+            threshold=threshold,
         )
         facts: dict[str, object] = {"samples": evaluation.samples, "evaluation": evaluation}
         if (accuracy_metric := get_accuracy_metric(evaluation)) is not None:
             pairs = confusion_counts(
-                loaded.labelled_outputs(ran),
+                loaded.labelled_outputs(outputs),
                 loaded.labels,
                 tensors.outputs[loaded.output],
                 logit=is_logit(evaluation, loaded.output),
             )
             facts |= {"accuracy": accuracy_metric.module.value, "confusion": pairs}
-        found = found.model_copy(update=facts)
-    return found
+        accuracy = accuracy.model_copy(update=facts)
+    return accuracy

@@ -172,17 +172,17 @@ def _merge_measurements(parts: Sequence[Measurement]) -> Measurement | None:
     if not parts:
         return None
     cycles = [n for part in parts for n in (part.min_cycles, part.max_cycles) if n is not None]
-    whole = {"min_cycles": min(cycles, default=None), "max_cycles": max(cycles, default=None)}
-    found = parts[0].model_copy(update=whole)
+    extremes = {"min_cycles": min(cycles, default=None), "max_cycles": max(cycles, default=None)}
+    merged_measurement = parts[0].model_copy(update=extremes)
     if unsteady := next((part for part in parts if part.unsteady), None):
-        return found.model_copy(update={"unsteady": True, "remarks": unsteady.remarks})
-    return found
+        return merged_measurement.model_copy(update={"unsteady": True, "remarks": unsteady.remarks})
+    return merged_measurement
 
 
 def _find_vendor_runner(compiler: str, chip: str, runners: Runners | None) -> VendorRunner:
     with contextlib.suppress(UsageError):
-        if runners is not None and isinstance(found := runners(compiler), VendorRunner):
-            return found
+        if runners is not None and isinstance(runner := runners(compiler), VendorRunner):
+            return runner
     raise CannotSimulate(
         f"only the compiler {compiler} runs a module for {chip}: name its folder in "
         "TINYMLAAS_COMPILERS"
@@ -250,8 +250,8 @@ def replay_golden(archive: Archive, cache: Path, runners: Runners | None = None)
             "there is nothing to repeat"
         )
     golden = decode_golden(archive.members)
-    ran = run_archive(archive, split_samples(golden.inputs, golden.samples), cache, runners=runners)
-    return verify_golden(archive, golden, ran)
+    run = run_archive(archive, split_samples(golden.inputs, golden.samples), cache, runners=runners)
+    return verify_golden(archive, golden, run)
 
 
 def replay_on_board(archive: Archive, place: str, patience: float) -> Verification:
@@ -340,8 +340,8 @@ def replay_over_ssh(archive: Archive, place: str, patience: float, cache: Path) 
         raise UsageError(f"--ssh is for Linux boards, and this module is for {core}: use {other}")
     if before is None or before.level is Level.HOST:
         raise UsageError("--ssh needs a module that was linked and run; this one was only built")
-    ran = run_over_ssh(make_golden_run_job(archive, cache), place, patience)
-    return verify_golden(archive, decode_golden(archive.members), ran)
+    run = run_over_ssh(make_golden_run_job(archive, cache), place, patience)
+    return verify_golden(archive, decode_golden(archive.members), run)
 
 
 def verify_output_file(archive: Archive, stream: bytes, name: str) -> Verification:
@@ -359,21 +359,21 @@ def verify_output_file(archive: Archive, stream: bytes, name: str) -> Verificati
             "completion?"
         ) from None
     counts = [m.count - answer.empty.count for m in answer.samples]
-    counted = min(counts, default=0) > 0  # this harness counts instructions or nothing
-    ran = RunResult(
+    has_counts = min(counts, default=0) > 0  # this harness counts instructions or nothing
+    run = RunResult(
         outputs=answer.outputs,
-        instructions=max(counts) if counted else None,
-        instructions_by_sample=tuple(counts) if counted else (),
+        instructions=max(counts) if has_counts else None,
+        instructions_by_sample=tuple(counts) if has_counts else (),
         stack_bytes=None,
         machine=f"the board that wrote {name}",
         simulator="",
         level=Level.MEASURED,
     )
-    return verify_golden(archive, golden, ran)
+    return verify_golden(archive, golden, run)
 
 
-def verify_golden(archive: Archive, golden: Vectors, ran: RunResult) -> Verification:
-    """Compare the outputs of `ran` with the golden ones, and return the verification.
+def verify_golden(archive: Archive, golden: Vectors, run: RunResult) -> Verification:
+    """Compare the outputs of `run` with the golden ones, and return the verification.
 
     The tolerance is the one in the archive's certificate: an exact module has to be exact again.
     So has one whose outputs were proven layer by layer.
@@ -383,30 +383,30 @@ def verify_golden(archive: Archive, golden: Vectors, ran: RunResult) -> Verifica
     """
     before = archive.manifest.verification
     expected = split_samples(golden.outputs, golden.samples)
-    numerics = compare(expected, ran.outputs, _tolerances(archive, expected))
+    numerics = compare(expected, run.outputs, _tolerances(archive, expected))
     decisive = numerics
     if golden.proven:
         proven = split_samples(golden.proven, golden.samples)
-        decisive = compare(proven, ran.outputs, float_tolerances(_input_output_specs(archive)[1]))
+        decisive = compare(proven, run.outputs, float_tolerances(_input_output_specs(archive)[1]))
     if not is_within(decisive):
         raise VerificationError(
-            f"when run again on {ran.machine}, the module is off by {decisive.max_rel_error:.2g} "
+            f"when run again on {run.machine}, the module is off by {decisive.max_rel_error:.2g} "
             f"of the output's range, more than the {decisive.tolerance:g} allowed"
         )
     return Verification(
-        level=ran.level,
-        machine=ran.machine,
-        simulator=ran.simulator,
+        level=run.level,
+        machine=run.machine,
+        simulator=run.simulator,
         reference=before.reference if before else "the archive's golden outputs",
         samples=golden.samples,
-        instructions=ran.instructions,
-        stack_bytes=ran.stack_bytes,
+        instructions=run.instructions,
+        stack_bytes=run.stack_bytes,
         numerics=numerics,
-        milliseconds=ran.milliseconds,
-        cycles=ran.cycles,
-        clock_hz=ran.clock_hz,
-        timed_by=ran.timed_by,
-        measurement=ran.measurement,
+        milliseconds=run.milliseconds,
+        cycles=run.cycles,
+        clock_hz=run.clock_hz,
+        timed_by=run.timed_by,
+        measurement=run.measurement,
     )
 
 

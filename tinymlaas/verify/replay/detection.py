@@ -26,7 +26,7 @@ def check_module(detector: Detector, manifest: ModuleManifest, classes: Sequence
     Raises:
         UsageError: the module has no detector, or no such class.
     """
-    outputs = [each.spec for each in manifest.outputs]
+    outputs = [output.spec for output in manifest.outputs]
     if not manifest.is_streaming or (number := scores_index(outputs)) is None:
         raise UsageError(
             "--threshold needs a module with class scores, compiled with --stream or --state"
@@ -36,7 +36,7 @@ def check_module(detector: Detector, manifest: ModuleManifest, classes: Sequence
 
 def as_scores(values: Array, manifest: ModuleManifest, starts: Sequence[int] = ()) -> StreamScores:
     """Return the `values` of the module's scores, for files that begin at the hops `starts`."""
-    number = scores_index([each.spec for each in manifest.outputs]) or 0
+    number = scores_index([output.spec for output in manifest.outputs]) or 0
     quantization = manifest.outputs[number].spec.quantization
     window = window_of(manifest.stream, manifest.front_end)
     return StreamScores(
@@ -63,7 +63,7 @@ def hits(
         UsageError: see `check_module`.
     """
     ignored = check_module(detector, manifest, classes)
-    number = scores_index([each.spec for each in manifest.outputs]) or 0
+    number = scores_index([output.spec for output in manifest.outputs]) or 0
     values = np.array([sample[number].ravel() for sample in outputs])
     smoothed = SmoothedScores(as_scores(values, manifest, starts), detector.smooth, ignored)
     hops = smoothed.find_hits(detector.threshold, detector.pause)
@@ -90,7 +90,7 @@ def detector_warnings(
     starts: Sequence[int] = (),
 ) -> list[str]:
     """Return warnings on detector settings that can never fire, or that firmware cannot use."""
-    number = scores_index([each.spec for each in manifest.outputs]) or 0
+    number = scores_index([output.spec for output in manifest.outputs]) or 0
     spec = manifest.outputs[number].spec
     messages = []
     quantization = spec.quantization

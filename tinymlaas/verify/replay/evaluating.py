@@ -53,12 +53,12 @@ def evaluate_outputs(
     clips = loaded.ends if isinstance(loaded, Recording) else None
     window = window_of(manifest.stream, manifest.front_end)
     calls = np.array(clips or range(len(outputs)))
-    stated = dict(meanings or {})
+    stated_meanings = dict(meanings or {})
     if threshold is not None:
-        stated.setdefault(tensors.outputs[threshold.output].name, Meaning.RECONSTRUCTION)
+        stated_meanings.setdefault(tensors.outputs[threshold.output].name, Meaning.RECONSTRUCTION)
     context = Context(
         outputs=[spec.name for spec in tensors.outputs],
-        stated=stated,
+        stated=stated_meanings,
         labels=loaded.labels,
         labelled_output=loaded.output,
         classes=tensors.class_names(loaded.output),
@@ -72,18 +72,24 @@ def evaluate_outputs(
 
     def evaluated(arrays: Sequence[Array]) -> list[Array]:
         peak_hops = find_peak_hops(manifest, tensors, loaded, arrays[loaded.output])
-        taken = [each[peak_hops or calls] for each in arrays]
-        judged = taken[loaded.output]
-        if loaded.labels is not None and judged[0].size > 1 and judged.dtype.kind != "f":
-            taken[loaded.output] = judged.astype(np.float64)  # scores, although they are integers
-        return taken
+        selected_rows = [array[peak_hops or calls] for array in arrays]
+        labelled_output = selected_rows[loaded.output]
+        if (
+            loaded.labels is not None
+            and labelled_output[0].size > 1
+            and labelled_output.dtype.kind != "f"
+        ):
+            selected_rows[loaded.output] = labelled_output.astype(
+                np.float64
+            )  # scores, although they are integers
+        return selected_rows
 
     actual = evaluated(list(map(real_values, stack_outputs(outputs), tensors.outputs)))
     expected = None if original is None else evaluated(original)
     if loaded.labels is not None and not (is_judged := loaded.labels != UNJUDGED).all():
         context = context.select_samples(is_judged)
-        actual = [each[is_judged] for each in actual]
-        expected = None if expected is None else [each[is_judged] for each in expected]
+        actual = [output[is_judged] for output in actual]
+        expected = None if expected is None else [output[is_judged] for output in expected]
     inferred_meanings = infer_meanings(actual if expected is None else expected, context)
     if not clips and manifest.front_end is None and window is None:
         context = with_estimated_overlap(context, loaded.samples)
@@ -106,8 +112,10 @@ def find_peak_hops(
     names = list(tensors.classes)
     if rows.shape[1] == 1 and np.isin(loaded.labels, (0, 1, UNJUDGED)).all():
         lead = rows[:, 0]
-    elif len(names) == rows.shape[1] and (named := background_classes(len(names), names)):
-        background = [names.index(name) for name in named]
+    elif len(names) == rows.shape[1] and (
+        background_names := background_classes(len(names), names)
+    ):
+        background = [names.index(name) for name in background_names]
         lead = np.delete(rows, background, axis=1).max(axis=1) - rows[:, background].max(axis=1)
     else:
         return None
@@ -130,17 +138,19 @@ def pick_peaks(
     if highest is None:
         return loaded.labelled_outputs(outputs), list(loaded.remarks)
     remarks = [
-        about_file(str(fields_of(each).get("file")), Code.JUDGED_AT_PEAK())
-        if Code.JUDGED_AT_END.matches(each)
-        else each
-        for each in loaded.remarks
+        about_file(str(fields_of(remark).get("file")), Code.JUDGED_AT_PEAK())
+        if Code.JUDGED_AT_END.matches(remark)
+        else remark
+        for remark in loaded.remarks
     ]
     return [scores[hop] for hop in highest], remarks
 
 
 def get_accuracy_metric(evaluation: Evaluation) -> Metric | None:
     """Return the metric of the accuracy; there is none without labels, or without classes."""
-    return next((each for each in evaluation.metrics if each.name is MetricName.ACCURACY), None)
+    return next(
+        (metric for metric in evaluation.metrics if metric.name is MetricName.ACCURACY), None
+    )
 
 
 def is_logit(evaluation: Evaluation | None, output: int) -> bool:

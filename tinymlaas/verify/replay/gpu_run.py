@@ -48,7 +48,7 @@ def replay_on_gpu(archive: Archive, api: str) -> Verification:
             seconds.append(time.perf_counter() - began)
     except GpuError as error:
         raise UsageError(str(error)) from None
-    ran = RunResult(
+    run = RunResult(
         outputs=tuple(outputs),
         instructions=None,
         instructions_by_sample=(),
@@ -59,7 +59,7 @@ def replay_on_gpu(archive: Archive, api: str) -> Verification:
         milliseconds=None if module.software else 1e3 * median(seconds),
     )
     try:
-        return verify_golden(archive, golden, ran)
+        return verify_golden(archive, golden, run)
     except VerificationError:
         if module.caveat:
             raise UsageError(f"the outputs differ, but {module.caveat}") from None

@@ -50,30 +50,30 @@ class PieceRunner:
         Raises:
             Failure: the module crashed, or a tool failed.
         """
-        held = list[Hop]()
+        piece = list[Hop]()
         resets = list[int]()
         done = 0
         arena: bytes | None = None
         carries = self.sequence and self.resumes
 
-        # This reads the current `held`, `resets`, `done` and `arena`, which the loop below rebinds.
+        # This reads the current `piece`, `resets`, `done` and `arena`, which the loop rebinds.
         def run_held(*, last: bool) -> RunResult:
-            announce(done, done + len(held))
+            announce(done, done + len(piece))
             if not carries or (last and arena is None):
-                return self.run(held, resets=resets)
-            return self.run(held, resets=resets, arena=b"" if 0 in resets else arena or b"")
+                return self.run(piece, resets=resets)
+            return self.run(piece, resets=resets, arena=b"" if 0 in resets else arena or b"")
 
         for sample, reset in calls:
-            if len(held) >= self.at_once and (reset or self.resumes or not self.sequence):
-                ran = run_held(last=False)
-                done = done + len(held)
-                arena = ran.arena
-                held = []
+            if len(piece) >= self.at_once and (reset or self.resumes or not self.sequence):
+                piece_result = run_held(last=False)
+                done = done + len(piece)
+                arena = piece_result.arena
+                piece = []
                 resets = []
-                yield replace(ran, arena=b"")
-            resets += [len(held)] if reset else []
-            held.append(sample)
-        if held:
+                yield replace(piece_result, arena=b"")
+            resets += [len(piece)] if reset else []
+            piece.append(sample)
+        if piece:
             yield replace(run_held(last=True), arena=b"")
 
 
@@ -119,14 +119,16 @@ def _build_sources(archive: Archive, cache: Path) -> tuple[Callable[..., RunResu
             return None
         run, golden = partial(built.run, cache=cache), decode_golden(archive.members)
         hops = split_samples(golden.inputs, golden.samples)
-        whole = run(hops)
-        exact = verify_golden(archive, golden, whole).numerics.bit_exact or bool(golden.proven)
+        unsplit_run = run(hops)
+        exact = verify_golden(archive, golden, unsplit_run).numerics.bit_exact or bool(
+            golden.proven
+        )
         half = len(hops) // 2
         resumed = run(hops[half:], arena=run(hops[:half], arena=b"").arena)
     except (Failure, VerificationError):  # its C is for its own core alone
         return None
-    pairs = zip(whole.outputs[half:], resumed.outputs, strict=True)
+    pairs = zip(unsplit_run.outputs[half:], resumed.outputs, strict=True)
     if not all(all(map(np.array_equal, *pair)) for pair in pairs):  # it has state elsewhere
         return None
-    how = "bit for bit" if exact else "up to rounding"
-    return run, f"this machine, with the module's C, which gives its golden outputs {how}"
+    precision = "bit for bit" if exact else "up to rounding"
+    return run, f"this machine, with the module's C, which gives its golden outputs {precision}"

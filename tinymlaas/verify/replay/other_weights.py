@@ -51,14 +51,17 @@ def with_constants(archive: Archive, constants: bytes) -> Archive:
     Its header is replaced by one that passes `constants` to the unchanged library.
     """
     manifest = archive.manifest
-    lines = (constants[at : at + _LINE_BYTES] for at in range(0, len(constants) + 1, _LINE_BYTES))
+    lines = (
+        constants[start : start + _LINE_BYTES]
+        for start in range(0, len(constants) + 1, _LINE_BYTES)
+    )
     header = _HEADER.format(
         name=manifest.name,
         upper=manifest.name.upper(),
         arena=manifest.arena,
         # C compilers read a string many times faster than a list of numbers.
         literal="\n".join(f'"{"".join(map(_ESCAPES.__getitem__, line))}"' for line in lines),
-        offsets=", ".join(f"{each.offset}u" for each in (*manifest.inputs, *manifest.outputs)),
+        offsets=", ".join(f"{tensor.offset}u" for tensor in (*manifest.inputs, *manifest.outputs)),
         inputs=len(manifest.inputs),
         outputs=len(manifest.outputs),
     )
@@ -66,22 +69,22 @@ def with_constants(archive: Archive, constants: bytes) -> Archive:
     return replace(archive, members={**archive.members, **changed})
 
 
-def with_image(archive: Archive, made: Image) -> Archive:
-    """Return a copy of the module `archive` as it is after installing the weights image `made`.
+def with_image(archive: Archive, image: Image) -> Archive:
+    """Return a copy of the module `archive` as it is after installing a weights `image`.
 
     Its weights, scales, class names and anomaly threshold are then the image's.
 
     Raises:
         VerificationError: the image's tables are damaged.
     """
-    weights = decode_weights(made)
+    weights = decode_weights(image)
     manifest = archive.manifest
     tensors = []
-    for own, new in zip((*manifest.inputs, *manifest.outputs), decode_tensors(made), strict=False):
-        scale = new.spec.quantization if own.spec.quantization else None
-        spec = own.spec.model_copy(update={"quantization": scale})
-        tensors.append(own.model_copy(update={"spec": spec}))
-    sides = {"inputs": (*tensors[: made.inputs],), "outputs": (*tensors[made.inputs :],)}
+    for old, new in zip((*manifest.inputs, *manifest.outputs), decode_tensors(image), strict=False):
+        scale = new.spec.quantization if old.spec.quantization else None
+        spec = old.spec.model_copy(update={"quantization": scale})
+        tensors.append(old.model_copy(update={"spec": spec}))
+    sides = {"inputs": (*tensors[: image.inputs],), "outputs": (*tensors[image.inputs :],)}
     record = read_record(archive)
     if weights.class_names != record.classes:
         record = record.model_copy(update={"classes": weights.class_names, "own_classes": ()})
@@ -90,5 +93,5 @@ def with_image(archive: Archive, made: Image) -> Archive:
         threshold = record.anomaly_threshold.model_copy(update={"value": value})
         record = record.model_copy(update={"anomaly_threshold": threshold})
     members = {**archive.members, **encode_record(record)}
-    described = replace(archive, manifest=manifest.model_copy(update=sides), members=members)
-    return with_constants(described, weights.constants)
+    updated_archive = replace(archive, manifest=manifest.model_copy(update=sides), members=members)
+    return with_constants(updated_archive, weights.constants)

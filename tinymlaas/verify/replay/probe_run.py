@@ -43,7 +43,9 @@ def run_image(
     """
     manifest = archive.manifest
     work = read_cycle_counts(archive)
-    inputs, outputs = ([each.spec for each in side] for side in (manifest.inputs, manifest.outputs))
+    inputs, outputs = (
+        [tensor.spec for tensor in side] for side in (manifest.inputs, manifest.outputs)
+    )
     layers = []
     if work is not None and entries:
         layers = [
@@ -53,7 +55,7 @@ def run_image(
     expected = None
     if work is not None:
         expected = speed.estimate_cycles(work.total, device) if device else work.total.cycles
-    ran = board.run(
+    board_run = board.run(
         image,
         [harness_streams.to_bytes(sample, inputs) for sample in samples],
         resets=resets,
@@ -62,21 +64,22 @@ def run_image(
         profile=profile,
         progress=progress or Silent(),
     )
-    found = ran.measurement
+    measurement = board_run.measurement
     if device is not None:
-        found = _add_modelled_cycles(found, ran.clock_hz, work, device)
-    if found.place is CodePlace.RAM and record_of(manifest.target.core).system_bus:
+        measurement = _add_modelled_cycles(measurement, board_run.clock_hz, work, device)
+    if measurement.place is CodePlace.RAM and record_of(manifest.target.core).system_bus:
         slow = Code.SLOW_FETCH_FROM_RAM(core=manifest.target.core.value)
-        found = found.model_copy(update={"remarks": (*found.remarks, slow)})
+        measurement = measurement.model_copy(update={"remarks": (*measurement.remarks, slow)})
     if profile and not layers:
         remark = "the module names no layers to time: compile it again, with native or cmsis-nn"
-        found = found.model_copy(update={"remarks": (*found.remarks, remark)})
+        measurement = measurement.model_copy(update={"remarks": (*measurement.remarks, remark)})
     milliseconds = None
-    if ran.cycles is not None and ran.clock_hz:
-        milliseconds = round(1e3 * ran.cycles / ran.clock_hz, 6)
+    if board_run.cycles is not None and board_run.clock_hz:
+        milliseconds = round(1e3 * board_run.cycles / board_run.clock_hz, 6)
     return RunResult(
         outputs=tuple(
-            harness_streams.parse_outputs(b"".join(each), 0, outputs) for each in ran.outputs
+            harness_streams.parse_outputs(b"".join(output_bytes), 0, outputs)
+            for output_bytes in board_run.outputs
         ),
         instructions=None,
         instructions_by_sample=(),
@@ -85,9 +88,9 @@ def run_image(
         simulator="",
         level=Level.MEASURED,
         milliseconds=milliseconds,
-        cycles=ran.cycles,
-        clock_hz=ran.clock_hz,
-        measurement=found,
+        cycles=board_run.cycles,
+        clock_hz=board_run.clock_hz,
+        measurement=measurement,
     )
 
 
@@ -107,7 +110,7 @@ def verify_image(
         VerificationError: the outputs are beyond the tolerance.
     """
     golden = decode_golden(archive.members)
-    ran = run_image(
+    run = run_image(
         board,
         archive,
         image,
@@ -117,11 +120,11 @@ def verify_image(
         profile=profile,
         progress=progress,
     )
-    return verify_golden(archive, golden, ran)
+    return verify_golden(archive, golden, run)
 
 
 def _add_modelled_cycles(
-    found: Measurement, clock_hz: int | None, work: ModuleWork | None, device: DeviceProfile
+    measurement: Measurement, clock_hz: int | None, work: ModuleWork | None, device: DeviceProfile
 ) -> Measurement:
     """Add the modelled cycles, and a remark if the board does not run at its profile's clock."""
     update: dict[str, object] = {}
@@ -131,19 +134,19 @@ def _add_modelled_cycles(
             f"MHz of {device.name}: clock and wait states are as the board's firmware has set "
             "them, or as after a reset if there is none"
         )
-        update["remarks"] = (*found.remarks, remark)
+        update["remarks"] = (*measurement.remarks, remark)
     if work is None:
-        return found.model_copy(update=update)
+        return measurement.model_copy(update=update)
 
     def modelled(part: Work) -> int:
         cycles = speed.estimate_cycles(part, device, work.total)
-        if found.place is CodePlace.RAM:
+        if measurement.place is CodePlace.RAM:
             cycles -= speed.wait_cycles(part, device, work.total)
         return cycles
 
     update["modelled_cycles"] = modelled(work.total)
     update["layers"] = tuple(
         measured.model_copy(update={"modelled_cycles": modelled(layer.work)})
-        for measured, layer in zip(found.layers, work.layers, strict=False)
+        for measured, layer in zip(measurement.layers, work.layers, strict=False)
     )
-    return found.model_copy(update=update)
+    return measurement.model_copy(update=update)

@@ -52,7 +52,7 @@ def load_samples(
         Failure: there is no sandbox.
     """
     parts = load_in_parts(file, tensors, cut_settings(manifest, limit, aligned=aligned))
-    found, total = next(parts)
+    all_samples, total = next(parts)
     if (size := total * tensors.sample_bytes) > MAX_OUT_BYTES:
         raise UsageError(
             f"{file.name}: its {total:,} samples take {size >> 20:,} MiB; up to "
@@ -60,8 +60,8 @@ def load_samples(
             f"{total * MAX_OUT_BYTES // size:,}, or cut the recording into a folder of shorter ones"
         )
     for part, _ in parts:
-        found.samples.extend(part.samples)
-    return found
+        all_samples.samples.extend(part.samples)
+    return all_samples
 
 
 def load_in_parts(
@@ -74,10 +74,10 @@ def load_in_parts(
     """
     while True:
         part = _load_sample_file(file, tensors, cut, sandboxed=sandboxed)
-        found = split_into_calls(part, tensors, cut, file.name)
-        total = part.total or len(found.samples)
-        cut = replace(cut, first=cut.first + len(found.samples))
-        yield found, total
+        calls = split_into_calls(part, tensors, cut, file.name)
+        total = part.total or len(calls.samples)
+        cut = replace(cut, first=cut.first + len(calls.samples))
+        yield calls, total
         if cut.first >= total:
             return
 

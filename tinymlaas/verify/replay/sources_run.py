@@ -48,9 +48,9 @@ class HostLibrary:
         flags = (*toolchain_for(Core.HOST).cflags(_HOST), "-Iinclude", "-fno-strict-aliasing")
         recipe = Recipe(archive.manifest.name, Core.HOST, files, units, flags, {}, {}, False, ())
         step = sandbox.WorkKind.COMPILE
-        what = "compiling the module's sources"
+        activity = "compiling the module's sources"
         return HostLibrary(
-            archive, sandbox.call(make_library, recipe, step=step, what=what).library
+            archive, sandbox.call(make_library, recipe, step=step, what=activity).library
         )
 
     def run(

@@ -29,10 +29,10 @@ def plan_timing(
         StoreError: a module is missing from the store.
         Failure: a module crashed, or a tool is missing or failed.
     """
-    files = [keys.module_archive(each) for each in modules]
+    files = [keys.module_archive(digest) for digest in modules]
 
     def measure() -> Times:
-        archives = [read_archive(store.get(each)) for each in files]
+        archives = [read_archive(store.get(key)) for key in files]
         return Times(milliseconds=dict(zip(modules, time_modules(archives, cache), strict=True)))
 
     return CachedWork(keys.timings_key(pool, modules), Times, measure, reads=files)
@@ -51,7 +51,9 @@ def time_modules(archives: Sequence[Archive], cache: Path) -> list[float]:
         step=WorkKind.SIMULATE,
         what="timing the modules",
     )
-    if len(took) != len(distinct) or not all(0 <= each < _MAX_NANOSECONDS for each in took):
+    if len(took) != len(distinct) or not all(
+        0 <= nanoseconds < _MAX_NANOSECONDS for nanoseconds in took
+    ):
         raise RunFailed("the harness has measured an impossible time")
     by_library = dict(zip(distinct, took, strict=True))
     return [max(by_library[job.library], 1) / 1e6 for job in jobs]

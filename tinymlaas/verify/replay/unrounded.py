@@ -41,8 +41,8 @@ def read_unquantised(
     plain = {"dtype": DType.FLOAT32, "quantization": None}
     sensors = 0 if tensors.front_end is None else 1  # both models take the sensor's own integers
     specs = [
-        spec.model_copy(update=plain) if spec.quantization and at >= sensors else spec
-        for at, spec in enumerate(tensors.inputs)
+        spec.model_copy(update=plain) if spec.quantization and position >= sensors else spec
+        for position, spec in enumerate(tensors.inputs)
     ]
     if specs != list(tensors.inputs):
         with contextlib.suppress(UsageError):  # the file says that it is quantised already
@@ -55,10 +55,12 @@ def read_unquantised(
     return [list(map(real_values, sample, tensors.inputs)) for sample in samples]
 
 
-def _rounds_to(real: Sequence[Array], given: Sequence[Array], specs: Sequence[TensorSpec]) -> bool:
-    """Return whether quantising `real` gives the integers `given`, but for float32's rounding."""
+def _rounds_to(
+    real: Sequence[Array], integers: Sequence[Array], specs: Sequence[TensorSpec]
+) -> bool:
+    """Return whether quantising `real` gives the `integers`, but for float32's rounding."""
     return all(
         np.abs(quantised(x, spec).astype(np.int64) - steps).max(initial=0) <= 1
-        for x, steps, spec in zip(real, given, specs, strict=True)
+        for x, steps, spec in zip(real, integers, specs, strict=True)
         if spec.quantization is not None
     )

@@ -71,7 +71,7 @@ def run_on_machine(job: RunJob) -> JobResult:
 def _bound_stack(bench: RunFolder, trace: Trace | None) -> int | None:
     core = bench.job.target.core
     listing = trace.listing if trace else read_listing(bench.folder / FIRMWARE, core)
-    entries = [f"{bench.job.name}_{each}" for each in ("init", "reset", "invoke")]
+    entries = [f"{bench.job.name}_{suffix}" for suffix in ("init", "reset", "invoke")]
     return bound_stack(listing, core, entries)
 
 

@@ -82,24 +82,26 @@ def _run_harness(bench: RunFolder, command: Sequence[str]) -> JobResult:
     Raises:
         RunFailed: the module crashed, reported an error or did not end in time.
     """
-    where = record_of(bench.job.target.core).runner or HOST
-    done = bench.run_command(command, where)
+    machine_name = record_of(bench.job.target.core).runner or HOST
+    done = bench.run_command(command, machine_name)
     if done.returncode != 0:
-        raise RunFailed(f"the module failed on {where}: {done.stderr}")
+        raise RunFailed(f"the module failed on {machine_name}: {done.stderr}")
     return bench.read_result(0)
 
 
 def run_on_host(job: RunJob) -> JobResult:
     """Link a module with the harness, and run it as a process; runs in the sandbox."""
     bench, command = _prepare_run(job)
-    ran = _run_harness(bench, command)
+    job_result = _run_harness(bench, command)
     if not job.places[0].counter:
-        return ran
+        return job_result
     # The plugin writes the instruction count before and after each call. The second call is an
     # empty one, and its count is the overhead.
     marks = [int(line) for line in (bench.folder / "counts.out").read_text().split()]
     calls = [end - begin for begin, end in zip(marks[::2], marks[1::2], strict=False)]
-    return replace(ran, instructions=tuple(count - calls[1] for count in calls[_CALLS_BEFORE:]))
+    return replace(
+        job_result, instructions=tuple(count - calls[1] for count in calls[_CALLS_BEFORE:])
+    )
 
 
 def link_static_program(job: RunJob) -> bytes:

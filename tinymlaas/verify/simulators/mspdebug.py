@@ -53,9 +53,9 @@ def check_duration(summary: ModelSummary) -> None:
         CannotSimulate: it has too many MACs.
     """
     integer = any(use.dtype in ("int8", "uint8") for use in summary.operators)
-    if summary.macs > (most := _MAX_INT8_MACS if integer else _MAX_FLOAT_MACS):
+    if summary.macs > (max_macs := _MAX_INT8_MACS if integer else _MAX_FLOAT_MACS):
         raise CannotSimulate(
-            f"{SIMULATOR} is too slow for {summary.macs:,} MACs; the limit is {most:,}"
+            f"{SIMULATOR} is too slow for {summary.macs:,} MACs; the limit is {max_macs:,}"
         )
 
 
@@ -110,7 +110,9 @@ def _estimate_cycles(bench: RunFolder, instructions: int) -> ModuleWork | None:
     too slow to print every instruction.
     """
     commands = list(_mspdebug_commands(bench.job))
-    begin = [at for at, each in enumerate(commands) if each == _CLOCK][2 * _FIRST_INFERENCE]
+    begin = [index for index, command in enumerate(commands) if command == _CLOCK][
+        2 * _FIRST_INFERENCE
+    ]
     repeatable = random.Random(0)  # noqa: S311 - no secret
     points = sorted(
         repeatable.sample(range(1, instructions + 1), min(instructions, _SAMPLED_INSTRUCTIONS))

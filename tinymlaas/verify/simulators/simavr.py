@@ -70,7 +70,7 @@ def run_in_simavr(job: RunJob) -> JobResult:
             if chip is chips[-1] and chip.ram >= _LARGE_RAM:
                 raise
             continue
-        cycles = tuple(each for _, counted in runs for each in counted)
+        cycles = tuple(count for _, batch_cycles in runs for count in batch_cycles)
         work = ModuleWork(total=Work(cycles=cycles[0])) if runs[0][1] else None
         return JobResult(number, tuple(part for part, _ in runs), work, cycles=cycles)
     names = " and ".join(chip.cpu for chip in chips)
@@ -117,14 +117,14 @@ def _read_sample_cycles(bench: RunFolder) -> list[int]:
     path = bench.folder / _MARKS
     text = path.read_text(errors="replace") if path.exists() else ""
     scale = _TIMESCALE.search(text)
-    marks = dropwhile(lambda found: int(found[1], 2) != 1, _MARK.findall(text))
+    marks = dropwhile(lambda mark: int(mark[1], 2) != 1, _MARK.findall(text))
     times = [int(time) for time, _ in marks]
     calls = [after - before for before, after in zip(times[::2], times[1::2], strict=False)]
     if scale is None:
         return []
     # The second call is an empty one, and its time is the overhead. Samples begin at the fourth.
-    ticks = (max(0, each - calls[1]) * int(scale[1]) for each in calls[3:])
-    return [round(each / 1000) if scale[2] == "n" else each for each in ticks]
+    ticks = (max(0, duration - calls[1]) * int(scale[1]) for duration in calls[3:])
+    return [round(tick_count / 1000) if scale[2] == "n" else tick_count for tick_count in ticks]
 
 
 def _link(bench: RunFolder, chip: Chip, samples: Sequence[Sample], script: Commands | None) -> Path:
@@ -166,8 +166,8 @@ def _run(bench: RunFolder, chip: Chip, program: Path) -> bytes:
             f"the module crashed on {chip.name}: a jump out of the program or an unknown "
             "instruction"
         )
-    why = lines[-1][1].strip()
-    if why:
-        error = StackTooDeep if why.startswith(NO_STACK) else RunFailed
-        raise error(f"the module failed on {chip.name}: {why}")
+    reason = lines[-1][1].strip()
+    if reason:
+        error = StackTooDeep if reason.startswith(NO_STACK) else RunFailed
+        raise error(f"the module failed on {chip.name}: {reason}")
     return bytes.fromhex("".join(line for kind, line in lines if kind == "D"))

@@ -90,9 +90,9 @@ def read_flash(program: str, origin: int) -> bytes:
             "<5I", elf, table + number * entry_bytes
         )
         if kind == 1 and size and address >= origin:
-            at = address - origin
-            image += bytes(max(at + size - len(image), 0))
-            image[at : at + size] = elf[offset : offset + size]
+            start = address - origin
+            image += bytes(max(start + size - len(image), 0))
+            image[start : start + size] = elf[offset : offset + size]
     return bytes(image)
 
 
@@ -168,10 +168,12 @@ class Machine:
             if self.shared.traced:
                 return 0
             if error in (uc.UC_ERR_EXCEPTION, uc.UC_ERR_INSN_INVALID) and self._is_request(pc):
-                what, block = map(self.engine.reg_read, self.ARGUMENTS)
-                if what == EXIT:
+                operation, block = map(self.engine.reg_read, self.ARGUMENTS)
+                if operation == EXIT:
                     return self._read_words(block, 2)[1]
-                self.engine.reg_write(self.ARGUMENTS[0], self._serve(what, block, inputs, outputs))
+                self.engine.reg_write(
+                    self.ARGUMENTS[0], self._serve(operation, block, inputs, outputs)
+                )
                 pc += len(self.REQUEST)
             elif faulted:
                 sys.exit(f"lockup: the fault handler has failed too, at {pc:#010x}")
@@ -197,30 +199,30 @@ class Machine:
     def _read_words(self, address: int, count: int) -> tuple[int, ...]:
         return struct.unpack(f"<{count}I", self.engine.mem_read(address, 4 * count))
 
-    def _serve(self, what: int, block: int, inputs: BinaryIO, outputs: BinaryIO) -> int:
+    def _serve(self, operation: int, block: int, inputs: BinaryIO, outputs: BinaryIO) -> int:
         """Answer a request for semihosting. The firmware gets no other files than these two."""
         try:
-            if what == READ:
+            if operation == READ:
                 _, address, size = self._read_words(block, 3)
                 data = inputs.read(size)
                 self.engine.mem_write(address, data)
                 return size - len(data)
-            if what == WRITE:
+            if operation == WRITE:
                 _, address, size = self._read_words(block, 3)
                 outputs.write(self.engine.mem_read(address, size))
                 outputs.flush()  # the file's size shows the progress
                 return 0
-            if what == WRITE0:
+            if operation == WRITE0:
                 for address in range(block, block + MAX_MESSAGE_BYTES):
                     if (byte := self.engine.mem_read(address, 1)) == b"\0":
                         break
                     sys.stderr.buffer.write(byte)
                 return 0
-            if what == OPEN:
+            if operation == OPEN:
                 return INPUT_FILE if self._read_words(block, 2)[1] == MODE_RB else OUTPUT_FILE
         except uc.UcError:  # the module has given the harness an address without memory
             return NOWHERE
-        return 0 if what == CLOSE else NOWHERE
+        return 0 if operation == CLOSE else NOWHERE
 
     def reset(self) -> int:
         """Do what the core does at a reset, and return its first instruction's address."""

@@ -54,22 +54,26 @@ class _Node:
     def __init__(self, node: Any, model: Any) -> None:
         self._node = node
         self._model = model
-        self._given = {each.name: helper.get_attribute_value(each) for each in node.attribute}
+        self._given = {
+            attribute.name: helper.get_attribute_value(attribute) for attribute in node.attribute
+        }
         self.reads = frozenset(_input_tensor_names(node))
         self.outputs = [name for name in node.output if name]
         self._session: OnnxReference | None = None
         self._in_float32 = False
         if node.op_type == "Cast" and self._given["to"] == TensorProto.FLOAT:
-            next(each for each in node.attribute if each.name == "to").i = TensorProto.DOUBLE
+            next(
+                attribute for attribute in node.attribute if attribute.name == "to"
+            ).i = TensorProto.DOUBLE
 
     def run(self, values: dict[str, Array]) -> list[Array]:
         """Compute the ONNX node's outputs from `values`, the tensors computed so far."""
         node = self._node
-        given = self._given
-        written_out = given.get("auto_pad", b"NOTSET") in (b"NOTSET", b"VALID")
-        if node.op_type in _IN_NUMPY and written_out and not given.get("ceil_mode"):
+        attributes = self._given
+        written_out = attributes.get("auto_pad", b"NOTSET") in (b"NOTSET", b"VALID")
+        if node.op_type in _IN_NUMPY and written_out and not attributes.get("ceil_mode"):
             operands = (values[name] for name in node.input if name)
-            return [np.asarray(_IN_NUMPY[node.op_type](given, *operands))]
+            return [np.asarray(_IN_NUMPY[node.op_type](attributes, *operands))]
         feeds = {name: values[name] for name in sorted(self.reads) if name in values}
         if not self._in_float32:
             try:
@@ -107,27 +111,29 @@ def _input_tensor_names(node: Any) -> Iterator[str]:
             yield from _input_tensor_names(inner)
 
 
-def _window_from_attributes(size: Sequence[int], given: _Attributes) -> windows.Window:
+def _window_from_attributes(size: Sequence[int], attributes: _Attributes) -> windows.Window:
     ones = [1] * len(size)
-    pads = given.get("pads") or [0] * 2 * len(size)
+    pads = attributes.get("pads") or [0] * 2 * len(size)
     sides = list(zip(pads[: len(size)], pads[len(size) :], strict=True))
-    return windows.Window(size, given.get("strides") or ones, given.get("dilations") or ones, sides)
+    return windows.Window(
+        size, attributes.get("strides") or ones, attributes.get("dilations") or ones, sides
+    )
 
 
-def _conv(given: _Attributes, x: Array, weights: Array, bias: Array | None = None) -> Any:
-    result = windows.convolve(x, weights, _window_from_attributes(weights.shape[2:], given))
+def _conv(attributes: _Attributes, x: Array, weights: Array, bias: Array | None = None) -> Any:
+    result = windows.convolve(x, weights, _window_from_attributes(weights.shape[2:], attributes))
     return result if bias is None else result + bias.reshape(-1, *[1] * (x.ndim - 2))
 
 
-def _average_pool(given: _Attributes, x: Array) -> Array:
-    window = _window_from_attributes(given["kernel_shape"], given)
-    return windows.average_pool(x, window, count_padding=bool(given.get("count_include_pad")))
+def _average_pool(attributes: _Attributes, x: Array) -> Array:
+    window = _window_from_attributes(attributes["kernel_shape"], attributes)
+    return windows.average_pool(x, window, count_padding=bool(attributes.get("count_include_pad")))
 
 
-def _normalise_groups(given: _Attributes, x: Array, scale: Array, bias: Array) -> Array:
+def _normalise_groups(attributes: _Attributes, x: Array, scale: Array, bias: Array) -> Array:
     """Before opset 21, `scale` and `bias` have a number for each group, later for each channel."""
-    groups = x.reshape(len(x), given.get("num_groups") or x.shape[1], -1)
-    spread = np.sqrt(groups.var(-1, keepdims=True) + given.get("epsilon", 1e-5))
+    groups = x.reshape(len(x), attributes.get("num_groups") or x.shape[1], -1)
+    spread = np.sqrt(groups.var(-1, keepdims=True) + attributes.get("epsilon", 1e-5))
     rows = ((groups - groups.mean(-1, keepdims=True)) / spread).reshape(len(x), len(scale), -1)
     return np.asarray(rows * scale[:, None] + bias[:, None]).reshape(x.shape)
 

@@ -50,19 +50,21 @@ class Interpreter:
         """
         self._saturating = _SATURATING if saturates else set()
         self._graph = graph = read_tflite(data).graphs[0]
-        if unknown := {each.name for each in graph.operators} - _OPERATORS.keys():
+        if unknown := {operator.name for operator in graph.operators} - _OPERATORS.keys():
             raise UnsupportedModel(f"the float64 reference does not implement {min(unknown)}")
-        if any(each.quantization.scales and "INT" in each.type for each in graph.tensors):
+        if any(tensor.quantization.scales and "INT" in tensor.type for tensor in graph.tensors):
             raise UnsupportedModel("the float64 reference cannot run quantised tensors")
-        self._options = [each.builtinOptions for each in unpack(data).subgraphs[0].operators]
+        self._options = [
+            operator.builtinOptions for operator in unpack(data).subgraphs[0].operators
+        ]
         self._last_reader = {number: op for op in graph.operators for number in op.inputs}
         buffers = constant_bytes(data)
         self._constants = {
-            number: widen(np.frombuffer(buffers[each.buffer], each.type.lower())).reshape(
-                each.shape
+            number: widen(np.frombuffer(buffers[tensor.buffer], tensor.type.lower())).reshape(
+                tensor.shape
             )
-            for number, each in enumerate(graph.tensors)
-            if each.data_bytes is not None
+            for number, tensor in enumerate(graph.tensors)
+            if tensor.data_bytes is not None
         }
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:
@@ -151,7 +153,9 @@ def _gather(node: _Node, x: Array, indices: Array) -> Any:
 
 
 def _slice(node: _Node, x: Array, begin: Array, _: Array) -> Any:
-    return x[tuple(slice(at, at + size) for at, size in zip(begin, node.shape, strict=True))]
+    return x[
+        tuple(slice(start, start + size) for start, size in zip(begin, node.shape, strict=True))
+    ]
 
 
 def _split_by_sizes(_: _Node, x: Array, sizes: Array, axis: Array) -> Any:

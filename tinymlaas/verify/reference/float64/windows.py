@@ -26,8 +26,8 @@ class Window:
         axes = list(zip(padded.shape[2:], self.size, self.strides, self.dilations, strict=True))
         for tap in np.ndindex(*self.size):
             parts = (
-                slice(at * dilation, length - (size - 1 - at) * dilation, stride)
-                for at, (length, size, stride, dilation) in zip(tap, axes, strict=True)
+                slice(position * dilation, length - (size - 1 - position) * dilation, stride)
+                for position, (length, size, stride, dilation) in zip(tap, axes, strict=True)
             )
             yield padded[(slice(None), slice(None), *parts)]
 
@@ -38,8 +38,10 @@ def convolve(x: Array, weights: Array, window: Window) -> Array:
     groups = x.shape[1] // depth
     by_tap = np.moveaxis(weights.reshape(groups, results // groups, depth, -1), -1, 0)
     products = (
-        (w @ seen.reshape(len(x), groups, depth, -1)).reshape(len(x), results, *seen.shape[2:])
-        for w, seen in zip(by_tap, window.taps(x, 0), strict=True)
+        (w @ tap_inputs.reshape(len(x), groups, depth, -1)).reshape(
+            len(x), results, *tap_inputs.shape[2:]
+        )
+        for w, tap_inputs in zip(by_tap, window.taps(x, 0), strict=True)
     )
     return np.asarray(reduce(np.add, products))
 

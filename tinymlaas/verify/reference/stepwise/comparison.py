@@ -60,11 +60,11 @@ def compare_stepwise(
     promises: Promises,
     taps: Sequence[Tap],
     inputs: Samples,
-    shown: Samples,
+    module_tensors: Samples,
 ) -> StepwiseResult:
     """Compare a module's outputs and intermediate tensors (`taps`) with the reference's.
 
-    `shown` has the module's values for each of the consecutive `inputs`.
+    `module_tensors` has the module's values for each of the consecutive `inputs`.
 
     Raises:
         UnsupportedModel: the reference cannot run the model in stretches.
@@ -72,7 +72,7 @@ def compare_stepwise(
     model = _cut_model(data, summary, promises, taps, inputs)
     compared = sorted(model.rules)
     with np.errstate(all="ignore"):
-        comparison = _Comparison(model, summary, inputs, shown)
+        comparison = _Comparison(model, summary, inputs, module_tensors)
         numerics = [comparison.check_tensor(position) for position in compared]
     return StepwiseResult(
         compared=compared,
@@ -93,13 +93,13 @@ def measure_output_noise(data: bytes, summary: ModelSummary, inputs: Samples) ->
     model = _cut_model(data, summary, (), (), inputs)
 
     def run(noise: int | None) -> Sequence[Array]:
-        found = model.run(inputs, [()] * len(inputs), noise)
-        return stack([[*each.values.values()] for each in found])
+        expectations = model.run(inputs, [()] * len(inputs), noise)
+        return stack([[*expected.values.values()] for expected in expectations])
 
     with np.errstate(all="ignore"):
         plain = run(None)
         moved = [max_differences(plain, run(pattern)) for pattern in range(NOISE_PATTERNS)]
-    return [float(each) for each in np.max(moved, axis=(0, 1))]
+    return [float(distance) for distance in np.max(moved, axis=(0, 1))]
 
 
 def _cut_model(
@@ -130,14 +130,14 @@ class _Comparison:
     """
 
     def __init__(
-        self, model: Stretches, summary: ModelSummary, inputs: Samples, shown: Samples
+        self, model: Stretches, summary: ModelSummary, inputs: Samples, module_tensors: Samples
     ) -> None:
         self._model = model
         self._specs = summary.outputs
         self._stateful = summary.stateful
         self._inputs = inputs
-        self._shown = shown
-        self._expected = model.run(inputs, shown)
+        self._shown = module_tensors
+        self._expected = model.run(inputs, module_tensors)
         self.outputs: list[Array] = []
         self.inconclusive = np.zeros(len(inputs), bool)
 
@@ -148,24 +148,26 @@ class _Comparison:
         """
         rule = self._model.rules[position]
         actual = np.stack([sample[position] for sample in self._shown])
-        values = np.stack([each.values[position] for each in self._expected])
+        values = np.stack([expected.values[position] for expected in self._expected])
         numerics = compare([[values]], [[actual]], [0.0])
         errors = sample_errors([values], [actual], [values], stepped=False)
         if values.dtype.kind == "f":
             bound = relative_rounding_error([values])
-            judged = errors
+            decisive_errors = errors
         else:
             bound = 0.0
-            target = np.stack([_targets(each)[position] for each in self._expected])
+            target = np.stack([_targets(expected)[position] for expected in self._expected])
             target = np.where(np.isnan(target), actual, target)  # no format defines a quantised NaN
-            judged = sample_errors([target], [actual], [target], stepped=True)
-        over_tolerance = judged.exceeding([bound], rule.allowed)[:, 0] & (errors.absolute[:, 0] > 0)
+            decisive_errors = sample_errors([target], [actual], [target], stepped=True)
+        over_tolerance = decisive_errors.exceeding([bound], rule.allowed)[:, 0] & (
+            errors.absolute[:, 0] > 0
+        )
         wrong = over_tolerance
         # A sample is undecided if a rounding that the module does not expose may explain its error.
         undecided = np.full(len(actual), rule.precision is Precision.LOOSE)
         if over_tolerance.any() and Precision.EXACT < rule.precision < Precision.LOOSE:
             leeway = self._leeway.tensors[position][:, None]
-            wrong = over_tolerance & judged.exceeding([bound], rule.allowed + leeway)[:, 0]
+            wrong = over_tolerance & decisive_errors.exceeding([bound], rule.allowed + leeway)[:, 0]
             if rule.precision is Precision.UNLESS_TIED:
                 undecided = wrong & self._leeway.tied
             self.inconclusive |= over_tolerance & (undecided | ~wrong)
@@ -178,8 +180,10 @@ class _Comparison:
         elif values.dtype.kind == "f":  # the quantiser's result is compared too
             wrong = wrong & ~undecided
         else:
-            far = errors.absolute > np.maximum(QUANTIZED_STEPS, QUANTIZED_TOLERANCE * errors.scale)
-            wrong = wrong & (far[:, 0] | ~undecided)
+            is_far_off = errors.absolute > np.maximum(
+                QUANTIZED_STEPS, QUANTIZED_TOLERANCE * errors.scale
+            )
+            wrong = wrong & (is_far_off[:, 0] | ~undecided)
         if not wrong.any():
             return numerics.model_copy(update={"tolerance": max(bound, numerics.max_rel_error)})
         return Numerics(
@@ -199,7 +203,7 @@ class _Comparison:
         tensors = {position: np.zeros(count) for position in self._model.rules}
         hidden = {key: np.full(count, _MIN_TIE_STEPS) for key in self._expected[0].hidden}
         targets = [*map(_targets, self._expected)]
-        steps = [each.hidden for each in self._expected]
+        steps = [expected.hidden for expected in self._expected]
         margins = choose_noise_margins(self._inputs, linked=self._stateful)
         for pattern in range(NOISE_PATTERNS):
             try:
@@ -207,11 +211,13 @@ class _Comparison:
             except Rejection:  # a sample lies at the end of what the model takes
                 continue
             _widen_leeway(tensors, margins, targets, [*map(_targets, noisy)])
-            _widen_leeway(hidden, margins, steps, [each.hidden for each in noisy])
+            _widen_leeway(hidden, margins, steps, [expected.hidden for expected in noisy])
         tied = np.zeros(count, bool)
         for key, leeway in hidden.items():
             # A value in quantisation steps is at a tie if its fraction is 0.5.
-            distances = [np.abs(each[key] % 1 - 0.5).min(initial=np.inf) for each in steps]
+            distances = [
+                np.abs(sample_steps[key] % 1 - 0.5).min(initial=np.inf) for sample_steps in steps
+            ]
             tied |= ~(np.array(distances) > leeway)  # also true for NaN
         return _Leeway(
             tensors, np.logical_or.accumulate(tied) if self._model.ties_persist else tied
@@ -228,7 +234,7 @@ def _widen_leeway(
     plain: Sequence[Mapping[int, Array]],
     noisy: Sequence[Mapping[int, Array]],
 ) -> None:
-    for key, known in leeway.items():
+    for key, current_leeway in leeway.items():
         before = np.stack([sample[key] for sample in plain])
         after = np.stack([sample[key] for sample in noisy])
-        leeway[key] = np.maximum(known, margins * max_differences([before], [after])[:, 0])
+        leeway[key] = np.maximum(current_leeway, margins * max_differences([before], [after])[:, 0])

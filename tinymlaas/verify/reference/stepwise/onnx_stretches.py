@@ -58,7 +58,7 @@ class OnnxStretches:
         self._stream = summary.stream
         self._output_count = len(graph.output)
         self._writers = {name: node for node in graph.node for name in node.output}
-        self._constants = {each.name: each for each in graph.initializer}
+        self._constants = {initializer.name: initializer for initializer in graph.initializer}
         self._taps = dict(enumerate(taps, len(summary.outputs)))
         # A position is an index into the module's outputs followed by its taps. These are the
         # positions of the taps that the reference continues from, by the index of their node.
@@ -78,9 +78,9 @@ class OnnxStretches:
         sources = [name for name, _ in self._quantisers.values()]
         self._kept = [*dict.fromkeys([*self._names.values(), *sources])]
         for number, name in enumerate(self._kept):
-            kept = f"tinymlaas_kept_{number}"
-            graph.node.append(onnx.helper.make_node("Identity", [name], [kept]))
-            graph.output.append(onnx.helper.make_empty_tensor_value_info(kept))
+            output_name = f"tinymlaas_kept_{number}"
+            graph.node.append(onnx.helper.make_node("Identity", [name], [output_name]))
+            graph.output.append(onnx.helper.make_empty_tensor_value_info(output_name))
         self._data = bytes(model.SerializeToString())
 
     def _cut_graph(self, graph: Any) -> None:
@@ -105,7 +105,7 @@ class OnnxStretches:
         loose = _tensors_after_hidden_rounding(graph, set(self._fed), set())
         pairs = self._stream.state if self._stream else ()
         if any(outputs[computed] in loose for _, computed in pairs):
-            states = {inputs[given] for given, _ in pairs}
+            states = {inputs[state_input] for state_input, _ in pairs}
             loose = _tensors_after_hidden_rounding(graph, set(self._fed), states)
 
         def make_rule(name: str, allowed: float) -> Rule:
@@ -151,8 +151,8 @@ class OnnxStretches:
         zero = self._read_constant(node.input[2]) if any(node.input[2:]) else np.zeros(())
         if scale is None or zero is None or scale.size != 1 or scale.dtype != np.float32:
             return None
-        found = Quantiser(scale.item(), int(zero.item()), result.dtype.name)
-        return found if found.scale > 0 else None
+        quantiser = Quantiser(scale.item(), int(zero.item()), result.dtype.name)
+        return quantiser if quantiser.scale > 0 else None
 
     def _only_selects(self, name: str, quantiser: Quantiser) -> bool:
         """Return whether tensor `name` comes from a DequantizeLinear with `quantiser`'s scale.
@@ -177,19 +177,23 @@ class OnnxStretches:
             node = self._writers.get(node.input[0])
         if node is None or node.op_type not in _PRODUCTS:
             return np.inf
-        found: float = next((abs(each.f) for each in node.attribute if each.name == "alpha"), 1.0)
+        sum_scale: float = next(
+            (abs(attribute.f) for attribute in node.attribute if attribute.name == "alpha"), 1.0
+        )
         for operand in map(self._writers.get, node.input[:2]):
             if operand is None or operand.op_type != "DequantizeLinear":
                 return np.inf
             scales = self._read_constant(operand.input[1])
-            found *= np.inf if scales is None else float(np.abs(scales).max())
-        return found
+            sum_scale *= np.inf if scales is None else float(np.abs(scales).max())
+        return sum_scale
 
     def _with_state(self, model: Reference) -> Reference:
         return StreamReference(model, self._stream, variables=False) if self._stream else model
 
-    def run(self, inputs: Samples, shown: Samples, noise: int | None = None) -> list[Expected]:
-        """Return the expected tensors for consecutive `inputs`, given the module's own (`shown`).
+    def run(
+        self, inputs: Samples, module_tensors: Samples, noise: int | None = None
+    ) -> list[Expected]:
+        """Return the expected tensors for consecutive `inputs`, given the `module_tensors`.
 
         The run starts from the initial state. `noise` selects a pattern of rounding noise to add.
         """
@@ -197,20 +201,24 @@ class OnnxStretches:
         model = _CutModel(data, self._output_count)
         reference = self._with_state(model)
         taps = self._taps
-        found = []
-        for given, tensors in zip(inputs, shown, strict=True):
+        expectations = []
+        for sample, tensors in zip(inputs, module_tensors, strict=True):
             model.fed = [
                 from_tap_layout(taps[n], tensors[n], x) for n, x in self._example_tensors.items()
             ]
-            values = dict(enumerate(reference.run(given)))
-            kept = dict(zip(self._kept, model.tensors, strict=True))
-            values |= {n: to_tap_layout(taps[n], kept[name]) for n, name in self._names.items()}
+            values = dict(enumerate(reference.run(sample)))
+            tensor_of = dict(zip(self._kept, model.tensors, strict=True))
+            values |= {
+                n: to_tap_layout(taps[n], tensor_of[name]) for n, name in self._names.items()
+            }
             unrounded = {
-                n: to_tap_layout(taps[n], quantiser.to_steps(kept[name]), self._example_tensors[n])
+                n: to_tap_layout(
+                    taps[n], quantiser.to_steps(tensor_of[name]), self._example_tensors[n]
+                )
                 for n, (name, quantiser) in self._quantisers.items()
             }
-            found.append(Expected(values, unrounded))
-        return found
+            expectations.append(Expected(values, unrounded))
+        return expectations
 
 
 class _CutModel(OnnxReference):
@@ -233,11 +241,13 @@ class _CutModel(OnnxReference):
         return results[: self._output_count]
 
 
-def _tensors_after_hidden_rounding(graph: Any, seen: set[int], inputs: set[str]) -> set[str]:
+def _tensors_after_hidden_rounding(
+    graph: Any, checked_nodes: set[int], inputs: set[str]
+) -> set[str]:
     """Return the names of the tensors that an unchecked rounding may have changed.
 
-    They are `inputs`, the results of quantising nodes whose index is not in `seen`, and all that is
-    computed from these.
+    They are `inputs`, the results of quantising nodes whose index is not in `checked_nodes`, and
+    all that is computed from these.
     """
     computed = {value.name for value in runtime_inputs(graph)}
     loose = set(inputs)
@@ -245,6 +255,6 @@ def _tensors_after_hidden_rounding(graph: Any, seen: set[int], inputs: set[str])
         names = set(names_read_by(node))
         if names & computed:
             computed.update(filter(None, node.output))
-            if names & loose or (node.op_type in ROUNDING and index not in seen):
+            if names & loose or (node.op_type in ROUNDING and index not in checked_nodes):
                 loose.update(filter(None, node.output))
     return loose

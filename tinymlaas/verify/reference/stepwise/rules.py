@@ -88,8 +88,10 @@ class Stretches(Protocol):
     rules: dict[int, Rule]
     ties_persist: bool
 
-    def run(self, inputs: Samples, shown: Samples, noise: int | None = None) -> list[Expected]:
-        """Return the expected tensors for consecutive `inputs`, given the module's own (`shown`).
+    def run(
+        self, inputs: Samples, module_tensors: Samples, noise: int | None = None
+    ) -> list[Expected]:
+        """Return the expected tensors for consecutive `inputs`, given the `module_tensors`.
 
         With `noise`, floats are disturbed by the pattern of that number; see `draw_factors`.
         """

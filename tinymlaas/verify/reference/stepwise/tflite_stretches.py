@@ -61,9 +61,12 @@ class TfliteStretches:
 
         graph = self._graph
         self._quantisers = {
-            each.outputs[0]: (each.inputs[0], _read_quantiser(graph.tensors[each.outputs[0]]))
-            for each in graph.operators
-            if each.name == "QUANTIZE" and graph.tensors[each.inputs[0]].type == "FLOAT32"
+            operator.outputs[0]: (
+                operator.inputs[0],
+                _read_quantiser(graph.tensors[operator.outputs[0]]),
+            )
+            for operator in graph.operators
+            if operator.name == "QUANTIZE" and graph.tensors[operator.inputs[0]].type == "FLOAT32"
         }
         # The float tensors that are quantised, each with its quantiser. A stretch ends there.
         float_ends = dict(self._quantisers.values())
@@ -101,7 +104,7 @@ class TfliteStretches:
         """
         graph = self._graph
         pairs = self._summary.stream.state if self._summary.stream else ()
-        as_read = {graph.inputs[given]: state for given, _ in pairs}
+        as_read = {graph.inputs[state_input]: state for state_input, _ in pairs}
         rules: dict[int, Rule] = {}
         stored = [state]
         for layer, operator in enumerate(graph.operators):
@@ -162,17 +165,19 @@ class TfliteStretches:
     def _is_promised(self, operator: TfliteOperator, graph: TfliteGraph) -> bool:
         if operator.subgraphs:
             return all(
-                self._is_promised(each, body) or _keeps_values(each, body)
+                self._is_promised(body_operator, body) or _keeps_values(body_operator, body)
                 for body in (self._graphs[number] for number in operator.subgraphs)
-                for each in body.operators
-                if any(_is_quantised(body.tensors[index]) for index in each.outputs)
+                for body_operator in body.operators
+                if any(_is_quantised(body.tensors[index]) for index in body_operator.outputs)
             )
         inputs = (graph.tensors[index] for index in operator.inputs if index >= 0)
-        dtype = next((each.type.lower() for each in inputs if each.data_bytes is None), "")
+        dtype = next((tensor.type.lower() for tensor in inputs if tensor.data_bytes is None), "")
         return (dtype, operator.name) in self._promises
 
-    def run(self, inputs: Samples, shown: Samples, noise: int | None = None) -> list[Expected]:
-        """Return the expected tensors for consecutive `inputs`, given the module's own (`shown`).
+    def run(
+        self, inputs: Samples, module_tensors: Samples, noise: int | None = None
+    ) -> list[Expected]:
+        """Return the expected tensors for consecutive `inputs`, given the `module_tensors`.
 
         The run starts from the initial state. `noise` selects a pattern of rounding noise to add.
         """
@@ -183,13 +188,13 @@ class TfliteStretches:
             reference = StreamReference(reference, stream, variables=variables, limit=limit)
         reference.reset()
         self._noise = noise
-        found = []
-        for given, tensors in zip(inputs, shown, strict=True):
+        expectations = []
+        for sample, tensors in zip(inputs, module_tensors, strict=True):
             self._shown = tensors
-            seeds = enumerate(given, len(self._graph.tensors))
+            seeds = enumerate(sample, len(self._graph.tensors))
             reference.run([self._add_noise(seed, values) for seed, values in seeds])
-            found.append(self._collect_tensors())
-        return found
+            expectations.append(self._collect_tensors())
+        return expectations
 
     def _intercept(self, index: int, values: Array) -> Array:
         self._computed[index] = values
@@ -203,16 +208,16 @@ class TfliteStretches:
         return np.asarray(values * self._draw_factors(values.shape, self._noise, seed))
 
     def _collect_tensors(self) -> Expected:
-        found = Expected({}, {}, {index: self._read_unrounded(index) for index in self._hidden})
+        expected = Expected({}, {}, {index: self._read_unrounded(index) for index in self._hidden})
         for position, index in self._indices.items():
             if (values := self._computed.get(index)) is None:  # an input or a constant
                 (values,) = self._interpreter.read_tensors([index])
             tap = self._taps.get(position)
-            found.values[position] = np.array(to_tap_layout(tap, values) if tap else values)
+            expected.values[position] = np.array(to_tap_layout(tap, values) if tap else values)
             if index in self._quantisers and self.rules[position].allowed:
                 steps = self._read_unrounded(index)
-                found.unrounded[position] = to_tap_layout(tap, steps, values) if tap else steps
-        return found
+                expected.unrounded[position] = to_tap_layout(tap, steps, values) if tap else steps
+        return expected
 
     def _read_unrounded(self, index: int) -> Array:
         source, quantiser = self._quantisers[index]
@@ -235,5 +240,5 @@ def _keeps_state(operator: TfliteOperator, graph: TfliteGraph) -> bool:
 def _keeps_values(operator: TfliteOperator, graph: TfliteGraph) -> bool:
     """Return whether an operator only moves or selects values, and rescales none."""
     tensors = (graph.tensors[n] for n in (*operator.inputs, *operator.outputs) if n >= 0)
-    scales = {each.quantization for each in tensors if _is_quantised(each)}
+    scales = {tensor.quantization for tensor in tensors if _is_quantised(tensor)}
     return len(scales) <= 1 and (only_moves_data(operator.name) or operator.name in _SELECTING)
