@@ -143,8 +143,8 @@ def _check_link_result(fitted: LinkResult, target: CapabilityClass) -> None:
         raise CompilerCrashed("linking for the board returned memory that the board does not have")
 
 
-def _check_sections(sections: Sequence[elf_image.Section], *more: int) -> None:
-    if any(size < 0 for size in (*more, *(section.size for section in sections))):
+def _check_sections(sections: Sequence[elf_image.Section], *other_sizes: int) -> None:
+    if any(size < 0 for size in (*other_sizes, *(section.size for section in sections))):
         raise CompilerCrashed("the module has sections of impossible sizes")
     odd = [section.name for section in sections if not section.name.isprintable()]
     if odd:

@@ -141,7 +141,7 @@ def _candidate_placements(
     """
     by_length = sorted(target.memory, key=lambda region: -region.length)
     flash = [region for region in by_length if region.kind is MemoryKind.FLASH]
-    ram = [each for each in by_length if each.kind is MemoryKind.RAM and each != first.fast]
+    ram = [bank for bank in by_length if bank.kind is MemoryKind.RAM and bank != first.fast]
     static = needed.static_bytes - sum(u.bytes for u in needed.sections if u.section == ".fast")
     constants = sum(use.bytes for use in needed.sections if use.section == ".weights")
     weights = [
@@ -155,12 +155,12 @@ def _candidate_placements(
         if _sections_fit_regions((arena, needed.arena_bytes), (data, static))
     ]
     choices = product(weights or [first.weights], rams or [(first.arena, first.data)])
-    for where, (arena, data) in choices if weights and rams else islice(choices, 1):
-        yield replace(first, weights=where, data=data, arena=arena)
+    for weights_region, (arena, data) in choices if weights and rams else islice(choices, 1):
+        yield replace(first, weights=weights_region, data=data, arena=arena)
 
 
-def _sections_fit_regions(one: tuple[MemoryRegion, int], other: tuple[MemoryRegion, int]) -> bool:
-    (first, first_size) = one
+def _sections_fit_regions(use: tuple[MemoryRegion, int], other: tuple[MemoryRegion, int]) -> bool:
+    (first, first_size) = use
     (second, second_size) = other
     if first == second:
         return first_size + second_size <= first.length

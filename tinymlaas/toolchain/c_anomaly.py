@@ -78,7 +78,7 @@ def header_code(
         return ""
     number = threshold.output
     in_use = in_use or WeightsInUse(name)
-    given = compiled.inputs[0].spec
+    input_spec = compiled.inputs[0].spec
     reconstruction = compiled.outputs[number].spec
     return (_ANOMALY + (_ONLY_LINKED if in_use.can_change else _SCORE)).format(
         name=name,
@@ -88,7 +88,7 @@ def header_code(
         exceeding=threshold.false_alarms.value,
         samples=threshold.samples,
         highest=MAX_ANOMALY_SCORE,
-        element=f"{name}_quantise_input0" if given.quantization else "",
+        element=f"{name}_quantise_input0" if input_spec.quantization else "",
         real=f"{name}_dequantise_output{number}" if reconstruction.quantization else "",
         no_answer=_NO_ANSWER.format(name=name, upper=name.upper()) if compiled.stateful else "",
         reset=f" || {name}_reset() != 0" if compiled.stateful else "",

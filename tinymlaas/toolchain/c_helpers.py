@@ -167,7 +167,7 @@ static inline float {name}_dequantise_output{number}({macro}_TYPE element) {{
 
 def conversion_code(name: str, inputs: Sequence[TensorSpec], outputs: Sequence[TensorSpec]) -> str:
     """Return the part of the header that converts the elements of quantised inputs and outputs."""
-    text = "".join(_quantise_code(name, at, spec) for at, spec in enumerate(inputs))
+    text = "".join(_quantise_code(name, position, spec) for position, spec in enumerate(inputs))
     for number, spec in enumerate(outputs):
         if spec.quantization is not None:
             macro = f"{name.upper()}_OUTPUT{number}"
@@ -195,9 +195,9 @@ def class_code(
         return ""
     upper = name.upper()
     in_use = in_use or WeightsInUse(name)
-    literals = [c_string_literal(each) for each in classes]
-    numbers = [in_use.choose("class", text, str(at)) for at, text in enumerate(literals)]
-    words = [_to_macro_suffix(each) for each in classes]
+    literals = [c_string_literal(class_name) for class_name in classes]
+    numbers = [in_use.choose("class", text, str(index)) for index, text in enumerate(literals)]
+    words = [_to_macro_suffix(class_name) for class_name in classes]
     uses = Counter(words)
     text = _NAMES.format(
         name=name,
@@ -208,7 +208,7 @@ def class_code(
             for number, word in enumerate(words)
             if word and uses[word] == 1
         ),
-        texts="".join(f"      {each},\n" for each in literals),
+        texts="".join(f"      {literal},\n" for literal in literals),
         text=in_use.choose("name", "i", "names[i]"),
     )
     if labels:
@@ -217,8 +217,10 @@ def class_code(
         return text
     # The output has a score for each class, or else a single score for two classes.
     if outputs[scored].size >= len(classes):
-        own = _BEST_BY_LABEL if decision and decision.threshold is None else _BEST_BY_THRESHOLD
-        code = (_SCORES_OUTPUT + own if decision else _BEST) + _SCORE
+        decision_code = (
+            _BEST_BY_LABEL if decision and decision.threshold is None else _BEST_BY_THRESHOLD
+        )
+        code = (_SCORES_OUTPUT + decision_code if decision else _BEST) + _SCORE
     else:
         score, best = (_LOGIT, _BEST_BY_LOGIT) if logit else (_SCORE_OF_TWO, _BEST_OF_TWO)
         code = score + (_BEST_BY_LABEL if decision else best)
@@ -244,35 +246,37 @@ def column_code(name: str, inputs: Sequence[TensorSpec]) -> str:
 
 def category_code(name: str, columns: Sequence[InputColumn]) -> str:
     """Return the header's enum for each column of text, and a comment on those that are unused."""
-    texts = [each for each in columns if each.categories]
-    taken = set[str]()
+    texts = [input_column for input_column in columns if input_column.categories]
+    used_names = set[str]()
     code = ""
     for column in texts:
-        word = _claim_name(taken, f"{name}_CATEGORY".upper(), column.name, column.place)
+        word = _claim_name(used_names, f"{name}_CATEGORY".upper(), column.name, column.place)
         members = [*enumerate(column.categories)]
         members += [(UNKNOWN_CATEGORY, "unknown")] * column.takes_unknown
         code += _CATEGORIES.format(
             place=column.place,
             tag=word.lower(),
             members=",\n".join(
-                f"  {_claim_name(taken, word, text, number)} = {number}"
+                f"  {_claim_name(used_names, word, text, number)} = {number}"
                 + ("" if number == UNKNOWN_CATEGORY else f" /* {_to_comment(text)} */")
                 for number, text in members
             ),
         )
-    if unused := ", ".join(str(each.place) for each in columns if not each.categories):
+    if unused := ", ".join(
+        str(input_column.place) for input_column in columns if not input_column.categories
+    ):
         code += f"\n/* The model does not use these elements of input 0: {unused}. */\n"
     return code
 
 
-def _claim_name(taken: set[str], prefix: str, text: str, number: int) -> str:
+def _claim_name(used_names: set[str], prefix: str, text: str, number: int) -> str:
     """Return a new name in C for `text`; it has the `number` where the text gives none."""
     word = _to_macro_suffix(text)[:_MAX_WORD_CHARS].rstrip("_")
-    found = f"{prefix}_{word or abs(number)}"
-    while found in taken:
-        found += f"_{abs(number)}"
-    taken.add(found)
-    return found
+    c_name = f"{prefix}_{word or abs(number)}"
+    while c_name in used_names:
+        c_name += f"_{abs(number)}"
+    used_names.add(c_name)
+    return c_name
 
 
 def _to_comment(text: str) -> str:
@@ -283,16 +287,18 @@ def user_name_code(
     name: str, side: str, tensors: Sequence[TensorSpec], user_names: Mapping[str, str]
 ) -> str:
     """Return the header's macros for the inputs or outputs (`side`) that the user has named."""
-    named = {
-        at: user_names[each.name] for at, each in enumerate(tensors) if each.name in user_names
+    name_by_index = {
+        index: user_names[tensor.name]
+        for index, tensor in enumerate(tensors)
+        if tensor.name in user_names
     }
-    macros = number_macros(f"{name}_{side}_INDEX".upper(), named)
+    macros = number_macros(f"{name}_{side}_INDEX".upper(), name_by_index)
     return f"\n/* The i for {name}_{side}(i), by your own names. */\n{macros}" if macros else ""
 
 
 def number_macros(prefix: str, names: Mapping[int, str]) -> str:
     """Return a macro for the number of each name, or a comment if it gives no unique macro."""
-    words = {number: _to_macro_suffix(each) for number, each in names.items()}
+    words = {number: _to_macro_suffix(name) for number, name in names.items()}
     uses = Counter(words.values())
     return "".join(
         f"#define {prefix}_{word} {number}\n"
@@ -314,8 +320,8 @@ def rounding_code(c_type: str, dtype: DType, zero_point: str) -> str:
     """Return C that returns the ``steps`` of a float ``real`` as the nearest `dtype` element."""
     value_count = 1 << 8 * dtype.itemsize
     least = 0 if dtype.startswith("u") else -value_count // 2
-    most = least + value_count - 1
-    return _ROUNDING.format(c_type=c_type, zero_point=zero_point, least=least, most=most)
+    greatest = least + value_count - 1
+    return _ROUNDING.format(c_type=c_type, zero_point=zero_point, least=least, most=greatest)
 
 
 def c_float_literal(value: float) -> str:

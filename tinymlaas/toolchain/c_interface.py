@@ -306,7 +306,9 @@ def generate_source(name: str, compiled: Compiled) -> str:
     init = compiled.init
     run = f"{name}_run"
     setup = f"{name}_setup"
-    own = [symbol for symbol in (compiled.entry, init) if symbol and symbol not in (run, setup)]
+    compiler_symbols = [
+        symbol for symbol in (compiled.entry, init) if symbol and symbol not in (run, setup)
+    ]
     forwards = ""
     if init != setup:
         body = f"return {init}(arena);" if init else "(void)arena;\n  return 0;"
@@ -317,7 +319,7 @@ def generate_source(name: str, compiled: Compiled) -> str:
         name=name,
         upper=upper,
         entry=compiled.entry,
-        declarations="".join(f"int32_t {symbol}(uint8_t *arena);\n" for symbol in own),
+        declarations="".join(f"int32_t {symbol}(uint8_t *arena);\n" for symbol in compiler_symbols),
         forwards=forwards,
         init_call=_INIT_CALL.format(init=init) if init else "",
         tables=tables,
@@ -332,11 +334,11 @@ def _check_symbols_and_tensors(name: str, compiled: Compiled) -> None:
     suffixes = ["init", "input", "invoke", "output"]
     if compiled.stateful:
         suffixes.append("reset")
-    taken = {f"{name}_{suffix}" for suffix in suffixes}
+    reserved_symbols = {f"{name}_{suffix}" for suffix in suffixes}
     if compiled.stateful and compiled.init is None:
         raise CompilerCrashed("the module keeps state, but compiled.json names no init to reset it")
     for symbol in (compiled.entry, compiled.init):
-        if symbol in taken:
+        if symbol in reserved_symbols:
             raise CompilerCrashed(f"compiled.json names the symbol {symbol}, which the ABI needs")
     for tensor in (*compiled.inputs, *compiled.outputs):
         if tensor.offset + tensor.spec.nbytes > compiled.arena.size:
@@ -371,17 +373,18 @@ def _all_tensor_macros(
 ) -> str:
     """Return the macros of `tensors`, which an image lists from the place `first` on."""
     return "".join(
-        _tensor_macros(f"{prefix}{i}", each, first + i, in_use) for i, each in enumerate(tensors)
+        _tensor_macros(f"{prefix}{i}", tensor, first + i, in_use)
+        for i, tensor in enumerate(tensors)
     )
 
 
 def _tensor_macros(macro: str, tensor: ArenaTensor, place: int, in_use: WeightsInUse) -> str:
     spec = tensor.spec
     # The name comes from the model: it must not end the comment that contains it.
-    shown = re.sub(r"[^A-Za-z0-9_.:;,\-]", "?", spec.name)[:80]
+    safe_name = re.sub(r"[^A-Za-z0-9_.:;,\-]", "?", spec.name)[:80]
     shape = " x ".join(str(size) for size in spec.shape) or "scalar"
     lines = [
-        f"\n/* {shown}: {spec.dtype.value}, {shape}, row-major */",
+        f"\n/* {safe_name}: {spec.dtype.value}, {shape}, row-major */",
         f"#define {macro}_TYPE {C_TYPES[spec.dtype]}",
         f"#define {macro}_ELEMENTS {spec.size}u",
         f"#define {macro}_BYTES {spec.nbytes}u",

@@ -120,7 +120,9 @@ def readings_code(
         text += _WINDOW.format(upper=upper)
         text += _RATE.format(upper=upper, rate=readings.rate) if readings.rate else _NO_RATE
     text += number_macros(f"{upper}_AXIS", dict(enumerate(readings.names)))
-    texts = "".join(f"      {c_string_literal(each)},\n" for each in readings.names or [""])
+    texts = "".join(
+        f"      {c_string_literal(axis_name)},\n" for axis_name in readings.names or [""]
+    )
     text += _NAMES.format(name=name, texts=texts)
     text += read_bridge_code()
     return text + _conversion_code(name, compiled, readings, graph_scale, in_use)

@@ -133,7 +133,7 @@ class WeightsInUse:
         if self.code_id is None:
             return ""
         numbers = [f"0x{byte:02x}" for byte in bytes.fromhex(self.code_id)]
-        rows = (f"  {', '.join(numbers[at : at + 8])}" for at in range(0, len(numbers), 8))
+        rows = (f"  {', '.join(numbers[start : start + 8])}" for start in range(0, len(numbers), 8))
         table = f"{self.name}_word_in(image, {image.TENSORS_FIELD}u)"
         return _HEADER.format(
             name=self.name,

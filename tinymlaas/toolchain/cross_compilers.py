@@ -53,15 +53,19 @@ class Toolchain(CrossTools):
             ToolchainError: it is not installed; the reason names the Debian packages.
         """
         try:
-            found = tools.require(self.program(name), self.packages)
+            tool_path = tools.require(self.program(name), self.packages)
         except ToolNotInstalled as error:
             if self.program(name) not in tool_paths.ZIG_CAN_REPLACE:
                 raise
             way = _how_to_use_zig()
             raise ToolNotInstalled.with_way_around(error.lack, way, error.remedy) from None
-        if name == "g++" and Path(found).parent != (own := Path(self.path("gcc")).parent):
-            raise ToolchainError(f"{own} has {self.prefix}gcc, but no {self.prefix}g++ for C++")
-        return found
+        if name == "g++" and Path(tool_path).parent != (
+            gcc_folder := Path(self.path("gcc")).parent
+        ):
+            raise ToolchainError(
+                f"{gcc_folder} has {self.prefix}gcc, but no {self.prefix}g++ for C++"
+            )
+        return tool_path
 
     def command(self, name: str, flags: Sequence[str] = ()) -> list[str]:
         """Return the command that runs a tool with `flags`. Raises as `path` does."""
@@ -133,8 +137,8 @@ class ZigToolchain(Toolchain):
         """Return the command of LLD itself, since `zig clang` cannot start it."""
         words = [
             word
-            for each in arguments
-            for word in (each.split(",")[1:] if each.startswith("-Wl,") else [each])
+            for argument in arguments
+            for word in (argument.split(",")[1:] if argument.startswith("-Wl,") else [argument])
             if word not in _NOT_FOR_LLD
         ]
         return self.command("ld.lld", ("--threads=1", "--nmagic", *words))
@@ -144,9 +148,9 @@ class ZigToolchain(Toolchain):
 
         If one object has it, GNU ld warns about all that lack it, as those of its C library do.
         """
-        made = ElfObject(path.read_bytes())
-        if (note := made.find_section(".note.GNU-stack")) is not None:
-            path.write_bytes(made.disable_section(note))
+        elf_object = ElfObject(path.read_bytes())
+        if (note := elf_object.find_section(".note.GNU-stack")) is not None:
+            path.write_bytes(elf_object.disable_section(note))
 
     def version(self) -> str:
         """Return the versions of zig and its clang, in the form of gcc's version line."""
@@ -197,10 +201,12 @@ def host_compiler() -> list[str] | None:
     It takes gcc's usual flags, and links too. Run it with `tools.run`, which gives zig a cache.
     zig first builds its start-up code there, which takes seconds: keep the result.
     """
-    chosen = tool_paths.chosen_toolchain()
+    preference = tool_paths.chosen_toolchain()
     program = zig.find_program()
     system = tool_paths.find_tool("gcc") or tool_paths.find_tool("cc")
-    if program is not None and (chosen == tool_paths.ZIG or (chosen is None and system is None)):
+    if program is not None and (
+        preference == tool_paths.ZIG or (preference is None and system is None)
+    ):
         return [str(program), "cc"]
     return [system] if system else None
 
@@ -229,16 +235,18 @@ def no_plugin_options(toolchain: Toolchain, objects: Path) -> tuple[str, ...]:
     if isinstance(toolchain, ZigToolchain):
         return ("--format=gnu",)  # on macOS and Windows too
     contents = [path.read_bytes() for path in objects.iterdir()]
-    formats = {None if b".gnu.lto_" in each else _FORMATS.get(each[:6]) for each in contents}
+    formats = {
+        None if b".gnu.lto_" in content else _FORMATS.get(content[:6]) for content in contents
+    }
     return (f"--target={formats.pop()}",) if len(formats) == 1 and None not in formats else ()
 
 
 def cores_by_toolchain() -> dict[Toolchain, list[Core]]:
     """Return all toolchains, installed or not, each with its cores."""
-    found: dict[Toolchain, list[Core]] = {}
+    cores_of: dict[Toolchain, list[Core]] = {}
     for core in non_custom_cores():
-        found.setdefault(_choose_toolchain(core), []).append(core)
-    return found
+        cores_of.setdefault(_choose_toolchain(core), []).append(core)
+    return cores_of
 
 
 def check_installed(core: Core) -> None:
@@ -302,19 +310,19 @@ def archiver_for(core: Core, *, objects: bool = False) -> Toolchain:
 
 
 def _version(toolchain: Toolchain, gcc: str) -> str:
-    here = Path(os.sep)
+    cwd = Path(os.sep)
     if toolchain.probe:
-        _check_libc_installed(toolchain, gcc, here)
-    done = tools.run([gcc, "--version"], here, _PROBE_TIMEOUT)
+        _check_libc_installed(toolchain, gcc, cwd)
+    done = tools.run([gcc, "--version"], cwd, _PROBE_TIMEOUT)
     if done.returncode != 0 or not done.stdout:
         raise MachineFault(f"{Path(gcc).name} --version failed: {done.stderr}")
     return done.stdout.splitlines()[0].strip()
 
 
-def _check_libc_installed(toolchain: Toolchain, gcc: str, here: Path) -> None:
+def _check_libc_installed(toolchain: Toolchain, gcc: str, cwd: Path) -> None:
     target = [flag for flag in toolchain.specs if flag.startswith("--target")]
-    found = tools.run([gcc, *target, f"-print-file-name={toolchain.probe}"], here, _PROBE_TIMEOUT)
-    if found.returncode != 0 or not os.path.isabs(found.stdout.strip()):
+    lookup = tools.run([gcc, *target, f"-print-file-name={toolchain.probe}"], cwd, _PROBE_TIMEOUT)
+    if lookup.returncode != 0 or not os.path.isabs(lookup.stdout.strip()):
         if any(map(Path(gcc).is_relative_to, tool_paths.user_toolchain_folders())):
             raise ToolchainError(f"{gcc} finds no {toolchain.probe}: it lacks that C library")
         raise ToolNotInstalled(

@@ -141,11 +141,11 @@ def object_sections(archive: bytes) -> tuple[Section, ...]:
     Raises:
         DamagedObject: an object is no valid ELF file.
     """
-    found: list[Section] = []
+    sections: list[Section] = []
     with _wrap_parser_errors():
         for member in iter_archive_members(archive):
-            found.extend(_iter_allocated_sections(_open_elf(io.BytesIO(member))))
-    return tuple(found)
+            sections.extend(_iter_allocated_sections(_open_elf(io.BytesIO(member))))
+    return tuple(sections)
 
 
 @contextlib.contextmanager
@@ -164,22 +164,22 @@ def iter_archive_members(archive: bytes) -> Iterator[bytes]:
 
     A name of a slash without a number is the symbol index or the table of long names.
     """
-    at = len(_AR_MAGIC)
-    while at + _AR_HEADER <= len(archive):
-        name = archive[at : at + 16].rstrip()
-        size = int(archive[at + 48 : at + 58])
-        start = at + _AR_HEADER
+    offset = len(_AR_MAGIC)
+    while offset + _AR_HEADER <= len(archive):
+        name = archive[offset : offset + 16].rstrip()
+        size = int(archive[offset + 48 : offset + 58])
+        start = offset + _AR_HEADER
         if name not in (b"/", b"//", b"/SYM64/"):
             yield archive[start : start + size]
-        at = start + size + size % 2
+        offset = start + size + size % 2
 
 
 def symbol_size(path: Path, name: str) -> int:
     """Return the size in bytes of object `name` in the executable `path`; 0 if it is missing."""
     with path.open("rb") as file:
         table = _open_elf(file).get_section_by_name(".symtab")
-        found = table.get_symbol_by_name(name) if table is not None else None
-        return int(found[0]["st_size"]) if found else 0
+        symbols = table.get_symbol_by_name(name) if table is not None else None
+        return int(symbols[0]["st_size"]) if symbols else 0
 
 
 def function_at(path: Path, address: int) -> str | None:
@@ -201,13 +201,15 @@ def module_bytes_from_map(linker_map: str, name: str) -> ModuleBytes:
     lines = _MAP_LINE.findall(placed) or [(m[3], *m[:3]) for m in _LLD_LINE.findall(linker_map)]
     # Our linker scripts put the module's constants there, whatever their section is called.
     in_weights = _MAP_LINE.findall(placed.partition("\n.weights ")[2].partition("\n\n")[0])
-    named = {line[0] for line in in_weights}
-    named |= {m[3] for part in _LLD_WEIGHTS.findall(linker_map) for m in _LLD_LINE.findall(part)}
+    weight_sections = {line[0] for line in in_weights}
+    weight_sections |= {
+        m[3] for part in _LLD_WEIGHTS.findall(linker_map) for m in _LLD_LINE.findall(part)
+    }
     for section, _address, size, file in lines:
         if f"lib{name}.a(" not in file:
             continue
         if section.startswith(".text"):
             code += int(size, 16)
-        elif section in named or section.startswith(_CONSTANTS):
+        elif section in weight_sections or section.startswith(_CONSTANTS):
             weights += int(size, 16)
     return ModuleBytes(code, weights)

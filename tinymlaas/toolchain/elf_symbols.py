@@ -75,7 +75,7 @@ class ElfObject:
         )
         try:
             self.sections, self._headers_offset, self._section_names = self._read_sections()
-            tables = (n for n, each in enumerate(self.sections) if each.kind == _SYMTAB)
+            tables = (n for n, section in enumerate(self.sections) if section.kind == _SYMTAB)
             self._symtab_index = next(tables, 0)
             self.symbols = list(self._read_symbols())
         except (struct.error, IndexError, ValueError):
@@ -90,7 +90,7 @@ class ElfObject:
         # Section 0 holds the count and the index of the names if they do not fit 16 bits.
         zero = Section(*self._header_struct.unpack_from(self._data, first))
         table = self._data[first : first + (count or zero.size) * self._header_struct.size]
-        sections = [Section(*each) for each in self._header_struct.iter_unpack(table)]
+        sections = [Section(*fields) for fields in self._header_struct.iter_unpack(table)]
         return sections, first, self._content(sections[zero.link if names == _XINDEX else names])
 
     def _read_symbols(self) -> Iterator[Symbol]:
@@ -124,24 +124,24 @@ class ElfObject:
 
     def is_init_section(self, section: int) -> bool:
         """Return whether a section lists constructors or destructors, which nothing refers to."""
-        listed = self.sections[section].kind in _STARTUP_TYPES
-        return listed or self.name_of(section).startswith((".ctors", ".dtors"))
+        has_startup_type = self.sections[section].kind in _STARTUP_TYPES
+        return has_startup_type or self.name_of(section).startswith((".ctors", ".dtors"))
 
     def is_writable_section(self, section: int) -> bool:
         """Return whether a section has bytes that the program may write."""
-        found = self.sections[section]
-        if found.flags & _WRITE_ALLOC != _WRITE_ALLOC or not found.size:
+        header = self.sections[section]
+        if header.flags & _WRITE_ALLOC != _WRITE_ALLOC or not header.size:
             return False
         return not (self.is_init_section(section) or self.name_of(section).startswith(_RELOCATED))
 
     def referenced_symbols(self, section: int) -> list[Symbol]:
         """Return the symbols that a section refers to."""
-        found = self._relocations.get(section)
-        if found is None:
+        relocations = self._relocations.get(section)
+        if relocations is None:
             return []
         word = "Q" if self._is_64_bit else "I"
-        layout = struct.Struct(self._byte_order + word * (3 if found.kind == _RELA else 2))
-        table = self._content(found)
+        layout = struct.Struct(self._byte_order + word * (3 if relocations.kind == _RELA else 2))
+        table = self._content(relocations)
         entries = layout.iter_unpack(table[: len(table) - len(table) % layout.size])
         # The upper bits of a relocation's r_info are the number of its symbol.
         numbers = {entry[1] >> (32 if self._is_64_bit else 8) for entry in entries}
@@ -152,7 +152,7 @@ class ElfObject:
 
         Of several groups with the same name, a linker keeps only the first.
         """
-        return {each.info for each in self.sections if each.kind == _GROUP}
+        return {section.info for section in self.sections if section.kind == _GROUP}
 
     def exported_symbols(self) -> set[str]:
         """Return the symbols that this ELF object defines and that others can use or override."""
@@ -179,8 +179,8 @@ class ElfObject:
         data = bytearray(self._data)
         strings = bytearray(self._content(old))
         for number, name in changed:
-            at = table.offset + number * (24 if self._is_64_bit else 16)
-            struct.pack_into(f"{self._byte_order}I", data, at, len(strings))
+            entry_offset = table.offset + number * (24 if self._is_64_bit else 16)
+            struct.pack_into(f"{self._byte_order}I", data, entry_offset, len(strings))
             strings += name.encode(errors="surrogateescape") + b"\0"
         new = old._replace(offset=len(data), size=len(strings))
         self._header_struct.pack_into(
@@ -229,6 +229,6 @@ def undefined_symbols(files: Iterable[bytes]) -> set[str]:
     return used - defined
 
 
-def _string_table_entry(table: bytes, at: int) -> str:
-    end = table.find(b"\0", at)
-    return table[at : max(at, end)].decode(errors="surrogateescape")
+def _string_table_entry(table: bytes, offset: int) -> str:
+    end = table.find(b"\0", offset)
+    return table[offset : max(offset, end)].decode(errors="surrogateescape")

@@ -140,10 +140,10 @@ def firmware_objects(
     keys = {
         path: object_cache.make_key((*words, path.name), _with_headers(path)) for path in sources
     }
-    found = {path: object_cache.load(cache, key) for path, key in keys.items()}
-    missing = [path for path, made in found.items() if made is None]
+    object_of = {path: object_cache.load(cache, key) for path, key in keys.items()}
+    missing = [path for path, cached_object in object_of.items() if cached_object is None]
     if missing:
-        made = sandbox.call(
+        new_objects = sandbox.call(
             compile_sources,
             target.core,
             [str(path) for path in missing],
@@ -151,10 +151,10 @@ def firmware_objects(
             step=WorkKind.COMPILE,
             what="compiling the firmware's parts",
         )
-        for path, content in zip(missing, made, strict=True):
+        for path, content in zip(missing, new_objects, strict=True):
             object_cache.store_object(cache, keys[path], content)
-            found[path] = content
-    return {f"{path.name}.o": content for path, content in found.items() if content is not None}
+            object_of[path] = content
+    return {f"{path.name}.o": content for path, content in object_of.items() if content is not None}
 
 
 def _with_headers(source: Path) -> Files:
@@ -169,12 +169,14 @@ def compile_sources(core: Core, sources: Sequence[str], flags: tuple[str, ...]) 
 
 
 def _compile_firmware_source(core: Core, source: Path, flags: tuple[str, ...]) -> bytes:
-    made = Path(f"{source.name}.o")
+    object_path = Path(f"{source.name}.o")
     # Firmware needs assembly statements, which are GNU C.
     language = ("-std=gnu11",) if source.suffix == ".c" else ()
     local = (*flags, f"-I{FIRMWARE_DIR}")
-    compile_source(toolchain_for(core), local, str(source), made.name, Path(), language=language)
-    return made.read_bytes()
+    compile_source(
+        toolchain_for(core), local, str(source), object_path.name, Path(), language=language
+    )
+    return object_path.read_bytes()
 
 
 def function_table_source(name: str, guard: int = 0) -> str:
@@ -192,9 +194,9 @@ def write_link_inputs(module: LinkInputs, folder: Path, guard: int = 0) -> list[
 
     A table of the module's functions and arena is added; see `function_table_source` for `guard`.
     """
-    parts = {f"parts/{name}": made for name, made in module.parts.items()}
+    parts = {f"parts/{name}": content for name, content in module.parts.items()}
     source = "module_table.c"
-    made = "module_table.o"
+    table_object = "module_table.o"
     written = {
         _LIBRARY.format(name=module.name): module.library,
         f"include/{module.name}.h": module.header,
@@ -203,8 +205,8 @@ def write_link_inputs(module: LinkInputs, folder: Path, guard: int = 0) -> list[
     job_files.write(folder, written | parts)
     toolchain = toolchain_for(module.target.core)
     flags = (*toolchain.cflags(module.target), f"-I{FIRMWARE_DIR}", "-Iinclude")
-    compile_source(toolchain, flags, source, made, folder)
-    return [*parts, made]
+    compile_source(toolchain, flags, source, table_object, folder)
+    return [*parts, table_object]
 
 
 def link_image(

@@ -57,7 +57,9 @@ def abi_dependent_calls(library: Path, name: str) -> set[str]:
     """
     called = undefined_symbols([library.read_bytes()])
     return {
-        each for each in called if not (each.startswith(f"{name}_") or _NEUTRAL.fullmatch(each))
+        symbol
+        for symbol in called
+        if not (symbol.startswith(f"{name}_") or _NEUTRAL.fullmatch(symbol))
     }
 
 
@@ -83,12 +85,12 @@ def convert_to_softfp(
     copy = library.with_name("softfp.a")
     names = {call: f"{name}_softfp_{call}" for call in sorted(calls)}
     (cwd / "softfp.c").write_text(
-        "".join(_ADAPTER % (call, own, call) for call, own in names.items()), newline="\n"
+        "".join(_ADAPTER % (call, adapter, call) for call, adapter in names.items()), newline="\n"
     )
     if isinstance(toolchain, ZigToolchain):
         _archive_marked_objects(copy, names, toolchain, mark, cwd)
     else:
-        renamed = (f"--redefine-sym={call}={own}" for call, own in names.items())
+        renamed = (f"--redefine-sym={call}={adapter}" for call, adapter in names.items())
         _run([toolchain.path("objcopy"), "-D", *renamed, library.name, copy.name], cwd)
         mark_neutral(copy, toolchain, mark, cwd)
     _run(toolchain.command("gcc", (*flags, "-mfloat-abi=softfp", "-c", "softfp.c")), cwd)
@@ -114,8 +116,8 @@ def mark_neutral(library: Path, toolchain: Toolchain, mark: bytes, cwd: Path) ->
 
 
 def _attributes_of(mark: bytes) -> bytes:
-    made = ElfObject(mark)
-    return made.section_content(made.find_section(_SECTION) or 0)
+    mark_object = ElfObject(mark)
+    return mark_object.section_content(mark_object.find_section(_SECTION) or 0)
 
 
 def _archive_marked_objects(
@@ -127,10 +129,10 @@ def _archive_marked_objects(
     """
     attributes = _attributes_of(mark)
     objects = sorted(f"obj/{path.name}" for path in (cwd / "obj").iterdir())
-    for path in (cwd / each for each in objects):
-        made = ElfObject(ElfObject(path.read_bytes()).rename_symbols(names))
-        if (section := made.find_section(_SECTION)) is not None:
-            path.write_bytes(made.replace_section(section, attributes))
+    for path in (cwd / relative_path for relative_path in objects):
+        elf_object = ElfObject(ElfObject(path.read_bytes()).rename_symbols(names))
+        if (section := elf_object.find_section(_SECTION)) is not None:
+            path.write_bytes(elf_object.replace_section(section, attributes))
     _add_to_archive(library, objects, toolchain, cwd)
 
 

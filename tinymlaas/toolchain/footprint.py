@@ -62,18 +62,20 @@ def _section_uses(linked: Sizes, placement: Placement | None) -> Iterator[Sectio
     """Assign each section to a region. The arena counts separately even if it is in .bss.
     Initialised data counts in RAM, and in flash for the copy that start-up code reads.
     """
-    own = any(section.name == ARENA for section in linked.sections)
+    has_arena_section = any(section.name == ARENA for section in linked.sections)
     for section in linked.sections:
         region = _UNLIMITED if placement is None else placement.region_of(section)
         size = section.size
-        if section.name == ".bss" and not own:
+        if section.name == ".bss" and not has_arena_section:
             size -= linked.arena_bytes
             yield SectionUse(section=ARENA, region=region, bytes=linked.arena_bytes)
         if size:
             yield SectionUse(section=section.name, region=region, bytes=size)
         if size and section.stored and section.writable and placement is not None:
-            where = placement.code.name
-            yield SectionUse(section=f"{section.name} (initial values)", region=where, bytes=size)
+            flash_region = placement.code.name
+            yield SectionUse(
+                section=f"{section.name} (initial values)", region=flash_region, bytes=size
+            )
 
 
 def region_uses(uses: Sequence[SectionUse], target: CapabilityClass) -> tuple[RegionUse, ...]:
@@ -136,7 +138,7 @@ def _overflow_reason(
     if not over.intersection(region.name for region in regions):
         return None
     capacity = sum(region.length for region in regions)
-    what = "flash" if kind is MemoryKind.FLASH else "RAM"
+    memory_name = "flash" if kind is MemoryKind.FLASH else "RAM"
     largest = ", ".join(
         f"{name} {format_size(size)}"
         for name, size in sorted(parts.items(), key=lambda part: -part[1])
@@ -144,12 +146,13 @@ def _overflow_reason(
     )
     if total > capacity:
         return (
-            f"needs {format_size(total)} {what} of {format_size(capacity)} ({largest}), "
+            f"needs {format_size(total)} {memory_name} of {format_size(capacity)} ({largest}), "
             f"{total - capacity:,} bytes too many"
         )
     return (
-        f"needs {format_size(total)} {what} ({largest}), which the board's {len(regions)} regions "
-        f"cannot hold in pieces: {', '.join(_describe_region(region) for region in regions)}"
+        f"needs {format_size(total)} {memory_name} ({largest}), which the board's "
+        f"{len(regions)} regions cannot hold in pieces: "
+        f"{', '.join(_describe_region(region) for region in regions)}"
     )
 
 
@@ -176,9 +179,9 @@ def with_stack(footprint: Footprint, stack_bytes: int, target: CapabilityClass) 
     ram = ram - {EXTERNAL_RAM} or ram
     room = [use for use in footprint.regions if use.region in ram]
     region = max(room, key=lambda use: use.length - use.used).region if room else _UNLIMITED
-    others = tuple(use for use in footprint.sections if use.section != "stack")
-    uses = (*others, SectionUse(section="stack", region=region, bytes=stack_bytes))
-    judged = footprint.model_copy(
+    other_uses = tuple(use for use in footprint.sections if use.section != "stack")
+    uses = (*other_uses, SectionUse(section="stack", region=region, bytes=stack_bytes))
+    new_footprint = footprint.model_copy(
         update={
             "stack_bytes": stack_bytes,
             "ram_bytes": footprint.arena_bytes + footprint.static_bytes + stack_bytes,
@@ -186,7 +189,7 @@ def with_stack(footprint: Footprint, stack_bytes: int, target: CapabilityClass) 
             "regions": region_uses(uses, target),
         }
     )
-    reasons = overflow_reasons(judged, target)
+    reasons = overflow_reasons(new_footprint, target)
     if reasons:
-        raise ModuleDoesNotFit(judged, *reasons)
-    return judged
+        raise ModuleDoesNotFit(new_footprint, *reasons)
+    return new_footprint

@@ -25,7 +25,7 @@ def prefixed_symbol_names(objects: Iterable[ElfObject], name: str) -> dict[str, 
     Raises:
         CompilerCrashed: such a name is taken.
     """
-    defined = {symbol for each in objects for symbol in each.exported_symbols()}
+    defined = {symbol for elf_object in objects for symbol in elf_object.exported_symbols()}
     names = {old: f"{name}_own_{old}" for old in sorted(defined) if not old.startswith(f"{name}_")}
     for old, new in names.items():
         if new in defined:
@@ -45,34 +45,34 @@ def static_variable_sizes(objects: list[ElfObject], entries: Iterable[str]) -> d
     What they cannot reach is left out by the linker too: a kernel library may have much of that.
     """
     defined: dict[str, tuple[ElfObject, Symbol]] = {}
-    for each in objects:
-        for symbol in each.symbols:
+    for elf_object in objects:
+        for symbol in elf_object.symbols:
             if symbol.external and symbol.section != UNDEFINED:
-                defined.setdefault(symbol.name, (each, symbol))
-    found: dict[str, int] = {}
-    seen: dict[ElfObject, set[int]] = {}
+                defined.setdefault(symbol.name, (elf_object, symbol))
+    size_of: dict[str, int] = {}
+    visited_sections: dict[ElfObject, set[int]] = {}
     todo = [defined[entry] for entry in entries if entry in defined]
     while todo:
         owner, symbol = todo.pop()
         if symbol.section == COMMON:
-            found[symbol.name] = symbol.size
+            size_of[symbol.name] = symbol.size
         if symbol.section <= UNDEFINED:
             continue
         sections = [symbol.section]
-        if owner not in seen:
+        if owner not in visited_sections:
             sections += filter(owner.is_init_section, range(len(owner.sections)))
-        for section in set(sections) - seen.setdefault(owner, set()):
-            seen[owner].add(section)
+        for section in set(sections) - visited_sections.setdefault(owner, set()):
+            visited_sections[owner].add(section)
             if owner.is_writable_section(section):
                 label = _data_section_label(owner, section)
-                found[label] = found.get(label, 0) + owner.sections[section].size
+                size_of[label] = size_of.get(label, 0) + owner.sections[section].size
             used = owner.referenced_symbols(section)
             todo += [defined.get(s.name, (owner, s)) if s.external else (owner, s) for s in used]
-    return dict(sorted(found.items(), key=lambda item: (-item[1], item[0])))
+    return dict(sorted(size_of.items(), key=lambda item: (-item[1], item[0])))
 
 
 def _data_section_label(owner: ElfObject, section: int) -> str:
     """Name an ELF data section after its largest variable, without gcc's numeric suffix."""
-    inside = [each for each in owner.symbols if each.section == section and each.variable]
-    largest = max(inside, key=lambda each: each.size).name if inside else owner.name_of(section)
+    inside = [symbol for symbol in owner.symbols if symbol.section == section and symbol.variable]
+    largest = max(inside, key=lambda symbol: symbol.size).name if inside else owner.name_of(section)
     return re.sub(r"\.\d+$", "", largest)

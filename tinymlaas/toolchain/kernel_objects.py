@@ -84,16 +84,20 @@ class KernelLibrary:
 
     def plan_compile(self, source: str, target: CapabilityClass) -> Compilation:
         """Return the flags and headers needed to compile the kernel `source` for `target`."""
-        seen = {source}
+        needed_files = {source}
         todo = [source]
         while todo:
-            new = self._includes[todo.pop()] - seen
-            seen |= new
+            new = self._includes[todo.pop()] - needed_files
+            needed_files |= new
             todo += new
-        used = [each for each in self._folders if any(p.startswith(f"{each}/") for p in seen)]
+        used = [
+            candidate
+            for candidate in self._folders
+            if any(p.startswith(f"{candidate}/") for p in needed_files)
+        ]
         machine = archiver_for(target.core).cflags(target)
         flags = (*machine, *self._flags, *(f"-Isrc/{folder}" for folder in used))
-        files = {f"src/{path}": self._files[path] for path in sorted(seen)}
+        files = {f"src/{path}": self._files[path] for path in sorted(needed_files)}
         return Compilation(target.core, f"src/{source}", flags, files)
 
     def get_objects(
@@ -104,15 +108,15 @@ class KernelLibrary:
 
         def get_object(number: int) -> bytes:
             place = f"{number + 1} of {len(sources)}"
-            wanted = self.plan_compile(sources[number], target)
-            return load_or_compile(wanted, cache, place, shared)
+            compilation = self.plan_compile(sources[number], target)
+            return load_or_compile(compilation, cache, place, shared)
 
         with ThreadPoolExecutor(max_workers=_JOBS) as pool:
             return list(pool.map(bind_choice(get_object), range(len(sources))))
 
 
 def load_or_compile(
-    wanted: Compilation, cache: Path | None, place: str = "", shared: ResultCache | None = None
+    compilation: Compilation, cache: Path | None, place: str = "", shared: ResultCache | None = None
 ) -> bytes:
     """Return the object of a source that no model changes; `place` says which of how many it is.
 
@@ -122,24 +126,26 @@ def load_or_compile(
         CompilerCrashed: the source does not compile.
         ToolchainError: the toolchain is missing.
     """
-    key = wanted.cache_key
-    if found := object_cache.load(object_cache.PREBUILT, key) or object_cache.load(cache, key):
-        return found
-    if shared is not None and (found := shared.get(key)):
-        object_cache.store_object(cache, key, found)
-        return found
+    key = compilation.cache_key
+    if cached_object := object_cache.load(object_cache.PREBUILT, key) or object_cache.load(
+        cache, key
+    ):
+        return cached_object
+    if shared is not None and (cached_object := shared.get(key)):
+        object_cache.store_object(cache, key, cached_object)
+        return cached_object
     if place:
-        _log.debug("compiling kernel source %s: %s", place, posixpath.basename(wanted.source))
-    made = sandbox.call(
+        _log.debug("compiling kernel source %s: %s", place, posixpath.basename(compilation.source))
+    new_object = sandbox.call(
         make_object,
-        wanted.core,
-        wanted.source,
-        wanted.flags,
-        wanted.files,
+        compilation.core,
+        compilation.source,
+        compilation.flags,
+        compilation.files,
         step=WorkKind.COMPILE,
-        what=f"compiling {wanted.source.removeprefix('src/')}",
+        what=f"compiling {compilation.source.removeprefix('src/')}",
     )
     if shared is not None:  # first, since a retry would find the cached object and share nothing
-        shared.put(key, made)
-    object_cache.store_object(cache, key, made)
-    return made
+        shared.put(key, new_object)
+    object_cache.store_object(cache, key, new_object)
+    return new_object

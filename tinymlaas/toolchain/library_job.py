@@ -71,32 +71,34 @@ def make_library(recipe: Recipe) -> BuiltArchive:
         CompilerCrashed: a source does not compile, or an object is for another machine.
         ToolchainError: the toolchain failed.
     """
-    here = Path()
+    cwd = Path()
     toolchain = archiver_for(recipe.core)
-    given = {f"given_{path.replace('/', '_')}.o": path for path in recipe.given}
-    job_files.write(here, recipe.files)
-    job_files.write(here / "obj", recipe.objects | {o: recipe.given[p] for o, p in given.items()})
-    for made, path in given.items():
-        _check_elf_machine(here / "obj" / made, path, toolchain)
-        _to_machine_code(here / "obj" / made, path, toolchain, recipe.flags)
+    supplied_objects = {f"given_{path.replace('/', '_')}.o": path for path in recipe.given}
+    job_files.write(cwd, recipe.files)
+    job_files.write(
+        cwd / "obj", recipe.objects | {o: recipe.given[p] for o, p in supplied_objects.items()}
+    )
+    for file_name, path in supplied_objects.items():
+        _check_elf_machine(cwd / "obj" / file_name, path, toolchain)
+        _to_machine_code(cwd / "obj" / file_name, path, toolchain, recipe.flags)
 
     def compile_one(unit: str) -> None:
-        compile_source(toolchain, recipe.flags, f"src/{unit}", f"obj/{object_name(unit)}", here)
+        compile_source(toolchain, recipe.flags, f"src/{unit}", f"obj/{object_name(unit)}", cwd)
 
-    (here / "obj").mkdir(exist_ok=True)
+    (cwd / "obj").mkdir(exist_ok=True)
     with ThreadPoolExecutor(max_workers=_JOBS) as pool:
         list(pool.map(compile_one, recipe.units))
-    objects = {path.name: _read_elf_object(path) for path in sorted((here / "obj").iterdir())}
+    objects = {path.name: _read_elf_object(path) for path in sorted((cwd / "obj").iterdir())}
     # A WebAssembly module is no ELF, and needs none of this: it is a file with its own memory.
-    elf_objects = {name: each for name, each in objects.items() if each is not None}
+    elf_objects = {name: elf for name, elf in objects.items() if elf is not None}
     renamed = isolation.prefixed_symbol_names(elf_objects.values(), recipe.name)
-    for name, each in elf_objects.items() if renamed else ():
-        (here / "obj" / name).write_bytes(each.rename_symbols(renamed))
-    own = (each for name, each in elf_objects.items() if name not in recipe.objects)
+    for name, elf_object in elf_objects.items() if renamed else ():
+        (cwd / "obj" / name).write_bytes(elf_object.rename_symbols(renamed))
+    module_objects = (elf for name, elf in elf_objects.items() if name not in recipe.objects)
     return replace(
-        _archive_for_float_abis(recipe, toolchain, here),
+        _archive_for_float_abis(recipe, toolchain, cwd),
         renamed=renamed,
-        only_kernels=not any(renamed.keys() & each.exported_symbols() for each in own),
+        only_kernels=not any(renamed.keys() & elf.exported_symbols() for elf in module_objects),
         variables=isolation.static_variable_sizes(list(elf_objects.values()), recipe.entries),
     )
 
@@ -106,22 +108,24 @@ def _read_elf_object(path: Path) -> elf_symbols.ElfObject | None:
     return elf_symbols.ElfObject(data) if data.startswith(elf_symbols.MAGIC) else None
 
 
-def _to_machine_code(made: Path, path: str, toolchain: Toolchain, flags: tuple[str, ...]) -> None:
+def _to_machine_code(
+    object_path: Path, path: str, toolchain: Toolchain, flags: tuple[str, ...]
+) -> None:
     """Compile a link-time-optimisation object to machine code, so that its symbols can be read."""
-    if b".gnu.lto_" not in made.read_bytes():
+    if b".gnu.lto_" not in object_path.read_bytes():
         return
     if toolchain.compiler == "gcc" and not isinstance(toolchain, ZigToolchain):
         partly = ("-r", "-nostdlib", "-flto", "-flinker-output=nolto-rel", "-o", "plain.o")
-        command = [toolchain.path("gcc"), *flags, *partly, str(made)]
+        command = [toolchain.path("gcc"), *flags, *partly, str(object_path)]
         if tools.run(command, Path(), _TIMEOUT).returncode == 0:
-            Path("plain.o").replace(made)
+            Path("plain.o").replace(object_path)
             return
     raise CompilerCrashed(f"the symbols of object {path} cannot be read: compile it with -fno-lto")
 
 
-def _archive_for_float_abis(recipe: Recipe, toolchain: Toolchain, here: Path) -> BuiltArchive:
-    library = here / f"lib{recipe.name}.a"
-    _archive_objects(toolchain, library, here)
+def _archive_for_float_abis(recipe: Recipe, toolchain: Toolchain, cwd: Path) -> BuiltArchive:
+    library = cwd / f"lib{recipe.name}.a"
+    _archive_objects(toolchain, library, cwd)
     if not recipe.two_abis:
         return BuiltArchive(library.read_bytes(), neutral=True)
     if recipe.given:  # objects that were not compiled here have other attributes
@@ -131,17 +135,17 @@ def _archive_for_float_abis(recipe: Recipe, toolchain: Toolchain, here: Path) ->
             library, recipe.name, calls, toolchain, recipe.flags, recipe.abi_mark
         )
         return BuiltArchive(library.read_bytes(), neutral=False, other=other)
-    float_abi.mark_neutral(library, toolchain, recipe.abi_mark, here)
+    float_abi.mark_neutral(library, toolchain, recipe.abi_mark, cwd)
     return BuiltArchive(library.read_bytes(), neutral=True)
 
 
-def make_object(core: Core, source: str, flags: tuple[str, ...], given: Files) -> bytes:
-    """Compile one C or C++ `source` among the `given` files, and return the object's bytes."""
-    here = Path()
-    made = "made.o"
-    job_files.write(here, given)
-    compile_source(archiver_for(core), flags, source, made, here)
-    return (here / made).read_bytes()
+def make_object(core: Core, source: str, flags: tuple[str, ...], files: Files) -> bytes:
+    """Compile one C or C++ `source` among the `files`, and return the object's bytes."""
+    cwd = Path()
+    object_file = "made.o"
+    job_files.write(cwd, files)
+    compile_source(archiver_for(core), flags, source, object_file, cwd)
+    return (cwd / object_file).read_bytes()
 
 
 def object_name(source: str) -> str:
@@ -153,12 +157,12 @@ def compile_source(
     toolchain: Toolchain,
     flags: tuple[str, ...],
     source: str,
-    made: str,
+    object_file: str,
     cwd: Path,
     *,
     language: tuple[str, ...] | None = None,
 ) -> None:
-    """Compile `source` to the object `made`, both relative to `cwd`.
+    """Compile `source` to `object_file`, both relative to `cwd`.
 
     `language` replaces the flags of the source's language.
 
@@ -172,16 +176,16 @@ def compile_source(
     command = toolchain.command("g++" if cpp else toolchain.compiler, (*flags, *language_flags))
     command += [f"-isystem{toolchain.headers}"] if toolchain.headers else []
     if "EM_XTENSA" not in toolchain.elf_machine:
-        done = tools.run([*command, "-c", source, "-o", made], cwd, _TIMEOUT)
+        done = tools.run([*command, "-c", source, "-o", object_file], cwd, _TIMEOUT)
     elif suffix == ".S":  # clang's assembler lacks the system registers
-        done = tools.run([toolchain.path("gcc"), "-c", source, "-o", made], cwd, _TIMEOUT)
+        done = tools.run([toolchain.path("gcc"), "-c", source, "-o", object_file], cwd, _TIMEOUT)
     else:
-        done = xtensa.compile_object(command, source, made, cwd, _TIMEOUT)
+        done = xtensa.compile_object(command, source, object_file, cwd, _TIMEOUT)
     if done.returncode != 0:
         sys.stderr.write(done.stderr)  # all errors, for the log
         compiler = Path(command[0]).name
         raise CompilerCrashed(f"{compiler} rejects {source}: {first_error(done.stderr)}")
-    toolchain.finish_object(cwd / made)
+    toolchain.finish_object(cwd / object_file)
 
 
 def first_error(stderr: str) -> str:
@@ -191,9 +195,9 @@ def first_error(stderr: str) -> str:
     return errors[0].rpartition("ld: ")[2] if errors else "no message"
 
 
-def _check_elf_machine(made: Path, path: str, toolchain: Toolchain) -> None:
+def _check_elf_machine(object_path: Path, path: str, toolchain: Toolchain) -> None:
     try:
-        machine = elf_image.machine_of_object(made)
+        machine = elf_image.machine_of_object(object_path)
     except elf_image.DamagedObject as error:
         raise CompilerCrashed(f"object {path}: {error}") from None
     if not toolchain.elf_machine:  # a custom core
@@ -206,9 +210,9 @@ def _check_elf_machine(made: Path, path: str, toolchain: Toolchain) -> None:
         )
 
 
-def _archive_objects(toolchain: Toolchain, library: Path, here: Path) -> None:
-    objects = sorted(f"obj/{path.name}" for path in (here / "obj").iterdir())
-    command = toolchain.command("ar", ("rcsD", *no_plugin_options(toolchain, here / "obj")))
-    done = tools.run([*command, library.name, *objects], here, _TIMEOUT)
+def _archive_objects(toolchain: Toolchain, library: Path, cwd: Path) -> None:
+    objects = sorted(f"obj/{path.name}" for path in (cwd / "obj").iterdir())
+    command = toolchain.command("ar", ("rcsD", *no_plugin_options(toolchain, cwd / "obj")))
+    done = tools.run([*command, library.name, *objects], cwd, _TIMEOUT)
     if done.returncode != 0:
         raise ToolchainError(f"{Path(command[0]).name} failed: {first_error(done.stderr)}")

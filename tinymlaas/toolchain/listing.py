@@ -101,8 +101,10 @@ def read_listing(
 
 def can_disassemble(core: Core) -> bool:
     """Return whether this machine has a disassembler for `core`. Capstone lacks Helium."""
-    known = not record_of(core).mve and family_of(core) is not CoreFamily.XTENSA
-    return _has_objdump(core) or (known and importlib.util.find_spec("capstone") is not None)
+    suits_capstone = not record_of(core).mve and family_of(core) is not CoreFamily.XTENSA
+    return _has_objdump(core) or (
+        suits_capstone and importlib.util.find_spec("capstone") is not None
+    )
 
 
 def _objdump_and_package(core: Core) -> tuple[str, str]:
@@ -124,17 +126,19 @@ class ObjdumpListing(Listing):
             ToolchainError: objdump is missing or failed.
         """
         xtensa = family_of(core) is CoreFamily.XTENSA
-        shown = ("-h", "-t") if xtensa else ("-h", "-t", "-d", "-z", f"--start-address={start}")
-        command = [tools.require(*_objdump_and_package(core)), *shown, program.name]
+        options = ("-h", "-t") if xtensa else ("-h", "-t", "-d", "-z", f"--start-address={start}")
+        command = [tools.require(*_objdump_and_package(core)), *options, program.name]
         command += record_of(core).objdump_flags
         done = tools.run(command, program.parent, _TIMEOUT)
         if done.returncode != 0:
             raise ToolchainError(f"objdump cannot read the module: {done.stderr.strip()[:200]}")
         tables, _, code = done.stdout.partition("\nDisassembly of section")
-        self.sections = {name: _to_range(at, size) for name, size, at in _SECTION.findall(tables)}
+        self.sections = {
+            name: _to_range(address, size) for name, size, address in _SECTION.findall(tables)
+        }
         self.symbols = tuple(_parse_symbols(tables))
         # By address: the hexadecimal digits of an instruction, its mnemonic and its operands.
-        self._lines = {int(at, 16): tuple(rest) for at, *rest in _LINE.findall(code)}
+        self._lines = {int(address, 16): tuple(rest) for address, *rest in _LINE.findall(code)}
         if family_of(core) is CoreFamily.RV32:
             self._name_vector_instructions()
         self._decode = decode_riscv if family_of(core) is CoreFamily.RV32 else decode_thumb
@@ -150,8 +154,8 @@ class ObjdumpListing(Listing):
     def instruction_at(self, address: int) -> Instruction:
         """Decode the instruction at `address`. Bytes that objdump takes for data count as a nop."""
         if self._code is not None:
-            at = address - self.sections[".text"].start
-            return decode_xtensa(self._code[at : at + 4])
+            offset = address - self.sections[".text"].start
+            return decode_xtensa(self._code[offset : offset + 4])
         line = self._lines.get(address, ("", "nop", ""))
         if line not in self._decoded:
             size = len(line[0].replace(" ", "")) // 2
@@ -163,8 +167,8 @@ class ObjdumpListing(Listing):
         digits, mnemonic, operands = self._lines.get(address, ("", ".word", ""))
         if mnemonic in (".word", ".short", ".byte"):
             return None
-        known = "" if mnemonic.startswith(".") else mnemonic
-        return Line(address, len(digits.replace(" ", "")) // 2, known, operands.strip())
+        valid_mnemonic = "" if mnemonic.startswith(".") else mnemonic
+        return Line(address, len(digits.replace(" ", "")) // 2, valid_mnemonic, operands.strip())
 
     def word_at(self, address: int) -> int:
         """Return the 32-bit constant that lies among the code at `address`."""
@@ -181,23 +185,23 @@ class CapstoneListing(Listing):
         with program.open("rb") as file:
             elf: Any = ELFFile(file)
             self.sections = {
-                each.name: range(each["sh_addr"], each["sh_addr"] + each["sh_size"])
-                for each in elf.iter_sections()
+                section.name: range(section["sh_addr"], section["sh_addr"] + section["sh_size"])
+                for section in elf.iter_sections()
             }
             table = list(elf.get_section_by_name(".symtab").iter_symbols())
             number, code = next(
-                (number, each)
-                for number, each in enumerate(elf.iter_sections())
-                if each["sh_flags"] & _EXECUTABLE
+                (number, section)
+                for number, section in enumerate(elf.iter_sections())
+                if section["sh_flags"] & _EXECUTABLE
             )
             self._code: bytes = code.data()
         self._place = self.sections[code.name]
         self.symbols = tuple(_read_symbols(table))
         # The ELF's mapping symbols: each begins data ($d) or code.
         self._marks = sorted(
-            (each["st_value"] & ~1, not each.name.startswith("$d"))
-            for each in table
-            if each.name.startswith("$") and each["st_shndx"] == number
+            (symbol["st_value"] & ~1, not symbol.name.startswith("$d"))
+            for symbol in table
+            if symbol.name.startswith("$") and symbol["st_shndx"] == number
         )
         self._riscv = family_of(core) is CoreFamily.RV32
         if self._riscv:
@@ -227,8 +231,8 @@ class CapstoneListing(Listing):
 
     def word_at(self, address: int) -> int:
         """Return the 32-bit constant that lies among the code at `address`."""
-        at = address - self._place.start
-        return int.from_bytes(self._code[at : at + 4], "little")
+        offset = address - self._place.start
+        return int.from_bytes(self._code[offset : offset + 4], "little")
 
     def _find_vector_instruction(self, address: int) -> Line | None:
         """Return the ESP32-P4's vector instruction at `address`, which is marked as data."""
@@ -240,9 +244,11 @@ class CapstoneListing(Listing):
         if vector := self._find_vector_instruction(address):
             return vector
         if address not in self._lines:
-            at = address - self._place.start
-            found = self._capstone.disasm_lite(self._code[at : at + _IT_BLOCK_BYTES], address)
-            lines = list(map(Line._make, found))
+            offset = address - self._place.start
+            instructions = self._capstone.disasm_lite(
+                self._code[offset : offset + _IT_BLOCK_BYTES], address
+            )
+            lines = list(map(Line._make, instructions))
             first = lines[0].mnemonic if lines else ""
             # An IT block has as many instructions, with the IT, as its mnemonic has letters.
             for line in lines[: len(first) if _IT.match(first) else 1]:
@@ -264,13 +270,15 @@ def _respell_riscv(line: Line) -> Line:
 
 
 def _read_symbols(table: list[Any]) -> Iterator[Symbol]:
-    for each in table:
-        info = each["st_info"]
-        start = each["st_value"]
+    for symbol in table:
+        info = symbol["st_info"]
+        start = symbol["st_value"]
         if (function := info["type"] == "STT_FUNC") or info["type"] == "STT_OBJECT":
             start &= ~1 if function else ~0  # the lowest bit marks Thumb code
-            place = range(start, start + each["st_size"])
-            yield Symbol(each.name.partition(".")[0], place, function, info["bind"] == "STB_LOCAL")
+            place = range(start, start + symbol["st_size"])
+            yield Symbol(
+                symbol.name.partition(".")[0], place, function, info["bind"] == "STB_LOCAL"
+            )
 
 
 def _read_code(program: Path, tables: str) -> bytes:
@@ -282,8 +290,8 @@ def _read_code(program: Path, tables: str) -> bytes:
 
 
 def _parse_symbols(tables: str) -> Iterator[Symbol]:
-    for at, scope, kind, size, name in _SYMBOL.findall(tables):
-        yield Symbol(name.partition(".")[0], _to_range(at, size), kind == "F", scope == "l")
+    for address, scope, kind, size, name in _SYMBOL.findall(tables):
+        yield Symbol(name.partition(".")[0], _to_range(address, size), kind == "F", scope == "l")
 
 
 def _to_range(address: str, size: str) -> range:

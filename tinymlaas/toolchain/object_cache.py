@@ -38,33 +38,33 @@ def load(cache: Path | None, key: str) -> bytes | None:
         return None
     path, checksum_path = _paths(cache, key)
     try:
-        made = files.read(path, follow_links=False)
+        object_bytes = files.read(path, follow_links=False)
         if cache == PREBUILT and not checksum_path.exists():  # installed by an earlier version
-            return made
+            return object_bytes
         checksum = files.read(checksum_path, follow_links=False)
     except OSError:
         return None
-    if checksum != _checksum(key, made):
+    if checksum != _checksum(key, object_bytes):
         _log.info("the cached object %s is damaged, and is compiled again", path)
         return None
-    return made
+    return object_bytes
 
 
-def store_object(cache: Path | None, key: str, made: bytes) -> None:
+def store_object(cache: Path | None, key: str, object_bytes: bytes) -> None:
     """Store a compiled object file in the `cache` folder under `key`, if that can be written."""
     if cache is not None:
         with contextlib.suppress(OSError):  # the build has its object, and the next one is slower
-            _write(cache, key, made)
+            _write(cache, key, object_bytes)
 
 
-def install_prebuilt(key: str, made: bytes) -> None:
+def install_prebuilt(key: str, object_bytes: bytes) -> None:
     """Add a compiled object file to the installation's prebuilt ones, readable by all users.
 
     Raises:
         ToolchainError: it cannot be written.
     """
     try:
-        _write(PREBUILT, key, made)
+        _write(PREBUILT, key, object_bytes)
         for path in _paths(PREBUILT, key):
             path.chmod(0o644)
     except OSError as error:
@@ -72,16 +72,16 @@ def install_prebuilt(key: str, made: bytes) -> None:
         raise ToolchainError(f"cannot keep objects in {PREBUILT}: {reason}") from None
 
 
-def _write(cache: Path, key: str, made: bytes) -> None:
+def _write(cache: Path, key: str, object_bytes: bytes) -> None:
     path, checksum_path = _paths(cache, key)
     cache.mkdir(parents=True, exist_ok=True)
-    files.replace(checksum_path, _checksum(key, made), cache)
-    files.replace(path, made, cache)
+    files.replace(checksum_path, _checksum(key, object_bytes), cache)
+    files.replace(path, object_bytes, cache)
 
 
-def _checksum(key: str, made: bytes) -> bytes:
+def _checksum(key: str, object_bytes: bytes) -> bytes:
     """Return a checksum that also covers the key, so that an object under another name fails."""
-    return hashlib.sha256(key.encode() + made).hexdigest().encode()
+    return hashlib.sha256(key.encode() + object_bytes).hexdigest().encode()
 
 
 def _paths(cache: Path, key: str) -> tuple[Path, Path]:

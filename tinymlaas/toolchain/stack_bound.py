@@ -37,7 +37,7 @@ def bound_stack(listing: Listing, core: Core, functions: Collection[str]) -> int
     The result is None for recursion, calls through pointers and frames of variable size.
     """
     program = _Program(listing, core)
-    entries = [each.place.start for each in listing.symbols if each.name in functions]
+    entries = [symbol.place.start for symbol in listing.symbols if symbol.name in functions]
     try:
         return max((program.walk_call(entry).max_bytes for entry in entries), default=None)
     except (UnboundedStack, ValueError, LookupError):  # or operands in an unknown notation
@@ -80,7 +80,7 @@ class _Call:
 
     def pop_switch(self) -> _Switch:
         """Take the sure switches first, so that their cases never pass for a tail call's."""
-        self.switches.sort(key=lambda each: not each.may_be_tail_call)
+        self.switches.sort(key=lambda switch: not switch.may_be_tail_call)
         return self.switches.pop()
 
     def list_earlier(self, line: Line) -> Iterator[Line]:
@@ -93,8 +93,8 @@ class _Program:
     def __init__(self, listing: Listing, core: Core) -> None:
         self._listing = listing
         self._decode = _DECODERS[family_of(core)]
-        self._functions = [each for each in listing.symbols if each.function]
-        self._names = {each.place.start: each.name for each in self._functions}
+        self._functions = [symbol for symbol in listing.symbols if symbol.function]
+        self._names = {function.place.start: function.name for function in self._functions}
         self._calls: dict[int, _Call] = {}
 
     def walk_call(self, entry: int, nesting: int = 0) -> _Call:

@@ -147,7 +147,7 @@ def _decode_riscv_jump(line: Line, earlier: Earlier) -> Effect:
     before = next(earlier, line)
     if before.mnemonic == "auipc" and before.operands.startswith(f"{base},"):
         high = int(_split_operands(before)[1], 0) << 12
-        low = sum(int(each, 0) for each in operands if not each[0].isalpha())
+        low = sum(int(operand, 0) for operand in operands if not operand[0].isalpha())
         return Effect(flow, (before.address + high + low) % (1 << 32))
     if flow is not Flow.JUMP:
         raise UnboundedStack(f"a call through a pointer: {line}")

@@ -136,43 +136,45 @@ def _build(
         what="compiling the module's sources",
     )
     paths = _prefixed_source_paths(sources, compiled, name)
-    named = {paths.get(path, path): content for path, content in sources.items()}
-    listed = SourceList(
+    renamed_sources = {paths.get(path, path): content for path, content in sources.items()}
+    source_list = SourceList(
         sources=tuple(paths.get(path, path) for path in (interface_source, *compiled.sources)),
         include_dirs=compiled.include_dirs,
         objects=compiled.objects,
         extras=_extra_files(files, compiled),
     )
-    is_plain_c = all("/" not in path and path.endswith((".c", ".h")) for path in named)
+    is_plain_c = all("/" not in path and path.endswith((".c", ".h")) for path in renamed_sources)
     return Library(
         archive.library,
         header,
-        dict(sorted(_add_rename_header(named, listed, archive, name).items())),
+        dict(sorted(_add_rename_header(renamed_sources, source_list, archive, name).items())),
         flags,
         version,
         archive.neutral,
         archive.other,
         archive.renamed,
         archive.variables,
-        None if is_plain_c and not (listed.objects or listed.extras) else listed,
+        None if is_plain_c and not (source_list.objects or source_list.extras) else source_list,
     )
 
 
-def _add_rename_header(sources: Files, listed: SourceList, made: BuiltArchive, name: str) -> Files:
+def _add_rename_header(
+    sources: Files, source_list: SourceList, archive: BuiltArchive, name: str
+) -> Files:
     """Add to a module's `sources` the header that renames symbols as in its library.
 
     Nothing is added if no symbol was renamed. If only a kernel library's symbols were, no source
     includes the header, because firmware may have its own copy of that library.
     """
-    if not made.renamed:
+    if not archive.renamed:
         return sources
     header = symbols_header(name)
     if header in sources:
         raise CompilerCrashed(
             f"the compiler wrote {header}, a name the ABI needs: rename that file"
         )
-    changed = {header: isolation.symbol_rename_header(name, made.renamed)}
-    for path in () if made.only_kernels else listed.sources:
+    changed = {header: isolation.symbol_rename_header(name, archive.renamed)}
+    for path in () if archive.only_kernels else source_list.sources:
         line = f'#include "{"../" * path.count("/")}{header}"\n'
         changed[path] = line.encode() + sources[path].removeprefix(codecs.BOM_UTF8)
     return sources | changed
@@ -204,20 +206,20 @@ def _require_listed_file(files: Files, path: str) -> bytes:
 
 def _select_module_files(files: Files, compiled: Compiled, glue: str) -> Files:
     """Return sources, extras, and the headers beside sources or in include folders."""
-    taken = {path: files[path] for path in _list_headers(files, compiled)}
+    module_files = {path: files[path] for path in _list_headers(files, compiled)}
     for source in compiled.sources:
         if source == glue:
             raise CompilerCrashed(f"compiled.json lists {source}, a name the ABI needs")
         if PurePosixPath(source).suffix not in cflags.LANGUAGE:
             raise CompilerCrashed(f"compiled.json lists {source}, which is not C, C++ or assembly")
-        taken[source] = _require_listed_file(files, source)
+        module_files[source] = _require_listed_file(files, source)
     for extra in compiled.extras:
         if extra == glue:
             raise CompilerCrashed(f"compiled.json lists {extra}, a name the ABI needs")
-        if extra in taken:
+        if extra in module_files:
             raise CompilerCrashed(f"compiled.json lists {extra} twice")
-        taken[extra] = _require_listed_file(files, extra)
-    return taken | {path: files[path] for path in _extra_files(files, compiled)}
+        module_files[extra] = _require_listed_file(files, extra)
+    return module_files | {path: files[path] for path in _extra_files(files, compiled)}
 
 
 def _extra_files(files: Files, compiled: Compiled) -> tuple[str, ...]:
@@ -236,11 +238,11 @@ def _list_headers(files: Files, compiled: Compiled) -> Iterator[str]:
     for folder in compiled.include_dirs:
         if not any(path.startswith(f"{folder}/") for path in files):
             raise CompilerCrashed(f"compiled.json lists {folder}, which does not exist")
-    beside = {PurePosixPath(source).parent for source in compiled.sources}
+    source_folders = {PurePosixPath(source).parent for source in compiled.sources}
     included = {PurePosixPath(folder) for folder in compiled.include_dirs}
     for path in files:
         parents = PurePosixPath(path).parents
-        if _is_header(path) and (parents[0] in beside or not included.isdisjoint(parents)):
+        if _is_header(path) and (parents[0] in source_folders or not included.isdisjoint(parents)):
             yield path
 
 

@@ -35,7 +35,7 @@ def link(module: LinkInputs, folder: Path) -> Path:
     """
     toolchain = toolchain_for(module.target.core)
     name = module.name
-    exported = [f"{name}_{each}" for each in ("init", "input", "invoke", "output")]
+    exported = [f"{name}_{suffix}" for suffix in ("init", "input", "invoke", "output")]
     if has_reset(name, module.header):
         exported.append(f"{name}_reset")
     exported += [ARENA_SYMBOL, "tinymlaas_module", "__global_base"]
@@ -64,8 +64,10 @@ def link_to_bytes(module: LinkInputs) -> bytes:
 def measure_sizes(module: LinkInputs) -> Sizes:
     """Link a WebAssembly module and return its section sizes; the whole file counts as flash."""
     total = len(link_to_bytes(module))
-    found = {name: int(size, 16) for size, name in _MAP_LINE.findall(Path("wasm.map").read_text())}
-    constants, data, zeros = (found.get(name, 0) for name in (".rodata", ".data", ".bss"))
+    size_of = {
+        name: int(size, 16) for size, name in _MAP_LINE.findall(Path("wasm.map").read_text())
+    }
+    constants, data, zeros = (size_of.get(name, 0) for name in (".rodata", ".data", ".bss"))
     code = total - constants - data
     sections = (
         Section(".text", 0, 0, code, writable=False, stored=True, executable=True),
@@ -73,7 +75,7 @@ def measure_sizes(module: LinkInputs) -> Sizes:
         Section(".data", 0, 0, data, writable=True, stored=True, executable=False),
         Section(".bss", 0, 0, zeros, writable=True, stored=False, executable=False),
     )
-    return Sizes(sections, found[ARENA_SYMBOL], ModuleBytes(code, constants))
+    return Sizes(sections, size_of[ARENA_SYMBOL], ModuleBytes(code, constants))
 
 
 def archive_members(module: ModuleFiles, manifest: ModuleManifest) -> dict[str, bytes]:
@@ -90,17 +92,26 @@ def archive_members(module: ModuleFiles, manifest: ModuleManifest) -> dict[str, 
         "INPUTS": json.dumps([*map(_describe, manifest.inputs)]),
         "OUTPUTS": json.dumps([*map(_describe, manifest.outputs)]),
     }
-    found = {f"lib/{name}.wasm": binary}
+    members = {f"lib/{name}.wasm": binary}
     for language in ("mjs", "py"):
         text = (_LOADERS / f"loader.{language}.in").read_text()
-        found[f"lib/{name}.{language}"] = re.sub(r"@(\w+)@", lambda m: values[m[1]], text).encode()
-    return found
+        members[f"lib/{name}.{language}"] = re.sub(
+            r"@(\w+)@", lambda m: values[m[1]], text
+        ).encode()
+    return members
 
 
 def _describe(tensor: ArenaTensor) -> dict[str, object]:
     """Describe a tensor for the loaders, using only values whose JSON is also valid Python."""
     spec = tensor.spec
-    found: dict[str, object] = {"name": spec.name, "dtype": spec.dtype.value, "shape": spec.shape}
+    description: dict[str, object] = {
+        "name": spec.name,
+        "dtype": spec.dtype.value,
+        "shape": spec.shape,
+    }
     if spec.quantization is not None:
-        found |= {"scale": spec.quantization.scale, "zero_point": spec.quantization.zero_point}
-    return found
+        description |= {
+            "scale": spec.quantization.scale,
+            "zero_point": spec.quantization.zero_point,
+        }
+    return description

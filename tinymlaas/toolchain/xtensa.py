@@ -43,15 +43,15 @@ def with_fused_products(ir: str) -> str:
 
 
 def compile_object(
-    clang: Sequence[str], source: str, made: str, cwd: Path, timeout: float
+    clang: Sequence[str], source: str, object_file: str, cwd: Path, timeout: float
 ) -> tools.CompletedTool:
-    """Compile `source` into the object file `made`; return the result of the last command.
+    """Compile `source` into `object_file`; return the result of the last command.
 
     The command `clang` writes LLVM's IR, then assembly, then the object. `with_fused_products` and
     `with_literal_sections` correct the first two.
     """
-    ir = f"{made}.ll"
-    listing = f"{made}.s"
+    ir = f"{object_file}.ll"
+    listing = f"{object_file}.s"
     # Only with "on" does the IR name the multiply-adds.
     command = ["-ffp-contract=on" if word == "-ffp-contract=fast" else word for word in clang]
     command += ["-fno-crash-diagnostics", "-S"]
@@ -70,7 +70,7 @@ def compile_object(
             return done
         _rewrite(cwd / listing, with_literal_sections)
         assembler = ["-Xclangas" if word == "-Xclang" else word for word in clang]
-        return tools.run([*assembler, "-w", "-c", listing, "-o", made], cwd, timeout)
+        return tools.run([*assembler, "-w", "-c", listing, "-o", object_file], cwd, timeout)
     finally:
         for name in (ir, listing):
             (cwd / name).unlink(missing_ok=True)

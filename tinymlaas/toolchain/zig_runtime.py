@@ -44,22 +44,22 @@ def objects_for(
     if not isinstance(toolchain, ZigToolchain):
         return {}
     linked = list(inputs or ())
-    made = dict[str, bytes]()
+    objects = dict[str, bytes]()
 
     def missing() -> set[str]:
-        called = elf_symbols.undefined_symbols([*linked, *made.values()])
+        called = elf_symbols.undefined_symbols([*linked, *objects.values()])
         return {name for name in called if not name.startswith(_FROM_THE_LINK)}
 
     def add(source: Path) -> None:
-        made[f"{source.name}.o"] = _c_object(source, toolchain, target, cache)
+        objects[f"{source.name}.o"] = _c_object(source, toolchain, target, cache)
 
     add(_STRING)  # the other parts call it too
     for source in (_MATH, _MORE_MATH):
         if inputs is None or any(not name.startswith("_") for name in missing()):
             add(source)
     if inputs is None or missing():
-        made["compiler_rt.o"] = _compiler_rt(toolchain, target, cache)
-    return made
+        objects["compiler_rt.o"] = _compiler_rt(toolchain, target, cache)
+    return objects
 
 
 def _c_object(
@@ -69,13 +69,13 @@ def _c_object(
     flags = (*toolchain.cflags(target), *cflags.INDEPENDENT, *cflags.OWN_LIBC)
     flags += cflags.EXACT_FLOATS if source == _MORE_MATH else ()
     key = object_cache.make_key((toolchain.version(), *flags), {source.name: source.read_bytes()})
-    if (made := _load(cache, key)) is None:
-        what = f"compiling {source.name}"
-        made = sandbox.call(
-            compile_c, target.core, str(source), flags, step=WorkKind.COMPILE, what=what
+    if (object_bytes := _load(cache, key)) is None:
+        activity = f"compiling {source.name}"
+        object_bytes = sandbox.call(
+            compile_c, target.core, str(source), flags, step=WorkKind.COMPILE, what=activity
         )
-        _store(cache, key, made)
-    return made
+        _store(cache, key, object_bytes)
+    return object_bytes
 
 
 def _compiler_rt(toolchain: ZigToolchain, target: CapabilityClass, cache: Path | None) -> bytes:
@@ -88,21 +88,23 @@ def _compiler_rt(toolchain: ZigToolchain, target: CapabilityClass, cache: Path |
         *("-fno-unwind-tables", "-ffunction-sections", "-fdata-sections", "-fno-compiler-rt"),
     )
     key = object_cache.make_key((toolchain.version(), *options), {})
-    if (made := _load(cache, key)) is None:
-        what = "compiling zig's compiler_rt"
-        made = sandbox.call(compile_zig, target.core, options, step=WorkKind.COMPILE, what=what)
-        _store(cache, key, made)
-    return made
+    if (object_bytes := _load(cache, key)) is None:
+        activity = "compiling zig's compiler_rt"
+        object_bytes = sandbox.call(
+            compile_zig, target.core, options, step=WorkKind.COMPILE, what=activity
+        )
+        _store(cache, key, object_bytes)
+    return object_bytes
 
 
 def _load(cache: Path | None, key: str) -> bytes | None:
     return _compiled.get(key) if cache is None else object_cache.load(cache, key)
 
 
-def _store(cache: Path | None, key: str, made: bytes) -> None:
+def _store(cache: Path | None, key: str, object_bytes: bytes) -> None:
     if cache is None:
-        _compiled[key] = made
-    object_cache.store_object(cache, key, made)
+        _compiled[key] = object_bytes
+    object_cache.store_object(cache, key, object_bytes)
 
 
 def compile_c(core: Core, source: str, flags: tuple[str, ...]) -> bytes:

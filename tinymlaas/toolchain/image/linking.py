@@ -87,15 +87,15 @@ def add_own_objects(recipe: ImageRecipe, cache: Path | None) -> ImageRecipe:
         return recipe
     uses_math = any(b"<math.h>" in content for content in recipe.files.values())
     sources = (*_basic_sources(recipe.core), *_support_sources(recipe.core, more_math=uses_math))
-    own = {source: load_or_compile(_plan_own(recipe, source), cache) for source in sources}
-    return replace(recipe, own=own)
+    own_objects = {source: load_or_compile(_plan_own(recipe, source), cache) for source in sources}
+    return replace(recipe, own=own_objects)
 
 
 def _image_flags(recipe: ImageRecipe) -> tuple[str, ...]:
     independent = cflags.INDEPENDENT if recipe.address is None else ()
     flags = (*recipe.flags, *independent, *record_of(recipe.core).image_flags)
     specs = toolchain_for(recipe.core).specs
-    return (*flags, *(each for each in specs if each not in flags))  # if zig built the module
+    return (*flags, *(spec for spec in specs if spec not in flags))  # if zig built the module
 
 
 def _plan_own(recipe: ImageRecipe, source: str) -> Compilation:
@@ -112,27 +112,27 @@ def link(recipe: ImageRecipe) -> LinkedImage:
         NoImage: the module depends on its address, or writes outside its arena.
         ToolchainError: a tool is missing or failed.
     """
-    here = Path()
+    cwd = Path()
     toolchain = toolchain_for(recipe.core)
     flags = _image_flags(recipe)
-    job_files.write(here, recipe.files)
-    (here / "obj").mkdir()
+    job_files.write(cwd, recipe.files)
+    (cwd / "obj").mkdir()
     objects = []
     for unit in recipe.units:
         objects.append(f"obj/{object_name(unit)}")
-        compile_source(toolchain, flags, unit, objects[-1], here)
+        compile_source(toolchain, flags, unit, objects[-1], cwd)
     if recipe.runtime:
-        job_files.write(here / "runtime", recipe.runtime)
+        job_files.write(cwd / "runtime", recipe.runtime)
         objects += [f"runtime/{name}" for name in recipe.runtime]
     else:
         _add_own_functions(recipe, objects)
     if family_of(recipe.core) is CoreFamily.LINUX:
         _align_code(toolchain.path("objcopy"), objects)
     bases = _BASES if recipe.address is None else (recipe.address,)
-    made = [_link(recipe, flags, objects, base) for base in bases]
-    if (made[0].content, made[0].entries) != (made[-1].content, made[-1].entries):
-        raise NoImage(_explain_address_dependence(made, Path(f"{bases[0]:x}.elf")))
-    return replace(made[0], stack_bound=_bound_stack(recipe, made[0], bases[0]))
+    images = [_link(recipe, flags, objects, base) for base in bases]
+    if (images[0].content, images[0].entries) != (images[-1].content, images[-1].entries):
+        raise NoImage(_explain_address_dependence(images, Path(f"{bases[0]:x}.elf")))
+    return replace(images[0], stack_bound=_bound_stack(recipe, images[0], bases[0]))
 
 
 def _bound_stack(recipe: ImageRecipe, linked: LinkedImage, base: int) -> int | None:
@@ -147,12 +147,14 @@ def _add_own_functions(recipe: ImageRecipe, objects: list[str]) -> None:
     """Add to `objects` what replaces parts of gcc's libraries."""
 
     def add(source: str) -> None:
-        made = recipe.own.get(source)
-        if made is None:
-            wanted = _plan_own(recipe, source)
-            made = make_object(wanted.core, source, wanted.flags, wanted.files)
+        object_bytes = recipe.own.get(source)
+        if object_bytes is None:
+            compilation = _plan_own(recipe, source)
+            object_bytes = make_object(
+                compilation.core, source, compilation.flags, compilation.files
+            )
         objects.append(f"obj/{source}.o")
-        Path(objects[-1]).write_bytes(made)
+        Path(objects[-1]).write_bytes(object_bytes)
 
     for source in _basic_sources(recipe.core):
         add(source)
@@ -237,20 +239,20 @@ def _link(
     )
 
 
-def _explain_address_dependence(made: Sequence[LinkedImage], program: Path) -> str:
+def _explain_address_dependence(images: Sequence[LinkedImage], program: Path) -> str:
     """Return an error message naming the functions that make an image depend on its address."""
-    first, second = (linked.content for linked in made)
+    first, second = (linked.content for linked in images)
     if len(first) != len(second):
         return "the module's code depends on its address"
     places = {i & ~3 for i, (a, b) in enumerate(zip(first, second, strict=True)) if a != b}
     with program.open("rb") as stream:
         elf = ELFFile(stream)
         start = elf.get_section_by_name(".image")["sh_addr"]
-        named = {
+        symbol_names = {
             symbol.name
             for symbol in elf.get_section_by_name(".symtab").iter_symbols()
             for place in places
             if 0 <= start + place - (symbol["st_value"] & ~1) < symbol["st_size"]
         }
-    found = ", ".join(sorted(named)[:5]) or "its constants"
-    return f"the module's code depends on its address, by {found}"
+    culprits = ", ".join(sorted(symbol_names)[:5]) or "its constants"
+    return f"the module's code depends on its address, by {culprits}"
