@@ -61,10 +61,10 @@ class CalibrationSet:
         classes = _predicted_classes(outputs, names) if self.labels is None else self.labels
         if not (outliers := find_outlier_samples(self.samples.samples, classes)):
             return self, outputs
-        kept = [at for at in range(len(outputs)) if at not in outliers]
-        labels = None if self.labels is None else self.labels[kept]
-        samples = [self.samples.samples[at] for at in kept]
-        numbers = ", ".join(str(self.places[at]) for at in outliers)
+        good_rows = [row for row in range(len(outputs)) if row not in outliers]
+        labels = None if self.labels is None else self.labels[good_rows]
+        samples = [self.samples.samples[row] for row in good_rows]
+        numbers = ", ".join(str(self.places[row]) for row in outliers)
         which = f"sample {numbers} has" if len(outliers) == 1 else f"samples {numbers} have"
         warning = (
             f"calibration {which} values far beyond those of all others. These were taken for "
@@ -76,13 +76,13 @@ class CalibrationSet:
                 self.samples,
                 samples=samples,
                 labels=labels,
-                truth=take_truth(self.samples.truth, kept),
-                groups=take_groups(self.samples.groups, kept),
+                truth=take_truth(self.samples.truth, good_rows),
+                groups=take_groups(self.samples.groups, good_rows),
             ),
             (*self.warnings, warning),
-            tuple(self.places[at] for at in kept),
+            tuple(self.places[row] for row in good_rows),
         )
-        return calibration, [outputs[at] for at in kept]
+        return calibration, [outputs[row] for row in good_rows]
 
 
 def _predicted_classes(outputs: Outputs, names: Sequence[str]) -> Array | None:
@@ -126,7 +126,7 @@ def load_calibration(
 def has_state_arrays(file: Excerpt, name: str, stream: Stream) -> bool:
     """Return whether a file has an array for each state, so that it is no plain recording."""
     names = open_arrays(ExcerptReader(file), name, 1).names
-    is_present = [has_array(names, stream.inputs[given]) for given, _ in stream.state]
+    is_present = [has_array(names, stream.inputs[state_input]) for state_input, _ in stream.state]
     return bool(is_present) and all(is_present)
 
 

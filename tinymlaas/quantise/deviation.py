@@ -47,19 +47,21 @@ def run_quantised(
 
 
 def output_errors(
-    expected: Outputs, got: Outputs, outputs: Sequence[TensorSpec]
+    expected: Outputs, actual: Outputs, outputs: Sequence[TensorSpec]
 ) -> tuple[OutputError, ...]:
     """Return the error statistics of each output over all samples."""
     return tuple(
-        _measure(spec.name, _stack_output_rows(expected, index), _stack_output_rows(got, index))
+        _measure(spec.name, _stack_output_rows(expected, index), _stack_output_rows(actual, index))
         for index, spec in enumerate(outputs)
     )
 
 
-def total_error(expected: Outputs, got: Outputs) -> float:
+def total_error(expected: Outputs, actual: Outputs) -> float:
     """Return the sum of all outputs' RMS errors, each as a share of its range."""
     return sum(
-        _measure("", _stack_output_rows(expected, index), _stack_output_rows(got, index)).rms_error
+        _measure(
+            "", _stack_output_rows(expected, index), _stack_output_rows(actual, index)
+        ).rms_error
         for index in range(len(expected[0]))
     )
 
@@ -68,8 +70,8 @@ def _stack_output_rows(outputs: Outputs, index: int) -> Array:
     return np.stack([np.ravel(sample[index]) for sample in outputs]).astype(np.float64)
 
 
-def _measure(name: str, expected: Array, got: Array) -> OutputError:
-    error = np.abs(got - expected)
+def _measure(name: str, expected: Array, actual: Array) -> OutputError:
+    error = np.abs(actual - expected)
     spread = value_range([expected])
     noise = float(np.mean(error**2))
     signal = float(np.mean(expected**2))

@@ -24,17 +24,19 @@ def error_feedback_factors(moments: Array) -> tuple[Array, Array]:
     return backwards[::-1], np.ascontiguousarray(lower[:, ::-1, ::-1], FLOAT)
 
 
-def round_by_columns(weights: Array, along: Array, fixed: Array | None = None) -> Array:
-    """Round `weights` [group, output, input] to int8's range, passing errors `along` the inputs.
+def round_by_columns(weights: Array, feedback: Array, fixed: Array | None = None) -> Array:
+    """Round `weights` [group, output, input] to int8's range; `feedback` passes errors on.
 
     Those that are marked as `fixed` take no errors of others.
     """
     errors = np.zeros_like(weights)
     rounded = np.empty_like(weights)
-    for at in range(weights.shape[2]):
-        correction = (errors[:, :, :at] @ along[:, :at, at, None])[:, :, 0]
+    for column in range(weights.shape[2]):
+        correction = (errors[:, :, :column] @ feedback[:, :column, column, None])[:, :, 0]
         if fixed is not None:
-            correction[fixed[:, :, at]] = 0
-        rounded[:, :, at] = np.rint(weights[:, :, at] + correction).clip(-_MAX_STEP, _MAX_STEP)
-        errors[:, :, at] = weights[:, :, at] - rounded[:, :, at]
+            correction[fixed[:, :, column]] = 0
+        rounded[:, :, column] = np.rint(weights[:, :, column] + correction).clip(
+            -_MAX_STEP, _MAX_STEP
+        )
+        errors[:, :, column] = weights[:, :, column] - rounded[:, :, column]
     return rounded

@@ -70,7 +70,7 @@ class Evaluator:
 
     @staticmethod
     def from_float_model(
-        model: FloatModel, given: Samples, criteria: Criteria, expected: Outputs | None = None
+        model: FloatModel, dataset: Samples, criteria: Criteria, expected: Outputs | None = None
     ) -> Evaluator:
         """Build an evaluator by running the float `model` on the samples, unless `expected` is
         given.
@@ -78,10 +78,10 @@ class Evaluator:
         Raises:
             UsageError: a meaning in `criteria` does not suit the model's outputs.
         """
-        step = _choose_step(len(given.samples), model.boundary.outputs)
-        taken = slice(None, None, step)
-        results = run_each(given.samples[taken], model.run) if expected is None else expected[taken]
-        return Evaluator._from_outputs(model.boundary, given, step, results, criteria)
+        step = _choose_step(len(dataset.samples), model.boundary.outputs)
+        rows = slice(None, None, step)
+        results = run_each(dataset.samples[rows], model.run) if expected is None else expected[rows]
+        return Evaluator._from_outputs(model.boundary, dataset, step, results, criteria)
 
     @staticmethod
     def from_playback(model: FloatModel, playback: Playback, criteria: Criteria) -> Evaluator:
@@ -91,14 +91,16 @@ class Evaluator:
             UsageError: a meaning in `criteria` does not suit the model's outputs.
         """
         stream = playback.stream
-        whole = model.boundary
+        model_boundary = model.boundary
         boundary = replace(
-            whole,
+            model_boundary,
             inputs=tuple(map(stream.module_input, stream.given)),
-            outputs=tuple(whole.outputs[at] for at in stream.shown),
+            outputs=tuple(model_boundary.outputs[number] for number in stream.shown),
         )
-        states = {whole.outputs[computed].name for _, computed in stream.state}
-        meanings = {name: each for name, each in criteria.meanings.items() if name not in states}
+        states = {model_boundary.outputs[computed].name for _, computed in stream.state}
+        meanings = {
+            name: meaning for name, meaning in criteria.meanings.items() if name not in states
+        }
         criteria = criteria.model_copy(update={"meanings": meanings})
         playback, rows = playback.shorten(min(_MAX_PLAYED_WORK, MAX_SAMPLES * playback.work))
         step = _choose_step(len(rows), boundary.outputs)
@@ -109,28 +111,28 @@ class Evaluator:
 
     @staticmethod
     def _from_outputs(
-        boundary: ModelInterface, given: Samples, step: int, results: Outputs, criteria: Criteria
+        boundary: ModelInterface, dataset: Samples, step: int, results: Outputs, criteria: Criteria
     ) -> Evaluator:
         """Build an evaluator from the float model's `results` for every `step`th sample."""
-        taken = slice(None, None, step)
-        samples = given.samples[taken]
+        rows = slice(None, None, step)
+        samples = dataset.samples[rows]
         original = [np.stack(output) for output in zip(*results, strict=True)]
         may_reconstruct = any(spec.size == boundary.inputs[0].size for spec in boundary.outputs)
         context = Context(
             outputs=[spec.name for spec in boundary.outputs],
             stated=criteria.meanings,
-            labels=None if given.labels is None else given.labels[taken],
-            labelled_output=given.output,
-            classes=_model_tensors(boundary).class_names(given.output),
+            labels=None if dataset.labels is None else dataset.labels[rows],
+            labelled_output=dataset.output,
+            classes=_model_tensors(boundary).class_names(dataset.output),
             signal=np.stack([sample[0] for sample in samples]) if may_reconstruct else None,
-            overlap=max(given.overlap / step, 1.0),
-            truth=take_truth(given.truth, taken),
+            overlap=max(dataset.overlap / step, 1.0),
+            truth=take_truth(dataset.truth, rows),
             head=boundary.head,
-            groups=take_groups(given.groups, taken),
+            groups=take_groups(dataset.groups, rows),
         )
         meanings = infer_meanings(original, context)
         context = with_estimated_overlap(context, samples)
-        return Evaluator(samples, taken, original, context, meanings, criteria)
+        return Evaluator(samples, rows, original, context, meanings, criteria)
 
     def play(self, run: Run) -> list[list[Array]]:
         """Return the outputs of a model on `samples`, with its own state fed back if it has any."""
@@ -159,11 +161,11 @@ class Evaluator:
 
         Without labels, disagreement proves only a far larger loss.
         """
-        for at, each in enumerate(self.meanings):
-            want = squeeze_inner(self.original[at])
-            if each.meaning is Meaning.PROBABILITIES and want.ndim == 2:
-                got = np.reshape([sample[at] for sample in outputs], want.shape)
-                loss = estimate_accuracy_loss(want, got, self.context.dependence)
+        for index, output_meaning in enumerate(self.meanings):
+            want = squeeze_inner(self.original[index])
+            if output_meaning.meaning is Meaning.PROBABILITIES and want.ndim == 2:
+                actual = np.reshape([sample[index] for sample in outputs], want.shape)
+                loss = estimate_accuracy_loss(want, actual, self.context.dependence)
                 if (
                     loss.value * len(want) >= _MIN_LIKELY_LOST
                     and loss.value > TASKS[TaskName.MULTI_CLASS].with_truth.mean
@@ -234,8 +236,10 @@ def damage_warnings(
 
         def run(sample: Sequence[Array]) -> list[Array]:
             changed = list(sample)
-            for at in playback.stream.given if playback else range(len(inputs)):
-                changed[at] = np.asarray(change(sample[at], inputs[at]), sample[at].dtype)
+            for position in playback.stream.given if playback else range(len(inputs)):
+                changed[position] = np.asarray(
+                    change(sample[position], inputs[position]), sample[position].dtype
+                )
             return model.run(changed)
 
         return bool(limits.check_default_limits(evaluator(evaluator.play(run))).broken)

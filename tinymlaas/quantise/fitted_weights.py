@@ -202,11 +202,11 @@ def _round_with_feedback(rows: Array, x: Array) -> Array | None:
         return None
     moments = x.T @ x
     moments += _DAMPING * moments.diagonal().mean() * np.eye(len(moments))
-    order, along = error_feedback_factors(moments[None])
+    order, feedback = error_feedback_factors(moments[None])
     exact, scales = divide_by_scales(rows[:, order])
     # The compiler finds a row's scale from its largest weight, and pruned weights stay zero.
     fixed = (np.abs(exact) == np.abs(exact).max(axis=1, keepdims=True)) | (exact == 0)
-    (steps,) = round_by_columns(exact[None], along, fixed[None])
+    (steps,) = round_by_columns(exact[None], feedback, fixed[None])
     rounded = np.asarray(steps[:, np.argsort(order)] * scales, np.float32)
     return rounded if _measure_error(rows, x, rounded) < _measure_error(rows, x) else None
 
@@ -231,12 +231,12 @@ def _record_inputs(
 
     # Factors of 1 put a multiplication before each layer. Its result is the layer's input.
     probe = change_matrices(data, format, lambda rows: rows, factors=add_ones) or data
-    products = [each for each in _list_products(probe, format) if each[1] in matrices]
+    products = [product for product in _list_products(probe, format) if product[1] in matrices]
     if not products or not samples:
         return matrices, {}
     runtime = open_reference(probe, format, keep=[(index, 0) for index, _, _ in products])
     random = np.random.default_rng(0)
-    kept = defaultdict(list)
+    recorded_vectors = defaultdict(list)
     for sample in samples:
         if not keeps_state:
             runtime.reset()
@@ -250,8 +250,10 @@ def _record_inputs(
                 samples
             )
             vectors = np.concatenate(parts)
-            kept[name].append(vectors[random.permutation(len(vectors))[: max(max_per_sample, 1)]])
-    return matrices, {name: np.concatenate(parts) for name, parts in kept.items()}
+            recorded_vectors[name].append(
+                vectors[random.permutation(len(vectors))[: max(max_per_sample, 1)]]
+            )
+    return matrices, {name: np.concatenate(parts) for name, parts in recorded_vectors.items()}
 
 
 def _list_products(data: bytes, format: ModelFormat) -> Iterator[tuple[int, str, int]]:
@@ -265,7 +267,7 @@ def _list_products(data: bytes, format: ModelFormat) -> Iterator[tuple[int, str,
     from tinymlaas.models.onnx.graph import parse_onnx
 
     stored = parse_onnx(data).graph
-    ranks = {each.name: len(each.dims) for each in stored.initializer}
+    ranks = {tensor.name: len(tensor.dims) for tensor in stored.initializer}
     for index, node in enumerate(stored.node):
         if node.op_type == "Mul" and node.input[1] in ranks:
             yield index, node.input[1].partition("/")[0], -ranks[node.input[1]]

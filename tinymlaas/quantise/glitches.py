@@ -46,12 +46,12 @@ def find_outlier_samples(samples: Sequence[Sequence[Array]], classes: Array | No
         if values[0].dtype.kind != "f" or not values[0].size:
             continue
         extremes = list(_sample_extremes(values))
-        far = _outlier_mask(extremes, max_glitches, np.zeros_like(is_glitch))
-        if far.any():
+        is_outlier = _outlier_mask(extremes, max_glitches, np.zeros_like(is_glitch))
+        if is_outlier.any():
             real = (
-                _strong_signal_mask(values, far)
+                _strong_signal_mask(values, is_outlier)
                 if classes is None
-                else _typical_for_class_mask(classes, far)
+                else _typical_for_class_mask(classes, is_outlier)
             )
             is_glitch |= _outlier_mask(extremes, max_glitches, real)
     return np.flatnonzero(is_glitch).tolist() if is_glitch.sum() <= 2 * max_glitches else []
@@ -63,11 +63,14 @@ def _sample_extremes(values: Sequence[Array]) -> Iterator[tuple[Array, Array]]:
     Channels matter because each may have its own unit, which the model then scales.
     """
     shape = values[0].shape
-    for kept in (None, *(axis for axis, size in enumerate(shape) if 1 < size <= _MAX_CHANNELS)):
-        axes = tuple(axis for axis in range(len(shape)) if axis != kept)
+    for channel_axis in (
+        None,
+        *(axis for axis, size in enumerate(shape) if 1 < size <= _MAX_CHANNELS),
+    ):
+        axes = tuple(axis for axis in range(len(shape)) if axis != channel_axis)
         yield (
-            np.array([np.ravel(each.min(axes)) for each in values], np.float64),
-            np.array([np.ravel(each.max(axes)) for each in values], np.float64),
+            np.array([np.ravel(array.min(axes)) for array in values], np.float64),
+            np.array([np.ravel(array.max(axes)) for array in values], np.float64),
         )
 
 
@@ -75,7 +78,7 @@ def _outlier_mask(
     extremes: Sequence[tuple[Array, Array]], max_glitches: int, trusted: Array
 ) -> Array:
     """Return a mask of the samples far outside the range of the other and the `trusted` samples."""
-    far = np.zeros(len(trusted), bool)
+    is_outlier = np.zeros(len(trusted), bool)
     for lows, highs in extremes:
         rising = np.sort(lows, axis=0)
         falling = np.sort(highs, axis=0)[::-1]
@@ -83,32 +86,34 @@ def _outlier_mask(
         high = np.maximum(falling[max_glitches], highs[trusted].max(axis=0, initial=-np.inf))
         margin = _MARGIN_IN_RANGES * (high - low)
         # A channel that mostly rests, such as a picture's corner, has no typical range.
-        varies = falling[len(far) // 4] > rising[len(far) // 4]
-        far |= (varies & ((lows < low - margin) | (highs > high + margin))).any(axis=1)
-    return far
+        varies = falling[len(is_outlier) // 4] > rising[len(is_outlier) // 4]
+        is_outlier |= (varies & ((lows < low - margin) | (highs > high + margin))).any(axis=1)
+    return is_outlier
 
 
-def _typical_for_class_mask(classes: Array, far: Array) -> Array:
-    """Return a mask of the outliers (`far`) whose class often has such values, so that they are
-    real.
-    """
+def _typical_for_class_mask(classes: Array, is_outlier: Array) -> Array:
+    """Return a mask of the outliers whose class often has such values, so that they are real."""
     _, numbers = np.unique(classes, return_inverse=True)
-    large = np.bincount(numbers, far) >= _MIN_SHARE_OF_CLASS * np.bincount(numbers)
-    return np.asarray(far & large[numbers])
+    large = np.bincount(numbers, is_outlier) >= _MIN_SHARE_OF_CLASS * np.bincount(numbers)
+    return np.asarray(is_outlier & large[numbers])
 
 
-def _strong_signal_mask(values: Sequence[Array], far: Array) -> Array:
-    """Return a mask of the outliers (`far`) that look like real strong signals, not spikes or
-    faults.
+def _strong_signal_mask(values: Sequence[Array], is_outlier: Array) -> Array:
+    """Return a mask of the outliers that look like real strong signals, not spikes or faults.
 
     One such sample alone is more likely in the wrong unit.
     """
-    others = [each for each, is_far in zip(values, far, strict=True) if not is_far] or values
-    low, high = min(each.min() for each in others), max(each.max() for each in others)
-    broad = np.zeros_like(far)
-    for at in np.flatnonzero(far):
-        outside = values[at][(values[at] < low) | (values[at] > high)]
-        broad[at] = len(np.unique(outside)) >= _MIN_SHARE_OF_ELEMENTS * max(
-            values[at].size, _MIN_ELEMENTS
+    ordinary_samples = [
+        sample for sample, is_far in zip(values, is_outlier, strict=True) if not is_far
+    ] or values
+    low, high = (
+        min(sample.min() for sample in ordinary_samples),
+        max(sample.max() for sample in ordinary_samples),
+    )
+    broad = np.zeros_like(is_outlier)
+    for index in np.flatnonzero(is_outlier):
+        outside = values[index][(values[index] < low) | (values[index] > high)]
+        broad[index] = len(np.unique(outside)) >= _MIN_SHARE_OF_ELEMENTS * max(
+            values[index].size, _MIN_ELEMENTS
         )
-    return broad if broad.sum() > 1 else np.zeros_like(far)
+    return broad if broad.sum() > 1 else np.zeros_like(is_outlier)

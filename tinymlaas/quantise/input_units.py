@@ -70,24 +70,26 @@ def infer_deviations(rows: Array) -> Array:
     return np.asarray(deviations * np.sqrt(len(rows)) / np.linalg.norm(rows * deviations))
 
 
-def infer_offsets(layer: InputLayer, seen: Array | None = None) -> Offsets | None:
+def infer_offsets(layer: InputLayer, sample_means: Array | None = None) -> Offsets | None:
     """Return the means of the inputs that a layer's bias cancels; None if it cancels none.
 
-    `seen` are the means of samples, which are refined because samples may not be typical.
+    `sample_means` are refined, because the samples may not be typical.
     """
     if not np.isfinite(layer.bias).all() or _rms(layer.bias) < _MAX_ORDINARY_BIAS:
         return None
-    cancels = seen is not None and 2 * _rms(layer.rows @ seen + layer.bias) < _rms(layer.bias)
-    if seen is not None and not (cancels and layer.is_activated):
-        return Offsets(seen, seen) if cancels else None
-    start = np.zeros(layer.rows.shape[1]) if seen is None else seen
+    cancels = sample_means is not None and 2 * _rms(layer.rows @ sample_means + layer.bias) < _rms(
+        layer.bias
+    )
+    if sample_means is not None and not (cancels and layer.is_activated):
+        return Offsets(sample_means, sample_means) if cancels else None
+    start = np.zeros(layer.rows.shape[1]) if sample_means is None else sample_means
     rows = layer.rows[:_MAX_SOLVED_ROWS].astype(np.float64)
-    wanted = -(rows @ start + layer.bias[:_MAX_SOLVED_ROWS])
+    target = -(rows @ start + layer.bias[:_MAX_SOLVED_ROWS])
     deviations = infer_deviations(layer.rows)
     # The effect of each input's offset, and last that of one offset which all inputs share.
     effects = np.column_stack([rows * deviations, rows.sum(axis=1)])
-    spreads, unexplained = _guess_spreads(effects, wanted)
-    if not layer.is_activated and unexplained >= _MAX_UNEXPLAINED * wanted.std():
+    spreads, unexplained = _guess_spreads(effects, target)
+    if not layer.is_activated and unexplained >= _MAX_UNEXPLAINED * target.std():
         return None
     effects *= spreads
     # Bayesian linear regression, in which the trained part of the bias is noise of deviation 1.
@@ -100,10 +102,10 @@ def infer_offsets(layer: InputLayer, seen: Array | None = None) -> Offsets | Non
         return np.asarray(start + offsets[:-1] * deviations + offsets[-1])
 
     # The first is the mean of the posterior distribution, and the second a draw from it.
-    return Offsets(to_means(solve @ wanted), to_means(drawn + solve @ (wanted - effects @ drawn)))
+    return Offsets(to_means(solve @ target), to_means(drawn + solve @ (target - effects @ drawn)))
 
 
-def _guess_spreads(effects: Array, wanted: Array) -> tuple[Array, float]:
+def _guess_spreads(effects: Array, target: Array) -> tuple[Array, float]:
     """Return how large each offset may be: a few may stand out, and the others share the rest.
 
     The few are found by orthogonal matching pursuit, and counted by an information criterion.
@@ -111,18 +113,18 @@ def _guess_spreads(effects: Array, wanted: Array) -> tuple[Array, float]:
     """
     count, columns = effects.shape
     lengths = _replace_zeros(np.linalg.norm(effects, axis=0))
-    chosen: list[int] = []
-    rests = [wanted]
+    picked_columns: list[int] = []
+    rests = [target]
     for _ in range(min(count // 3, _MAX_LONE_OFFSETS)):
-        chosen.append(int(np.argmax(np.abs(rests[-1] @ effects) / lengths)))
-        part = effects[:, chosen] / lengths[chosen]
-        rests.append(wanted - part @ np.linalg.lstsq(part, wanted, rcond=None)[0])
+        picked_columns.append(int(np.argmax(np.abs(rests[-1] @ effects) / lengths)))
+        part = effects[:, picked_columns] / lengths[picked_columns]
+        rests.append(target - part @ np.linalg.lstsq(part, target, rcond=None)[0])
     penalty = np.log(count * columns**2)
     scores = [count * np.log1p(_rms(rest) ** 2) + n * penalty for n, rest in enumerate(rests)]
-    lone = chosen[: int(np.argmin(scores))]
+    lone = picked_columns[: int(np.argmin(scores))]
     unexplained = _rms(rests[len(lone)])
     spreads = np.append(np.full(columns - 1, unexplained), 0.0)
-    spreads[lone] = np.linalg.norm(wanted) / lengths[lone]
+    spreads[lone] = np.linalg.norm(target) / lengths[lone]
     return spreads, unexplained
 
 

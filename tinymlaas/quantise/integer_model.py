@@ -71,16 +71,16 @@ def name_origins(graph: Graph, quantised: Graph) -> dict[str, str]:
     """Return the `QuantisationReport.origins` of the `quantised` form of the float `graph`."""
     # TFLite names no operators, and joins the names of fused results with semicolons.
     names = {
-        each.origin: each.origin.name
-        or (each.origin.result or each.outputs[0].name).partition(";")[0]
-        for each in graph.operators
-        if each.origin.label and each.outputs
+        operator.origin: operator.origin.name
+        or (operator.origin.result or operator.outputs[0].name).partition(";")[0]
+        for operator in graph.operators
+        if operator.origin.label and operator.outputs
     }
     written = loops_to_whiles(quantised).operators[:_MAX_ORIGINS]
     return {
-        f"{each.name} {place}": one_line(name)[-_MAX_ORIGIN_CHARS:]
-        for place, each in enumerate(written)
-        if (name := names.get(each.origin))
+        f"{operator.name} {place}": one_line(name)[-_MAX_ORIGIN_CHARS:]
+        for place, operator in enumerate(written)
+        if (name := names.get(operator.origin))
     }
 
 
@@ -115,14 +115,16 @@ def prepare_and_calibrate(
     _narrow_argmax_outputs(graph)
     tried = pick_probe(samples)
     runnable = graph
-    (got,) = float_run.run_samples(graph, [tried])
-    if floats and not all(np.isfinite(each).all() for each in got):  # as for a silent frame's root
+    (outputs,) = float_run.run_samples(graph, [tried])
+    if floats and not all(
+        np.isfinite(output).all() for output in outputs
+    ):  # as for a silent frame's root
         runnable = substitutes.restore_square_roots(graph)
-        (got,) = float_run.run_samples(runnable, [tried])
+        (outputs,) = float_run.run_samples(runnable, [tried])
     ranges = float_run.find_ranges(runnable, samples)
     _reject_negative_rsqrt(graph, ranges)
     spreads = [high - low for low, high in (ranges.get(x, (0, 0)) for x in graph.outputs)]
-    reject_different_outputs(got, model.run(tried), model.reference, spreads)
+    reject_different_outputs(outputs, model.run(tried), model.reference, spreads)
     return graph, ranges
 
 
@@ -131,8 +133,8 @@ def share_state_ranges(
 ) -> float_run.Ranges:
     """Give the input and the output of each state one range, so that no call rounds it twice."""
     shared = dict(ranges)
-    for given, computed in pairs:
-        state_pair = (graph.inputs[given], graph.outputs[computed])
+    for state_input, computed in pairs:
+        state_pair = (graph.inputs[state_input], graph.outputs[computed])
         if all(x in ranges for x in state_pair):
             lows, highs = zip(*(ranges[x] for x in state_pair), strict=True)
             shared |= dict.fromkeys(state_pair, (min(lows), max(highs)))
@@ -197,11 +199,11 @@ def _narrow_argmax_outputs(graph: Graph) -> None:
         chain = [x]
         while reshape := graph.find_producer(chain[-1], "RESHAPE"):
             chain.append(reshape.inputs[0])
-        found = graph.find_producer(chain[-1], "ARG_MAX", "ARG_MIN")
-        if found and all(readers[each] == 1 for each in chain):
-            found.options = {"output_type": _INT32}
-            for each in chain:
-                each.dtype = np.dtype(np.int32)
+        arg_operator = graph.find_producer(chain[-1], "ARG_MAX", "ARG_MIN")
+        if arg_operator and all(readers[link] == 1 for link in chain):
+            arg_operator.options = {"output_type": _INT32}
+            for tensor in chain:
+                tensor.dtype = np.dtype(np.int32)
 
 
 def run_integer_model(

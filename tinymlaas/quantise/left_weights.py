@@ -57,20 +57,24 @@ def _find_left_weights(node: Node, rewriter: Rewriter) -> Array | None:
     left, right = map(rewriter.constant, node.input[:2])
     if left is None or left.ndim != 2 or right is not None:
         return None
-    given = attributes(node)
-    rows: Array = (left.T if given.get("transA") else left) * given.get("alpha", 1)
+    options = attributes(node)
+    rows: Array = (left.T if options.get("transA") else left) * options.get("alpha", 1)
     return rows if should_round(rows) else None
 
 
 def _write_dense(node: Node, rows: Array, rank: int, nodes: Builder) -> None:
-    given = attributes(node)
+    options = attributes(node)
     order = _swap_last_axes(rank)
-    x = node.input[1] if given.get("transB") else nodes.add("Transpose", node.input[1], perm=order)
+    x = (
+        node.input[1]
+        if options.get("transB")
+        else nodes.add("Transpose", node.input[1], perm=order)
+    )
     product = nodes.add("MatMul", x, nodes.constant(rows.T), name=node.name)
     bias = input_at(node, 2)
     result = nodes.add("Transpose", product, perm=order, output="" if bias else node.output[0])
     if bias:
-        offsets = nodes.add("Mul", bias, nodes.constant(given.get("beta", 1)))
+        offsets = nodes.add("Mul", bias, nodes.constant(options.get("beta", 1)))
         nodes.add("Add", result, offsets, output=node.output[0])
 
 
@@ -79,9 +83,9 @@ def _move_in_tflite(data: bytes) -> bytes:
     buffers = len(tree.buffers)
     for graph, edited in zip(read_tflite(data).graphs, tree.subgraphs, strict=True):
         layers = list(edited.operators or ())
-        for known, layer in zip(graph.operators, layers, strict=True):
-            is_float = all(graph.tensors[n].type == "FLOAT32" for n in known.inputs[:2])
-            is_product = known.name == "BATCH_MATMUL" and is_float
+        for operator, layer in zip(graph.operators, layers, strict=True):
+            is_float = all(graph.tensors[n].type == "FLOAT32" for n in operator.inputs[:2])
+            is_product = operator.name == "BATCH_MATMUL" and is_float
             if is_product and _append_dense(layer, Appender(tree, edited, before=layer)):
                 edited.operators.remove(layer)
     return pack(tree) if len(tree.buffers) > buffers else data

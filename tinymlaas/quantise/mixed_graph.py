@@ -30,17 +30,19 @@ def build_graph(graph: Graph, ranges: Ranges, types: Types) -> Graph:
     """
     operators: list[Operator] = []
     written: dict[Tensor, Tensor] = {}  # each tensor between the parts, as its writer stores it
-    wanted: list[tuple[Tensor, Tensor]] = []  # the same tensors, as each part reads them
+    reads: list[tuple[Tensor, Tensor]] = []  # the same tensors, as each part reads them
     for dtype in _WIDEST_FIRST:
-        part = _extract_subgraph(graph, [each for each in graph.operators if types[each] is dtype])
+        part = _extract_subgraph(
+            graph, [operator for operator in graph.operators if types[operator] is dtype]
+        )
         if dtype is DType.FLOAT32:
-            made = _prepare_floats(part)
+            typed_part = _prepare_floats(part)
         else:
-            made = quantise_rolled_graph(part, ranges, _ACTIVATIONS[dtype])
-        operators += made.operators
-        wanted += zip(part.inputs, made.inputs, strict=True)
-        written |= zip(part.outputs, made.outputs, strict=True)
-    for x, read in wanted:
+            typed_part = quantise_rolled_graph(part, ranges, _ACTIVATIONS[dtype])
+        operators += typed_part.operators
+        reads += zip(part.inputs, typed_part.inputs, strict=True)
+        written |= zip(part.outputs, typed_part.outputs, strict=True)
+    for x, read in reads:
         source = written.setdefault(x, read)
         if source is not read:
             operators += _conversion_operators(source, read)
@@ -81,9 +83,9 @@ def _extract_subgraph(graph: Graph, operators: Sequence[Operator]) -> Graph:
     rest.
     """
     members = set(operators)
-    computed = dict.fromkeys(x for each in operators for x in each.outputs)
-    read = dict.fromkeys(x for each in operators for x in each.inputs if x.data is None)
-    needed = {x for each in graph.operators if each not in members for x in each.inputs}
+    computed = dict.fromkeys(x for operator in operators for x in operator.outputs)
+    read = dict.fromkeys(x for operator in operators for x in operator.inputs if x.data is None)
+    needed = {x for operator in graph.operators if operator not in members for x in operator.inputs}
     needed.update(graph.outputs)
     inputs = [x for x in read if x not in computed]
     return Graph.of(inputs, operators, [x for x in computed if x in needed])
@@ -92,8 +94,8 @@ def _extract_subgraph(graph: Graph, operators: Sequence[Operator]) -> Graph:
 def _prepare_floats(graph: Graph) -> Graph:
     """Prepare the float part of a mixed-precision graph for being written to a TFLite file."""
     operators = [
-        replace(each, subgraphs=tuple(map(_prepare_floats, each.subgraphs)))
-        for each in graph.operators
+        replace(operator, subgraphs=tuple(map(_prepare_floats, operator.subgraphs)))
+        for operator in graph.operators
     ]
     graph = Graph.of(graph.inputs, operators, graph.outputs)
     graph = substitute_operators(restore_square_roots(graph), IN_FLOATS)
@@ -105,14 +107,16 @@ def _prepare_floats(graph: Graph) -> Graph:
 def _sort_in_file_order(operators: Iterable[Operator], outputs: Sequence[Tensor]) -> list[Operator]:
     """Return `operators` in the order of the user's file, with conversions before their use."""
     operators = list(operators)
-    writers = {x: each for each in operators for x in each.outputs}
-    known = sorted((each for each in operators if each.origin.label), key=lambda x: x.origin.place)
-    pending = [*known, *(writers[x] for x in outputs)][::-1]
+    writers = {x: operator for operator in operators for x in operator.outputs}
+    originals = sorted(
+        (operator for operator in operators if operator.origin.label), key=lambda x: x.origin.place
+    )
+    pending = [*originals, *(writers[x] for x in outputs)][::-1]
     # A depth-first search: `pending` is its stack, and `done` serves as an ordered set.
     done: dict[Operator, None] = {}
     while pending:
         sources = (writers[x] for x in pending[-1].inputs if x in writers)
-        if missing := [each for each in sources if each not in done]:
+        if missing := [writer for writer in sources if writer not in done]:
             pending += missing[::-1]
         else:
             done.setdefault(pending.pop())

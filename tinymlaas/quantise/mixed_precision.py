@@ -97,9 +97,9 @@ def search_mixed_precision(
         search.lower_precision(
             list(_int16_blocks(graph, search.types)), DType.INT16, INT16_RUNS, _has_weights
         )
-    layers = [each for each in graph.operators if _has_float_tensor(each)]
-    computing = {search.types[each] for each in layers if not traits(each.name).moves}
-    if computing <= {DType.FLOAT32} or all(search.types[each] is narrow for each in layers):
+    layers = [operator for operator in graph.operators if _has_float_tensor(operator)]
+    computing = {search.types[layer] for layer in layers if not traits(layer.name).moves}
+    if computing <= {DType.FLOAT32} or all(search.types[layer] is narrow for layer in layers):
         return None
     return _build_and_describe(graph, ranges, search.types, narrow, search.explain_skipped)
 
@@ -128,16 +128,16 @@ def _build_and_describe(
     narrow: DType,
     explain: Callable[[Operator, DType], str],
 ) -> MixedPrecisionGraph:
-    described = (
+    precisions = (
         LayerPrecision(
-            operator=each.name,
-            origin=str(each.origin),
-            dtype=types[each],
-            reason="" if types[each] is narrow else explain(each, narrow),
+            operator=operator.name,
+            origin=str(operator.origin),
+            dtype=types[operator],
+            reason="" if types[operator] is narrow else explain(operator, narrow),
         )
-        for each in filter(_has_float_tensor, graph.operators)
+        for operator in filter(_has_float_tensor, graph.operators)
     )
-    return MixedPrecisionGraph(build_graph(graph, ranges, types), tuple(described))
+    return MixedPrecisionGraph(build_graph(graph, ranges, types), tuple(precisions))
 
 
 def apply_precisions(graph: Graph, ranges: Ranges, precisions: Sequence[DType]) -> Graph | None:
@@ -146,10 +146,10 @@ def apply_precisions(graph: Graph, ranges: Ranges, precisions: Sequence[DType]) 
     Returns None if it has another number of layers.
     """
     graph, ranges = reroll_with_ranges(graph, ranges)
-    layers = [each for each in graph.operators if _has_float_tensor(each)]
+    layers = [operator for operator in graph.operators if _has_float_tensor(operator)]
     if len(layers) != len(precisions):
         return None
-    types = dict.fromkeys(graph.operators, min(precisions, key=lambda each: each.itemsize))
+    types = dict.fromkeys(graph.operators, min(precisions, key=lambda dtype: dtype.itemsize))
     types |= dict.fromkeys(find_spectrum_operators(graph), DType.FLOAT32)
     return build_graph(graph, ranges, types | dict(zip(layers, precisions, strict=True)))
 
@@ -159,7 +159,9 @@ def find_float_results(graph: Graph, ranges: Ranges, evaluator: Evaluator) -> se
     graph, ranges = reroll_with_ranges(graph, ranges)
     search = _Search(graph, ranges, _subsample_if_slow(evaluator, sum(map(_macs, graph.operators))))
     search.lower_precision([graph.operators], DType.INT8, INT8_RUNS)
-    return {each.outputs[0] for each, dtype in search.types.items() if dtype is DType.FLOAT32}
+    return {
+        operator.outputs[0] for operator, dtype in search.types.items() if dtype is DType.FLOAT32
+    }
 
 
 class _Search:
@@ -174,7 +176,7 @@ class _Search:
         self._graph = graph
         self._ranges = ranges
         self._evaluator = evaluator
-        self._work = {each: _macs(each) for each in graph.operators}
+        self._work = {operator: _macs(operator) for operator in graph.operators}
         self._harms: dict[tuple[Operator, DType], str] = {}
         self._noise = 0.0
         self._spectra = find_spectrum_operators(graph)
@@ -190,7 +192,9 @@ class _Search:
         """Quantise as much of the operator `blocks` to `dtype` as accuracy allows, in `runs`
         evaluations.
         """
-        blocks = [[each for each in block if each not in self._spectra] for block in blocks]
+        blocks = [
+            [operator for operator in block if operator not in self._spectra] for block in blocks
+        ]
         for _ in range(runs):
             blocks = sorted(filter(worthwhile, blocks), key=self._block_macs)
             if not blocks:
@@ -215,7 +219,7 @@ class _Search:
         return untried if harm is None else f"in {dtype}, {harm}"
 
     def _block_macs(self, block: Block) -> int:
-        return sum(self._work[each] for each in block)
+        return sum(self._work[operator] for operator in block)
 
     def _try_quantise_block(self, block: Block, dtype: DType) -> str | None:
         """Quantise the operators in `block` to `dtype` if accuracy holds; otherwise describe the
@@ -290,8 +294,8 @@ def _subsample_if_slow(evaluator: Evaluator, work: int) -> Evaluator:
     return replace(
         evaluator,
         playback=playback,
-        samples=[evaluator.samples[at] for at in rows],
-        original=[np.asarray(each[rows]) for each in evaluator.original],
+        samples=[evaluator.samples[row] for row in rows],
+        original=[np.asarray(output[rows]) for output in evaluator.original],
         context=context.select_samples(rows),
     )
 
@@ -314,7 +318,9 @@ def _has_float_tensor(operator: Operator) -> bool:
 
 
 def _has_weights(block: Block) -> bool:
-    return any(each.name in WEIGHTED and each.inputs[1].data is not None for each in block)
+    return any(
+        operator.name in WEIGHTED and operator.inputs[1].data is not None for operator in block
+    )
 
 
 def _int16_blocks(graph: Graph, types: Types) -> Iterator[Block]:

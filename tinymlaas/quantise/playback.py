@@ -66,16 +66,23 @@ class Playback:
 
         Outputs that only carry state are left out.
         """
-        shown = self.stream.shown
-        return [[outputs[at] for at in shown] for _, outputs in self._play_judged_calls(run)]
+        public_outputs = self.stream.shown
+        return [
+            [outputs[number] for number in public_outputs]
+            for _, outputs in self._play_judged_calls(run)
+        ]
 
     def collect_inputs(self, run: Run) -> Samples:
         """Play the recording, and return each judged call's inputs, including its state."""
         return replace(self.judged, samples=[inputs for inputs, _ in self._play_judged_calls(run)])
 
     def _play_judged_calls(self, run: Run) -> Iterator[tuple[list[Array], Sequence[Array]]]:
-        wanted = set(self.calls.tolist())
-        return (each for call, each in enumerate(self._play_all_calls(run)) if call in wanted)
+        judged_calls = set(self.calls.tolist())
+        return (
+            inputs_and_outputs
+            for call, inputs_and_outputs in enumerate(self._play_all_calls(run))
+            if call in judged_calls
+        )
 
     def _play_all_calls(self, run: Run) -> Iterator[tuple[list[Array], Sequence[Array]]]:
         for file in self.files:
@@ -109,18 +116,18 @@ class Playback:
             lengths[longest], max(budget // 2, budget - other_calls, MIN_CALLS, until_judged)
         )
         remaining = max(budget - counts[longest], 0)
-        for at in np.argsort(np.arange(len(lengths)) * _GOLDEN_RATIO % 1):
-            if at != longest:
-                counts[at] = min(lengths[at], remaining)
-                remaining -= counts[at]
+        for file_index in np.argsort(np.arange(len(lengths)) * _GOLDEN_RATIO % 1):
+            if file_index != longest:
+                counts[file_index] = min(lengths[file_index], remaining)
+                remaining -= counts[file_index]
         files = [file[:count] for file, count in zip(self.files, counts, strict=True) if count]
         played = np.concatenate(
             [start + np.arange(count) for start, count in zip(starts, counts, strict=True)]
         )
         rows = np.flatnonzero(np.isin(self.calls, played))
         calls = np.searchsorted(played, self.calls[rows])
-        judged = replace(_select_samples(self.judged, rows), overlap=self.judged.overlap)
-        return replace(self, files=files, calls=calls, judged=judged), rows
+        judged_samples = replace(_select_samples(self.judged, rows), overlap=self.judged.overlap)
+        return replace(self, files=files, calls=calls, judged=judged_samples), rows
 
 
 def stream_of(module: ModelSummary) -> Stream:
@@ -152,35 +159,37 @@ def read_playback(
         UsageError: the file does not go with the module's inputs.
     """
     recorded = read_calls(file, name, module, classes, sensor, every_call=every_call)
-    files = [list(compute_hops(each, module)) for each in recorded.given.by_file()]
-    hops = [hop for each in files for hop in each]
+    files = [list(compute_hops(recording, module)) for recording in recorded.given.by_file()]
+    hops = [hop for file_hops in files for hop in file_hops]
     samples = [hops[call] for call in recorded.calls]
-    judged = replace(recorded.given, samples=samples, overlap=recorded.overlap)
+    judged_samples = replace(recorded.given, samples=samples, overlap=recorded.overlap)
     playback = Playback(
-        stream_of(module), files, recorded.calls, judged, estimate_call_work(module)
+        stream_of(module), files, recorded.calls, judged_samples, estimate_call_work(module)
     )
     return playback.select(np.arange(recorded.first, len(samples)))
 
 
-def from_single_calls(given: Samples, module: ModelSummary, run: Run) -> Playback:
+def from_single_calls(dataset: Samples, module: ModelSummary, run: Run) -> Playback:
     """Make a `Playback` from samples that each hold a whole window and explicit state arrays.
 
     A module keeps its own state, so only the other inputs are played, in the file's order. The
     labels are kept only if each sample's state is the one that the previous sample produces.
     """
     stream = stream_of(module).model_copy(update={"window": None})
-    hops = [[sample[at] for at in stream.given] for sample in given.samples]
+    hops = [[sample[position] for position in stream.given] for sample in dataset.samples]
     is_recording = all(
         np.allclose(run(before)[computed].ravel(), after[state].ravel(), rtol=1e-3, atol=1e-4)
-        for before, after in pairwise(given.samples[:_CHECKED_ROWS])
+        for before, after in pairwise(dataset.samples[:_CHECKED_ROWS])
         for state, computed in stream.state
     )
-    if is_recording and given.output in stream.shown:
-        judged = replace(given, samples=hops, output=stream.shown.index(given.output))
+    if is_recording and dataset.output in stream.shown:
+        judged_samples = replace(dataset, samples=hops, output=stream.shown.index(dataset.output))
     else:
         remarks = () if is_recording else (Code.ROWS_ARE_NO_RECORDING(),)
-        judged = Samples(hops, None, remarks=remarks)
-    return Playback(stream, [hops], np.arange(len(hops)), judged, estimate_call_work(module))
+        judged_samples = Samples(hops, None, remarks=remarks)
+    return Playback(
+        stream, [hops], np.arange(len(hops)), judged_samples, estimate_call_work(module)
+    )
 
 
 def warn_of_short_recording(playbacks: Sequence[Playback], run: Run) -> tuple[str, ...]:
@@ -188,8 +197,8 @@ def warn_of_short_recording(playbacks: Sequence[Playback], run: Run) -> tuple[st
 
     Quantisation errors accumulate in the state, so short recordings would understate them.
     """
-    files = ((each, file) for each in playbacks for file in each.files)
-    playback, file = max(files, key=lambda each: len(each[1]))
+    files = ((candidate, file) for candidate in playbacks for file in candidate.files)
+    playback, file = max(files, key=lambda pair: len(pair[1]))
     lengths = sorted({min(len(file), MIN_CALLS), len(file)})  # most models forget soon
     if all(_remembers_beginning(playback, file[:length], run) for length in lengths):
         return (Code.TOO_SHORT_FOR_DRIFT(calls=len(file)),)
@@ -213,14 +222,14 @@ def estimate_call_work(module: ModelSummary) -> int:
     return module.macs + _MACS_PER_OPERATOR * sum(len(use.indices) for use in module.operators) + 1
 
 
-def _select_samples(given: Samples, rows: Array) -> Samples:
+def _select_samples(dataset: Samples, rows: Array) -> Samples:
     return Samples(
-        samples=[given.samples[row] for row in rows],
-        labels=None if given.labels is None else given.labels[rows],
-        remarks=given.remarks,
-        output=given.output,
-        overlap=max(given.overlap * len(rows) / len(given.samples), 1.0),
-        truth=take_truth(given.truth, rows),
-        columns=given.columns,
-        groups=take_groups(given.groups, rows),
+        samples=[dataset.samples[row] for row in rows],
+        labels=None if dataset.labels is None else dataset.labels[rows],
+        remarks=dataset.remarks,
+        output=dataset.output,
+        overlap=max(dataset.overlap * len(rows) / len(dataset.samples), 1.0),
+        truth=take_truth(dataset.truth, rows),
+        columns=dataset.columns,
+        groups=take_groups(dataset.groups, rows),
     )

@@ -78,41 +78,47 @@ def choose_signature(
 
 
 def check_samples(
-    given: ModelInput, excerpt: Excerpt, name: str, judged: bool, need_labels: bool = False
+    model_input: ModelInput,
+    excerpt: Excerpt,
+    name: str,
+    is_evaluated: bool,
+    need_labels: bool = False,
 ) -> SampleCheckResult:
     """Check that the sample file matches the model's inputs; runs in the sandbox.
 
-    With `judged` all samples are read, otherwise only those for calibration. With `need_labels`
-    too, they must have labels.
+    If the file `is_evaluated`, all samples are read, otherwise only those for calibration. With
+    `need_labels` too, they must have labels.
 
     Raises:
         InvalidModel: the file is damaged or of an unknown format.
         UsageError: samples or shapes do not match the model.
     """
-    source = detect_format(given.model, given.name)
+    source = detect_format(model_input.model, model_input.name)
 
     def read(file: ExcerptReader) -> None:
-        playable = given.stream is not None and file.size <= MAX_OUT_BYTES
+        playable = model_input.stream is not None and file.size <= MAX_OUT_BYTES
         if source is FloatFormat.KERAS:  # only Keras itself knows its inputs
             prefetch_sampled_rows(file, name, MAX_SAMPLES)
             if playable:
                 file.read_at_offsets([0], file.size)
             return
-        data, _ = choose_signature(given.model, source, given.signature)
-        _, boundary = read_float_model(data, given.name, given.shapes)
-        classes = boundary.with_classes(given.classes).classes
-        if judged:
+        data, _ = choose_signature(model_input.model, source, model_input.signature)
+        _, boundary = read_float_model(data, model_input.name, model_input.shapes)
+        classes = boundary.with_classes(model_input.classes).classes
+        if is_evaluated:
             tensors = ModelTensors.of(
                 boundary.inputs,
                 boundary.outputs,
                 classes,
-                sensor=given.sensor,
+                sensor=model_input.sensor,
                 columns=boundary.columns,
             )
-            found = load(file, name, tensors)
+            samples = load(file, name, tensors)
             if need_labels:
                 require_labels(
-                    found.truth.values if found.truth else found.labels, name, found.unlabelled
+                    samples.truth.values if samples.truth else samples.labels,
+                    name,
+                    samples.unlabelled,
                 )
             return
         has_variables = boundary.has_variables and file.size <= MAX_OUT_BYTES
@@ -126,9 +132,9 @@ def check_samples(
             boundary.inputs,
             *boundary.outputs,
             classes=classes,
-            features=given.features,
-            stream=given.stream,
-            sensor=given.sensor,
+            features=model_input.features,
+            stream=model_input.stream,
+            sensor=model_input.sensor,
             columns=boundary.columns,
         )
 
@@ -136,7 +142,12 @@ def check_samples(
 
 
 def inspect_samples(
-    given: ModelInput, file: UserFile, log: Path, *, judged: bool = False, need_labels: bool = False
+    model_input: ModelInput,
+    file: UserFile,
+    log: Path,
+    *,
+    judged: bool = False,
+    need_labels: bool = False,
 ) -> Excerpt:
     """Check a sample file against a model in the sandbox; return the part of the file that was
     read.
@@ -148,7 +159,7 @@ def inspect_samples(
     _, excerpt = file.read(
         lambda part: sandbox.call(
             check_samples,
-            given,
+            model_input,
             part,
             file.name,
             judged,

@@ -88,11 +88,11 @@ class EvaluatedModel:
         """Return whether this model is undamaged, and clearly better than the suspect `other`."""
         if self.damaged:
             return False
-        ours, theirs = (
-            max(map(limits.relative_damage, each.evaluation.all_metrics), default=0.0)
-            for each in (self, other)
+        damage, other_damage = (
+            max(map(limits.relative_damage, candidate.evaluation.all_metrics), default=0.0)
+            for candidate in (self, other)
         )
-        return self.is_healthy or other.damaged or ours < _MAX_KEPT_LOSS_SHARE * theirs
+        return self.is_healthy or other.damaged or damage < _MAX_KEPT_LOSS_SHARE * other_damage
 
 
 def quantise_and_repair(
@@ -120,7 +120,7 @@ def quantise_and_repair(
         if best.is_healthy:
             break
         mixed = search_mixed_precision(graph, ranges, judges.calibration, activations, margin)
-        if mixed is None or (types := [each.dtype for each in mixed.layers]) == tried:
+        if mixed is None or (types := [layer.dtype for layer in mixed.layers]) == tried:
             continue
         other = _evaluate(model, mixed.graph, judges)
         tried = types
@@ -155,9 +155,9 @@ def evaluate_model(
     reported instead if only they show the loss and they are more numerous.
     """
     play, evaluator, data_evaluator = judges
-    got, reference, remarks = run(play)
-    evaluation = evaluator(got[evaluator.taken])
-    suspicion = _describe_suspicion(evaluator, got[evaluator.taken], evaluation)
+    outputs, reference, remarks = run(play)
+    evaluation = evaluator(outputs[evaluator.taken])
+    suspicion = _describe_suspicion(evaluator, outputs[evaluator.taken], evaluation)
     damaged = bool(limits.check_default_limits(evaluation).broken)
     only_on_data = False
     if data_evaluator is not None:
@@ -182,7 +182,7 @@ def evaluate_model(
     return EvaluatedModel(
         model=model,
         summary=summary,
-        outputs=got,
+        outputs=outputs,
         reference=reference,
         remarks=remarks,
         evaluation=evaluation,
@@ -193,7 +193,9 @@ def evaluate_model(
     )
 
 
-def _describe_suspicion(evaluator: Evaluator, got: Outputs, evaluation: Evaluation) -> str | None:
-    if not evaluation.labelled and (loss := evaluator.find_likely_loss(got)):
+def _describe_suspicion(
+    evaluator: Evaluator, outputs: Outputs, evaluation: Evaluation
+) -> str | None:
+    if not evaluation.labelled and (loss := evaluator.find_likely_loss(outputs)):
         return Code.LIKELY_LOSS(points=100 * loss)
     return limits.describe_unproven_damage(evaluation)

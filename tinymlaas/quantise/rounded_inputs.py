@@ -31,7 +31,11 @@ def add_input_rounding(data: bytes, format: ModelFormat) -> bytes:
         from tinymlaas.models.onnx.graph import parse_onnx
 
         model = parse_onnx(data)
-        opset = max(each.version for each in model.opset_import if each.domain in ("", "ai.onnx"))
+        opset = max(
+            imported.version
+            for imported in model.opset_import
+            if imported.domain in ("", "ai.onnx")
+        )
         for graph in iter_graphs(model.graph):
             rewrite_nodes(graph, _round_input, Builder(opset))
         return bytes(model.SerializeToString())
@@ -40,11 +44,11 @@ def add_input_rounding(data: bytes, format: ModelFormat) -> bytes:
         for layer in list(graph.operators or ()):
             # The third operand is for an LSTM without an input gate.
             operands = (graph.tensors[n] for n in layer.inputs[1:3] if n >= 0)
-            rounded = [each for each in operands if each.name == NAME_PREFIX.encode()]
+            rounded = [operand for operand in operands if operand.name == NAME_PREFIX.encode()]
             if rounded:
-                source, *others = map(int, layer.inputs)
+                source, *other_inputs = map(int, layer.inputs)
                 new = Appender(tree, graph, before=layer)
-                layer.inputs = [_round_in_tflite(new, source, rounded[0].shape[-1]), *others]
+                layer.inputs = [_round_in_tflite(new, source, rounded[0].shape[-1]), *other_inputs]
     return pack(tree)
 
 
@@ -64,10 +68,13 @@ def _round_in_onnx(layer: Any, opset: int) -> Iterator[Any]:
     def make(operator: str, inputs: str, output: str, **attributes: Any) -> Any:
         """Make a node. `inputs` are short names separated by spaces; x is the layer's input."""
         prefix = f"tinymlaas_rounding_{'_'.join(layer.output)}_"
-        names = [layer.input[0] if each == "x" else prefix + each for each in inputs.split()]
+        names = [
+            layer.input[0] if short_name == "x" else prefix + short_name
+            for short_name in inputs.split()
+        ]
         return make_node(operator, names, [prefix + output], **attributes)
 
-    is_transposed = any(each.name == "transA" and each.i for each in layer.attribute)
+    is_transposed = any(attribute.name == "transA" and attribute.i for attribute in layer.attribute)
     axis = 1 if layer.op_type == "Conv" else 0 if is_transposed else -1
     yield make("Abs", "x", "sizes")
     if opset < _OPSET_WITH_AXES_INPUT:

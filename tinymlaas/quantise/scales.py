@@ -68,7 +68,10 @@ def reroll_with_ranges(graph: Graph, ranges: Ranges) -> tuple[Graph, Ranges]:
     inner: Ranges = {}
     for x, tensors in members.items():
         if x.dtype == FLOAT:
-            spans = [ranges[each] if each.data is None else min_max(each.data) for each in tensors]
+            spans = [
+                ranges[tensor] if tensor.data is None else min_max(tensor.data)
+                for tensor in tensors
+            ]
             inner[x] = min(low for low, _ in spans), max(high for _, high in spans)
     return graph, ranges | inner
 
@@ -88,14 +91,16 @@ class _GraphQuantiser:
         )
         self._groups = {x: _SharedScaleGroup(*span, members=[x]) for x, span in ranges.items()}
         graphs = list(graph.iter_with_subgraphs())
-        readers = sum((each.count_readers() for each in graphs), Counter[Tensor]())
-        operators = [operator for each in graphs for operator in each.operators]
+        readers = sum((subgraph.count_readers() for subgraph in graphs), Counter[Tensor]())
+        operators = [operator for subgraph in graphs for operator in subgraph.operators]
         for operator in reversed(operators):
             x = _clamped_input(operator)
             if x is not None and x in self._groups and readers[x] == 1:
                 # What the operator cuts off may as well saturate before it.
-                kept = self._groups[operator.outputs[0]]
-                self._groups[x] = _SharedScaleGroup(kept.low, kept.high, members=[x])
+                output_group = self._groups[operator.outputs[0]]
+                self._groups[x] = _SharedScaleGroup(
+                    output_group.low, output_group.high, members=[x]
+                )
         for operator in operators:
             self._constrain_scales(operator, [x for x in operator.inputs if readers[x] > 1])
         for operator in operators:
@@ -162,9 +167,9 @@ class _GraphQuantiser:
             *zip(body.outputs[states:], loop.outputs[states:], strict=True),
             *zip(loop.inputs[states:], body.inputs[states:], strict=True),
         ]
-        for one, other in pairs:
-            if one in self._groups and other in self._groups:
-                self._merge_scale_groups(one, other)
+        for tensor, other in pairs:
+            if tensor in self._groups and other in self._groups:
+                self._merge_scale_groups(tensor, other)
 
     def _add_loop(self, loop: Operator) -> None:
         """Quantise a LOOP and its body, rescaling where two linked tensors could not share
@@ -174,9 +179,9 @@ class _GraphQuantiser:
         states = loop.option("states")
         outside = self.result
 
-        def like(tensors: list[Tensor], others: list[Tensor]) -> list[Tensor]:
-            """Return `tensors` quantised at the scales of the corresponding `others`."""
-            pairs = zip(tensors, others, strict=True)
+        def like(tensors: list[Tensor], patterns: list[Tensor]) -> list[Tensor]:
+            """Return `tensors` quantised at the scales of the corresponding `patterns`."""
+            pairs = zip(tensors, patterns, strict=True)
             return [
                 self._at_scale(x, self._choose_scale(y)) if x.dtype == FLOAT else x
                 for x, y in pairs
@@ -193,13 +198,13 @@ class _GraphQuantiser:
             for x, y in zip(results, loop.outputs, strict=True)
         ]
         outside.append(replace(loop, inputs=inputs, outputs=outputs, subgraphs=(inside,)))
-        for x, made in zip(loop.outputs, outputs, strict=True):
+        for x, output in zip(loop.outputs, outputs, strict=True):
             if x.dtype != FLOAT:
                 continue
-            if made.affine == self._choose_scale(x):
-                self._tensors[x, made.affine] = made
+            if output.affine == self._choose_scale(x):
+                self._tensors[x, output.affine] = output
             else:
-                outside.append(Operator("QUANTIZE", [made], [self._at_own_scale(x)]))
+                outside.append(Operator("QUANTIZE", [output], [self._at_own_scale(x)]))
 
     def _range_fits_scale(self, fixed: Affine | None, group: _SharedScaleGroup) -> bool:
         """Return whether the range of the tensors in `group` fits the scale `fixed`; None is any
@@ -212,8 +217,8 @@ class _GraphQuantiser:
         low, high = (step * (end - fixed.zero_point) for end in (limits.min, limits.max + 1))
         return bool(low <= group.low and group.high <= high)
 
-    def _merge_scale_groups(self, one: Tensor, other: Tensor) -> None:
-        first = self._groups[one]
+    def _merge_scale_groups(self, tensor: Tensor, other: Tensor) -> None:
+        first = self._groups[tensor]
         second = self._groups[other]
         if first is second or not self._range_fits_scale(first.fixed, second):
             return
@@ -248,12 +253,14 @@ class _GraphQuantiser:
         if x.dtype != FLOAT:
             return x
         if (x, scale) not in self._tensors:
-            made = Tensor(x.shape, self._dtype, affine=scale)
+            quantised_tensor = Tensor(x.shape, self._dtype, affine=scale)
             if x.data is not None:
-                made = _quantise_constant(x.data, scale, self._dtype)
+                quantised_tensor = _quantise_constant(x.data, scale, self._dtype)
             elif scale != self._choose_scale(x):
-                self.result.append(Operator("QUANTIZE", [self._at_own_scale(x)], [made]))
-            self._tensors[x, scale] = made
+                self.result.append(
+                    Operator("QUANTIZE", [self._at_own_scale(x)], [quantised_tensor])
+                )
+            self._tensors[x, scale] = quantised_tensor
         return self._tensors[x, scale]
 
     def _add_float_fallback(self, operator: Operator) -> None:
@@ -267,33 +274,41 @@ class _GraphQuantiser:
             return
         real = self.result.add("DEQUANTIZE", self._at_own_scale(x), dtype=FLOAT)
         rule = IN_FLOATS.get(operator.name)
-        made = rule(self.result, replace(operator, inputs=[real, *constants])) if rule else None
-        real = made or self.result.add(operator.name, real)
+        substitute = (
+            rule(self.result, replace(operator, inputs=[real, *constants])) if rule else None
+        )
+        real = substitute or self.result.add(operator.name, real)
         self.result.append(
             Operator("QUANTIZE", [real], [self._at_own_scale(y)], {}, operator.origin)
         )
 
     def _quantise_operator(self, operator: Operator) -> Operator:
         name = operator.name
-        given = operator.inputs
+        float_inputs = operator.inputs
         options = operator.options
         outputs = [self._at_own_scale(x) for x in operator.outputs]
         if name in WEIGHTED:
             inputs = self._quantise_layer_inputs(operator)
         elif traits(name).shares_scale and outputs[0].affine is not None:
-            inputs = [self._at_scale(x, outputs[0].affine) for x in given]
-        elif name == "BATCH_MATMUL" and given[1].data is not None:
+            inputs = [self._at_scale(x, outputs[0].affine) for x in float_inputs]
+        elif name == "BATCH_MATMUL" and float_inputs[1].data is not None:
             inputs = [
-                self._at_own_scale(given[0]),
-                self._at_scale(given[1], self._choose_scale(given[1], symmetric=True)),
+                self._at_own_scale(float_inputs[0]),
+                self._at_scale(
+                    float_inputs[1], self._choose_scale(float_inputs[1], symmetric=True)
+                ),
             ]
         else:
-            inputs = [self._at_own_scale(x) for x in given]
+            inputs = [self._at_own_scale(x) for x in float_inputs]
         if name in ("ADD", "SUB"):
             options = options | {"pot_scale_int16": False}
         options = {key: value for key, value in options.items() if key != "quantized_bias_type"}
-        made = Operator(name, inputs, outputs, options, operator.origin)
-        return fit_layer(made) if name in WEIGHTED and outputs[0].dtype == np.int8 else made
+        integer_operator = Operator(name, inputs, outputs, options, operator.origin)
+        return (
+            fit_layer(integer_operator)
+            if name in WEIGHTED and outputs[0].dtype == np.int8
+            else integer_operator
+        )
 
     def _quantise_layer_inputs(self, operator: Operator) -> list[Tensor]:
         """Return a layer's quantised inputs: activation, per-channel int8 weights, and int32/64
@@ -301,8 +316,10 @@ class _GraphQuantiser:
         """
         layout = WEIGHTED[operator.name]
         weights = operator.inputs[1]
-        given = operator.inputs[: layout.bias]
-        inputs = [x if at == 1 else self._at_own_scale(x) for at, x in enumerate(given)]
+        operands = operator.inputs[: layout.bias]
+        inputs = [
+            x if position == 1 else self._at_own_scale(x) for position, x in enumerate(operands)
+        ]
         input_scale = float(self._choose_scale(operator.inputs[layout.source]).scale)
         bias = operator.inputs[layout.bias].data if layout.bias < len(operator.inputs) else None
         if weights.data is None:
@@ -321,7 +338,7 @@ class _GraphQuantiser:
                 steps = weights.affine.scales.astype(np.float64)
             if bias is not None:
                 steps = np.maximum(steps, np.abs(bias) / input_scale / _MAX_BIAS[self._activations])
-            scale = Affine.symmetric([_round_scale(each) for each in steps], layout.axis)
+            scale = Affine.symmetric([_round_scale(step) for step in steps], layout.axis)
             inputs[1] = _quantise_constant(weights.data, scale, np.dtype(np.int8))
         if bias is not None:
             bias_dtype = np.dtype("int32" if self._dtype == np.int8 else "int64")
@@ -334,9 +351,9 @@ def _clamped_input(operator: Operator) -> Tensor | None:
     """Return the input of an operator that only clamps it to a constant, such as RELU;
     else None.
     """
-    x, *limits = sorted(operator.inputs, key=lambda each: each.data is not None)
+    x, *limits = sorted(operator.inputs, key=lambda operand: operand.data is not None)
     cuts = operator.name in ("MAXIMUM", "MINIMUM", "RELU", "RELU6")
-    plain = all(each.data is not None and each.data.size == 1 for each in limits)
+    plain = all(limit.data is not None and limit.data.size == 1 for limit in limits)
     return x if cuts and plain else None
 
 
@@ -347,9 +364,9 @@ def _round_scale(real: float) -> float:
 
 def _quantise_constant(real: Array, scale: Affine, dtype: np.dtype[Any]) -> Tensor:
     """Quantise a constant at `scale`, rounding halves away from zero and saturating."""
-    along = [-1 if axis == scale.axis else 1 for axis in range(real.ndim)]
-    steps = real.astype(np.float64) / scale.scales.astype(np.float64).reshape(along)
-    whole = np.copysign(np.floor(np.abs(steps) + 0.5), steps) + scale.zero_point
+    scale_shape = [-1 if axis == scale.axis else 1 for axis in range(real.ndim)]
+    steps = real.astype(np.float64) / scale.scales.astype(np.float64).reshape(scale_shape)
+    integers = np.copysign(np.floor(np.abs(steps) + 0.5), steps) + scale.zero_point
     limits = np.iinfo(dtype)
-    data = np.asarray(np.clip(np.nan_to_num(whole), limits.min, limits.max).astype(dtype))
+    data = np.asarray(np.clip(np.nan_to_num(integers), limits.min, limits.max).astype(dtype))
     return Tensor(real.shape, dtype, data, scale)

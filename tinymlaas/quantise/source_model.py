@@ -59,18 +59,18 @@ class ModelInterface:
             names = ONNX_ORDER_MARK + names
         return names + input_columns.encode_columns(self.columns) + self.export_mark
 
-    def with_classes(self, given: Sequence[str]) -> ModelInterface:
-        """Return this boundary with the class names that the user has `given`, if there are any.
+    def with_classes(self, names: Sequence[str]) -> ModelInterface:
+        """Return this boundary with the class `names` that the user has given, if there are any.
 
         Raises:
             UsageError: they are the model's own names in another order, or their count is wrong.
         """
-        if not given:
+        if not names:
             return self
         # Other outputs may be boxes or the best few classes, which have any size.
         if len(self.outputs) == 1 and len(self.outputs[0].shape) <= 2:
-            check_names_match_scores(given, self.outputs)
-        return replace(self, classes=class_names.UserClassNames.from_names(given, self.classes))
+            check_names_match_scores(names, self.outputs)
+        return replace(self, classes=class_names.UserClassNames.from_names(names, self.classes))
 
 
 HDF5_MAGIC = b"\x89HDF\r\n\x1a\n"
@@ -127,19 +127,19 @@ NEAR = 1e-3
 _MIN_OUTPUT_RANGE = 0.01
 
 
-def max_relative_difference(got: Array, want: Array, least: float = 0.0) -> float:
+def max_relative_difference(actual: Array, want: Array, least: float = 0.0) -> float:
     """Return the largest difference, relative to the range of `want` or to `least` if larger.
 
     It is infinite if the shapes differ, or if one of the two has a NaN or infinity.
     """
-    if got.shape != want.shape:
+    if actual.shape != want.shape:
         return float("inf")
     if want.size == 0:
         return 0.0
-    one = got.astype(np.float64)
-    other = want.astype(np.float64)
-    spread = float(np.ptp(other)) or float(np.abs(other).max()) or 1.0
-    off = float(np.abs(one - other).max()) / max(spread, least)
+    actual_floats = actual.astype(np.float64)
+    expected_floats = want.astype(np.float64)
+    spread = float(np.ptp(expected_floats)) or float(np.abs(expected_floats).max()) or 1.0
+    off = float(np.abs(actual_floats - expected_floats).max()) / max(spread, least)
     return float("inf") if np.isnan(off) else off
 
 
@@ -160,13 +160,13 @@ def pick_probe(samples: Sequence[Sequence[Array]]) -> list[Array]:
 
 
 def reject_different_outputs(
-    got: Sequence[Array],
+    actual: Sequence[Array],
     want: Sequence[Array],
     reference: str,
     spreads: Sequence[float] = (),
     tolerance: float = NEAR,
 ) -> None:
-    """Reject a converted model whose outputs `got` differ from the original's outputs `want`.
+    """Reject a converted model whose outputs `actual` differ from the original's outputs `want`.
 
     `spreads` are the outputs' ranges over many inputs. For one input an output may have hardly any,
     as where a sigmoid saturates.
@@ -174,10 +174,12 @@ def reject_different_outputs(
     Raises:
         UnsupportedModel: an output differs by more than `tolerance`.
     """
-    if len(got) != len(want):
-        count = f"{len(got)} outputs, not {len(want)}"
+    if len(actual) != len(want):
+        count = f"{len(actual)} outputs, not {len(want)}"
         raise UnsupportedModel(f"converted to TFLite the model has {count}")
-    worst = max(map(max_relative_difference, got, want, spreads or [_MIN_OUTPUT_RANGE] * len(want)))
+    worst = max(
+        map(max_relative_difference, actual, want, spreads or [_MIN_OUTPUT_RANGE] * len(want))
+    )
     if worst > tolerance:
         raise UnsupportedModel(
             f"converted to TFLite the model gives different results from {reference} (off by "
