@@ -127,4 +127,4 @@ class AuthenticatedStore:
     def _find_trusted_key(self, pool: str, key_id: str) -> PublicKey | None:
         if self.signer is not None and self.signer.public_key.key_id == key_id:
             return self.signer.public_key
-        return next((each for each in self.pool_keys(pool) if each.key_id == key_id), None)
+        return next((key for key in self.pool_keys(pool) if key.key_id == key_id), None)

@@ -41,15 +41,15 @@ def sigstore_bundle(envelope: bytes, key: PublicKey) -> bytes:
     Raises:
         VerificationError: it is no envelope with one signature.
     """
-    found = dsse.parse(envelope)
+    parsed_envelope = dsse.parse(envelope)
     return canonical_json(
         {
             "mediaType": BUNDLE_TYPE,
             "verificationMaterial": {"publicKey": {"hint": key_hint(key)}},
             "dsseEnvelope": {
-                "payload": base64.b64encode(found.payload).decode(),
-                "payloadType": found.payload_type,
-                "signatures": [{"sig": base64.b64encode(found.signature).decode()}],
+                "payload": base64.b64encode(parsed_envelope.payload).decode(),
+                "payloadType": parsed_envelope.payload_type,
+                "signatures": [{"sig": base64.b64encode(parsed_envelope.signature).decode()}],
             },
         }
     )

@@ -121,9 +121,12 @@ def signed_by(data: bytes, keys: Sequence[PublicKey]) -> tuple[bytes, ...]:
     parsed = {line: parse(line) for line in split_envelopes(data)}
     return tuple(
         line
-        for line, each in parsed.items()
-        if not non_canonical_reason(each.signature)
-        and any(key.verifies(each.signature, pae(each.payload_type, each.payload)) for key in keys)
+        for line, envelope in parsed.items()
+        if not non_canonical_reason(envelope.signature)
+        and any(
+            key.verifies(envelope.signature, pae(envelope.payload_type, envelope.payload))
+            for key in keys
+        )
     )
 
 

@@ -42,35 +42,39 @@ class ImageKeys:
         self._folder = settings.keys
         self._remarks = remarks
         keyrings = own_keyring.read_keyring(self._folder), read_farm_keyring(settings.keyring)
-        self._entries = [entry for each in keyrings if each for entry in each.keys]
+        self._entries = [entry for keyring in keyrings if keyring for entry in keyring.keys]
 
     @property
     def revoked(self) -> list[KeyEntry]:
         """The keyring entries of all revoked keys, in order of revocation."""
-        revoked = (each for each in self._entries if each.revoked_at)
-        return sorted(revoked, key=lambda each: each.revoked_at or each.not_before)
+        revoked = (key_entry for key_entry in self._entries if key_entry.revoked_at)
+        return sorted(revoked, key=lambda key_entry: key_entry.revoked_at or key_entry.not_before)
 
     def find(self, ids: Iterable[str]) -> list[KeyEntry]:
         """Return the keyring entries whose fingerprint begins with one of `ids`."""
-        wanted = set(ids)
-        return [each for each in self._entries if each.fingerprint.startswith(tuple(wanted))]
+        prefixes = set(ids)
+        return [
+            key_entry
+            for key_entry in self._entries
+            if key_entry.fingerprint.startswith(tuple(prefixes))
+        ]
 
     def has_any_key(self, ids: Sequence[str]) -> bool:
         """Return whether a keyring or the folder has a key with one of these ids."""
-        here = key_folder.public_keys(self._folder).values()
-        return bool(self.find(ids)) or any(each.key_id in ids for each in here)
+        folder_keys = key_folder.public_keys(self._folder).values()
+        return bool(self.find(ids)) or any(key.key_id in ids for key in folder_keys)
 
     def is_valid(self, key: PublicKey, now: datetime) -> bool:
         """Return whether a key is not revoked, expired, or past the grace period of a rotation."""
-        return not any(each.refusal(now) for each in self.find([key.key_id]))
+        return not any(key_entry.refusal(now) for key_entry in self.find([key.key_id]))
 
     def refuse_revoked(self, ids: Iterable[str]) -> None:
         """Raise a VerificationError if a key with one of these ids is revoked."""
-        for each in self.find(ids):
-            if each.revoked_at is not None:
+        for key_entry in self.find(ids):
+            if key_entry.revoked_at is not None:
                 raise VerificationError(
-                    f"key {each.fingerprint[:16]}… {each.refusal(each.revoked_at)}; images must "
-                    "be signed with another key"
+                    f"key {key_entry.fingerprint[:16]}… {key_entry.refusal(key_entry.revoked_at)}; "
+                    "images must be signed with another key"
                 )
 
     def find_signers(self, key: str | None) -> list[Signer]:
@@ -85,11 +89,11 @@ class ImageKeys:
         """
         builder = self._builder_id_for(key or OWN)
         if builder is None:
-            found = [self._signer_by_path_or_id(key or OWN)]
+            signers = [self._signer_by_path_or_id(key or OWN)]
         else:
-            found = [self._current_signer(builder), *self._retired_signers(builder)]
-        self.refuse_revoked([found[0].public_key.key_id])
-        return found
+            signers = [self._current_signer(builder), *self._retired_signers(builder)]
+        self.refuse_revoked([signers[0].public_key.key_id])
+        return signers
 
     def find_public_keys(self, key: str, now: datetime) -> list[PublicKey]:
         """Return the key called `key`; for a name also its former keys that are still valid.
@@ -99,26 +103,31 @@ class ImageKeys:
             VerificationError: it is revoked, or its file has no public key.
         """
         prefix = _PREFIX.fullmatch(key.lower())
-        named = {each.key for each in self.find([prefix[2]])} if prefix else set()
+        matching_keys = {key_entry.key for key_entry in self.find([prefix[2]])} if prefix else set()
         if self._builder_id_for(key) is None and Path(key).exists() and not Path(key).is_socket():
-            found = [load_public_key(read_input(Path(key), "key", MAX_KEY_BYTES))]
-        elif len(named) == 1:
-            found = [*named]
+            public_keys = [load_public_key(read_input(Path(key), "key", MAX_KEY_BYTES))]
+        elif len(matching_keys) == 1:
+            public_keys = [*matching_keys]
         else:
-            first, *former = (each.public_key for each in self.find_signers(key))
+            first, *former = (signer.public_key for signer in self.find_signers(key))
             # A keyring with a new root does not know which of the retired keys were revoked.
-            listed = (each for each in former if self.find([each.key_id]))
-            found = [first, *(each for each in listed if self.is_valid(each, now))]
-        self.refuse_revoked([found[0].key_id])
-        return found
+            listed_keys = (old_key for old_key in former if self.find([old_key.key_id]))
+            public_keys = [
+                first,
+                *(old_key for old_key in listed_keys if self.is_valid(old_key, now)),
+            ]
+        self.refuse_revoked([public_keys[0].key_id])
+        return public_keys
 
     def name_of(self, key: PublicKey) -> str | None:
         """Return the name that a key of this folder has or had; None for any other key."""
         for builder, current in key_folder.public_keys(self._folder).items():
             retired = key_folder.retired_keys(self._folder, builder)
-            if key in (current, *(each.public_key for each in retired)):
+            if key in (current, *(signer.public_key for signer in retired)):
                 return builder
-        was_own = (each.public_key for each in key_folder.retired_keys(self._folder, LOCAL_BUILDER))
+        was_own = (
+            signer.public_key for signer in key_folder.retired_keys(self._folder, LOCAL_BUILDER)
+        )
         return OWN if key in was_own else None
 
     def root_key_and_time(self) -> tuple[PublicKey, int]:
@@ -147,23 +156,23 @@ class ImageKeys:
 
     def _builder_id_for(self, key: str) -> str | None:
         builder = pool_builder(key) if re.fullmatch(POOL, key) else key
-        here = builder == LOCAL_BUILDER or builder in key_folder.public_keys(self._folder)
-        return builder if here else None
+        is_in_folder = builder == LOCAL_BUILDER or builder in key_folder.public_keys(self._folder)
+        return builder if is_in_folder else None
 
     def _current_signer(self, builder: str) -> Signer:
         if builder == LOCAL_BUILDER:
-            own = UserSigner(self._settings)
-            _ = own.public_key  # makes the key if there is none
-            self._remarks += new_key_notice(own.new_key_report)
-            return own
+            user_signer = UserSigner(self._settings)
+            _ = user_signer.public_key  # makes the key if there is none
+            self._remarks += new_key_notice(user_signer.new_key_report)
+            return user_signer
         return load_signer_file(key_folder.private_path(self._folder, builder))
 
     def _retired_signers(self, builder: str) -> list[Signer]:
-        revoked = {each.fingerprint for each in self.revoked}
-        since = {each.fingerprint: at for at, each in enumerate(self._entries)}
+        revoked = {key_entry.fingerprint for key_entry in self.revoked}
+        since = {key_entry.fingerprint: index for index, key_entry in enumerate(self._entries)}
         retired = key_folder.retired_keys(self._folder, builder)
-        retired.sort(key=lambda each: -since.get(each.public_key.fingerprint, 0))
-        return [each for each in retired if each.public_key.fingerprint not in revoked]
+        retired.sort(key=lambda signer: -since.get(signer.public_key.fingerprint, 0))
+        return [signer for signer in retired if signer.public_key.fingerprint not in revoked]
 
     def _signer_by_path_or_id(self, key: str) -> Signer:
         if Path(key).is_socket():
@@ -171,12 +180,16 @@ class ImageKeys:
         if Path(key).exists():
             return load_signer_file(Path(key))
         if prefix := _PREFIX.fullmatch(key.lower()):
-            here = {each.public_key: each for each in key_folder.private_keys(self._folder)}
-            found = [
-                each for public, each in here.items() if public.fingerprint.startswith(prefix[2])
+            signer_of = {
+                signer.public_key: signer for signer in key_folder.private_keys(self._folder)
+            }
+            matches = [
+                signer
+                for public, signer in signer_of.items()
+                if public.fingerprint.startswith(prefix[2])
             ]
-            if len(found) == 1:
-                return found[0]
+            if len(matches) == 1:
+                return matches[0]
         raise UsageError(
             f"there is no key {key[:200]!a} here: give a name or fingerprint that 'tinymlaas keys "
             "list' shows, a key's file, or a signer's socket"

@@ -91,7 +91,7 @@ def public_keys(folder: Path) -> dict[str, PublicKey]:
         StoreError: one cannot be read or is no key.
     """
     names = sorted(path.name for path in folder.glob("*.pub")) if folder.is_dir() else []
-    found: dict[str, PublicKey] = {}
+    key_of: dict[str, PublicKey] = {}
     for name in names:
         match = _PUBLIC_FILE.fullmatch(name)
         if match is None and name != f"{_DEVELOPMENT}.pub":
@@ -99,8 +99,8 @@ def public_keys(folder: Path) -> dict[str, PublicKey]:
         builder = pool_builder(match.group(1)) if match else LOCAL_BUILDER
         key = _read_public_key(folder / name)
         if key is not None:
-            found[builder] = key
-    return found
+            key_of[builder] = key
+    return key_of
 
 
 def ensure_next_key(folder: Path, builder: str) -> SigningKey:
@@ -144,11 +144,11 @@ def private_keys(folder: Path) -> list[LocalSigner]:
 
 def _load_private_keys(paths: Iterable[Path]) -> list[LocalSigner]:
     """Load existing keys for `image_keys`. As with `load_signer_file`, any file mode is taken."""
-    found = []
+    signers = []
     for path in sorted(paths):
         with _as_store_errors(path):
-            found.append(load_signer(files.read(path)))
-    return found
+            signers.append(load_signer(files.read(path)))
+    return signers
 
 
 def _copy_to_retired(folder: Path, stem: str) -> None:

@@ -83,7 +83,7 @@ def sign_key_list(content: KeyList, root: Signer, former_root: Signer | None = N
         bytes.fromhex("".join(content.revoked)),
     )
     message = dsse.pae(PAYLOAD_TYPE, body)
-    signatures = (device_signature.sign(each, message) for each in (former_root or root, root))
+    signatures = (device_signature.sign(signer, message) for signer in (former_root or root, root))
     return b"".join(signatures) + body
 
 
@@ -104,7 +104,11 @@ def read(data: bytes) -> SignedList:
         version,
         public_key_from_point(root),
         tuple(map(public_key_from_point, _split_into_chunks(keys, _KEY_BYTES)[:count])),
-        tuple(each.hex() for each in _split_into_chunks(revoked, REVOKED_DIGITS // 2) if any(each)),
+        tuple(
+            prefix.hex()
+            for prefix in _split_into_chunks(revoked, REVOKED_DIGITS // 2)
+            if any(prefix)
+        ),
         newest,
     )
     message = dsse.pae(PAYLOAD_TYPE, body)
@@ -118,7 +122,7 @@ def next_accepted_list(keys: DeviceKeys | None, lists: Iterable[SignedList]) -> 
 
     No list is skipped, since one may change the root key or revoke a key that later lists omit.
     """
-    return next((each for each in lists if each.is_accepted_by(keys)), None)
+    return next((signed_list for signed_list in lists if signed_list.is_accepted_by(keys)), None)
 
 
 def final_keys(keys: DeviceKeys | None, lists: Sequence[SignedList]) -> DeviceKeys | None:
@@ -130,13 +134,13 @@ def final_keys(keys: DeviceKeys | None, lists: Sequence[SignedList]) -> DeviceKe
 
 def revoked_prefixes(lists: Iterable[SignedList]) -> set[str]:
     """Return the fingerprint prefixes of all keys that any of the `lists` revokes."""
-    return {prefix for each in lists for prefix in each.content.revoked}
+    return {prefix for signed_list in lists for prefix in signed_list.content.revoked}
 
 
 def any_revoked(ids: Iterable[str], revoked: Container[str]) -> bool:
     """Return whether any of the key `ids` begins with one of the `revoked` fingerprint prefixes."""
-    return any(each[:REVOKED_DIGITS] in revoked for each in ids)
+    return any(key_id[:REVOKED_DIGITS] in revoked for key_id in ids)
 
 
 def _split_into_chunks(data: bytes, size: int) -> list[bytes]:
-    return [data[at : at + size] for at in range(0, len(data), size)]
+    return [data[start : start + size] for start in range(0, len(data), size)]

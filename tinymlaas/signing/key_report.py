@@ -26,7 +26,7 @@ def build_keys_report(folder: Path, now: datetime, done: tuple[str, ...] = ()) -
         StoreError: a key or the keyring cannot be read.
     """
     keyring = read_keyring(folder)
-    here = key_folder.public_keys(folder)
+    folder_keys = key_folder.public_keys(folder)
     rows = [
         KeyRow(
             fingerprint=key.fingerprint,
@@ -35,19 +35,19 @@ def build_keys_report(folder: Path, now: datetime, done: tuple[str, ...] = ()) -
             standing="signs; not in any keyring",
             signs_here=_has_private_key(folder, builder),
         )
-        for builder, key in here.items()
+        for builder, key in folder_keys.items()
         if keyring is None or keyring.find_entry(key.fingerprint) is None
     ]
     if keyring is None:
         return KeysReport(keys=tuple(rows), done=done)
-    signing = {key.fingerprint for b, key in here.items() if _has_private_key(folder, b)}
-    named = [_key_row(entry, now, entry.fingerprint in signing) for entry in keyring.keys]
+    signing = {key.fingerprint for b, key in folder_keys.items() if _has_private_key(folder, b)}
+    keyring_rows = [_key_row(entry, now, entry.fingerprint in signing) for entry in keyring.keys]
     return KeysReport(
         keyring=str(folder / KEYRING_NAME),
         version=keyring.version,
         root=keyring.root_key.fingerprint,
         threshold=keyring.threshold,
-        keys=(*named, *rows),
+        keys=(*keyring_rows, *rows),
         done=done,
     )
 
@@ -57,14 +57,14 @@ def _has_private_key(folder: Path, builder: str) -> bool:
 
 
 def _key_row(entry: KeyEntry, now: datetime, signs_here: bool) -> KeyRow:
-    until = entry.overlap_end or entry.not_after
+    end_time = entry.overlap_end or entry.not_after
     return KeyRow(
         fingerprint=entry.fingerprint,
         builders=entry.builders,
         status=entry.status.value,
         standing=_describe_key_status(entry, now),
         since=_format_timestamp(entry.not_before),
-        until=None if until is None else _format_timestamp(until),
+        until=None if end_time is None else _format_timestamp(end_time),
         signs_here=signs_here,
     )
 

@@ -227,28 +227,28 @@ def open_keyring(data: bytes, root: str | None = None) -> Keyring:
 def merge_entries(keyring: Keyring, entries: Iterable[KeyEntry], now: datetime) -> Keyring:
     """Return the keyring's next version, in which `entries` are added or updated."""
     changed = {entry.fingerprint: entry for entry in entries}
-    kept = [changed.pop(entry.fingerprint, entry) for entry in keyring.keys]
+    existing_entries = [changed.pop(entry.fingerprint, entry) for entry in keyring.keys]
     update = {
         "version": keyring.version + 1,
         "made": whole_second(now),
-        "keys": (*kept, *changed.values()),
+        "keys": (*existing_entries, *changed.values()),
     }
     return Keyring.model_validate(keyring.model_copy(update=update).model_dump())
 
 
 def _decode(payload: bytes) -> Keyring:
     value = strict_json.loads(payload, _WHAT)
-    found = value.get("format") if isinstance(value, dict) else None
-    if isinstance(found, int) and found > 1:
+    format_number = value.get("format") if isinstance(value, dict) else None
+    if isinstance(format_number, int) and format_number > 1:
         raise VerificationError(
-            f"{_WHAT} has format {found}, this tinymlaas reads 1: upgrade tinymlaas"
+            f"{_WHAT} has format {format_number}, this tinymlaas reads 1: upgrade tinymlaas"
         )
     try:
         return Keyring.model_validate(value)
     except ValidationError as error:
         first = error.errors(include_url=False, include_input=False)[0]
-        where = printable(".".join(str(part) for part in first["loc"])) or "the whole"
-        raise VerificationError(f"{_WHAT} is malformed: {where}: {first['msg']}") from None
+        location = printable(".".join(str(part) for part in first["loc"])) or "the whole"
+        raise VerificationError(f"{_WHAT} is malformed: {location}: {first['msg']}") from None
 
 
 def _load_canonical_key(pem: str) -> PublicKey:

@@ -26,8 +26,10 @@ def check_version(folder: Path, keyring: Keyring, data: bytes) -> bool:
     try:
         files.make_private_folder(folder)
         with files.lock_folder(folder):
-            known = files.read(path) if path.exists() else None
-            if known is not None and not _is_newer(keyring, open_keyring(known, root)):
+            saved_envelope = files.read(path) if path.exists() else None
+            if saved_envelope is not None and not _is_newer(
+                keyring, open_keyring(saved_envelope, root)
+            ):
                 return False
             files.replace(path, data, folder)
     except OSError as error:
@@ -36,7 +38,7 @@ def check_version(folder: Path, keyring: Keyring, data: bytes) -> bool:
             f"cannot record in {folder} which keyring was seen ({reason}): set TINYMLAAS_KEYS to a "
             "writable folder"
         ) from error
-    return known is None
+    return saved_envelope is None
 
 
 def newest_seen_keyring(folder: Path, root: str) -> Keyring | None:
@@ -54,15 +56,15 @@ def newest_seen_keyring(folder: Path, root: str) -> Keyring | None:
         raise StoreError(f"cannot read {path}: {error}") from error
 
 
-def _is_newer(keyring: Keyring, known: Keyring) -> bool:
-    """Return whether `keyring` is newer than `known`; refuse an older or conflicting one."""
-    if keyring.version < known.version:
+def _is_newer(keyring: Keyring, previous: Keyring) -> bool:
+    """Return whether `keyring` is newer than `previous`; refuse an older or conflicting one."""
+    if keyring.version < previous.version:
         raise VerificationError(
-            f"the keyring is version {keyring.version}, and version {known.version} was seen "
+            f"the keyring is version {keyring.version}, and version {previous.version} was seen "
             "before: get the newer one, an older one may lack a revocation"
         )
-    if keyring.version == known.version and keyring != known:
+    if keyring.version == previous.version and keyring != previous:
         raise VerificationError(
             f"there are two keyrings of version {keyring.version} with one root: ask their owner"
         )
-    return keyring.version > known.version
+    return keyring.version > previous.version

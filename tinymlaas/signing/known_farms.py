@@ -43,10 +43,11 @@ def trust_on_first_use(settings: Settings, url: str, data: bytes) -> Trust:
             f"cannot save the farm's keys in {path.parent} ({error.strerror or error}): set "
             "TINYMLAAS_KEYS to a writable folder"
         ) from error
-    if (known := _read_known_farm(path)[1]) != root:
+    if (recorded_root := _read_known_farm(path)[1]) != root:
         raise VerificationError(
-            f"the farm at {url} has changed its keys (root {root[:16]}…, was {known[:16]}…): if it "
-            f"was reinstalled, delete {path}; if not, someone may be impersonating it"
+            f"the farm at {url} has changed its keys (root {root[:16]}…, was "
+            f"{recorded_root[:16]}…): if it was reinstalled, delete {path}; if not, someone may be "
+            "impersonating it"
         )
     check_version(settings.keys / SEEN, keyring, data)
     new = f"first connection to the farm at {url}: its keys are trusted from now on (root {root})"
@@ -62,7 +63,9 @@ def find_farm_trust(settings: Settings, envelopes: bytes) -> Trust | None:
     for path in sorted((settings.keys / _FOLDER).glob("*.txt")):
         url, root = _read_known_farm(path)
         keyring = newest_seen_keyring(settings.keys / SEEN, root)
-        if keyring is not None and dsse.signed_by(envelopes, [each.key for each in keyring.keys]):
+        if keyring is not None and dsse.signed_by(
+            envelopes, [key_entry.key for key_entry in keyring.keys]
+        ):
             return _trust_from_keyring(keyring, (f"the module is signed by the farm at {url}",))
     return None
 
@@ -74,11 +77,11 @@ def _trust_from_keyring(keyring: Keyring, remarks: tuple[str, ...]) -> Trust:
 def _read_known_farm(path: Path) -> tuple[str, str]:
     """Return the URL and the root key's fingerprint that were recorded for a known farm."""
     try:
-        found = re.fullmatch(rb"([!-~]+) ([0-9a-f]{64})\s*", files.read(path))
+        match = re.fullmatch(rb"([!-~]+) ([0-9a-f]{64})\s*", files.read(path))
     except OSError as error:
         raise StoreError(f"cannot read {path}: {error.strerror or error}") from error
-    if found is None:
+    if match is None:
         raise StoreError(
             f"{path} is damaged: delete it to trust the farm's keys again on the next connection"
         )
-    return found[1].decode(), found[2].decode()
+    return match[1].decode(), match[2].decode()

@@ -92,8 +92,8 @@ def create_key(folder: Path, builder: str, valid: timedelta | None, now: datetim
             )
         entry = _make_entry(key.signer.public_key, builder, now, valid)
         keyring = _merge_keys_and_save(folder, now, [entry])
-        how = "made" if key.created else "named"
-        return KeyringChange(keyring, (f"{how} key {entry.fingerprint[:16]}… of {builder}",))
+        action = "made" if key.created else "named"
+        return KeyringChange(keyring, (f"{action} key {entry.fingerprint[:16]}… of {builder}",))
 
 
 def add_public_key(
@@ -145,19 +145,29 @@ def rotate(
         fresh = key_folder.ensure_next_key(folder, builder).signer.public_key
         if keyring.find_entry(fresh.fingerprint) is None:
             end = whole_second(now + overlap)
-            active = [each for each in keyring.keys if each.status is KeyStatus.ACTIVE]
-            old = [_mark_retiring(each, end) for each in active if each.fingerprint == replaced]
+            active = [
+                key_entry for key_entry in keyring.keys if key_entry.status is KeyStatus.ACTIVE
+            ]
+            old = [
+                _mark_retiring(key_entry, end)
+                for key_entry in active
+                if key_entry.fingerprint == replaced
+            ]
             keyring = merge_entries(keyring, [*old, _make_entry(fresh, builder, now, valid)], now)
             _sign_and_save(folder, keyring)
         key_folder.activate_next_key(folder, builder)
         ends = [e.overlap_end for e in keyring.keys if builder in e.builders and e.overlap_end]
-        until = f"; what the old key signed is accepted until {max(ends):%Y-%m-%d %H:%M} UTC"
-        done = f"key {fresh.fingerprint[:16]}… signs for {builder} now{until if ends else ''}"
-        kept = (
+        overlap_clause = (
+            f"; what the old key signed is accepted until {max(ends):%Y-%m-%d %H:%M} UTC"
+        )
+        done = (
+            f"key {fresh.fingerprint[:16]}… signs for {builder} now{overlap_clause if ends else ''}"
+        )
+        old_key_notice = (
             f"the old key is kept in {folder / 'retired'}; if devices trust it, 'tinymlaas devices "
             "trust' sends them the new one"
         )
-        return KeyringChange(keyring, (done, kept))
+        return KeyringChange(keyring, (done, old_key_notice))
 
 
 def revoke(folder: Path, fingerprint: str, reason: str, now: datetime) -> KeyringChange:
@@ -263,8 +273,10 @@ def _make_entry(key: PublicKey, builder: str, now: datetime, valid: timedelta | 
 def _few_keys_warning(keyring: Keyring, builder: str, now: datetime) -> str:
     """Return a warning if a builder has fewer valid keys than a module needs; otherwise ""."""
     signing = sum(
-        builder in each.builders and each.status is KeyStatus.ACTIVE and each.refusal(now) is None
-        for each in keyring.keys
+        builder in key_entry.builders
+        and key_entry.status is KeyStatus.ACTIVE
+        and key_entry.refusal(now) is None
+        for key_entry in keyring.keys
     )
     if signing >= keyring.threshold:
         return ""
@@ -285,13 +297,13 @@ def _find_entry_by_prefix(keyring: Keyring, prefix: str) -> KeyEntry:
             "the root key cannot be revoked; docs/security.md#a-key-is-stolen says how to start "
             "over"
         )
-    found = [entry for entry in keyring.keys if entry.fingerprint.startswith(prefix)]
-    if len(prefix) < _MIN_PREFIX_CHARS or len(found) != 1:
-        what = "no key" if not found else "more than one key"
+    matches = [entry for entry in keyring.keys if entry.fingerprint.startswith(prefix)]
+    if len(prefix) < _MIN_PREFIX_CHARS or len(matches) != 1:
+        match_count = "no key" if not matches else "more than one key"
         short = len(prefix) < _MIN_PREFIX_CHARS
-        problem = f"give at least {_MIN_PREFIX_CHARS} digits" if short else f"{what} matches"
+        problem = f"give at least {_MIN_PREFIX_CHARS} digits" if short else f"{match_count} matches"
         raise UsageError(f"{prefix[:80]!a}: {problem}; 'tinymlaas keys list' shows them")
-    return found[0]
+    return matches[0]
 
 
 @contextlib.contextmanager

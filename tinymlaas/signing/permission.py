@@ -77,12 +77,12 @@ class SigningPolicy:
         if self.compiler is None:
             return
         definition = predicate.build_definition
-        named = {
+        compiler_names = {
             definition.internal_parameters.compiler.name,
             definition.external_parameters.compiler,
         }
-        if named != {self.compiler}:
-            other = sorted(named - {self.compiler})[0]
+        if compiler_names != {self.compiler}:
+            other = sorted(compiler_names - {self.compiler})[0]
             raise SigningRefused(
                 f"the compiler is {other[:100]!a}, but this signer only signs for {self.compiler}"
             )

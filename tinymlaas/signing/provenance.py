@@ -178,8 +178,8 @@ class Statement(_InTotoModel):
     @property
     def image_digest(self) -> str | None:
         """SHA-256 of the module's image without signature and version; None if none was made."""
-        made = self.predicate.run_details.byproducts or ()
-        return next((b.digest.sha256 for b in made if b.name == _IMAGE and b.digest), None)
+        byproducts = self.predicate.run_details.byproducts or ()
+        return next((b.digest.sha256 for b in byproducts if b.name == _IMAGE and b.digest), None)
 
     @property
     def image_layers(self) -> str:
@@ -195,16 +195,18 @@ class Statement(_InTotoModel):
         return self._image_annotation("micropython")
 
     def _image_annotation(self, name: str) -> str:
-        made = self.predicate.run_details.byproducts or ()
-        notes = next((b.annotations for b in made if b.name == _IMAGE), None)
+        byproducts = self.predicate.run_details.byproducts or ()
+        notes = next((b.annotations for b in byproducts if b.name == _IMAGE), None)
         return (notes or {}).get(name, "")
 
     def _subject_digest(self, *, manifest: bool) -> str:
-        found = [s.digest.sha256 for s in self.subject if (s.name == MANIFEST_PATH) is manifest]
-        if len(found) != 1:
-            what = "manifest" if manifest else "archive"
-            raise VerificationError(f"the signed statement names {len(found)} {what}s, not one")
-        return found[0]
+        digests = [s.digest.sha256 for s in self.subject if (s.name == MANIFEST_PATH) is manifest]
+        if len(digests) != 1:
+            subject_kind = "manifest" if manifest else "archive"
+            raise VerificationError(
+                f"the signed statement names {len(digests)} {subject_kind}s, not one"
+            )
+        return digests[0]
 
 
 def pool_builder(name: str) -> str:
@@ -214,8 +216,8 @@ def pool_builder(name: str) -> str:
 
 def builder_name(builder: str) -> str | None:
     """Return the name in a tinymlaas builder id (``local`` or a pool); None for any other id."""
-    found = _BUILDER.fullmatch(builder)
-    return found.group(1) if found else None
+    match = _BUILDER.fullmatch(builder)
+    return match.group(1) if match else None
 
 
 def archive_name(manifest: ModuleManifest) -> str:
@@ -230,7 +232,7 @@ def envelope_name(archive_file: str) -> str:
 
 def build_statement(
     archive: Archive,
-    asked: ExternalParameters,
+    parameters: ExternalParameters,
     builder: Builder,
     metadata: Metadata | None = None,
     *,
@@ -249,18 +251,20 @@ def build_statement(
         Subject(name=MANIFEST_PATH, digest=DigestSet(sha256=archive.manifest_digest)),
     )
     definition = BuildDefinition(
-        external_parameters=asked,
+        external_parameters=parameters,
         internal_parameters=InternalParameters(
             action_digest=manifest.action_digest, compiler=manifest.compiler, sandbox=sandbox
         ),
         resolved_dependencies=_dependencies(archive),
     )
-    made = None
+    byproducts = None
     if image:
-        given = {"layers": image_layers, "micropython": micropython_glue}
-        notes = {name: text for name, text in given.items() if text} or None
-        made = (ResourceDescriptor(name=_IMAGE, digest=DigestSet(sha256=image), annotations=notes),)
-    details = RunDetails(builder=builder, metadata=metadata, byproducts=made)
+        image_parts = {"layers": image_layers, "micropython": micropython_glue}
+        notes = {name: text for name, text in image_parts.items() if text} or None
+        byproducts = (
+            ResourceDescriptor(name=_IMAGE, digest=DigestSet(sha256=image), annotations=notes),
+        )
+    details = RunDetails(builder=builder, metadata=metadata, byproducts=byproducts)
     return Statement(
         subject=subjects, predicate=Provenance(build_definition=definition, run_details=details)
     )
@@ -268,7 +272,7 @@ def build_statement(
 
 def sign_module(
     archive: bytes,
-    asked: ExternalParameters,
+    parameters: ExternalParameters,
     signer: Signer,
     builder: Builder,
     metadata: Metadata | None = None,
@@ -286,7 +290,7 @@ def sign_module(
     """
     statement = build_statement(
         read_archive(archive),
-        asked,
+        parameters,
         builder,
         metadata,
         sandbox=sandbox,
@@ -308,20 +312,20 @@ def decode_statement(payload: bytes) -> Statement:
     Raises:
         VerificationError: it is not a tinymlaas statement; the reason names the wrong part.
     """
-    what = "the signed statement"
-    value = strict_json.loads(payload, what)
+    label = "the signed statement"
+    value = strict_json.loads(payload, label)
     if not isinstance(value, dict):
-        raise VerificationError(f"{what} is malformed: it is not a JSON object")
+        raise VerificationError(f"{label} is malformed: it is not a JSON object")
     _expect(value.get("_type"), STATEMENT_TYPE, "the signed statement's type")
     _expect(value.get("predicateType"), PREDICATE_TYPE, "the signed statement's predicate type")
-    statement = strict_json.validate(value, Statement, what)
+    statement = strict_json.validate(value, Statement, label)
     _expect(statement.predicate.build_definition.build_type, BUILD_TYPE, "the build type")
     return statement
 
 
-def _expect(found: object, wanted: str, what: str) -> None:
-    if found != wanted:
-        raise VerificationError(f"{what} is {printable(str(found))}, not {wanted}")
+def _expect(actual: object, expected: str, label: str) -> None:
+    if actual != expected:
+        raise VerificationError(f"{label} is {printable(str(actual))}, not {expected}")
 
 
 def _dependencies(archive: Archive) -> tuple[ResourceDescriptor, ...]:
@@ -333,26 +337,30 @@ def _dependencies(archive: Archive) -> tuple[ResourceDescriptor, ...]:
     manifest = archive.manifest
     compiler = manifest.compiler
     tool = f"pkg:generic/{quote(compiler.name, safe='')}@{quote(compiler.version, safe='')}"
-    found = [
+    dependencies = [
         ResourceDescriptor(name="model", digest=DigestSet(sha256=manifest.model_digest)),
         ResourceDescriptor(name="compiler", uri=tool, annotations={"build": compiler.build}),
     ]
     record = read_record(archive)
     for name, source in record.sources.items():
-        found.append(ResourceDescriptor(name=name, digest=DigestSet(sha256=source)))
+        dependencies.append(ResourceDescriptor(name=name, digest=DigestSet(sha256=source)))
     if (origin := record.origin) is not None and origin.address is not None:
         fetched = DigestSet(sha256=origin.converted_from or origin.model)
-        found.append(ResourceDescriptor(name="fetched-from", uri=origin.address, digest=fetched))
-    named = {"toolchain": compiler.toolchain, "kernels": compiler.kernels}
+        dependencies.append(
+            ResourceDescriptor(name="fetched-from", uri=origin.address, digest=fetched)
+        )
+    tool_versions = {"toolchain": compiler.toolchain, "kernels": compiler.kernels}
     simulator = manifest.verification.simulator if manifest.verification else ""
     if simulator.startswith(UNICORN_NAME):  # it is in the action digest, unlike the others
-        named["simulator"] = simulator
-    for name, text in named.items():
+        tool_versions["simulator"] = simulator
+    for name, text in tool_versions.items():
         if text and text != GENERATED:
             uri = f"pkg:generic/{quote(text, safe='')}"
-            found.append(ResourceDescriptor(name=name, uri=uri, annotations={"version": text}))
+            dependencies.append(
+                ResourceDescriptor(name=name, uri=uri, annotations={"version": text})
+            )
     bill = archive.members.get(SBOM_PATH)
     if bill is not None:
         digest = DigestSet(sha256=sha256(bill))
-        found.append(ResourceDescriptor(name=SBOM_PATH, digest=digest, media_type=SBOM_TYPE))
-    return tuple(found)
+        dependencies.append(ResourceDescriptor(name=SBOM_PATH, digest=digest, media_type=SBOM_TYPE))
+    return tuple(dependencies)

@@ -111,8 +111,8 @@ class RemoteSigner:
 
 def peer_user_id(line: socket.socket) -> int:
     """Return the user id of the process at the other end, as it was when it connected."""
-    found = line.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
-    return int(_PEER.unpack(found)[1])
+    credentials = line.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
+    return int(_PEER.unpack(credentials)[1])
 
 
 def write_frame(line: socket.socket, content: bytes) -> None:
@@ -142,10 +142,10 @@ def _read_exact(connection: socket.socket, count: int, deadline: float) -> bytes
             raise BrokenFrame("the message did not arrive in time")
         connection.settimeout(left)
         try:
-            more = connection.recv(min(count - len(received), 1 << 16))
+            chunk = connection.recv(min(count - len(received), 1 << 16))
         except TimeoutError:
             raise BrokenFrame("the message did not arrive in time") from None
-        if not more:
+        if not chunk:
             raise BrokenFrame("the message was truncated")
-        received += more
+        received += chunk
     return bytes(received)

@@ -44,8 +44,8 @@ class PoolResultKeys:
 
     def find(self, fingerprint: str | None) -> PublicKey | None:
         """Return the key of any pool that has this fingerprint, unless it is revoked."""
-        known = (key for of_builder in self._load().values() for key in of_builder)
-        return next((key for key in known if key.fingerprint == fingerprint), None)
+        all_keys = (key for of_builder in self._load().values() for key in of_builder)
+        return next((key for key in all_keys if key.fingerprint == fingerprint), None)
 
     def read_version(self) -> tuple[int, int, int] | None:
         """Return numbers that change with the keyring's file; None if there is none."""
@@ -64,12 +64,12 @@ class PoolResultKeys:
 
 
 def _group_by_builder(keyring: Keyring | None) -> dict[str, list[PublicKey]]:
-    found: dict[str, list[PublicKey]] = {}
+    keys_of: dict[str, list[PublicKey]] = {}
     for entry in keyring.keys if keyring else ():
         if entry.status is not KeyStatus.REVOKED:
             for builder in entry.builders:
-                found.setdefault(builder, []).append(entry.key)
-    return found
+                keys_of.setdefault(builder, []).append(entry.key)
+    return keys_of
 
 
 @dataclass

@@ -38,11 +38,11 @@ def encode_result_statement(key: Key, content: bytes) -> bytes:
 
 def parse_result_statement(data: bytes) -> Key | None:
     """Return the store key in bytes from `encode_result_statement`; None for any other bytes."""
-    found = _STATEMENT.search(data)
-    if found is None:
+    match = _STATEMENT.search(data)
+    if match is None:
         return None
-    path = found[1].decode()
-    return Key(path) if is_key(path) and data == _encode(path, found[2].decode()) else None
+    path = match[1].decode()
+    return Key(path) if is_key(path) and data == _encode(path, match[2].decode()) else None
 
 
 def join_result(key: Key, result: AttestedResult) -> bytes:
@@ -57,14 +57,14 @@ def join_result(key: Key, result: AttestedResult) -> bytes:
 
 def split_result(key: Key, data: bytes) -> AttestedResult | None:
     """Split stored `data` into content, key id and unverified signature; None if it is unsigned."""
-    found = _ATTESTATION.search(data, max(0, len(data) - MAX_ATTESTATION_BYTES))
-    if found is None:
+    match = _ATTESTATION.search(data, max(0, len(data) - MAX_ATTESTATION_BYTES))
+    if match is None:
         return None
     try:
-        signature = base64.b64decode(found[2], validate=True)
+        signature = base64.b64decode(match[2], validate=True)
     except ValueError:
         return None
-    return AttestedResult(data[: found.start()] + _closing_brace(key), found[1].decode(), signature)
+    return AttestedResult(data[: match.start()] + _closing_brace(key), match[1].decode(), signature)
 
 
 def _encode(path: str, digest: str) -> bytes:

@@ -45,8 +45,8 @@ def listen(path: Path, *, make_folder: bool) -> socket.socket:
     try:
         if make_folder:
             files.make_private_folder(path.parent)
-        found = path.parent.stat()
-        if found.st_uid != os.getuid() or found.st_mode & 0o077:
+        folder_status = path.parent.stat()
+        if folder_status.st_uid != os.getuid() or folder_status.st_mode & 0o077:
             raise Failure(
                 f"other users can access {path.parent}: the signer's socket needs a folder with "
                 "mode 0700"

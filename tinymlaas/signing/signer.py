@@ -50,27 +50,29 @@ def main(arguments: Sequence[str] | None = None) -> int:
         action="store_true",
         help="exit when stdin closes (for a signer started by a worker)",
     )
-    asked = parser.parse_args(arguments)
-    _log_to_stderr(logging.WARNING if asked.life else logging.INFO, asked.pool or "")
+    options = parser.parse_args(arguments)
+    _log_to_stderr(logging.WARNING if options.life else logging.INFO, options.pool or "")
     _protect_process()
     # Before we report that we are ready, since a stop signal may follow at once.
-    life = sys.stdin.fileno() if asked.life else _make_sigterm_pipe()
+    life = sys.stdin.fileno() if options.life else _make_sigterm_pipe()
     try:
-        name, folder = asked.pool or asked.images, asked.keys or from_environment().keys
+        name, folder = options.pool or options.images, options.keys or from_environment().keys
         builder = pool_builder(name) if name else LOCAL_BUILDER
-        if asked.images and not (path := private_path(folder, builder)).exists():
+        if options.images and not (path := private_path(folder, builder)).exists():
             raise UsageError(f"{path} is missing, and no device would trust a new key")
         key = signing_key(folder, builder)
-        server = SigningServer(key.signer, SigningPolicy(builder, asked.pool, bool(asked.images)))
-        listener = listen(asked.socket, make_folder=not asked.life)
+        server = SigningServer(
+            key.signer, SigningPolicy(builder, options.pool, bool(options.images))
+        )
+        listener = listen(options.socket, make_folder=not options.life)
     except TinymlaasError as error:
         _print_report(StartReport(wrong=error.reasons))
         return _WRONG_ENVIRONMENT
     with listener:
         _print_report(StartReport(str(key.private_path), str(key.public_path), created=key.created))
         server.serve(listener, life)
-    if asked.life:
-        remove_socket_and_folder(asked.socket)
+    if options.life:
+        remove_socket_and_folder(options.socket)
     return 0
 
 
@@ -102,10 +104,10 @@ def _protect_process() -> None:
 
 def _log_to_stderr(level: int, pool: str) -> None:
     """Log to stderr in the format of the farm's other processes, without their dependencies."""
-    who = {"service": "tinymlaas-signer", "process": f"signer {pool}".strip(), "pool": pool}
+    identity = {"service": "tinymlaas-signer", "process": f"signer {pool}".strip(), "pool": pool}
     form = os.environ.get(LOG_FORMAT_VARIABLE, CONSOLE).strip()
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(LineFormatter(form, Redactor(find_secrets(os.environ)), **who))
+    handler.setFormatter(LineFormatter(form, Redactor(find_secrets(os.environ)), **identity))
     logging.basicConfig(level=level, handlers=[handler])
 
 

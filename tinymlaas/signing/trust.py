@@ -48,10 +48,10 @@ def default_trust(settings: Settings, now: datetime | None = None) -> Trust:
     if settings.keyring is not None:
         return keyring_trust(settings, settings.keyring, now=now)
     keyring = read_keyring(settings.keys)
-    own = key_folder.public_key_of(settings.keys)
+    own_key = key_folder.public_key_of(settings.keys)
     trusted = () if keyring is None else keyring.trusted_keys(now)
-    if own is not None and own not in [entry.key for entry in trusted]:
-        trusted = (*trusted, TrustedKey(own, frozenset({LOCAL_BUILDER})))
+    if own_key is not None and own_key not in [entry.key for entry in trusted]:
+        trusted = (*trusted, TrustedKey(own_key, frozenset({LOCAL_BUILDER})))
     if not trusted:
         raise UsageError(
             "you have no signing key yet: name the signer's public key with --key, or a keyring "
@@ -74,12 +74,12 @@ def keyring_trust(
         StoreError: it cannot be remembered.
     """
     data = read_input(path, "keyring", MAX_KEYRING_BYTES)
-    wanted = None if root is None else validate_fingerprint(root)
-    keyring = open_keyring(data, wanted)
+    expected_root = None if root is None else validate_fingerprint(root)
+    keyring = open_keyring(data, expected_root)
     first = check_version(settings.keys / SEEN, keyring, data)
     remarks: tuple[str, ...] = ()
-    own = key_folder.root_public_key(settings.keys)
-    if first and wanted is None and own != keyring.root_key:
+    own_root = key_folder.root_public_key(settings.keys)
+    if first and expected_root is None and own_root != keyring.root_key:
         remarks = (
             f"first use of the keyring {path}: confirm its root, {keyring.root_key.fingerprint}, "
             "with its owner (--root checks it)",

@@ -143,8 +143,8 @@ def _too_few_signatures_message(count: int, threshold: int, remarks: Sequence[st
     because = "; ".join(remarks)
     if threshold == 1:
         return because
-    counted = f"only {count} of the {threshold} required keys have signed the module"
-    return f"{counted}; {because}" if because else counted
+    shortfall = f"only {count} of the {threshold} required keys have signed the module"
+    return f"{shortfall}; {because}" if because else shortfall
 
 
 def _check_builder(statement: Statement, allowed: frozenset[str]) -> None:
@@ -157,8 +157,13 @@ def _check_builder(statement: Statement, allowed: frozenset[str]) -> None:
 
 def _check_same_statement(first: Statement, other: Statement) -> None:
     """Refuse two statements that differ in their subjects or parameters."""
-    one, two = (each.predicate.build_definition for each in (first, other))
-    if first.subject != other.subject or one.external_parameters != two.external_parameters:
+    first_build, other_build = (
+        statement.predicate.build_definition for statement in (first, other)
+    )
+    if (
+        first.subject != other.subject
+        or first_build.external_parameters != other_build.external_parameters
+    ):
         raise VerificationError("the signed statements are about different modules or parameters")
 
 
@@ -170,19 +175,19 @@ def _check_built_in_sandbox(statement: Statement, *, required: bool) -> list[str
     sandbox = statement.predicate.build_definition.internal_parameters.sandbox
     if sandbox == SANDBOXED:
         return []
-    how = "outside the sandbox" if sandbox else "where its provenance names no sandbox"
+    place = "outside the sandbox" if sandbox else "where its provenance names no sandbox"
     if required:
-        raise VerificationError(f"the module was built {how}, and --require-sandbox was given")
-    return [f"the module was built {how}"]
+        raise VerificationError(f"the module was built {place}, and --require-sandbox was given")
+    return [f"the module was built {place}"]
 
 
 def _check_matches_manifest(archive: Archive, statement: Statement) -> None:
     """Refuse a statement that contradicts the manifest, which a faulty builder could sign."""
-    asked = statement.predicate.build_definition.external_parameters
+    parameters = statement.predicate.build_definition.external_parameters
     manifest = archive.manifest
     if archive.manifest_digest != statement.manifest_digest:
         raise VerificationError("the manifest was changed: it is not the one that was signed")
-    if (asked.model, asked.name, asked.target) != (
+    if (parameters.model, parameters.name, parameters.target) != (
         manifest.model_digest,
         manifest.name,
         manifest.target,
